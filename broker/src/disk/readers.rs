@@ -7,8 +7,7 @@ use std::iter::{from_fn, once};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_storage::Located;
-use parking_lot::Mutex;
+use chronik_storage::{Located, in_parallel};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
@@ -77,27 +76,11 @@ impl DiskReaders {
         items: Vec<T>,
         work: fn(T) -> Option<R>,
     ) -> Vec<Option<R>> {
-        let mut results = Vec::from_iter(items.iter().map(|_| None));
-        let queue = Arc::new(Mutex::new(items.into_iter().enumerate()));
+        let count = items.len();
         let further = from_fn(|| self.further.clone().try_acquire_owned().ok());
-        let mut threads = Vec::new();
-        for permit in once(None)
-            .chain(further.map(Some))
-            .take(results.len().min(THREADS_PER_FETCH))
-        {
-            let queue = Arc::downgrade(&queue);
-            threads.push(spawn_blocking(move || {
-                let _permit = permit;
-                let items = from_fn(|| queue.upgrade()?.lock().next());
-                Vec::from_iter(items.map(|(place, item)| (place, work(item))))
-            }));
-        }
-        for thread in threads {
-            for (place, result) in thread.await.unwrap_or_default() {
-                results[place] = result;
-            }
-        }
-        results
+        let permits = once(None).chain(further.map(Some)).take(THREADS_PER_FETCH);
+        let results = in_parallel(permits, items, work).await;
+        results.unwrap_or_else(|_| (0..count).map(|_| None).collect())
     }
 }
 

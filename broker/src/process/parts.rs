@@ -20,7 +20,7 @@ use chronik_service::http::Health;
 use chronik_service::memory::Meter;
 use chronik_service::shards::Shards;
 use chronik_service::tls::ProcessTls;
-use chronik_storage::{Disk, Storage, StorageConfig};
+use chronik_storage::{Disk, Priority, Storage, StorageConfig, ThreadPool};
 use chronik_types::broker_config::LEADER_THROTTLED_RATE;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -35,7 +35,6 @@ use super::observer::Observer;
 use super::readiness::Readiness;
 use crate::config::Config;
 use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Registration};
-use crate::disk::blocking::Background;
 use crate::disk::folder_watch::FolderWatch;
 use crate::disk::watch::DiskWatch;
 use crate::leadership::{DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter};
@@ -80,8 +79,8 @@ pub(super) struct Parts {
     nudges: mpsc::Receiver<Nudge>,
     group_events: mpsc::UnboundedReceiver<GroupEvent>,
     behind: mpsc::Receiver<Behind>,
-    copying: Background,
-    compacting: Background,
+    copying: ThreadPool,
+    compacting: ThreadPool,
     disk_watch: Option<DiskWatch>,
     folder_watch: FolderWatch,
     upkeep_wanted: mpsc::UnboundedReceiver<RaftGroupId>,
@@ -287,8 +286,10 @@ impl Parts {
             nudges,
             group_events,
             behind,
-            copying: Background::new("copy", COPY_THREADS).context("cannot start threads")?,
-            compacting: Background::new("compaction", 1).context("cannot start threads")?,
+            copying: ThreadPool::new("copy", COPY_THREADS, Some(Priority::Last))
+                .context("cannot start threads")?,
+            compacting: ThreadPool::new("compaction", 1, Some(Priority::Last))
+                .context("cannot start threads")?,
             disk_watch,
             folder_watch,
             upkeep_wanted,

@@ -28,7 +28,7 @@ impl Driver {
         let abandon = Abandon(flusher.core.wal.clone());
         let clear = Clear(flusher.core.clone());
         let wal = Arc::new(Mutex::new(writer));
-        flusher.driven_wal = Some(wal.clone());
+        flusher.writer.driven_wal = Some(wal.clone());
         let core = flusher.core.clone();
         let flusher = Arc::new(Mutex::new(flusher));
         core.signals.drive_with(flusher.clone());

@@ -37,6 +37,7 @@ mod format;
 mod pace;
 mod poison;
 mod space;
+mod thread_pool;
 pub mod versioned;
 mod wakers;
 
@@ -46,6 +47,8 @@ mod formats_test;
 mod fuzz_test;
 #[cfg(test)]
 mod producer_state_test;
+#[cfg(test)]
+mod thread_pool_test;
 
 pub use budget::BudgetStats;
 pub use compaction::{CompactionReason, CompactionReport, CompactionRequest, CompactionSettings};
@@ -68,5 +71,6 @@ pub use poison::Failed;
 pub use recovery::SetAside;
 pub use space::FreeSpace;
 pub use storage::Storage;
+pub use thread_pool::{ThreadPool, in_parallel};
 pub use transfer::{Export, Installer, Rebuild};
 pub use wal::WalProgress;

@@ -1,6 +1,6 @@
 //! Opens, recovers and closes the storage of one broker, and owns its threads.
 //!
-//! Invariant: `close` unlocks the directory only after all threads have ended.
+//! Invariant: `close` unlocks the directory only after all threads have ended their work.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -21,12 +21,11 @@ use crate::disk::{Disk, LockGuard};
 #[cfg(feature = "testing")]
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
-use crate::flusher::{
-    Flusher, QuietWatch, Spacing, finish_deletions, flush_threads, missed_prewrites,
-};
+use crate::flusher::{Flusher, LogWriter, QuietWatch, Spacing, finish_deletions, missed_prewrites};
 use crate::folders::Folders;
 use crate::manifest::LogManifest;
 use crate::memory::{Memory, size_of};
+use crate::pace::Priority;
 use crate::partition_log::core::{Core, Evictable, Logs};
 use crate::partition_log::signals::Signals;
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
@@ -34,11 +33,19 @@ use crate::poison::{Failed, Poison};
 use crate::recovery::{self, SetAside};
 use crate::scrub::{Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
+use crate::thread_pool::ThreadPool;
 use crate::transfer::{Installer, forget_left};
 use crate::unfinished::Unfinished;
 use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
 use crate::wal::{Prewriter, Record, WalFiles, WalProgress, WalQueue};
+
+/// How many logs of a group of prewrites are written and synced at once.
+const PREWRITE_THREADS_MAX: usize = 16;
+/// How many logs are flushed at once. A flush only copies to the page cache, so each also needs a core.
+const FLUSH_THREADS_MAX: usize = 4;
+/// A checkpoint's fsyncs wait for the disk, and this many at once take little longer than one.
+const SYNC_THREADS_MAX: usize = 8;
 
 /// All logs of one broker. Cheap to clone. When the last clone is dropped without `close`, the
 /// threads end without a flush; as after a crash, everything that is durable is recovered.
@@ -322,7 +329,21 @@ impl Owner {
 
         let first_generation = recovered.first_generation();
         let poison = Arc::new(Poison::default());
-        let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone(), is_driven);
+        let pool = |name, threads_max, priority| match is_driven {
+            true => Ok(ThreadPool::without_threads()),
+            false => {
+                ThreadPool::new(name, threads_max, priority).map_err(|e| cannot_start(name, e))
+            }
+        };
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let flush_threads = pool("flush-worker", cores.min(FLUSH_THREADS_MAX), None)?;
+        let sync_threads = pool("sync-worker", SYNC_THREADS_MAX, None)?;
+        let prewrite_threads = pool(
+            "prewrite-worker",
+            PREWRITE_THREADS_MAX,
+            Some(Priority::First),
+        )?;
+        let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone(), prewrite_threads);
         let core = Arc::new(Core {
             level: config.level.clone(),
             checkpoint_level: RecordedLevel::at(checkpoint_level),
@@ -381,6 +402,12 @@ impl Owner {
         writer.open_first()?;
         let logs = Arc::new(Logs::new(logs, recovered.deleted_at));
         let flusher = Flusher {
+            writer: LogWriter {
+                core: core.clone(),
+                wal_files: wal_files.clone(),
+                disk: disk.clone(),
+                driven_wal: None,
+            },
             core: core.clone(),
             logs: logs.clone(),
             wal_files,
@@ -388,8 +415,8 @@ impl Owner {
             dir: config.dir.clone(),
             storage_id,
             spacing: Spacing::new(&config),
-            flush_threads: flush_threads(is_driven),
-            driven_wal: None,
+            flush_threads,
+            sync_threads: Arc::new(sync_threads),
             under_way: None,
             quiet,
         };
@@ -421,11 +448,7 @@ impl Owner {
         let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
         // `stop` expects the flusher to be the last thread, and would otherwise wait for the WAL's threads forever.
         let thread = thread.inspect_err(|_| self.core.wal.finish());
-        let thread = thread.map_err(|source| OpenError::Io {
-            operation: "cannot start the thread",
-            file: name.into(),
-            source,
-        })?;
+        let thread = thread.map_err(|e| cannot_start(name, e))?;
         self.threads.lock().push(thread);
         Ok(())
     }
@@ -458,6 +481,14 @@ impl Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+fn cannot_start(thread: &str, source: std::io::Error) -> OpenError {
+    OpenError::Io {
+        operation: "cannot start the thread",
+        file: thread.into(),
+        source,
     }
 }
 

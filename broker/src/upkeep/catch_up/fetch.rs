@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc::OwnCluster;
-use chronik_storage::{Export, Installer, ManifestSegment, SegmentFile, Storage, StorageError};
+use chronik_storage::{
+    Export, Installer, ManifestSegment, SegmentFile, Storage, StorageError, ThreadPool,
+};
 use chronik_types::id::BrokerId;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::watch;
@@ -17,7 +19,6 @@ use tracing::{debug, info};
 use super::source::{Description, Source, SourceError};
 use super::unfinished::{StillBusy, Unfinished};
 use crate::controller_client::ClusterView;
-use crate::disk::blocking::Background;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Behind;
 use crate::replica::Replica;
@@ -44,7 +45,7 @@ pub struct Shared {
     pub cluster: OwnCluster,
     pub throttle: Throttle,
     /// Writes and verifies received data.
-    pub background: Background,
+    pub background: ThreadPool,
     pub unfinished: Unfinished,
     pub copies: CopiesInProgress,
     pub metrics: BrokerMetrics,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc::OwnCluster;
-use chronik_storage::Storage;
+use chronik_storage::{Storage, ThreadPool};
 use chronik_types::broker_config::FOLLOWER_THROTTLED_RATE;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::{mpsc, watch};
@@ -26,7 +26,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::controller_client::ClusterView;
-use crate::disk::blocking::Background;
 use crate::failures::Failures;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Behind;
@@ -55,7 +54,7 @@ pub struct CatchUpOptions {
     /// Copies and rebuilds that run at the same time.
     pub parallel_max: usize,
     /// Writes and verifies received data.
-    pub background: Background,
+    pub background: ThreadPool,
     /// Lists the copies in progress.
     pub copies: CopiesInProgress,
     pub metrics: BrokerMetrics,

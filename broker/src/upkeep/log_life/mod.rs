@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chronik_storage::ThreadPool;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -23,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::retention::{Extent, Retention};
-use crate::disk::blocking::Background;
 use crate::metrics::BrokerMetrics;
 use crate::replica::{LogStartError, Replica};
 use crate::replicas::Replicas;
@@ -46,7 +46,7 @@ pub struct LogLifeOptions {
     pub compaction_check_interval: Duration,
     pub compaction: CompactionLimits,
     /// Runs the compactions.
-    pub background: Background,
+    pub background: ThreadPool,
     pub metrics: BrokerMetrics,
     pub stop: CancellationToken,
 }
@@ -66,7 +66,7 @@ struct Shared {
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
     limits: CompactionLimits,
-    background: Background,
+    background: ThreadPool,
     metrics: BrokerMetrics,
     stop: CancellationToken,
 }

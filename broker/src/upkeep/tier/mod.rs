@@ -24,6 +24,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chronik_client::rpc::Channels;
 use chronik_proto::v1;
+use chronik_storage::{Priority, ThreadPool};
 use chronik_tier::Bucket;
 use chronik_tier::reader::Reader;
 use chronik_types::backoff::Backoff;
@@ -48,7 +49,6 @@ use self::pass::{Pass, PassError, Work};
 use crate::config::Config;
 use crate::config::tier::TierSettings;
 use crate::controller_client::{ControllerClient, Registration};
-use crate::disk::blocking::Background;
 use crate::memory::Memory;
 use crate::replica::{Replica, TierReads};
 use crate::replicas::Replicas;
@@ -76,7 +76,7 @@ pub struct Tier {
     brokers: Channels,
     uploads: Semaphore,
     /// Reads the logs for uploads.
-    reading: Background,
+    reading: ThreadPool,
     throttle: Throttle,
     metrics: TierMetrics,
     led: Mutex<HashMap<RaftGroupId, Led>>,
@@ -128,7 +128,11 @@ impl Tier {
             registration: client.registration(),
             brokers: Channels::new(client.cluster()),
             uploads: Semaphore::new(memory.uploads_max.min(PARALLEL_MAX)),
-            reading: Background::new("upload", memory.uploads_max.min(PARALLEL_MAX))?,
+            reading: ThreadPool::new(
+                "upload",
+                memory.uploads_max.min(PARALLEL_MAX),
+                Some(Priority::Last),
+            )?,
             throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),
             settings,
             metrics,

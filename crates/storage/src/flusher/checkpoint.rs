@@ -94,8 +94,9 @@ impl Flusher {
         self.wal_files.set_backed_up_from(backed_up_from);
         self.core.signals.checkpoint_began();
         let (core, dirty) = (self.core.clone(), captured.dirty.clone());
+        let threads = self.sync_threads.clone();
         let sync = move || {
-            let synced = dirty.sync(&core);
+            let synced = dirty.sync(&core, &threads);
             core.signals.checkpoint_synced();
             synced
         };
@@ -190,7 +191,7 @@ impl Flusher {
         self.wal_files.set_backed_up_from(0);
         let synced = match thread {
             Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            None => captured.dirty.sync(&self.core),
+            None => captured.dirty.sync(&self.core, &self.sync_threads),
         };
         self.wal_files.set_backed_up_from(usize::MAX);
         synced?;
@@ -204,7 +205,8 @@ impl Flusher {
 
     fn write_record(&self, segments: &GroupCheckpoint, log: &Log) -> Result<(), StorageError> {
         let body = segments.encode_alone(self.core.level.get());
-        self.wait_for(self.push(Record::segments(log.group, &body), false))?;
+        self.writer
+            .wait_for(self.writer.push(Record::segments(log.group, &body), false))?;
         log.lock().recorded_next = segments.flushed_next;
         Ok(())
     }

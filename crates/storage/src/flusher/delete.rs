@@ -39,10 +39,10 @@ impl Flusher {
                 .first_generation
                 .fetch_max(unused, Ordering::AcqRel);
             self.release_memory(&mut state);
-            answers.push((*group, self.push(Record::delete(*group), false)));
+            answers.push((*group, self.writer.push(Record::delete(*group), false)));
         }
         for (group, answer) in answers {
-            let written = self.wait_for(answer)?;
+            let written = self.writer.wait_for(answer)?;
             self.logs.remove(group, written.record_number);
             if self.core.incomplete.set(group, false) {
                 self.core.signals.store_marks();

@@ -3,32 +3,19 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::thread;
 
 use chronik_types::clock::now_ms;
 
-use super::Flusher;
-use super::parallel::in_parallel;
 use super::sync::found_missing;
+use super::{Flusher, LogWriter};
 use crate::error::StorageError;
 use crate::memory::size_of;
 use crate::partition_log::state::{LogState, TailEntry};
 use crate::partition_log::{FLUSH_FROM_BYTES, Log};
 use crate::segment::{FileKind, Segment, SegmentId, dir_of, parse_file_name};
-use crate::wal::Record;
 
 /// Bytes that are written at a time.
 const FLUSH_MAX_BYTES: usize = 8 << 20;
-const FLUSH_THREADS_MAX: usize = 4;
-
-/// How many logs are flushed at once. A flush only copies to the page cache, so each needs a core.
-pub fn flush_threads(is_driven: bool) -> usize {
-    match thread::available_parallelism() {
-        Ok(cores) if !is_driven => cores.get().min(FLUSH_THREADS_MAX),
-        _ => 1,
-    }
-}
 
 impl Flusher {
     /// Flushes a log from the queue if enough of it is ready.
@@ -36,28 +23,48 @@ impl Flusher {
         self.core.poison.check()?;
         log.lock().is_flush_queued = false;
         if log.lock().ready_bytes >= FLUSH_FROM_BYTES {
-            self.flush(log)?;
+            self.writer.flush(log)?;
         }
         Ok(())
     }
 
+    pub(super) fn flush_all(&self, logs: Vec<Arc<Log>>) -> Result<(), StorageError> {
+        let writer = self.writer.clone();
+        self.flush_threads
+            .try_for_each(logs, move |log| writer.flush(&log))
+    }
+
+    /// Flushes until memory is within its bounds. Only the flusher can free memory when evicting
+    /// copies is not enough.
+    pub(super) fn free_memory(&mut self) -> Result<(), StorageError> {
+        self.core.poison.check()?;
+        self.core.evict();
+        if !self.core.memory.needs_flush() {
+            return Ok(());
+        }
+        let with_ready_bytes = |log: Arc<Log>| {
+            let bytes = log.lock().ready_bytes;
+            (bytes, log)
+        };
+        let mut logs: Vec<_> = self.logs.all().into_iter().map(with_ready_bytes).collect();
+        logs.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        logs.retain(|(bytes, _)| *bytes > 0);
+        let writer = self.writer.clone();
+        self.flush_threads.try_for_each(logs, move |(_, log)| {
+            let memory = &writer.core.memory;
+            // Half of the budget is freed, so that this does not have to run again soon.
+            if memory.pinned() > memory.max_bytes / 2 {
+                writer.flush(&log)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl LogWriter {
     /// Writes all ready entries to segments, without an fsync.
     pub(super) fn flush(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         while self.flush_some(log)? {}
-        Ok(())
-    }
-
-    pub(super) fn flush_all(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
-        in_parallel(self.flush_threads, logs, &|log| self.flush(log))
-    }
-
-    /// Like `Core::announce_files`, for the thread that may have to run the WAL writer itself.
-    pub fn announce_files(&self) -> Result<(), StorageError> {
-        if !self.core.has_announced_files.load(Ordering::Acquire) {
-            let mark = self.push(Record::mark(), false);
-            self.wait_for(mark)?;
-            self.core.has_announced_files.store(true, Ordering::Release);
-        }
         Ok(())
     }
 
@@ -166,31 +173,6 @@ impl Flusher {
             self.core.evictable.push(log.clone());
         }
         self.core.evict();
-    }
-
-    /// Flushes until memory is within its bounds. Only the flusher can free memory when evicting
-    /// copies is not enough.
-    pub(super) fn free_memory(&mut self) -> Result<(), StorageError> {
-        self.core.poison.check()?;
-        self.core.evict();
-        let memory = &self.core.memory;
-        if !memory.needs_flush() {
-            return Ok(());
-        }
-        let with_ready_bytes = |log: Arc<Log>| {
-            let bytes = log.lock().ready_bytes;
-            (bytes, log)
-        };
-        let mut logs: Vec<_> = self.logs.all().into_iter().map(with_ready_bytes).collect();
-        logs.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        logs.retain(|(bytes, _)| *bytes > 0);
-        in_parallel(self.flush_threads, &logs, &|(_, log)| {
-            // Half of the budget is freed, so that this does not have to run again soon.
-            if memory.pinned() > memory.max_bytes / 2 {
-                self.flush(log)?;
-            }
-            Ok(())
-        })
     }
 }
 

@@ -42,9 +42,12 @@ impl Flusher {
                 self.core.damage.notify();
             }
             // The record is queued under the lock, so appends to the new log come after it.
-            (self.push(Record::install(log.group, &body), false), old)
+            (
+                self.writer.push(Record::install(log.group, &body), false),
+                old,
+            )
         };
-        let written = self.wait_for(answer)?;
+        let written = self.writer.wait_for(answer)?;
         let gone: Vec<SegmentId> = {
             let mut state = log.lock();
             // A later checkpoint contains at least this content, so the record need not be replayed on top.

@@ -8,7 +8,7 @@ mod checkpoint;
 mod delete;
 mod flush;
 mod install;
-mod parallel;
+mod log_writer;
 mod prewrite;
 mod recycle;
 mod replace;
@@ -18,7 +18,7 @@ mod tick;
 mod trim;
 
 pub use delete::{finish_deletions, remove_dirs};
-pub use flush::flush_threads;
+pub use log_writer::LogWriter;
 pub use spacing::{Spacing, missed_prewrites};
 pub use tick::QuietWatch;
 
@@ -26,7 +26,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use uuid::Uuid;
 
 use self::checkpoint::UnderWay;
@@ -35,8 +34,8 @@ use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition_log::core::{Core, Logs};
 use crate::partition_log::signals::{DrivenFlusher, Reply, Work};
+use crate::thread_pool::ThreadPool;
 use crate::wal::WalFiles;
-use crate::wal::writer::WalWriter;
 
 /// Time until a write that failed for lack of room is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,10 +59,9 @@ pub struct Flusher {
     pub dir: PathBuf,
     pub storage_id: Uuid,
     pub spacing: Spacing,
-    pub flush_threads: usize,
-    /// The WAL writer, if it has no thread of its own. The flusher then runs it whenever it waits
-    /// for the WAL, and starts no threads.
-    pub driven_wal: Option<Arc<Mutex<WalWriter>>>,
+    pub writer: LogWriter,
+    pub flush_threads: ThreadPool,
+    pub sync_threads: Arc<ThreadPool>,
     pub under_way: Option<UnderWay>,
     pub quiet: QuietWatch,
 }
@@ -103,7 +101,7 @@ impl Flusher {
             Work::Close(reply) => (self.close(), Some(reply)),
             Work::Trim(log) => (self.trim(&log), None),
             Work::Roll(log, reply) => (self.roll(&log), Some(reply)),
-            Work::FlushNow(log, reply) => (self.flush(&log), Some(reply)),
+            Work::FlushNow(log, reply) => (self.writer.flush(&log), Some(reply)),
             Work::Install(request, reply) => (self.install(*request), Some(reply)),
             Work::Replace(log, replacement, reply) => {
                 return self.begin_replace(log, *replacement, reply);
@@ -169,6 +167,6 @@ impl DrivenFlusher for Flusher {
     }
 
     fn announce_files(&self) -> Result<(), StorageError> {
-        Flusher::announce_files(self)
+        self.writer.announce_files()
     }
 }

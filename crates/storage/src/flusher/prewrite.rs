@@ -10,12 +10,12 @@
 
 use std::io::ErrorKind;
 
-use super::Flusher;
+use super::LogWriter;
 use crate::error::StorageError;
 use crate::partition_log::{Log, PrewritePause};
 use crate::segment::FileKind;
 
-impl Flusher {
+impl LogWriter {
     /// Afterwards, the log's files end where their segments do, and take no prewrites until the result is dropped.
     /// Below cluster level 3, that lasts until the next checkpoint.
     pub(super) fn end_prewrites<'a>(
@@ -67,7 +67,7 @@ impl Flusher {
         Ok(pause)
     }
 
-    /// The WAL would wait for room, and only this thread can make some.
+    /// The WAL would wait for room, and only the flusher can make some.
     fn check_room_in_wal(&self, bytes: usize) -> Result<(), StorageError> {
         let available_bytes = self.core.space.of_wal().space().available_bytes;
         let reserve_bytes = bytes as u64 + self.wal_files.unprepared_size_bytes();

@@ -16,27 +16,17 @@
 //! ```
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
 
-use chronik_types::id::RaftGroupId;
-
+use super::log_writer::Answer;
 use super::{Flusher, finish_deletions};
-use crate::entry::LogEntry;
 use crate::error::StorageError;
-use crate::memory::size_of;
 use crate::partition_log::Log;
-use crate::partition_log::state::LogState;
-use crate::wal::queue::Item;
-use crate::wal::{Done, Record, WalFile, Written};
+use crate::wal::{Record, WalFile, Written};
 
 /// A log with less than this in old WAL files is not flushed: writing a few bytes again costs less
 /// than syncing files of its own. So an idle partition has no files.
 pub(super) const RELOCATE_BELOW_BYTES: usize = 64 << 10;
 const RELOCATE_BELOW_BYTES_AT_CLOSE: usize = 4 << 10;
-/// Size at which a relocated record is split.
-const RELOCATE_PART_BYTES: usize = 4 << 20;
-
-pub(super) type Answer = Receiver<Result<Written, StorageError>>;
 
 /// A log whose entries were appended to the WAL again, with the answer for each part.
 struct Relocated {
@@ -51,12 +41,12 @@ impl Flusher {
         // So that log files have nothing but their segment's batches.
         for log in self.logs.all() {
             if log.lock().has_prewritten() {
-                self.flush(&log)?;
+                self.writer.flush(&log)?;
             }
-            self.end_prewrites(&log)?;
+            self.writer.end_prewrites(&log)?;
         }
-        let mark = self.push(Record::mark(), true);
-        let sequence = self.wait_for(mark)?.file_sequence;
+        let mark = self.writer.push(Record::mark(), true);
+        let sequence = self.writer.wait_for(mark)?.file_sequence;
         let live = self.wal_files.live();
         let first_kept = live.into_iter().find(|file| file.sequence == sequence);
         let first_kept = first_kept.expect("the mark's file is in use until it is recycled");
@@ -94,7 +84,7 @@ impl Flusher {
                 large.push(log.clone());
             }
         }
-        self.flush_all(&large)?;
+        self.flush_all(large)?;
         // Relocate only after all flushes have succeeded: a relocated log immediately counts as one that
         // needs no old file. Until its copy is durable, only the WAL can fail, which ends the process.
         self.spacing.relocated_bytes = 0;
@@ -105,7 +95,7 @@ impl Flusher {
         for Relocated { log, answers } in relocated {
             let written: Vec<Written> = answers
                 .into_iter()
-                .map(|answer| self.wait_for(answer))
+                .map(|answer| self.writer.wait_for(answer))
                 .collect::<Result<_, _>>()?;
             if let Some(first) = written.first() {
                 log.lock()
@@ -135,53 +125,8 @@ impl Flusher {
         }
         state.was_cut = false;
         self.spacing.relocated_bytes += state.pinned_bytes();
-        let answers = self.append_again(log.group, &state);
+        let answers = self.writer.append_again(log.group, &state);
         drop(state);
         relocated.push(Relocated { log, answers });
-    }
-
-    /// Queues a second copy of the entries that are in no segment: at least one record.
-    pub(super) fn append_again(&self, group: RaftGroupId, state: &LogState) -> Vec<Answer> {
-        let from = (state.flushed_next - state.tail_first) as usize;
-        let mut parts: Vec<Vec<&LogEntry>> = vec![Vec::new()];
-        let mut size = 0;
-        for entry in state.tail.range(from..) {
-            if size >= RELOCATE_PART_BYTES {
-                parts.push(Vec::new());
-                size = 0;
-            }
-            size += size_of(&entry.entry);
-            if let Some(part) = parts.last_mut() {
-                part.push(&entry.entry);
-            }
-        }
-        let record = |part: Vec<&LogEntry>| {
-            Record::entries(group, true, state.committed_next, part.into_iter())
-        };
-        parts
-            .into_iter()
-            .map(|part| self.push(record(part), false))
-            .collect()
-    }
-
-    pub(super) fn push(&self, record: Record, in_new_file: bool) -> Answer {
-        let (answer, receiver) = sync_channel(1);
-        let done: Done = Box::new(move |written| {
-            let _ = answer.send(written);
-        });
-        self.core.wal.push_unbounded(Item {
-            record,
-            prewrite: None,
-            done,
-            in_new_file,
-        });
-        receiver
-    }
-
-    pub(super) fn wait_for(&self, answer: Answer) -> Result<Written, StorageError> {
-        if let Some(wal) = &self.driven_wal {
-            while wal.lock().step() {}
-        }
-        answer.recv().unwrap_or(Err(StorageError::Closed))
     }
 }

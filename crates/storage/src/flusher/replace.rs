@@ -76,11 +76,13 @@ impl Flusher {
             // The active segment is among them, and must not grow meanwhile.
             self.checkpoint_now(self.oldest_wal_file(), false)?;
         }
-        let _pause = has_last.then(|| self.end_prewrites(log)).transpose()?;
+        let _pause = has_last
+            .then(|| self.writer.end_prewrites(log))
+            .transpose()?;
         let record = Record::replace(log.group, &replacement.encode(self.core.level.get()));
         // Only this thread changes the list of segments, so it stays the same while the WAL is written.
-        let answer = self.push(record, false);
-        self.wait_for(answer)?;
+        let answer = self.writer.push(record, false);
+        self.writer.wait_for(answer)?;
         let gone: Vec<SegmentId> = {
             let mut state = log.lock();
             log.check_usable(&state)?;

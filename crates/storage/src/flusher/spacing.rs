@@ -156,7 +156,7 @@ impl Flusher {
         self.core.missed.clear_bytes();
         let mut logs = self.logs.all();
         logs.retain(|log| log.lock().has_missed_prewrite);
-        self.flush_all(&logs)
+        self.flush_all(logs)
     }
 }
 

@@ -3,19 +3,16 @@
 //! Invariant: any failure here stops the storage, so a log counts as clean from the moment its files are listed.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::parallel::in_parallel;
 use crate::counters::Counters;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::partition_log::Log;
 use crate::partition_log::core::Core;
 use crate::partition_log::state::LogState;
 use crate::segment::{FileKind, SegmentId, dir_of};
-
-/// Fsyncs wait for the disk, and this many at once take little longer than one.
-const THREADS_MAX: usize = 8;
+use crate::thread_pool::ThreadPool;
 
 #[derive(Default)]
 pub struct DirtyFiles {
@@ -37,24 +34,25 @@ impl DirtyFiles {
         }
     }
 
-    pub fn sync(&self, core: &Core) -> Result<(), StorageError> {
-        let threads_max = if core.is_driven { 1 } else { THREADS_MAX };
-        in_parallel(threads_max, &self.files, &|(log, id, kind)| {
-            sync_file(log, *id, *kind)
+    pub fn sync(&self, core: &Arc<Core>, threads: &ThreadPool) -> Result<(), StorageError> {
+        threads.try_for_each(self.files.clone(), |(log, id, kind)| {
+            sync_file(&log, id, kind)
         })?;
-        let sync_dir = |dir: &PathBuf| {
-            Counters::add(&core.counters.checkpoint_syncs, 1);
-            core.files
-                .disk()
-                .sync_dir(dir)
-                .map_err(|e| StorageError::io(CANNOT_SYNC, dir, e))
-        };
-        in_parallel(threads_max, &self.dirs, &sync_dir)?;
+        let shared = core.clone();
+        threads.try_for_each(self.dirs.clone(), move |dir| sync_dir(&shared, &dir))?;
         if !self.dirs.is_empty() {
-            sync_dir(core.files.partitions())?;
+            sync_dir(core, core.files.partitions())?;
         }
         Ok(())
     }
+}
+
+fn sync_dir(core: &Core, dir: &Path) -> Result<(), StorageError> {
+    Counters::add(&core.counters.checkpoint_syncs, 1);
+    core.files
+        .disk()
+        .sync_dir(dir)
+        .map_err(|e| StorageError::io(CANNOT_SYNC, dir, e))
 }
 
 fn sync_file(log: &Log, id: SegmentId, kind: FileKind) -> Result<(), StorageError> {

@@ -58,7 +58,7 @@ impl Flusher {
         }
         for log in self.logs.all() {
             if log.lock().has_prewritten() {
-                self.flush(&log)?;
+                self.writer.flush(&log)?;
             }
         }
         self.begin_checkpoint(self.oldest_wal_file());

@@ -18,7 +18,7 @@ impl Flusher {
             state.segments.is_empty() && !state.prewritten.is_empty() && state.has_to_trim()
         };
         if needs_segment {
-            self.flush(log)?;
+            self.writer.flush(log)?;
             self.delete_below_start(log);
         }
         // Only now, since this takes room in the WAL.
@@ -30,7 +30,7 @@ impl Flusher {
                 .is_some_and(|last| state.is_below_start(last))
         };
         if is_last_left {
-            let _pause = self.end_prewrites(log)?;
+            let _pause = self.writer.end_prewrites(log)?;
             self.delete_below_start(log);
         }
         Ok(())
@@ -78,8 +78,8 @@ impl Flusher {
     /// Flushes all committed entries, and seals the active segment.
     pub(super) fn roll(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.core.poison.check()?;
-        self.flush(log)?;
-        let _pause = self.end_prewrites(log)?;
+        self.writer.flush(log)?;
+        let _pause = self.writer.end_prewrites(log)?;
         let mut state = log.lock();
         // An empty segment stays active: its successor would have the same name.
         if let Some(last) = state.segments.last_mut().filter(|last| last.log_bytes > 0) {

@@ -9,7 +9,7 @@
 //! prewritten entry, nothing overwrites or removes them:
 //! - Only the segment that the next flush writes to takes them. The reference names it, so recovery begins it at the
 //!   same offset. Below cluster level 3, it must be the last segment of the last checkpoint.
-//! - The segment is not sealed, replaced or deleted before they are flushed, except after `Flusher::end_prewrites`.
+//! - The segment is not sealed, replaced or deleted before they are flushed, except after `LogWriter::end_prewrites`.
 //! - Nothing is prewritten while the flusher begins, seals or removes such a segment (`PrewritePause`).
 //! - Nothing is prewritten while a truncation is not durable, since a crash would bring the old entries back.
 

@@ -19,7 +19,6 @@ pub mod queue;
 pub mod record;
 pub mod recovery;
 mod sync_cost;
-mod workers;
 pub mod writer;
 
 pub use end::WalEnd;

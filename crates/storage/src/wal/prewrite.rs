@@ -18,16 +18,13 @@ use super::lanes::Lane;
 use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
 use super::sync_cost::SyncCost;
-use super::workers::Workers;
 use crate::disk::{Disk, DiskFile};
 use crate::entry::LogEntry;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::pace::{Priority, set_priority};
 use crate::poison::Poison;
 use crate::segment::{FileKind, SegmentId, dir_of, file_name};
-
-/// How many logs of a group are written and synced at once.
-const THREADS_MAX: usize = 16;
+use crate::thread_pool::ThreadPool;
 
 /// Records for one thread, each with its place in the group.
 type Part = Vec<(usize, Item)>;
@@ -62,8 +59,8 @@ pub struct Prewriter {
     partitions: PathBuf,
     poison: Arc<Poison>,
     /// Held from an fsync until its failure has poisoned the storage.
-    syncing: Mutex<Workers<Part>>,
-    threads_max: usize,
+    syncing: Mutex<()>,
+    threads: ThreadPool,
     /// A driven storage never probes it, so it stays the same there.
     pub cost: SyncCost,
     syncs: AtomicU64,
@@ -75,14 +72,14 @@ impl Prewriter {
         disk: Arc<dyn Disk>,
         partitions: PathBuf,
         poison: Arc<Poison>,
-        is_driven: bool,
+        threads: ThreadPool,
     ) -> Self {
         Prewriter {
             disk,
             partitions,
             poison,
             syncing: Mutex::default(),
-            threads_max: if is_driven { 1 } else { THREADS_MAX },
+            threads,
             cost: SyncCost::default(),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
@@ -119,24 +116,18 @@ impl Prewriter {
 
     /// After a failure, the storage is poisoned: the WAL thread then writes no reference, and reports the error.
     fn pass_on(self: &Arc<Self>, group: Vec<Item>, queue: &WalQueue) {
-        let jobs = split(group, self.threads_max).into_iter().map(|mut part| {
-            let this = self.clone();
-            move || {
-                if this.poison.check().is_ok()
-                    && let Err(error) = this.write(&mut part)
-                {
-                    this.poison.set(&error.to_string());
-                }
-                part
+        let (this, parts) = (self.clone(), split(group, self.threads.threads_max()));
+        let syncing = self.syncing.lock();
+        let parts = self.threads.map(parts.len(), parts, move |mut part| {
+            if this.poison.check().is_ok()
+                && let Err(error) = this.write(&mut part)
+            {
+                this.poison.set(&error.to_string());
             }
+            part
         });
-        let mut done: Part = self
-            .syncing
-            .lock()
-            .run(jobs)
-            .into_iter()
-            .flatten()
-            .collect();
+        drop(syncing);
+        let mut done: Part = parts.into_iter().flatten().collect();
         done.sort_unstable_by_key(|(place, _)| *place);
         queue.prewrite_ended(done.into_iter().map(|(_, item)| item).collect());
     }

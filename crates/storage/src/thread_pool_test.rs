@@ -1,0 +1,115 @@
+use std::iter::once;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::task::{Context, Waker};
+use std::thread;
+use std::time::Duration;
+
+use crate::error::StorageError;
+use crate::thread_pool::{ThreadPool, in_parallel};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const FULL: StorageError = StorageError::Full {
+    available_bytes: 0,
+    reserve_bytes: 1,
+};
+
+fn pool(threads_max: usize) -> ThreadPool {
+    ThreadPool::new("test", threads_max, None).unwrap()
+}
+
+/// One side of a meeting of two threads.
+struct Side(Sender<()>, Receiver<()>);
+
+impl Side {
+    fn pair() -> [Side; 2] {
+        let (there, back) = (channel(), channel());
+        [Side(there.0, back.1), Side(back.0, there.1)]
+    }
+
+    fn meet(&self) {
+        self.0.send(()).unwrap();
+        self.1.recv_timeout(LIMIT).unwrap();
+    }
+}
+
+#[test]
+fn items_run_at_the_same_time_and_results_keep_their_order() {
+    // Each thread gets one item of each pair.
+    let items = (0..5).flat_map(|_| Side::pair()).enumerate().collect();
+    let results = pool(2).map(2, items, |(number, side)| {
+        side.meet();
+        number
+    });
+    assert_eq!(results, Vec::from_iter(0..10));
+}
+
+#[test]
+fn the_caller_does_the_work_if_one_thread_is_enough() {
+    for (pool, threads) in [
+        (pool(4), 1),
+        (pool(1), 4),
+        (ThreadPool::without_threads(), 4),
+    ] {
+        let used = pool.map(threads, vec![(); 4], |()| thread::current().id());
+        assert_eq!(used, [thread::current().id(); 4]);
+    }
+}
+
+#[test]
+fn a_lack_of_room_hides_no_other_error_and_no_further_item_begins() {
+    for errors in [[FULL, StorageError::Closed], [StorageError::Closed, FULL]] {
+        let mut items = Vec::from_iter(Side::pair().into_iter().zip(errors).map(Some));
+        items.resize_with(20, || None);
+        let result = pool(2).try_for_each(items, |item| {
+            let (side, error) = item.expect("no item begins after an error");
+            side.meet();
+            Err(error)
+        });
+        assert!(matches!(result, Err(StorageError::Closed)), "{result:?}");
+    }
+}
+
+#[test]
+fn a_panic_reaches_the_caller_after_the_other_items() {
+    let (done, all_done) = channel();
+    let work = move |number| {
+        assert_ne!(number, 0);
+        done.send(()).unwrap();
+    };
+    let map = AssertUnwindSafe(|| pool(2).map(2, Vec::from_iter(0..100), work));
+    assert!(catch_unwind(map).is_err());
+    assert_eq!(all_done.try_iter().count(), 99);
+}
+
+#[tokio::test]
+async fn no_further_item_begins_after_the_future_is_dropped() {
+    let [ours, theirs] = Side::pair();
+    let (done, all_done) = channel();
+    let items = vec![Some(theirs), None];
+    let mut future = Box::pin(in_parallel(once(()), items, move |side| {
+        if let Some(side) = side {
+            side.meet();
+            side.meet();
+        }
+        done.send(()).unwrap();
+    }));
+    let polled = future
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()));
+    assert!(polled.is_pending());
+    ours.meet();
+    drop(future);
+    ours.meet();
+    assert_eq!(all_done.recv_timeout(LIMIT), Ok(()));
+    assert_eq!(
+        all_done.recv_timeout(LIMIT),
+        Err(RecvTimeoutError::Disconnected)
+    );
+}
+
+#[tokio::test]
+async fn an_async_task_can_use_a_pool_and_drop_it() {
+    let name = || thread::current().name().map(str::to_owned);
+    assert_eq!(pool(1).run(name).await.flatten().as_deref(), Some("test"));
+}
