@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use chronik_types::clock::now_ms;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -43,10 +44,6 @@ pub fn duration(duration: Duration) -> String {
 
 pub fn time(millis: i64) -> String {
     Timestamp::from_second(millis / 1_000).map_or("-".to_owned(), |time| time.to_string())
-}
-
-pub fn now_ms() -> i64 {
-    Timestamp::now().as_millisecond()
 }
 
 /// Like `time`, with the milliseconds if there are any.

@@ -5,6 +5,7 @@
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use chronik_types::clock::now_ms;
 use clap::Args;
 use console::style;
 
@@ -85,7 +86,7 @@ impl Watch<'_> {
         let failure = (self.command)().await.err();
         Frame {
             text: captured.take().unwrap_or_default(),
-            time_ms: units::now_ms(),
+            time_ms: now_ms(),
             failure,
         }
     }

@@ -116,6 +116,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "service",
             "telemetry",
             "tls",
+            "types",
         ],
     ),
     ("fuzz", &[]),

@@ -6,14 +6,15 @@
 use std::path::Path;
 
 use chronik_telemetry::build::version_and_commit;
+use chronik_types::clock::now_ms;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
 
 use crate::output::{self, counted};
 use crate::private_file::Draft;
+use crate::progress;
 use crate::rest::{RestClient, RestError, path_segment};
-use crate::{progress, units};
 
 /// Below `/v1/`. Each becomes a file of the same name.
 const ROUTES: [&str; 18] = [
@@ -45,7 +46,7 @@ pub async fn save(client: &RestClient, report: &Value, path: &Path) -> anyhow::R
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
         header.set_mode(0o600);
-        header.set_mtime(units::now_ms().unsigned_abs() / 1_000);
+        header.set_mtime(now_ms().unsigned_abs() / 1_000);
         archive.append_data(
             &mut header,
             format!("chronik-bundle/{name}"),
