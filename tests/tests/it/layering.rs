@@ -261,32 +261,15 @@ fn code_of(module: &Path) -> Vec<(PathBuf, String)> {
     files
 }
 
-/// Whether the code has a path to this top-level module, alone or in braces.
-fn imports(code: &str, module: &str) -> bool {
-    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
-    let mut paths = ["crate::", "super::"]
-        .into_iter()
-        .flat_map(|root| code.split(root).skip(1));
-    paths.any(|path| {
-        let statement = path.split(';').next().unwrap_or(path);
-        let mut words = statement.split(is_separator);
-        if path.starts_with('{') {
-            words.any(|word| word == module)
-        } else {
-            words.next() == Some(module)
-        }
-    })
-}
-
 #[test]
 fn no_layer_of_the_broker_imports_a_higher_one() {
-    assert!(imports("use crate::peers::Peers;", "peers"));
-    assert!(imports("use crate::{blocking, peers};", "peers"));
     for (index, layer) in BROKER_LAYERS.iter().enumerate() {
         for (path, code) in code_of(&project_root().join("broker/src").join(layer)) {
+            // Inline tests are a level deeper than their file, so any path through `super` counts.
+            let imported = imports::names_in_root(&code, 1);
             for higher in &BROKER_LAYERS[index + 1..] {
                 assert!(
-                    !imports(&code, higher),
+                    !imported.contains(*higher),
                     "{} must not import {higher}",
                     path.display()
                 );

@@ -78,13 +78,22 @@ fn sources_of_names(root: &str, code_of_modules: &BTreeMap<String, String>) -> G
         }
     };
     for item in items(root) {
-        let mut names = words(&item).filter(|word| !["pub", "crate", "self"].contains(word));
-        if names.next() == Some("use") {
-            let from = names.next().unwrap_or_default();
-            names.for_each(|name| add(name, from));
-            if let Some(code) = code_of_modules.get(from).filter(|_| item.contains("::*")) {
-                let public = code.lines().filter(|line| line.starts_with("pub"));
-                public.filter_map(name_of).for_each(|name| add(name, from));
+        let is_name = |word: &&str| !["pub", "crate", "self"].contains(word);
+        if words(&item).find(is_name) == Some("use") {
+            let (_, tree) = item.split_once("use ").expect("formatted code");
+            for path in paths(
+                tree.trim_start_matches("crate::")
+                    .trim_start_matches("self::"),
+            ) {
+                let from = words(path).find(is_name).unwrap_or_default();
+                let names = path
+                    .split(',')
+                    .filter_map(|leaf| words(leaf).filter(is_name).last());
+                names.for_each(|name| add(name, from));
+                if let Some(code) = code_of_modules.get(from).filter(|_| path.contains('*')) {
+                    let public = code.lines().filter(|line| line.starts_with("pub"));
+                    public.filter_map(name_of).for_each(|name| add(name, from));
+                }
             }
         } else if let Some(name) = name_of(&item) {
             // A variable may have the name of a module.
@@ -156,23 +165,30 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     parts.filter(|word| !word.is_empty())
 }
 
-/// The names in the crate's root with which paths begin, in a module that is `depth` levels below the root.
-fn names_in_root(code: &str, depth: usize) -> BTreeSet<String> {
-    let up = "super::".repeat(depth);
-    let mut firsts = Vec::new();
-    for path in code.split("crate::").skip(1).chain(code.split(&up).skip(1)) {
-        firsts.push(path);
-        let mut open = 0;
-        for (at, c) in path.char_indices() {
-            open += i32::from(c == '{') - i32::from(c == '}');
-            if open <= 0 {
-                break;
-            }
-            if open == 1 && c == ',' {
-                firsts.push(path[at..].split('}').next().unwrap_or_default());
-            }
+/// The paths in the braces with which `text` begins, or else `text` itself.
+fn paths(text: &str) -> Vec<&str> {
+    if !text.starts_with('{') {
+        return vec![text];
+    }
+    let (mut paths, mut open, mut start) = (Vec::new(), 0, 1);
+    for (at, c) in text.char_indices() {
+        open += i32::from(c == '{') - i32::from(c == '}');
+        if open == 0 || (open == 1 && c == ',') {
+            paths.push(&text[start..at]);
+            start = at + 1;
+        }
+        if open == 0 {
+            break;
         }
     }
+    paths
+}
+
+/// The names in the crate's root with which paths begin, in a module that is `depth` levels below the root.
+pub fn names_in_root(code: &str, depth: usize) -> BTreeSet<String> {
+    let up = "super::".repeat(depth);
+    let below_root = code.split("crate::").skip(1).chain(code.split(&up).skip(1));
+    let mut firsts = Vec::from_iter(below_root.flat_map(paths));
     // A macro can make a path of any type that its file names.
     if code.contains("crate::$") {
         firsts.extend(words(code).filter(|word| word.starts_with(char::is_uppercase)));
@@ -188,6 +204,7 @@ fn imports_are_found_in_every_form_and_circles_among_them() {
     let names = names_in_root(&product_code(text), 2);
     assert_eq!(Vec::from_iter(names), ["a", "b", "c", "d"]);
     assert!(names_in_root("impl Body for crate::$name {}\nbodies! { Item }", 1).contains("Item"));
+    assert!(names_in_root("use super::super::{a, b};", 1).contains("b"));
 
     let edges = [("a", "b"), ("b", "c"), ("c", "b")];
     let graph =
@@ -201,6 +218,10 @@ fn circles_through_the_root_of_a_crate_are_found() {
         ("pub use b::Item;\n", &["a", "b"][..]),
         ("pub use self::b::Item;\n", &["a", "b"]),
         ("pub struct Item(fn(b::Part));\n", &["a", "b"]),
+        ("pub use {a::{X, Y}, b::Item};\n", &["a", "b"]),
+        ("pub use crate::{a::X, b::{Item, Part}};\n", &["a", "b"]),
+        ("pub use b::Part as Item;\n", &["a", "b"]),
+        ("pub use b::Item as Other;\npub struct Item;\n", &[]),
         ("pub use b::*;\n", &["a", "b"]),
         (
             "use b::Part;\npub struct Item {\n    part: Part,\n}\n",
