@@ -158,15 +158,6 @@ mod tests {
     fn a_level_for_the_broker_applies_to_coordinators_without_their_own() {
         for (filter, directive) in [
             ("chronik_broker=debug", "chronik_coordinator=debug"),
-            ("chronik_telemetry::tls=debug", "chronik_service::tls=debug"),
-            (
-                "chronik_client::session=debug",
-                "chronik_client::controller_client::session=debug",
-            ),
-            (
-                "chronik_broker::transactions::end=trace",
-                "chronik_coordinator::transactions::end=trace",
-            ),
             (
                 "chronik_coordinator=warn,chronik_broker=debug",
                 "chronik_coordinator=warn",
@@ -174,6 +165,16 @@ mod tests {
         ] {
             let parsed = parse(filter).unwrap().to_string();
             assert!(parsed.contains(directive), "{filter}: {parsed}");
+        }
+    }
+
+    #[test]
+    fn a_level_for_the_old_name_of_a_module_applies_to_its_new_name() {
+        for (old, new) in MOVED {
+            for rest in ["=debug", "::part=trace"] {
+                let parsed = parse(&format!("{old}{rest}")).unwrap().to_string();
+                assert!(parsed.contains(&format!("{new}{rest}")), "{old}: {parsed}");
+            }
         }
     }
 
