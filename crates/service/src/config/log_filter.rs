@@ -170,10 +170,27 @@ mod tests {
 
     #[test]
     fn a_level_for_the_old_name_of_a_module_applies_to_its_new_name() {
-        for (old, new) in MOVED {
+        for (old, new) in [
+            ("telemetry", "service"),
+            ("broker::consumer_group", "coordinator::consumer_group"),
+            ("broker::coordinator", "coordinator::runtime"),
+            ("broker::transactions", "coordinator::transactions"),
+            (
+                "client::image_saver",
+                "client::controller_client::image_saver",
+            ),
+            (
+                "client::image_watch",
+                "client::controller_client::image_watch",
+            ),
+            ("client::session", "client::controller_client::session"),
+        ] {
             for rest in ["=debug", "::part=trace"] {
-                let parsed = parse(&format!("{old}{rest}")).unwrap().to_string();
-                assert!(parsed.contains(&format!("{new}{rest}")), "{old}: {parsed}");
+                let parsed = parse(&format!("chronik_{old}{rest}")).unwrap().to_string();
+                assert!(
+                    parsed.contains(&format!("chronik_{new}{rest}")),
+                    "{old}: {parsed}"
+                );
             }
         }
     }

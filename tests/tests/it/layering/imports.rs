@@ -187,7 +187,8 @@ fn paths(text: &str) -> Vec<&str> {
 /// The names in the crate's root with which paths begin, in a module that is `depth` levels below the root.
 pub fn names_in_root(code: &str, depth: usize) -> BTreeSet<String> {
     let up = "super::".repeat(depth);
-    let below_root = code.split("crate::").skip(1).chain(code.split(&up).skip(1));
+    let roots = code.match_indices("crate::").chain(code.match_indices(&up));
+    let below_root = roots.map(|(at, root)| &code[at + root.len()..]);
     let mut firsts = Vec::from_iter(below_root.flat_map(paths));
     // A macro can make a path of any type that its file names.
     if code.contains("crate::$") {
@@ -204,7 +205,7 @@ fn imports_are_found_in_every_form_and_circles_among_them() {
     let names = names_in_root(&product_code(text), 2);
     assert_eq!(Vec::from_iter(names), ["a", "b", "c", "d"]);
     assert!(names_in_root("impl Body for crate::$name {}\nbodies! { Item }", 1).contains("Item"));
-    assert!(names_in_root("use super::super::{a, b};", 1).contains("b"));
+    assert!(names_in_root("use super::super::{super::a, b};", 1).contains("b"));
 
     let edges = [("a", "b"), ("b", "c"), ("c", "b")];
     let graph =
