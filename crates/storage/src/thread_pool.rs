@@ -7,6 +7,7 @@ use std::iter::from_fn;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -68,7 +69,9 @@ impl ThreadPool {
                 }
             })
             .build()?;
-        // If the system refuses a thread later, this one takes its work. Without any thread, tokio would panic then.
+        // Tokio panics if the system refuses a pool's first thread. A trial reports a lack of threads as an error.
+        let _ = thread::Builder::new().spawn(|| {})?.join();
+        // If the system refuses a thread later, this one takes its work.
         runtime.spawn_blocking(|| {});
         Ok(ThreadPool {
             runtime: Some(runtime),

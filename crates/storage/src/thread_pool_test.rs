@@ -113,3 +113,44 @@ async fn an_async_task_can_use_a_pool_and_drop_it() {
     let name = || thread::current().name().map(str::to_owned);
     assert_eq!(pool(1).run(name).await.flatten().as_deref(), Some("test"));
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn threads_have_the_priority_of_their_pool() {
+    use crate::{Priority, set_priority};
+
+    fn nice() -> String {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.split(' ').nth(18).unwrap().to_owned()
+    }
+    let expected = thread::spawn(|| {
+        set_priority(Priority::Last);
+        nice()
+    });
+    let pool = ThreadPool::new("test", 1, Some(Priority::Last)).unwrap();
+    assert_eq!(pool.run(nice).await.unwrap(), expected.join().unwrap());
+}
+
+/// Runs itself again, in a process whose address space has room for only a few stacks.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_lack_of_threads_is_an_error_for_a_new_pool_and_stops_no_other() {
+    const IS_LIMITED: &str = "CHRONIK_TEST_THREADS_ARE_LIMITED";
+    if std::env::var_os(IS_LIMITED).is_some() {
+        let pools = (0..20).map_while(|_| ThreadPool::new("test", 4, None).ok());
+        let pools = Vec::from_iter(pools);
+        assert!(pools.len() < 20);
+        assert_eq!(pools[0].map(4, vec![1, 2, 3, 4], |n| n * 2), [2, 4, 6, 8]);
+        return;
+    }
+    let output = std::process::Command::new("sh")
+        .args(["-c", "ulimit -v 4194304 && exec \"$0\" a_lack_of_threads"])
+        .arg(std::env::current_exe().unwrap())
+        .env(IS_LIMITED, "1")
+        .env("RUST_MIN_STACK", (512 << 20).to_string())
+        .env("MALLOC_ARENA_MAX", "1")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{output:?}");
+}
