@@ -1,3 +1,5 @@
+//! Tests of parallel work: its order, errors, cancellation, priority, and a lack of threads.
+
 use std::iter::once;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
