@@ -62,7 +62,7 @@ pub use error::{Damage, OpenError, StorageError};
 pub use folders::{Folder, Folders};
 pub use format::Format;
 pub use manifest::{LogManifest, ManifestSegment, SegmentFile};
-pub use pace::{Priority, set_priority};
+pub use pace::Priority;
 pub use partition_log::{
     AbortedTransaction, DamageChanges, Held, Located, PartitionLog, SegmentState, SegmentSummary,
     Transactions, single_batches,

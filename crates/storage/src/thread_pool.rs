@@ -69,7 +69,8 @@ impl ThreadPool {
                 }
             })
             .build()?;
-        // Tokio panics if the system refuses a pool's first thread. A trial reports a lack of threads as an error.
+        // Tokio panics if the system refuses a pool's first thread. A trial reports a lack of threads as an error,
+        // unless another thread takes the last free place in between.
         let _ = thread::Builder::new().spawn(|| {})?.join();
         // If the system refuses a thread later, this one takes its work.
         runtime.spawn_blocking(|| {});

@@ -2,10 +2,13 @@
 
 use std::iter::once;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
+
+use tokio::runtime::Builder;
 
 use crate::error::StorageError;
 use crate::thread_pool::{ThreadPool, in_parallel};
@@ -18,6 +21,12 @@ const FULL: StorageError = StorageError::Full {
 
 fn pool(threads_max: usize) -> ThreadPool {
     ThreadPool::new("test", threads_max, None).unwrap()
+}
+
+fn is_pending(future: Pin<&mut impl Future>) -> bool {
+    future
+        .poll(&mut Context::from_waker(Waker::noop()))
+        .is_pending()
 }
 
 /// One side of a meeting of two threads.
@@ -73,15 +82,31 @@ fn a_lack_of_room_hides_no_other_error_and_no_further_item_begins() {
 }
 
 #[test]
-fn a_panic_reaches_the_caller_after_the_other_items() {
-    let (done, all_done) = channel();
-    let work = move |number| {
-        assert_ne!(number, 0);
-        done.send(()).unwrap();
-    };
+fn a_panic_reaches_the_caller() {
+    let work = |number| assert_ne!(number, 0);
     let map = AssertUnwindSafe(|| pool(2).map(2, Vec::from_iter(0..100), work));
     assert!(catch_unwind(map).is_err());
-    assert_eq!(all_done.try_iter().count(), 99);
+}
+
+#[test]
+fn a_panic_is_reported_only_after_the_other_items_have_ended() {
+    // With one thread, the task that panics has ended before the second one begins.
+    let runtime = Builder::new_current_thread()
+        .max_blocking_threads(1)
+        .build()
+        .unwrap();
+    let _entered = runtime.enter();
+    let [ours, theirs] = Side::pair();
+    let mut future = Box::pin(in_parallel(0..2, vec![None, Some(theirs)], |side| {
+        let side = side.expect("the first item panics");
+        side.meet();
+        side.meet();
+    }));
+    for _ in 0..2 {
+        assert!(is_pending(future.as_mut()));
+        ours.meet();
+    }
+    assert!(runtime.block_on(future).unwrap_err().is_panic());
 }
 
 #[tokio::test]
@@ -96,10 +121,7 @@ async fn no_further_item_begins_after_the_future_is_dropped() {
         }
         done.send(()).unwrap();
     }));
-    let polled = future
-        .as_mut()
-        .poll(&mut Context::from_waker(Waker::noop()));
-    assert!(polled.is_pending());
+    assert!(is_pending(future.as_mut()));
     ours.meet();
     drop(future);
     ours.meet();
@@ -119,7 +141,7 @@ async fn an_async_task_can_use_a_pool_and_drop_it() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn threads_have_the_priority_of_their_pool() {
-    use crate::{Priority, set_priority};
+    use crate::pace::{Priority, set_priority};
 
     fn nice() -> String {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
