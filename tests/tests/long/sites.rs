@@ -12,6 +12,7 @@ use chronik_tests::probe::{self, Ack, now};
 use chronik_tests::process::Talking;
 use chronik_tests::tools::{kcat, run_ok, words};
 use chronik_tests::wait::{holds, measure_over, wait_for};
+use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -107,6 +108,14 @@ impl Sites {
                     .collect(),
             )
         })
+    }
+
+    fn wait_until_led_by(&self, broker: i64) {
+        wait_for(&format!("broker {broker} to lead"), DEADLINE, || {
+            let partitions = self.fleet.rest().partitions("probed")?;
+            let leads = partitions.iter().all(|one| one.leader == Some(broker));
+            holds(leads, format!("{partitions:?}"))
+        });
     }
 
     /// Returns the longest write until each partition has acknowledged one that began well after the cut. The cut
@@ -225,13 +234,16 @@ fn lose_a_site(round_trip_ms: u64) {
         ));
         watch(what, pause.as_secs_f64(), 5.0);
     }
-    wait_for("the second site of the list to lead", DEADLINE, || {
-        let partitions = sites.fleet.rest().partitions("probed")?;
-        holds(
-            partitions.iter().all(|one| one.leader == Some(2)),
-            format!("{partitions:?}"),
-        )
-    });
+    sites.wait_until_led_by(2);
+    // Site 1 seldom wins the election, so a drain makes it lead. It must hand over to the better site afterwards.
+    for (method, body, leader) in [
+        (Method::POST, Some(&json!({})), 1),
+        (Method::DELETE, None, 2),
+    ] {
+        let answer = sites.fleet.rest().ask(method, "/v1/brokers/2/drain", body);
+        assert_eq!(answer.expect("a controller answers").status, 200);
+        sites.wait_until_led_by(leader);
+    }
     // While the site is gone.
     sites.finish();
 }

@@ -9,6 +9,7 @@ use chronik_types::id::{BrokerId, TopicId};
 use super::at;
 use crate::command::WantedLeader;
 use crate::partition_state::preferred_leader;
+use crate::placement::policy::LeaderRacks;
 
 /// Leader changes to request, and requests to take back because they are no longer needed. `is_settled` says
 /// whether a broker has been live for long enough, and has caught up, to get leadership back.
@@ -19,12 +20,8 @@ pub fn wanted_leaders(
 ) -> Vec<WantedLeader> {
     let mut wanted = Vec::new();
     for &(topic_id, partition) in partitions {
-        let requested = partition.wanted_leader;
-        if requested.is_some_and(|id| is_needed(image, partition, id)) {
-            continue;
-        }
-        let leader = better_leader(image, partition, &is_settled);
-        if leader != requested {
+        let leader = wanted_leader(image, topic_id, partition, &is_settled);
+        if leader != partition.wanted_leader {
             wanted.push(WantedLeader {
                 at: at(topic_id, partition),
                 leader,
@@ -34,31 +31,46 @@ pub fn wanted_leaders(
     wanted
 }
 
-/// Whether a request for a leader still has a purpose. A drained broker hands over to another replica if the
-/// requested one cannot take over. From then on, only the preferred leader is still worth a change.
-fn is_needed(image: &ClusterImage, partition: &Partition, requested: BrokerId) -> bool {
-    let leader = partition.leader;
-    let has_to_change = leader.is_none_or(|leader| image.is_drained(leader));
-    let is_preferred = preferred_leader(partition) == Some(requested);
-    !image.is_drained(requested) && (has_to_change || is_preferred)
-}
-
-fn better_leader(
+/// A request stands for as long as it has a purpose, and no better leader is ready.
+fn wanted_leader(
     image: &ClusterImage,
+    topic_id: TopicId,
     partition: &Partition,
     is_settled: &impl Fn(BrokerId) -> bool,
 ) -> Option<BrokerId> {
-    let leader = partition.leader?;
-    let can_lead = |id: &BrokerId| {
-        let may_lead = image.is_live(*id) && !image.is_drained(*id);
-        may_lead && partition.isr.contains(id) && *id != leader
+    let requested = partition.wanted_leader.filter(|id| !image.is_drained(*id));
+    let Some(leader) = partition.leader else {
+        return requested;
     };
+    let can_lead =
+        |id: &BrokerId| image.is_live(*id) && !image.is_drained(*id) && partition.isr.contains(id);
     if image.is_drained(leader) {
         // During a move, the replicas that stay come first.
-        return partition.brokers().find(can_lead);
+        return requested.or_else(|| partition.brokers().find(can_lead));
     }
-    if !image.settings.leader_balance_enable {
-        return None;
-    }
-    preferred_leader(partition).filter(|id| can_lead(id) && is_settled(*id))
+    let is_ready =
+        |id: &BrokerId| image.settings.leader_balance_enable && can_lead(id) && is_settled(*id);
+    let racks = LeaderRacks::of(image, &image.topic(topic_id)?.configs);
+    better_leaders(image, partition, &racks, leader)
+        .find(|id| requested == Some(*id) || is_ready(id))
+}
+
+/// The replicas that should lead rather than `leader`, best first: the preferred leader, then those in better racks.
+/// Leadership only moves towards the front of the assignment, so it never goes back and forth.
+fn better_leaders(
+    image: &ClusterImage,
+    partition: &Partition,
+    racks: &LeaderRacks,
+    leader: BrokerId,
+) -> impl Iterator<Item = BrokerId> {
+    let rank = |id| {
+        racks.rank(
+            image
+                .brokers
+                .get(&id)
+                .and_then(|broker| broker.rack.as_deref()),
+        )
+    };
+    let in_front = partition.brokers().take_while(move |id| *id != leader);
+    in_front.filter(move |id| preferred_leader(partition) == Some(*id) || rank(*id) < rank(leader))
 }

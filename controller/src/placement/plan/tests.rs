@@ -3,10 +3,11 @@
 use chronik_types::cluster_image::{Drain, Reassignment, ReassignmentCause, Topic};
 use chronik_types::facts::Fact;
 use chronik_types::id::ReplicaId;
+use chronik_types::topic_config::LEADER_RACKS;
 
 use super::*;
 use crate::command::ReassignmentChange;
-use crate::testing::{broker_ids, broker_mut, image, partition_mut, topic_id};
+use crate::testing::{broker_ids, broker_mut, configs, image, partition_mut, topic_id, topic_mut};
 
 fn targets(moves: &[ReassignmentChange]) -> Vec<(i32, Vec<i32>)> {
     let ids = |target: &[BrokerId]| target.iter().map(|id| id.0).collect();
@@ -89,6 +90,86 @@ fn a_request_for_a_leader_is_taken_back_once_another_one_has_replaced_the_draine
     // Broker 2 could not take over. It would not be a better leader than broker 3.
     partition_mut(&mut image, 0).leader = Some(BrokerId(3));
     assert_eq!(requests(&image), [None]);
+}
+
+/// Brokers 1, 2 and 3 are in the racks `a`, `b` and `c`. Broker 1 is down, and broker 3 has won the election.
+fn without_first_rack(leader_racks: &str) -> ClusterImage {
+    let mut image = image(3, &[&[1, 2, 3]]);
+    for (id, rack) in (1..).zip(["a", "b", "c"]) {
+        broker_mut(&mut image, id).rack = Some(rack.to_owned());
+    }
+    topic_mut(&mut image).configs = configs(&[(LEADER_RACKS, leader_racks)]);
+    broker_mut(&mut image, 1).fenced = true;
+    partition_mut(&mut image, 0).leader = Some(BrokerId(3));
+    image
+}
+
+#[test]
+fn leadership_goes_to_the_next_rack_of_the_list_until_the_first_returns() {
+    let mut image = without_first_rack("a,b");
+    assert_eq!(requests(&image), [Some(BrokerId(2))]);
+    partition_mut(&mut image, 0).wanted_leader = Some(BrokerId(2));
+    assert_eq!(requests(&image), [], "the request stands");
+    broker_mut(&mut image, 1).fenced = false;
+    assert_eq!(requests(&image), [Some(BrokerId(1))]);
+}
+
+#[test]
+fn leadership_stays_unless_a_replica_in_a_better_rack_is_ready() {
+    for racks in ["", "a", "a,c,b"] {
+        assert_eq!(requests(&without_first_rack(racks)), [], "{racks}");
+    }
+    let obstacles: [fn(&mut ClusterImage); 4] = [
+        |image| partition_mut(image, 0).isr = broker_ids(&[3]),
+        |image| broker_mut(image, 2).drain = Drain::Leaders,
+        |image| broker_mut(image, 3).rack = Some("b".to_owned()),
+        |image| image.settings.leader_balance_enable = false,
+    ];
+    for (number, obstacle) in obstacles.into_iter().enumerate() {
+        let mut image = without_first_rack("a,b");
+        obstacle(&mut image);
+        assert_eq!(requests(&image), [], "obstacle {number}");
+    }
+    let image = without_first_rack("a,b");
+    assert_eq!(wanted_leaders(&image, &partitions(&image), |_| false), []);
+}
+
+#[test]
+fn a_request_for_a_better_rack_is_taken_back_when_the_list_is_removed() {
+    let mut image = without_first_rack("");
+    partition_mut(&mut image, 0).wanted_leader = Some(BrokerId(2));
+    assert_eq!(requests(&image), [None]);
+}
+
+#[test]
+fn an_operators_request_for_the_preferred_leader_stands_before_it_has_settled() {
+    let mut image = without_first_rack("a,b");
+    broker_mut(&mut image, 1).fenced = false;
+    partition_mut(&mut image, 0).wanted_leader = Some(BrokerId(1));
+    for is_enabled in [true, false] {
+        image.settings.leader_balance_enable = is_enabled;
+        let wanted = wanted_leaders(&image, &partitions(&image), |id| id != BrokerId(1));
+        assert_eq!(wanted, []);
+    }
+}
+
+#[test]
+fn during_a_move_a_leaving_replica_in_a_better_rack_takes_over_only_from_another_leaving_one() {
+    let mut image = without_first_rack("a,b");
+    request_move(&mut image, 0, &[1], ReassignmentCause::Request, true);
+    assert_eq!(requests(&image), [Some(BrokerId(2))]);
+    // An active move puts its target first.
+    request_move(&mut image, 0, &[1, 3], ReassignmentCause::Request, true);
+    partition_mut(&mut image, 0).replicas.swap(1, 2);
+    assert_eq!(requests(&image), []);
+}
+
+#[test]
+fn the_preferred_leader_stays_even_in_a_worse_rack() {
+    let mut image = without_first_rack("c,b");
+    broker_mut(&mut image, 1).fenced = false;
+    partition_mut(&mut image, 0).leader = Some(BrokerId(1));
+    assert_eq!(requests(&image), []);
 }
 
 #[test]
