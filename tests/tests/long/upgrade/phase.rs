@@ -12,6 +12,8 @@ const PAUSE_GOAL_SECONDS: f64 = 1.0;
 /// A member that vanishes is removed after its session timeout of 6 s. The others notice that with their next
 /// heartbeat, and a pause of the coordinator may delay both.
 const REMOVAL_SECONDS: f64 = 10.0;
+/// A new member reaches its coordinator within the longest pause that is allowed.
+const JOIN_SECONDS: f64 = 3.0;
 
 #[derive(Default)]
 pub struct Phase {
@@ -134,10 +136,29 @@ struct Protocols {
     /// The members that use the consumer protocol, and those of them that still run.
     consumers: HashSet<u32>,
     running: HashSet<u32>,
-    /// When the last of them stopped, after which the group becomes classic.
-    last_gone_at: Option<f64>,
-    /// The classic members that have had their one error since then.
+    /// The first of them has started. The joins that wait get REBALANCE_IN_PROGRESS, as in Apache Kafka
+    /// (`GroupMetadataManager.convertToConsumerGroup`).
+    to_consumer: Conversion,
+    /// The last of them has stopped. A classic group has one generation, so a member with an earlier epoch gets
+    /// ILLEGAL_GENERATION, as in Apache Kafka (`ClassicGroup.fromConsumerGroup`).
+    to_classic: Conversion,
+}
+
+/// The group's latest change to one of the protocols.
+#[derive(Default)]
+struct Conversion {
+    ends_at: f64,
+    /// The classic members that have had their one error.
     explained: HashSet<u32>,
+}
+
+impl Conversion {
+    fn until(ends_at: f64) -> Self {
+        Self {
+            ends_at,
+            explained: HashSet::new(),
+        }
+    }
 }
 
 impl Protocols {
@@ -147,29 +168,33 @@ impl Protocols {
                 if let Some(reader) = what.strip_prefix("consumer protocol: ") {
                     let reader: u32 = reader.parse().expect("a reader's number");
                     self.consumers.insert(reader);
+                    if self.running.is_empty() {
+                        self.to_consumer = Conversion::until(now + JOIN_SECONDS);
+                    }
                     self.running.insert(reader);
                 }
             }
             Event::Gone { reader } => {
                 let was_running = self.running.remove(reader);
                 if was_running && self.running.is_empty() {
-                    self.last_gone_at = Some(now);
-                    self.explained.clear();
+                    self.to_classic = Conversion::until(now + REMOVAL_SECONDS);
                 }
             }
             _ => {}
         }
     }
 
-    /// A group that becomes classic has one generation. A member with an earlier epoch gets ILLEGAL_GENERATION once,
-    /// and joins again. That needs no restart, and Apache Kafka does the same (`ClassicGroup.fromConsumerGroup`).
+    /// A conversion may cost each classic member one error, with or without a restart.
     fn explains(&mut self, reader: u32, why: &str, now: f64) -> bool {
-        why.starts_with("unable to join group session: ILLEGAL_GENERATION")
-            && !self.consumers.contains(&reader)
-            && self
-                .last_gone_at
-                .is_some_and(|at| now - at < REMOVAL_SECONDS)
-            && self.explained.insert(reader)
+        let error = why.strip_prefix("unable to join group session: ");
+        let conversion = match error.and_then(|error| error.split(':').next()) {
+            Some("REBALANCE_IN_PROGRESS") => &mut self.to_consumer,
+            Some("ILLEGAL_GENERATION") => &mut self.to_classic,
+            _ => return false,
+        };
+        !self.consumers.contains(&reader)
+            && now < conversion.ends_at
+            && conversion.explained.insert(reader)
     }
 }
 
@@ -180,4 +205,28 @@ impl Protocols {
 fn is_notice(why: &str) -> bool {
     (why.starts_with("unable to join group session") && why.contains(": unable to dial"))
         || (why.starts_with("topic checker-transacted-") && why.contains("lost records"))
+}
+
+#[test]
+fn a_conversion_explains_one_error_of_each_classic_member() {
+    const REBALANCE: &str = "unable to join group session: REBALANCE_IN_PROGRESS: text";
+    const GENERATION: &str = "unable to join group session: ILLEGAL_GENERATION: text";
+    let start = |reader: u32| Event::Note {
+        what: format!("consumer protocol: {reader}"),
+    };
+    let mut group = Protocols::default();
+    assert!(!group.explains(1, REBALANCE, 1.0));
+    group.follow(&start(8), 10.0);
+    assert!(!group.explains(1, GENERATION, 10.1));
+    assert!(group.explains(1, REBALANCE, 10.1));
+    assert!(!group.explains(1, REBALANCE, 10.2), "a second error");
+    assert!(!group.explains(8, REBALANCE, 10.2), "not a classic member");
+    group.follow(&start(9), 20.0);
+    assert!(!group.explains(2, REBALANCE, 20.1), "converted long ago");
+    for reader in [8, 9] {
+        assert!(!group.explains(1, GENERATION, 30.0));
+        group.follow(&Event::Gone { reader }, 30.0);
+    }
+    assert!(!group.explains(1, REBALANCE, 30.1));
+    assert!(group.explains(1, GENERATION, 30.1));
 }
