@@ -8,6 +8,7 @@
 pub mod combined;
 pub mod run;
 
+pub mod conversions;
 pub mod history;
 pub mod judge;
 

@@ -5,15 +5,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use chronik_tests::checker::conversions::Conversions;
 use chronik_tests::checker::history::{Event, Mode, Timed};
 use chronik_tests::figures::{Allowance, report};
 
 const PAUSE_GOAL_SECONDS: f64 = 1.0;
-/// A member that vanishes is removed after its session timeout of 6 s. The others notice that with their next
-/// heartbeat, and a pause of the coordinator may delay both.
-const REMOVAL_SECONDS: f64 = 10.0;
-/// A new member reaches its coordinator within the longest pause that is allowed.
-const JOIN_SECONDS: f64 = 3.0;
 
 #[derive(Default)]
 pub struct Phase {
@@ -43,10 +39,10 @@ impl Phase {
         };
         let (mut steady, mut unacked, mut unread) =
             (HashSet::new(), HashMap::new(), HashMap::new());
-        let mut protocols = Protocols::default();
+        let mut conversions = Conversions::new(Allowance::of_this_run().limit(PAUSE_GOAL_SECONDS));
         for timed in history {
             let now = seconds(timed);
-            protocols.follow(&timed.event, now);
+            conversions.follow(&timed.event, now);
             match &timed.event {
                 Event::Client {
                     client,
@@ -83,7 +79,7 @@ impl Phase {
                 }
                 Event::Error { reader, why } if during.contains(&now) => {
                     let line = format!("at {now:.3} s, reader {reader}: {why}");
-                    if is_notice(why) || protocols.explains(*reader, why, now) {
+                    if is_notice(why) || conversions.explains(*reader, why, now) {
                         phase.notices.push(line);
                     } else {
                         phase.errors.push(line);
@@ -130,74 +126,6 @@ impl Phase {
     }
 }
 
-/// The checker's members come and go with either protocol, so their group changes between the two.
-#[derive(Default)]
-struct Protocols {
-    /// The members that use the consumer protocol, and those of them that still run.
-    consumers: HashSet<u32>,
-    running: HashSet<u32>,
-    /// The first of them has started. The joins that wait get REBALANCE_IN_PROGRESS, as in Apache Kafka
-    /// (`GroupMetadataManager.convertToConsumerGroup`).
-    to_consumer: Conversion,
-    /// The last of them has stopped. A classic group has one generation, so a member with an earlier epoch gets
-    /// ILLEGAL_GENERATION, as in Apache Kafka (`ClassicGroup.fromConsumerGroup`).
-    to_classic: Conversion,
-}
-
-/// The group's latest change to one of the protocols.
-#[derive(Default)]
-struct Conversion {
-    ends_at: f64,
-    /// The classic members that have had their one error.
-    explained: HashSet<u32>,
-}
-
-impl Conversion {
-    fn until(ends_at: f64) -> Self {
-        Self {
-            ends_at,
-            explained: HashSet::new(),
-        }
-    }
-}
-
-impl Protocols {
-    fn follow(&mut self, event: &Event, now: f64) {
-        match event {
-            Event::Note { what } => {
-                if let Some(reader) = what.strip_prefix("consumer protocol: ") {
-                    let reader: u32 = reader.parse().expect("a reader's number");
-                    self.consumers.insert(reader);
-                    if self.running.is_empty() {
-                        self.to_consumer = Conversion::until(now + JOIN_SECONDS);
-                    }
-                    self.running.insert(reader);
-                }
-            }
-            Event::Gone { reader } => {
-                let was_running = self.running.remove(reader);
-                if was_running && self.running.is_empty() {
-                    self.to_classic = Conversion::until(now + REMOVAL_SECONDS);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// A conversion may cost each classic member one error, with or without a restart.
-    fn explains(&mut self, reader: u32, why: &str, now: f64) -> bool {
-        let error = why.strip_prefix("unable to join group session: ");
-        let conversion = match error.and_then(|error| error.split(':').next()) {
-            Some("REBALANCE_IN_PROGRESS") => &mut self.to_consumer,
-            Some("ILLEGAL_GENERATION") => &mut self.to_classic,
-            _ => return false,
-        };
-        !self.consumers.contains(&reader)
-            && now < conversion.ends_at
-            && conversion.explained.insert(reader)
-    }
-}
-
 /// Whether franz-go returns this from a poll, and then continues by itself:
 /// - A group member has dialled a gateway that is stopped.
 /// - A consumer has skipped aborted records of a new leader epoch. franz-go keeps the epoch of the last record that it
@@ -205,28 +133,4 @@ impl Protocols {
 fn is_notice(why: &str) -> bool {
     (why.starts_with("unable to join group session") && why.contains(": unable to dial"))
         || (why.starts_with("topic checker-transacted-") && why.contains("lost records"))
-}
-
-#[test]
-fn a_conversion_explains_one_error_of_each_classic_member() {
-    const REBALANCE: &str = "unable to join group session: REBALANCE_IN_PROGRESS: text";
-    const GENERATION: &str = "unable to join group session: ILLEGAL_GENERATION: text";
-    let start = |reader: u32| Event::Note {
-        what: format!("consumer protocol: {reader}"),
-    };
-    let mut group = Protocols::default();
-    assert!(!group.explains(1, REBALANCE, 1.0));
-    group.follow(&start(8), 10.0);
-    assert!(!group.explains(1, GENERATION, 10.1));
-    assert!(group.explains(1, REBALANCE, 10.1));
-    assert!(!group.explains(1, REBALANCE, 10.2), "a second error");
-    assert!(!group.explains(8, REBALANCE, 10.2), "not a classic member");
-    group.follow(&start(9), 20.0);
-    assert!(!group.explains(2, REBALANCE, 20.1), "converted long ago");
-    for reader in [8, 9] {
-        assert!(!group.explains(1, GENERATION, 30.0));
-        group.follow(&Event::Gone { reader }, 30.0);
-    }
-    assert!(!group.explains(1, REBALANCE, 30.1));
-    assert!(group.explains(1, GENERATION, 30.1));
 }

@@ -88,6 +88,22 @@ fn a_partition_that_a_classic_member_is_revoking_is_not_given_away_by_an_upgrade
 }
 
 #[test]
+fn only_a_join_that_waits_is_refused_by_an_upgrade() {
+    let mut c = classic(Coordinator::new());
+    let mut waiting = c.begin_join("other", false, &partitions(""));
+    assert!(waiting.try_recv().is_err(), "`old` has not joined again");
+    c.ask(joins("new")).unwrap();
+    let Ok(Reply::Join(Err(refused))) = waiting.try_recv() else {
+        panic!("the join was not refused");
+    };
+    assert_eq!(refused.error, GroupError::RebalanceInProgress);
+    for id in ["old", "other"] {
+        let reply = c.begin_join(id, true, &partitions("")).try_recv();
+        assert!(matches!(reply, Ok(Reply::Join(Ok(_)))), "{id}");
+    }
+}
+
+#[test]
 fn with_online_changes_off_only_empty_groups_change() {
     let mut c = classic(Coordinator::with(|config| {
         (config.online_upgrade, config.online_downgrade) = (false, false)
