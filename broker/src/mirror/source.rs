@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use chronik_kafka_client::{Client, Error, FetchSession, Metadata, TopicMetadata};
 use chronik_service::memory::Pool;
+use chronik_telemetry::log_limit::LogLimit;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -24,7 +25,6 @@ use crate::throttle::Throttle;
 
 /// Without errors, metadata is read this often.
 const METADATA_INTERVAL: Duration = Duration::from_secs(30);
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the tasks of one mirror share. It lives while the image has the mirror.
 pub struct Source {
@@ -36,7 +36,7 @@ pub struct Source {
     partitions: Mutex<Vec<Arc<Led>>>,
     fetcher_count: AtomicUsize,
     needs_metadata: Notify,
-    logged_at: Mutex<Option<Instant>>,
+    log_limit: LogLimit<60>,
 }
 
 /// By the id and address of the source's broker. Brokers of Chronik may share an address.
@@ -52,7 +52,7 @@ impl Source {
             partitions: Mutex::default(),
             fetcher_count: AtomicUsize::new(0),
             needs_metadata: Notify::new(),
-            logged_at: Mutex::default(),
+            log_limit: LogLimit::default(),
         }
     }
 
@@ -86,9 +86,7 @@ impl Source {
         led.progress.lock().postpone(problem.to_string(), now);
         self.counters.fetch_errors.inc();
         self.needs_metadata.notify_one();
-        let mut logged_at = self.logged_at.lock();
-        if logged_at.is_none_or(|at| now - at >= LOG_INTERVAL) {
-            *logged_at = Some(now);
+        if self.log_limit.is_due() {
             let (mirror, partition) = (&led.assigned.mirror, led.replica.log().name());
             info!(%mirror, %partition, %problem, "mirror cannot fetch, will retry");
         }

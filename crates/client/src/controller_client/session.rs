@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1::sessions_client::SessionsClient;
-use chronik_telemetry::log_limit::Reminder;
+use chronik_telemetry::log_limit::{LogLimit, Reminder};
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 use tracing::{error, info, warn};
@@ -23,8 +23,6 @@ use crate::{CALL_TIMEOUT, RETRY_MAX, RETRY_MIN};
 const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
 /// A heartbeat without an answer by then goes to the next controller, before the session expires.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// Time between two log lines while the member cannot register.
-const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Marks the refusal of a process that has run at the same time as the registered one.
 const CLONE_HEADER: &str = "chronik-clone";
 /// In a broker's registration: the epoch of the last session of the same process.
@@ -212,7 +210,7 @@ pub fn number_in<T>(request: &Request<T>, header: &'static str) -> Result<u64, S
 async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Session, Duration) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let other_cluster = Reminder::default();
-    let mut last_log: Option<Instant> = None;
+    let unregistered = LogLimit::<5>::default();
     loop {
         client.inner.place.progress().await;
         let ours = client.cluster_id();
@@ -243,8 +241,7 @@ async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Sessi
             }
             Err(status) => {
                 // Log the first failure, then one every few seconds: controllers may start last.
-                if last_log.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
-                    last_log = Some(Instant::now());
+                if unregistered.is_due() {
                     info!(code = ?status.code(), error = status.message(), "not registered with the controllers yet");
                 }
             }

@@ -8,6 +8,7 @@ use std::ffi::c_long;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
+use chronik_telemetry::log_limit::LogLimit;
 use tracing::warn;
 
 use super::{Budget, MIB, peak_max_bytes};
@@ -16,7 +17,6 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The next check is due when the process could have reached its budget at this rate.
 const GROWTH_BYTES_PER_MS: usize = MIB / 2;
-const WARN_INTERVAL: Duration = Duration::from_secs(600);
 /// mimalloc's `mi_option_purge_delay`, for which its bindings have no name.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
@@ -33,7 +33,7 @@ pub fn watch(budget: Budget) -> Sender<()> {
     let run = move || {
         let resident = || chronik_os::resident_bytes().unwrap_or(0);
         let budget_bytes = budget.bytes();
-        let (mut released, mut warn_from) = (Instant::now(), Instant::now());
+        let (mut released, warnings) = (Instant::now(), LogLimit::<600>::default());
         let mut interval = INTERVAL_MIN;
         while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
             let (now, mut resident_bytes) = (Instant::now(), resident());
@@ -42,8 +42,9 @@ pub fn watch(budget: Budget) -> Sender<()> {
                 keep_small_pages_for(KEPT_FOR);
                 (released, resident_bytes) = (now, resident());
             }
-            if resident_bytes as u64 > peak_max_bytes(budget_bytes as u64) && now >= warn_from {
-                warn_from = now + WARN_INTERVAL;
+            if resident_bytes as u64 > peak_max_bytes(budget_bytes as u64)
+                && warnings.admit(now).is_some()
+            {
                 warn!(
                     resident_bytes,
                     budget_bytes, "the process uses over 1.25 times its memory budget"
