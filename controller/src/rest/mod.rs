@@ -48,7 +48,6 @@ use chronik_security::change::{Actor, Batch, Change, Done, Via};
 use chronik_service::http::Health;
 use chronik_types::cluster_image::ClusterImage;
 use prometheus_client::registry::Registry;
-use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::admin::service::AdminRpc;
@@ -115,7 +114,8 @@ impl Api {
 }
 
 /// What `/openapi.json` answers.
-pub fn description() -> Value {
+#[cfg(feature = "testing")]
+pub fn description() -> serde_json::Value {
     let (_, _, document) = routes::all();
     document
 }

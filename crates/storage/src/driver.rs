@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::error::StorageError;
 use crate::flusher::{Clear, Flusher, finish_deletions};
+use crate::partition_log::signals::{DrivenFlusher, Work};
 use crate::wal::queue::Abandon;
 use crate::wal::writer::WalWriter;
 
@@ -76,5 +77,23 @@ impl Driver {
         flusher.core.wal.close();
         flusher.end_checkpoint()?;
         flusher.close()
+    }
+}
+
+impl DrivenFlusher for Flusher {
+    fn step(&mut self) -> bool {
+        let work = self.core.signals.try_next();
+        // A checkpoint ends last, so that flushes run during it, as they do with threads.
+        match work.or(self.under_way.as_ref().map(|_| Work::EndCheckpoint)) {
+            None | Some(Work::Stop) => false,
+            Some(work) => {
+                self.work(work);
+                true
+            }
+        }
+    }
+
+    fn announce_files(&self) -> Result<(), StorageError> {
+        self.writer.announce_files()
     }
 }

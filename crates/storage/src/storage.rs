@@ -406,6 +406,7 @@ impl Owner {
                 core: core.clone(),
                 wal_files: wal_files.clone(),
                 disk: disk.clone(),
+                #[cfg(feature = "testing")]
                 driven_wal: None,
             },
             core: core.clone(),

@@ -4,6 +4,7 @@
 //! librdkafka checks for them before it compresses, and answered with UNSUPPORTED_VERSION.
 
 use super::messages as m;
+#[cfg(any(test, feature = "testing"))]
 use super::rights::{self, Right};
 
 /// Passes the table of all APIs to another macro. A row has
@@ -244,6 +245,7 @@ macro_rules! define {
             }
 
             /// The rights that ACLs have to give, each with a remark unless it is always needed.
+            #[cfg(any(test, feature = "testing"))]
             pub const fn rights(self) -> &'static [(Right, &'static str)] {
                 match self {
                     $(Api::$name => &[$((rights::$first, ""),)* $($((rights::$later, concat!($($when)?))),*)?]),*
@@ -251,6 +253,7 @@ macro_rules! define {
             }
 
             /// What is different from Apache Kafka. Empty: nothing that a client or operator notices.
+            #[cfg(feature = "testing")]
             pub const fn difference(self) -> &'static str {
                 match self { $(Api::$name => $difference),* }
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use chronik_types::id::RaftGroupId;
+#[cfg(feature = "testing")]
 use parking_lot::Mutex;
 
 use crate::disk::Disk;
@@ -14,6 +15,7 @@ use crate::memory::size_of;
 use crate::partition_log::core::Core;
 use crate::partition_log::state::LogState;
 use crate::wal::queue::Item;
+#[cfg(feature = "testing")]
 use crate::wal::writer::WalWriter;
 use crate::wal::{Done, Record, WalFiles, Written};
 
@@ -29,6 +31,7 @@ pub struct LogWriter {
     pub wal_files: Arc<WalFiles>,
     pub disk: Arc<dyn Disk>,
     /// The WAL writer, if it has no thread of its own. It then runs whenever the flusher waits for the WAL.
+    #[cfg(feature = "testing")]
     pub driven_wal: Option<Arc<Mutex<WalWriter>>>,
 }
 
@@ -82,6 +85,7 @@ impl LogWriter {
     }
 
     pub(super) fn wait_for(&self, answer: Answer) -> Result<Written, StorageError> {
+        #[cfg(feature = "testing")]
         if let Some(wal) = &self.driven_wal {
             while wal.lock().step() {}
         }

@@ -33,7 +33,7 @@ use crate::counters::Counters;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition_log::core::{Core, Logs};
-use crate::partition_log::signals::{DrivenFlusher, Reply, Work};
+use crate::partition_log::signals::{Reply, Work};
 use crate::thread_pool::ThreadPool;
 use crate::wal::WalFiles;
 
@@ -82,20 +82,7 @@ impl Flusher {
         }
     }
 
-    /// One round of `run` without waiting. Returns false if there was nothing to do.
-    pub fn step(&mut self) -> bool {
-        let work = self.core.signals.try_next();
-        // A checkpoint ends last, so that flushes run during it, as they do with threads.
-        match work.or(self.under_way.as_ref().map(|_| Work::EndCheckpoint)) {
-            None | Some(Work::Stop) => false,
-            Some(work) => {
-                self.work(work);
-                true
-            }
-        }
-    }
-
-    fn work(&mut self, work: Work) {
+    pub fn work(&mut self, work: Work) {
         let (result, reply) = match work {
             Work::Delete(groups, reply) => (self.delete(&groups), Some(reply)),
             Work::Close(reply) => (self.close(), Some(reply)),
@@ -158,15 +145,5 @@ impl Flusher {
             tracing::warn!(%error, "cannot prepare a spare WAL file; writes will be slower");
         }
         Ok(())
-    }
-}
-
-impl DrivenFlusher for Flusher {
-    fn step(&mut self) -> bool {
-        Flusher::step(self)
-    }
-
-    fn announce_files(&self) -> Result<(), StorageError> {
-        self.writer.announce_files()
     }
 }

@@ -138,6 +138,7 @@ impl Core {
         if self.has_announced_files.load(Ordering::Acquire) {
             return Ok(());
         }
+        #[cfg(feature = "testing")]
         if let Some(flusher) = self.signals.driven() {
             return flusher.lock().announce_files();
         }

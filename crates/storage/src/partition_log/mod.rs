@@ -411,12 +411,14 @@ impl PartitionLog {
 
     /// Log end offset after entry `index`. Of the purged entries, only the last one is known. May
     /// read the disk.
+    #[cfg(feature = "testing")]
     pub fn offset_at(&self, index: u64) -> Result<Option<Offset>, StorageError> {
         self.log.offset_at(index)
     }
 
     /// Index of the entry that holds `offset`; `None` outside the log, or if compaction removed the
     /// entry. May read the disk.
+    #[cfg(feature = "testing")]
     pub fn index_of_offset(&self, offset: Offset) -> Result<Option<u64>, StorageError> {
         self.log.index_of_offset(offset)
     }
@@ -458,8 +460,8 @@ impl PartitionLog {
         self.log.transactions_of_cached(read, limit)
     }
 
-    /// The first batch with a timestamp at or after `timestamp_ms`, if it ends at or below `limit`.
-    /// May read the disk.
+    /// Like `batch_for_timestamp_from`, from the log start offset.
+    #[cfg(feature = "testing")]
     pub fn batch_for_timestamp(
         &self,
         timestamp_ms: i64,
@@ -469,7 +471,8 @@ impl PartitionLog {
         self.log.batch_for_timestamp(from, timestamp_ms, limit)
     }
 
-    /// Like `batch_for_timestamp`, but starts at the batch that holds `from`.
+    /// The first batch with a timestamp at or after `timestamp_ms`, if it ends at or below `limit`. The search starts
+    /// at the batch that holds `from`. May read the disk.
     pub fn batch_for_timestamp_from(
         &self,
         from: Offset,

@@ -251,6 +251,7 @@ impl Log {
         }
     }
 
+    #[cfg(feature = "testing")]
     pub(super) fn index_of_offset(&self, offset: Offset) -> Result<Option<u64>, StorageError> {
         loop {
             let segment = {

@@ -1,8 +1,10 @@
 //! The queue of requests from the logs to the flusher, and the order in which it takes them.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, OnceLock, Weak};
+#[cfg(feature = "testing")]
+use std::sync::{OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use chronik_types::id::RaftGroupId;
@@ -23,6 +25,7 @@ pub struct InstallRequest {
 }
 
 /// A flusher without a thread of its own. A caller that has to wait for it runs it in place.
+#[cfg(feature = "testing")]
 pub trait DrivenFlusher: Send {
     /// Runs one piece of work. Returns false if there was none.
     fn step(&mut self) -> bool;
@@ -37,6 +40,7 @@ pub struct Signals {
     inner: Mutex<Pending>,
     changed: Condvar,
     /// The flusher, if it has no thread of its own.
+    #[cfg(feature = "testing")]
     driven: OnceLock<Weak<Mutex<dyn DrivenFlusher>>>,
 }
 
@@ -169,6 +173,7 @@ impl Signals {
     }
 
     /// The flusher, if the caller has to run it in order to wait for it.
+    #[cfg(feature = "testing")]
     pub fn driven(&self) -> Option<Arc<Mutex<dyn DrivenFlusher>>> {
         self.driven.get()?.upgrade()
     }
@@ -287,6 +292,7 @@ impl Signals {
                 request(pending, reply);
             }
         });
+        #[cfg(feature = "testing")]
         if let Some(flusher) = self.driven() {
             while flusher.lock().step() {}
         }
@@ -294,6 +300,7 @@ impl Signals {
     }
 
     /// The most urgent work, without waiting. Leaves out ticks and retries.
+    #[cfg(feature = "testing")]
     pub fn try_next(&self) -> Option<Work> {
         self.inner.lock().take()
     }

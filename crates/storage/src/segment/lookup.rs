@@ -118,6 +118,7 @@ impl SegmentView<'_> {
     }
 
     /// The slot of the entry that holds `offset`; `None` if compaction removed its batch.
+    #[cfg(feature = "testing")]
     pub fn slot_holding(&self, offset: Offset) -> Result<Option<Slot>, StorageError> {
         if self.segment.slots == 0 {
             return Ok(None);

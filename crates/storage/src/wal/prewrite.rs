@@ -110,6 +110,7 @@ impl Prewriter {
     }
 
     /// One round of `run` without waiting.
+    #[cfg(feature = "testing")]
     pub fn step(self: &Arc<Self>, queue: &WalQueue) {
         self.pass_on(queue.try_take_group(Lane::Prewrite), queue);
     }

@@ -255,6 +255,7 @@ impl WalQueue {
     }
 
     /// Like `take_group`, but returns nothing instead of waiting.
+    #[cfg(feature = "testing")]
     pub fn try_take_group(&self, lane: Lane) -> Vec<Item> {
         self.state.lock().take(lane)
     }

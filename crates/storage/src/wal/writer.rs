@@ -129,6 +129,7 @@ impl WalWriter {
     }
 
     /// One round of `run` and one of the prewrite thread, without waiting. Returns false if there was nothing to write.
+    #[cfg(feature = "testing")]
     pub fn step(&mut self) -> bool {
         // Taken first, so that these records overtake the prewrites, as they do with threads.
         let mut group = self.queue.try_take_group(Lane::Commit);
