@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::error::StorageError;
 use crate::flusher::{Clear, Flusher, finish_deletions};
 use crate::partition_log::signals::{DrivenFlusher, Work};
+use crate::wal::Prewriter;
 use crate::wal::queue::Abandon;
 use crate::wal::writer::WalWriter;
 
@@ -19,6 +20,7 @@ use crate::wal::writer::WalWriter;
 /// storage as a crash would.
 pub struct Driver {
     wal: Arc<Mutex<WalWriter>>,
+    prewriter: Arc<Prewriter>,
     flusher: Arc<Mutex<Flusher>>,
     _abandon: Abandon,
     _clear: Clear,
@@ -35,6 +37,7 @@ impl Driver {
         core.signals.drive_with(flusher.clone());
         Driver {
             wal,
+            prewriter: core.prewriter.clone(),
             flusher,
             _abandon: abandon,
             _clear: clear,
@@ -48,7 +51,7 @@ impl Driver {
 
     /// Runs one group commit, including its callbacks. Returns false if there was nothing to write.
     pub fn step_wal(&mut self) -> bool {
-        self.wal.lock().step()
+        self.wal.lock().step(&self.prewriter)
     }
 
     /// Runs one piece of the flusher's work, which may write to the WAL too. Returns false if there was none.

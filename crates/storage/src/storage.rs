@@ -389,7 +389,6 @@ impl Owner {
         let mut writer = WalWriter::new(
             wal_files.clone(),
             core.wal.clone(),
-            core.prewriter.clone(),
             poison,
             storage_id,
             recovered.position,

@@ -87,7 +87,7 @@ impl LogWriter {
     pub(super) fn wait_for(&self, answer: Answer) -> Result<Written, StorageError> {
         #[cfg(feature = "testing")]
         if let Some(wal) = &self.driven_wal {
-            while wal.lock().step() {}
+            while wal.lock().step(&self.core.prewriter) {}
         }
         answer.recv().unwrap_or(Err(StorageError::Closed))
     }

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::files::{WalFile, WalFiles, path_of};
 use super::frame::{FrameHeader, HEADER_SIZE};
 use super::lanes::Lane;
-use super::prewrite::{Prewrite, Prewriter};
+use super::prewrite::Prewrite;
 use super::queue::{Abandon, Item, WalQueue, Written};
 use crate::counters::WalObserver;
 use crate::disk::DiskFile;
@@ -44,7 +44,6 @@ pub struct WalHooks {
 pub struct WalWriter {
     files: Arc<WalFiles>,
     queue: Arc<WalQueue>,
-    prewriter: Arc<Prewriter>,
     poison: Arc<Poison>,
     storage_id: Uuid,
     next: WalPosition,
@@ -67,7 +66,6 @@ impl WalWriter {
     pub fn new(
         files: Arc<WalFiles>,
         queue: Arc<WalQueue>,
-        prewriter: Arc<Prewriter>,
         poison: Arc<Poison>,
         storage_id: Uuid,
         next: WalPosition,
@@ -77,7 +75,6 @@ impl WalWriter {
         WalWriter {
             files,
             queue,
-            prewriter,
             poison,
             storage_id,
             next,
@@ -130,10 +127,10 @@ impl WalWriter {
 
     /// One round of `run` and one of the prewrite thread, without waiting. Returns false if there was nothing to write.
     #[cfg(feature = "testing")]
-    pub fn step(&mut self) -> bool {
+    pub fn step(&mut self, prewriter: &Arc<super::Prewriter>) -> bool {
         // Taken first, so that these records overtake the prewrites, as they do with threads.
         let mut group = self.queue.try_take_group(Lane::Commit);
-        self.prewriter.step(&self.queue);
+        prewriter.step(&self.queue);
         if group.is_empty() {
             group = self.queue.try_take_group(Lane::Commit);
         }
