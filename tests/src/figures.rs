@@ -31,11 +31,6 @@ impl Allowance {
         }
     }
 
-    /// The highest figure that passes.
-    pub fn limit(self, goal: f64) -> f64 {
-        goal * self.0
-    }
-
     /// Checks a figure against its goal. Lower is better.
     pub fn hold(self, what: &str, is: f64, goal: f64) {
         if let Some(excess) = self.excess(what, is, goal) {
@@ -48,7 +43,7 @@ impl Allowance {
         if is > goal {
             report(&format!("goal missed: {what}: {is:.3}, the goal is {goal}"));
         }
-        if is <= self.limit(goal) {
+        if is <= goal * self.0 {
             return None;
         }
         Some(format!(

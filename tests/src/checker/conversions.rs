@@ -3,7 +3,8 @@
 //! Invariant: a conversion explains at most one error of each classic member, and none of any other member.
 //!
 //! The checker's members come and go with either protocol. Clients do not see a conversion, so it is inferred from the
-//! start of the first member with the consumer protocol, and from the end of the last one.
+//! start of the first member with the consumer protocol, and from the end of the last one. If a member vanishes, and the next
+//! one arrives before its removal, that infers conversions which do not happen.
 
 use std::collections::HashSet;
 
@@ -12,11 +13,13 @@ use super::history::Event;
 /// A member that vanishes is removed after its session timeout of 6 s. The others notice that with their next
 /// heartbeat, and a pause of the coordinator may delay both.
 const REMOVAL_SECONDS: f64 = 10.0;
+/// A new member has to connect and find its coordinator, which may just be moving. This is not a goal for speed, so it
+/// stays the same under `make figures`.
+const ARRIVAL_SECONDS: f64 = 3.0;
 
 /// Follows the members of the checker's group through a history.
 #[derive(Default)]
 pub struct Conversions {
-    pause_max_seconds: f64,
     /// The members that use the consumer protocol, and those of them that still run.
     consumers: HashSet<u32>,
     running: HashSet<u32>,
@@ -38,14 +41,6 @@ struct Conversion {
 }
 
 impl Conversions {
-    /// A new member may take `pause_max_seconds` to reach its coordinator.
-    pub fn new(pause_max_seconds: f64) -> Self {
-        Self {
-            pause_max_seconds,
-            ..Self::default()
-        }
-    }
-
     /// Call this for each event in order, with its time in seconds.
     pub fn follow(&mut self, event: &Event, now: f64) {
         match event {
@@ -54,7 +49,7 @@ impl Conversions {
                     let reader: u32 = reader.parse().expect("a reader's number");
                     self.consumers.insert(reader);
                     if self.running.is_empty() {
-                        self.to_consumer = Conversion::until(now + self.pause_max_seconds);
+                        self.to_consumer = Conversion::until(now + ARRIVAL_SECONDS);
                     }
                     self.running.insert(reader);
                 }
@@ -107,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_first_consumer_explains_one_refused_join_of_each_classic_member() {
-        let mut group = Conversions::new(3.0);
+        let mut group = Conversions::default();
         assert!(!group.explains(1, REBALANCE, 1.0));
         group.follow(&start(8), 10.0);
         assert!(!group.explains(1, GENERATION, 10.1));
@@ -115,14 +110,14 @@ mod tests {
         assert!(!group.explains(1, REBALANCE, 10.2), "a second error");
         assert!(!group.explains(8, REBALANCE, 10.2), "not a classic member");
         assert!(group.explains(2, REBALANCE, 12.9));
-        assert!(!group.explains(3, REBALANCE, 13.1), "later than a pause");
+        assert!(!group.explains(3, REBALANCE, 13.1), "after the arrival");
         group.follow(&start(9), 20.0);
         assert!(!group.explains(3, REBALANCE, 20.1), "converted long ago");
     }
 
     #[test]
     fn the_end_of_the_last_consumer_explains_one_wrong_generation() {
-        let mut group = Conversions::new(3.0);
+        let mut group = Conversions::default();
         for reader in [8, 9] {
             group.follow(&start(reader), 10.0);
         }

@@ -39,7 +39,7 @@ impl Phase {
         };
         let (mut steady, mut unacked, mut unread) =
             (HashSet::new(), HashMap::new(), HashMap::new());
-        let mut conversions = Conversions::new(Allowance::of_this_run().limit(PAUSE_GOAL_SECONDS));
+        let mut conversions = Conversions::default();
         for timed in history {
             let now = seconds(timed);
             conversions.follow(&timed.event, now);
