@@ -3,8 +3,8 @@
 //! Invariant: a conversion explains at most one error of each classic member, and none of any other member.
 //!
 //! The checker's members come and go with either protocol. Clients do not see a conversion, so it is inferred from the
-//! start of the first member with the consumer protocol, and from the end of the last one. If a member vanishes, and the next
-//! one arrives before its removal, that infers conversions which do not happen.
+//! start of the first member with the consumer protocol, and from the end of the last one. If a member vanishes, and
+//! the next one arrives before its removal, that infers conversions which do not happen.
 
 use std::collections::HashSet;
 
