@@ -16,7 +16,7 @@ use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-const TOP_LEVEL: u32 = 3;
+const TOP_LEVEL: u32 = 4;
 /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER.
 const OUT_OF_ORDER: Refused = Refused(45);
 
