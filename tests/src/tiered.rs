@@ -201,6 +201,22 @@ impl Tiered {
         });
     }
 
+    /// Waits until the broker has refilled its replica of the topic on an empty folder.
+    pub fn replace_disk(&mut self, broker: &str, topic: &str) {
+        let path = format!("/v1/brokers/{}", broker.trim_start_matches("broker-"));
+        let rest = self.cluster.rest();
+        let epoch = || Ok::<_, String>(rest.get(&path)?["broker_epoch"].take());
+        let before = epoch();
+        self.cluster.kill_9(broker);
+        std::fs::remove_dir_all(self.cluster.data_dir().join(broker))
+            .expect("the folder can be removed");
+        self.cluster.start_service(broker);
+        wait_for("the broker to register", DEADLINE, || {
+            holds(epoch() != before, "it has not")
+        });
+        rest.wait_until_healthy(topic, DEADLINE);
+    }
+
     pub fn restart_brokers(&mut self, environment: &[(&str, &str)]) {
         for broker in BROKERS {
             self.cluster.kill_9(broker);

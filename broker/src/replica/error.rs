@@ -85,6 +85,11 @@ pub enum AppendError {
     Producer(#[from] ProducerError),
     #[error("the partition's storage failed")]
     Storage,
+    #[error(
+        "the bucket has later records than the partition's log, as after a reset of the disks: see \
+         `chronik cluster health`"
+    )]
+    BehindBucket,
     #[error("the topic is mounted read-only from the bucket")]
     ReadOnly,
     #[error(
@@ -121,6 +126,7 @@ impl AppendError {
                         | ProducerError::TooManyProducers
                 )
                 | AppendError::Storage
+                | AppendError::BehindBucket
         )
     }
 }

@@ -32,7 +32,7 @@ impl Replica {
             AppendError::NoProgress => ProposalFailure::NoProgress,
             AppendError::NotEnoughReplicas { .. }
             | AppendError::NotEnoughReplicasAfterAppend { .. } => ProposalFailure::MinIsr,
-            AppendError::Storage => ProposalFailure::Storage,
+            AppendError::Storage | AppendError::BehindBucket => ProposalFailure::Storage,
             // No failure of Raft: the gateway or the producer sends the batch again.
             AppendError::Producer(_) if error.is_retried() => return,
             _ => ProposalFailure::Invalid,

@@ -12,6 +12,7 @@ mod write;
 mod cause;
 pub mod decode;
 pub mod filler;
+mod manifest_view;
 mod mirror_entry;
 mod mirrored;
 mod producers;
@@ -46,6 +47,7 @@ use chronik_tier::layout::Place;
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::leadership::Leadership;
+use chronik_types::mirror::MirrorState;
 use chronik_types::offset::Offset;
 use chronik_types::topic_config;
 use chronik_types::topic_config::tier::TierConfig;
@@ -77,6 +79,7 @@ pub use read::aborted::AbortedBatches;
 pub use read::offsets::TimestampOffset;
 pub use write::admission::is_corrupt;
 
+pub use manifest_view::ManifestReader;
 pub use raft::config::{Batches, Raft, TypeConfig, Vote};
 pub use raft::purge::Upkeep;
 pub use read::tiered::TierReads;
@@ -122,6 +125,12 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
+    /// Whether a mirror still writes the log.
+    pub fn is_mirror(&self) -> bool {
+        self.mirror
+            .is_some_and(|goal| goal.state != MirrorState::Stopped)
+    }
+
     fn new(topic: &Topic, partition: &Partition) -> LogConfig {
         let configs = &topic.configs;
         let number = |name| topic_config::effective_number(configs, name);

@@ -1,7 +1,8 @@
 //! A partition's tiered storage state, kept in its Raft log. The leader appends the whole state as one entry, after it
 //! has replaced the manifest.
 //!
-//! Invariant: the manifest reaches at least to `end_offset`. Replicas delete local records only below it.
+//! Invariant: the manifest reaches at least to `end_offset`. Replicas delete local records only below it, so a
+//! leader raises it only over objects that it has uploaded from its log, or compared with it.
 
 use bytes::BufMut;
 use chronik_storage::versioned::{DecodeError, Reader};

@@ -132,7 +132,7 @@ impl From<&AppendError> for WireError {
             AppendError::Producer(ProducerError::InvalidProducerEpoch { .. }) => {
                 PartitionError::InvalidProducerEpoch
             }
-            AppendError::Storage => PartitionError::Storage,
+            AppendError::Storage | AppendError::BehindBucket => PartitionError::Storage,
             AppendError::ReadOnly | AppendError::Mirrored | AppendError::Sealed => {
                 PartitionError::ReadOnly
             }

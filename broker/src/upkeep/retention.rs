@@ -4,7 +4,6 @@
 //! Invariant: a new start offset is the end of a segment, above the current one and not above the high watermark.
 
 use chronik_storage::SegmentSummary;
-use chronik_types::mirror::MirrorState;
 use chronik_types::offset::Offset;
 
 use crate::replica::LogConfig;
@@ -38,15 +37,20 @@ impl Retention {
     /// That of the whole log.
     pub fn of(config: &LogConfig) -> Retention {
         // A mirror follows the log start of its source.
-        let is_mirror = config
-            .mirror
-            .is_some_and(|goal| goal.state != MirrorState::Stopped);
-        match config.deletes && !config.tier.is_read_only() && !is_mirror {
+        match config.deletes && !config.tier.is_read_only() && !config.is_mirror() {
             true => Retention {
                 ms: config.retention_ms,
                 bytes: config.retention_bytes,
             },
             false => Retention { ms: -1, bytes: -1 },
+        }
+    }
+
+    /// That of a tiered log's disks.
+    pub fn local(config: &LogConfig) -> Retention {
+        Retention {
+            ms: config.tier.local_retention_ms,
+            bytes: config.tier.local_retention_bytes,
         }
     }
 

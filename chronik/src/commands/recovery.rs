@@ -33,7 +33,7 @@ const KEPT_LOGS: &str = "/v1/recovery/kept-logs";
 pub struct RecoverPartitions {
     /// TOPIC or TOPIC:PARTITION.
     partitions: Vec<String>,
-    /// All partitions that have lost their majority.
+    /// All partitions that have lost their majority, or whose logs are behind the bucket.
     #[arg(long)]
     all: bool,
     /// Start partitions of which no copy is found again at offset 0.
@@ -174,7 +174,7 @@ impl Steps {
 pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
     let (named, steps) = (named(command.all, &command.partitions)?, &command.steps);
     // A partition that only waits for its election is recovered only if it is named by its number.
-    let is_lost = |row: &PlannedRecovery| !row.has_majority;
+    let is_lost = |row: &PlannedRecovery| !row.has_majority || row.behind_bucket;
     let names = |(topic, index): &(String, Option<i32>), row: &PlannedRecovery| {
         row.topic == *topic && index.map_or(is_lost(row), |index| row.partition == index)
     };
@@ -186,7 +186,7 @@ pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
     for (one, text) in named.iter().zip(&command.partitions) {
         ensure!(
             rows.iter().any(|row| names(one, row)),
-            "'{text}' names no partition that has lost its majority"
+            "'{text}' names no partition that has lost its majority, or is behind the bucket"
         );
     }
     if !steps.show_plan(&plan)? {
@@ -371,7 +371,7 @@ impl Plan for PartitionRecoveries {
             &self.partitions,
             &self.unreachable_brokers,
             columns,
-            "no partition has lost its majority",
+            "no partition has lost its majority, or is behind the bucket",
         )
     }
 }

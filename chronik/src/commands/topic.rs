@@ -20,6 +20,7 @@ use crate::rest::{Answer, path_segment};
 use crate::usage::UsageError;
 use crate::watch::Reading;
 
+const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 /// Configs whose change can delete existing records.
 const DELETING_CONFIGS: [&str; 4] = [
     "cleanup.policy",
@@ -78,6 +79,9 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             consent,
         } => {
             let changes = config_changes(set, delete, append, subtract)?;
+            if turns_tier_off(&changes) {
+                super::tier::note_cold_records(&access, &name).await;
+            }
             if let Some(key) = deleting_config(&changes) {
                 consent.ask_on_terminal(&format!(
                     "A change of {key} can delete records of topic '{}'. Continue?",
@@ -240,11 +244,19 @@ fn render_topic(topic: &Topic) -> String {
 }
 
 fn deleting_config(changes: &ConfigChanges) -> Option<&'static str> {
-    DELETING_CONFIGS.into_iter().find(|key| {
+    let is_changed = |key: &&str| {
         changes.configs.contains_key(*key)
             || changes.append.contains_key(*key)
             || changes.subtract.contains_key(*key)
-    })
+    };
+    let tier = turns_tier_off(changes).then_some(REMOTE_STORAGE_ENABLE);
+    tier.or_else(|| DELETING_CONFIGS.into_iter().find(is_changed))
+}
+
+fn turns_tier_off(changes: &ConfigChanges) -> bool {
+    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
+    let value = changes.configs.get(REMOTE_STORAGE_ENABLE);
+    value.is_some_and(|value| !value.as_deref().is_some_and(is_true))
 }
 
 async fn alter_config(access: &Access, name: &str, changes: &ConfigChanges) -> anyhow::Result<()> {

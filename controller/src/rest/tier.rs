@@ -171,7 +171,7 @@ pub async fn restore_cluster(
     }))
 }
 
-/// Takes topics of this cluster back from another one that has taken them over.
+/// Takes topics back from another cluster that has taken them over, or from the history before a reset of the disks.
 #[utoipa::path(post, path = "/v1/tier/take-back", tag = "tier", request_body = NewBucketRepair,
     responses((status = 200, body = BucketRepair),
         (status = 400, body = Problem, content_type = "application/problem+json"),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_tier::layout::BACKUPS;
+use chronik_tier::layout::{BACKUPS, folder_of};
 use chronik_tier::manifest::{Owner, decode};
 use chronik_tier::{Bucket, TierError};
 use chronik_types::clock::now_ms;
@@ -284,20 +284,6 @@ pub async fn keys(bucket: &Bucket, folder: &str) -> Result<Vec<String>, TierErro
         .map(|listed| listed.key)
         .filter(|key| key.ends_with(".json"))
         .collect())
-}
-
-/// `CLUSTER-ID.FOUNDING-ID`. A cluster's id may be any text.
-pub fn folder_of(owner: &Owner) -> String {
-    let escape = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("={byte:02x}")
-        }
-    };
-    let ids = std::iter::once(&owner.cluster_id).chain(&owner.founding_id);
-    let ids: Vec<String> = ids.map(|id| id.bytes().map(escape).collect()).collect();
-    ids.join(".")
 }
 
 #[cfg(test)]

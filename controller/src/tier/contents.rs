@@ -127,6 +127,9 @@ pub async fn check(
                 }
                 .to_string()
             };
+            let leader = known.get(&partition.raft_group_id);
+            let in_conflict = leader.filter(|leader| leader.conflict.is_some());
+            problems.extend(in_conflict.map(|leader| leader.failure.clone()));
             problems.extend(match (&checked.manifest, end) {
                 (_, None) => Some(
                     "its leader does not answer, so the manifest was not compared with the log"

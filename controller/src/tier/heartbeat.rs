@@ -1,5 +1,6 @@
 //! Signs of life in the bucket, the only place where two clusters meet. The leading controller overwrites a heartbeat,
-//! and another cluster watches it before it takes or deletes topics.
+//! and another cluster watches it before it takes or deletes topics. A broker writes only to a bucket that has the
+//! heartbeat of its cluster.
 //!
 //! Invariant: only times of the bucket's own clock are compared, and a cluster counts as running only if it was seen
 //! to write.
@@ -7,18 +8,17 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use chronik_tier::layout::{BACKUPS, TOPICS};
+use chronik_tier::layout::{BACKUPS, HEARTBEATS, TOPICS, heartbeat_key};
 use chronik_tier::manifest::{Owner, decode};
 use chronik_tier::object::Listed;
 use chronik_tier::{Bucket, TierError, inventory};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::{ClusterLevel, Gated};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::backup;
 use crate::controller::Controller;
 
-const HEARTBEATS: &str = "heartbeats/";
 const INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// A cluster is lost after so many intervals without a heartbeat, and the time for an election.
 const MISSED_MAX: u32 = 3;
@@ -39,17 +39,25 @@ impl Gated for Heartbeat {
 
 /// Never returns.
 pub async fn run(controller: &Controller, bucket: &Bucket) {
+    let mut images = controller.feed().subscribe();
     loop {
+        let written = key(&controller.image());
         write(controller, bucket).await;
-        sleep(interval(controller)).await;
+        // The brokers' uploads wait for the first heartbeat under a key.
+        let has_new_key = images.wait_for(|image| key(image) != written);
+        drop(timeout(interval(controller), has_new_key).await);
     }
 }
 
-/// A cluster without topics writes none: it is about to be restored, or its restore was abandoned.
+/// A cluster without topics writes no heartbeat: it is about to be restored, or its restore was abandoned.
+fn key(image: &ClusterImage) -> Option<String> {
+    let has_topics = image.topics.values().any(|topic| !topic.is_internal());
+    has_topics.then(|| heartbeat_key(&Owner::of(image)))
+}
+
 pub async fn write(controller: &Controller, bucket: &Bucket) {
-    let (image, mut failure) = (controller.image(), None);
-    if image.topics.values().any(|topic| !topic.is_internal()) {
-        let key = format!("{HEARTBEATS}{}", backup::folder_of(&Owner::of(&image)));
+    let mut failure = None;
+    if let Some(key) = key(&controller.image()) {
         let heartbeat = Heartbeat {
             interval_ms: interval(controller).as_millis() as u64,
         };

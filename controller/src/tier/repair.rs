@@ -1,4 +1,4 @@
-//! Operators' repairs in the bucket: taking topics back from another cluster, and rebuilding manifests.
+//! Operators' repairs in the bucket: taking topics back from another cluster or history, and rebuilding manifests.
 //!
 //! Invariant: all partitions are planned before one is written, and a repair that gives up records has to be forced.
 
@@ -101,7 +101,7 @@ async fn repair(
 }
 
 impl Plan {
-    /// Both clusters have given out the offsets after the take-over, so the other one's uploads are cut off.
+    /// Both sides have given out the offsets after a take-over or a reset, so the other one's uploads are cut off.
     async fn take_back(
         &mut self,
         controller: &Controller,
@@ -111,13 +111,15 @@ impl Plan {
         let image = controller.image();
         for (place, leader) in leaders(controller, &topic).await {
             let present = Present::read(bucket, place).await?;
-            let Some(theirs) = present
-                .manifest
-                .clone()
-                .filter(|one| !one.belongs_to(&Owner::of(&image)))
-            else {
+            let Some(theirs) = present.manifest.clone() else {
                 continue;
             };
+            let is_own = theirs.belongs_to(&Owner::of(&image));
+            let conflict = leader.as_ref().ok().and_then(|leader| leader.conflict);
+            // The manifest may have been mended since the leader compared it.
+            if is_own && conflict.is_none_or(|conflict| conflict.sequence != theirs.sequence) {
+                continue;
+            }
             let (leader, other) = (leader?, &theirs.cluster_id);
             if theirs.is_deleted {
                 return Err(invalid(format!(
@@ -133,13 +135,11 @@ impl Plan {
                 &leader,
             );
             losses.extend(lost_offsets(&ours, &leader));
-            self.add(
-                place,
-                present,
-                ours,
-                &format!("take back from cluster {other}"),
-                losses,
-            );
+            let what = match is_own {
+                true => "take back from the history before the reset".to_owned(),
+                false => format!("take back from cluster {other}"),
+            };
+            self.add(place, present, ours, &what, losses);
         }
         Ok(())
     }
@@ -313,7 +313,7 @@ impl Plan {
     }
 }
 
-/// `ours` with the segments that this cluster has uploaded, and what is lost of the other cluster's.
+/// `ours` with the segments that the leader's log has uploaded, and what is lost of the others.
 fn cut_back(
     ours: Manifest,
     theirs: &Manifest,
@@ -328,7 +328,7 @@ fn cut_back(
         );
     }
     let (start, end) = (leader.log_start_offset, leader.bucket_end_offset);
-    // The other cluster may have compacted this one's records away. The leader has them all, and uploads them again.
+    // The other side may have compacted this one's records away. The leader has them all, and uploads them again.
     let end = if theirs.is_compacted && theirs.leader_epoch > 0 {
         start
     } else {
@@ -339,20 +339,24 @@ fn cut_back(
         .iter()
         .filter(|one| one.end_offset <= start || end < one.end_offset);
     given_up.extend(dropped.chain(&theirs.pages).map(|one| one.name.clone()));
-    let mut losses = Vec::new();
-    if leader.bucket_end_offset < theirs.end_offset {
-        let (other, first, last) = (
-            &theirs.cluster_id,
-            leader.bucket_end_offset,
-            theirs.end_offset - 1,
-        );
-        losses.push(format!(
-            "cluster {other} loses its uploads of offsets {first} to {last}"
-        ));
-    }
+    let last = theirs.end_offset - 1;
+    let loss = match leader.conflict {
+        Some(conflict) => {
+            let first = conflict.different_offset.unwrap_or(leader.high_watermark);
+            let first = first.max(theirs.start_offset);
+            (first <= last).then(|| {
+                format!("the bucket has the last copy of offsets {first} to {last} from before the reset")
+            })
+        }
+        None => {
+            let (other, first) = (&theirs.cluster_id, leader.bucket_end_offset);
+            (first <= last)
+                .then(|| format!("cluster {other} loses its uploads of offsets {first} to {last}"))
+        }
+    };
     (
         with_segments(Manifest { given_up, ..ours }, segments, start..end),
-        losses,
+        Vec::from_iter(loss),
     )
 }
 

@@ -10,6 +10,7 @@ use chronik_proto::v1;
 use chronik_tier::Bucket;
 use chronik_tier::inventory::{self, Survey};
 use chronik_tier::layout::Place;
+use chronik_tier::layout::folder_of;
 use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::repair::list_segments;
 use chronik_types::cluster_image::ClusterImage;
@@ -21,7 +22,7 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::adopt::{self, Arrival, Failure, propose};
-use super::backup::{self, Backup, SavedTopic, folder_of};
+use super::backup::{self, Backup, SavedTopic};
 use super::contents::name_of;
 use super::groups::Offsets;
 use super::rewind::{self, Ends, UNKNOWN_END};

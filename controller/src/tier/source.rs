@@ -2,12 +2,13 @@
 //!
 //! Invariant: a restore never chooses between two clusters that have records of their own in the bucket.
 
+use chronik_tier::layout::folder_of;
 use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::{Bucket, TierError};
 use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::TierConfig;
 
-use super::backup::{Backup, folder_of};
+use super::backup::Backup;
 use super::heartbeat;
 use crate::controller::Controller;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a partition whose leader does not answer is left out, never shown with old figures.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,6 +67,20 @@ pub fn uploading(image: &ClusterImage) -> Vec<Arc<Topic>> {
             && !tier.is_read_only()
     });
     topics
+}
+
+/// The partitions that take no writes because the bucket has later records, and whose logs do not contradict it.
+pub async fn behind_bucket(controller: &Controller) -> HashSet<RaftGroupId> {
+    if controller.bucket().is_none() {
+        return HashSet::new();
+    }
+    let mut known = of(controller, &tiered(&controller.image())).await;
+    known.retain(|_, leader| {
+        leader
+            .conflict
+            .is_some_and(|conflict| conflict.refuses_writes && conflict.different_offset.is_none())
+    });
+    known.into_keys().collect()
 }
 
 pub async fn of(controller: &Controller, topics: &[Arc<Topic>]) -> Partitions {

@@ -25,6 +25,11 @@ pub struct PlannedRecovery {
     pub replicas: Vec<i32>,
     /// A majority of the voters runs, so the partition should elect a leader without a recovery.
     pub has_majority: bool,
+    /// The partition has a leader, but takes no writes, because the bucket has later records than its log.
+    // Absent before 0.4.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub behind_bucket: bool,
     /// Why the partition cannot be recovered now.
     pub obstacle: Option<String>,
 }

@@ -6,7 +6,7 @@
 //!                           OFFSET-RANDOM.index.json     its chunks, unless it is small
 //!                           OFFSET-RANDOM.page.json      older segments that the manifest has no room for
 //! backups/CLUSTER-ID.FOUNDING-ID/REVISION-TIME.json      the controllers' backups
-//! heartbeats/CLUSTER-ID.FOUNDING-ID                      shows that a cluster runs
+//! heartbeats/CLUSTER-ID.FOUNDING-ID                      shows that a cluster runs, and that this is its bucket
 //! probes/RANDOM                                          temporary, to test conditional writes
 //! ```
 //!
@@ -15,8 +15,11 @@
 
 use chronik_types::id::{PartitionIndex, TopicId};
 
+use crate::manifest::Owner;
+
 pub const TOPICS: &str = "topics/";
 pub const BACKUPS: &str = "backups/";
+pub const HEARTBEATS: &str = "heartbeats/";
 
 pub const SEGMENT: &str = ".log";
 pub const INDEX: &str = ".index.json";
@@ -58,6 +61,24 @@ impl Place {
 
 pub fn topic_prefix(topic_id: TopicId) -> String {
     format!("{TOPICS}{}/", topic_id.0)
+}
+
+/// `CLUSTER-ID.FOUNDING-ID`. A cluster's id may be any text.
+pub fn folder_of(owner: &Owner) -> String {
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("={byte:02x}")
+        }
+    };
+    let ids = std::iter::once(&owner.cluster_id).chain(&owner.founding_id);
+    let ids: Vec<String> = ids.map(|id| id.bytes().map(escape).collect()).collect();
+    ids.join(".")
+}
+
+pub fn heartbeat_key(owner: &Owner) -> String {
+    format!("{HEARTBEATS}{}", folder_of(owner))
 }
 
 /// A new name, whose random part begins with the writer's tag. Names sort by their offset.

@@ -161,6 +161,11 @@ impl Manifest {
         crc32c(writer.as_bytes())
     }
 
+    /// Whether any record that is not deleted is in the segments.
+    pub fn has_records(&self) -> bool {
+        self.start_offset < self.end_offset
+    }
+
     /// Pages, then segments.
     pub fn parts(&self) -> impl Iterator<Item = &Segment> {
         self.pages.iter().chain(&self.segments)

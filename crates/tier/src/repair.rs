@@ -1,5 +1,5 @@
 //! Repairs of a manifest on an operator's request: rebuilding it from the segments, and cutting off what another
-//! cluster has appended. Each is planned first, so that the operator sees what it gives up.
+//! cluster or history has appended. Each is planned first, so that the operator sees what it gives up.
 //!
 //! Invariant: planning writes nothing, and a repair deletes no object. It replaces only the manifest that was read.
 
@@ -13,7 +13,7 @@ use crate::bucket::{Condition, Result};
 use crate::layout::{INDEX, Place, SEGMENT};
 use crate::manifest::{Chunk, Manifest, Segment, decode, is_of_later_format};
 use crate::object::Listed;
-use crate::writer::read_page;
+use crate::writer::segments_above;
 use crate::{Bucket, TierError};
 
 /// Downloads at the same time.
@@ -69,7 +69,7 @@ impl Present {
             Err(error) => return Err(error),
         };
         let segments = match &manifest {
-            Ok(manifest) => all_segments(bucket, place, manifest).await,
+            Ok(manifest) => segments_above(bucket, place, manifest, i64::MIN).await,
             Err(error) => Err(error.clone()),
         };
         match segments {
@@ -278,15 +278,6 @@ async fn find_markers(
         }
     }
     Ok(aborted)
-}
-
-async fn all_segments(bucket: &Bucket, place: Place, manifest: &Manifest) -> Result<Vec<Segment>> {
-    let mut all = Vec::new();
-    for page in &manifest.pages {
-        all.extend(read_page(bucket, place, page).await?);
-    }
-    all.extend_from_slice(&manifest.segments);
-    Ok(all)
 }
 
 async fn inspect(

@@ -56,6 +56,26 @@ pub async fn read_manifest(bucket: &Bucket, place: Place) -> Result<Option<(Mani
     }
 }
 
+/// The manifest's segments that end above `offset`, also those in pages.
+pub async fn segments_above(
+    bucket: &Bucket,
+    place: Place,
+    manifest: &Manifest,
+    offset: i64,
+) -> Result<Vec<Segment>> {
+    let mut all = Vec::new();
+    for page in manifest
+        .pages
+        .iter()
+        .filter(|page| offset < page.end_offset)
+    {
+        all.extend(read_page(bucket, place, page).await?);
+    }
+    all.extend_from_slice(&manifest.segments);
+    all.retain(|segment| offset < segment.end_offset);
+    Ok(all)
+}
+
 pub(crate) async fn read_page(
     bucket: &Bucket,
     place: Place,

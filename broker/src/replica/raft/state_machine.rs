@@ -40,6 +40,7 @@ use crate::memory::producers::ProducerMemory;
 use crate::replica::copy::Copies;
 use crate::replica::error::OpenError;
 use crate::replica::growth::Growth;
+use crate::replica::manifest_view::ManifestView;
 use crate::replica::mirror_entry::MirrorEntry;
 use crate::replica::read::tiered::TierReads;
 use crate::replica::read::watermark::{Ends, Watermark};
@@ -74,6 +75,7 @@ pub struct ReplicaState {
     /// A copy of the applied one, which reads get without waiting for `applied`.
     tier: Mutex<Option<TierState>>,
     pub tier_reads: Option<Arc<TierReads>>,
+    pub manifest: Mutex<ManifestView>,
     pub is_other_registered: watch::Receiver<bool>,
     pub contradicted: Contradicted,
     pub compaction_turn: tokio::sync::Mutex<()>,
@@ -103,6 +105,7 @@ impl ReplicaState {
             traces: Arc::default(),
             tier: Mutex::new(applied.tier),
             tier_reads: upkeep.tier_reads.clone(),
+            manifest: Mutex::default(),
             is_other_registered: upkeep.is_other_registered.subscribe(),
             contradicted: upkeep.contradicted.clone(),
             metrics: upkeep.metrics.clone(),

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
+use crate::replica::manifest_view::ManifestReader;
 use crate::replica::raft::config::{Batches, Control, EntryData};
 use crate::replica::{AppendError, ReadError, ReadRequest, ReadResult, Replica, TierState, filler};
 
@@ -33,14 +34,16 @@ const FAILURE_KEPT: Duration = Duration::from_secs(60);
 /// How the replicas of a broker read from the bucket.
 pub struct TierReads {
     pub reader: Arc<Reader>,
+    pub manifests: ManifestReader,
     read_bytes: Counter,
     failures: Mutex<HashMap<RaftGroupId, (Instant, TierError)>>,
 }
 
 impl TierReads {
-    pub fn new(reader: Arc<Reader>, read_bytes: Counter) -> TierReads {
+    pub fn new(reader: Arc<Reader>, manifests: ManifestReader, read_bytes: Counter) -> TierReads {
         TierReads {
             reader,
+            manifests,
             read_bytes,
             failures: Mutex::default(),
         }
@@ -109,12 +112,9 @@ impl Replica {
         self.partition.borrow().log.tier.mount.is_some() && self.tier_state().is_none_or(is_empty)
     }
 
-    /// Deletes the local records below `offset`, as far as the bucket has them.
+    /// Deletes the local records below `offset`, as far as this broker has seen them in its bucket.
     pub fn trim_local(&self, offset: Offset) -> Result<(), StorageError> {
-        let uploaded = self
-            .tier_state()
-            .map_or(Offset::ZERO, |tier| tier.end_offset);
-        let offset = offset.min(uploaded).min(self.high_watermark());
+        let offset = offset.min(self.droppable_end()).min(self.high_watermark());
         if offset > self.log.log_start_offset() {
             self.log.set_log_start(offset, Box::new(|_| {}))?;
             self.ask_upkeep();

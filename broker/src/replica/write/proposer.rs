@@ -40,20 +40,26 @@ pub(in crate::replica) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Waits until this replica leads with complete producer state. Answers the items with an error if it does not lead.
+/// Waits until this replica leads with complete producer state. Fails the items if it cannot take records.
 async fn wait_until_ready(replica: &Arc<Replica>, items: &mut Vec<Queued>) -> Option<Leadership> {
     let mut receiver = replica.state.leadership.subscribe();
     let settled = async {
         let settled = receiver.wait_for(|l| !l.is_leader || l.ready).await;
         settled.map(|leadership| *leadership).unwrap_or_default()
     };
-    let settled = async { unless_clone(replica, settled.await).await };
+    let checked = async {
+        let leadership = unless_clone(replica, settled.await).await;
+        if !leadership.ready {
+            return Err(replica.not_leader());
+        }
+        replica.check_manifest(&leadership).await?;
+        Ok(leadership)
+    };
     let put_back = || replica.queue.put_back(std::mem::take(items));
-    let leadership = progress(replica, Instant::now(), settled, put_back).await;
-    if leadership.ready {
-        return Some(leadership);
-    }
-    let error = replica.not_leader();
+    let error = match progress(replica, Instant::now(), checked, put_back).await {
+        Ok(leadership) => return Some(leadership),
+        Err(error) => error,
+    };
     for queued in items {
         queued.answer(Err(error.clone()));
     }

@@ -7,6 +7,7 @@
 mod arrivals;
 mod backup;
 mod compare;
+mod history;
 mod load;
 mod metrics;
 mod mount;
@@ -25,19 +26,21 @@ use arc_swap::ArcSwap;
 use chronik_client::rpc::Channels;
 use chronik_proto::v1;
 use chronik_storage::{Priority, ThreadPool};
-use chronik_tier::Bucket;
+use chronik_tier::layout::heartbeat_key;
+use chronik_tier::manifest::Owner;
 use chronik_tier::reader::Reader;
+use chronik_tier::{Bucket, TierError};
 use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::RecordedLevel;
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
-use chronik_types::topic_config::tier::is_backed_up;
+use futures::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -45,12 +48,13 @@ pub use metrics::TierMetrics;
 pub use rules::total_bytes;
 
 use self::arrivals::Arrivals;
+use self::history::Conflict;
 use self::pass::{Pass, PassError, Work};
 use crate::config::Config;
 use crate::config::tier::TierSettings;
 use crate::controller_client::{ControllerClient, Registration};
 use crate::memory::Memory;
-use crate::replica::{Replica, TierReads};
+use crate::replica::{ManifestReader, Replica, TierReads};
 use crate::replicas::Replicas;
 use crate::throttle::Throttle;
 
@@ -61,12 +65,14 @@ const RETRY_MIN: Duration = Duration::from_millis(400);
 const RETRY_MAX: Duration = Duration::from_secs(24);
 /// A new leader looks for orphans within this time, since it may not lead for long.
 const FIRST_CLEANING_MAX: Duration = Duration::from_secs(3_600);
-/// A read-only partition reads its manifest with every so many checks.
+/// A replica that is read-only, or that its manifest contradicts, reads the manifest with every so many checks.
 const FOLLOW_CHECKS: u32 = 6;
 
 /// One per broker that has a bucket.
 pub struct Tier {
     bucket: Bucket,
+    /// Set once the bucket is known to be this cluster's.
+    has_heartbeat: OnceCell<()>,
     pub reads: Arc<TierReads>,
     settings: TierSettings,
     retention_interval: Duration,
@@ -94,6 +100,8 @@ struct Led {
     /// After a failure, or the last look at a read-only partition's manifest.
     pause: Pause,
     failure: Option<String>,
+    /// What the last pass has failed with, if it was that.
+    conflict: Option<Conflict>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -119,9 +127,15 @@ impl Tier {
         };
         let settings = config.tier.clone();
         let reader = Reader::new(bucket.clone(), memory.tier_cache_bytes);
+        let manifests = ManifestReader::new(bucket.clone(), image.clone());
         Ok(Some(Arc::new(Tier {
             bucket,
-            reads: Arc::new(TierReads::new(reader, metrics.read_bytes.clone())),
+            has_heartbeat: OnceCell::new(),
+            reads: Arc::new(TierReads::new(
+                reader,
+                manifests,
+                metrics.read_bytes.clone(),
+            )),
             retention_interval: Duration::from_millis(config.log.retention_check_interval_ms),
             replicas,
             image,
@@ -145,9 +159,11 @@ impl Tier {
         let mut checks = interval(self.check_interval());
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut queue, mut running, mut bucket) = (VecDeque::new(), JoinSet::new(), Pause::none());
+        let mut reading = Box::pin(self.read_manifests());
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
+                () = &mut reading => {}
                 _ = checks.tick() => queue.extend(self.check_all().await),
                 Some(ended) = running.join_next() => {
                     // These tasks are never aborted, so an error is a panic.
@@ -170,6 +186,49 @@ impl Tier {
         running.shutdown().await;
     }
 
+    /// Keeps each replica's view of its manifest up to date. Never returns.
+    async fn read_manifests(&self) {
+        let (manifests, interval) = (&self.reads.manifests, self.check_interval());
+        loop {
+            let mut due = self.replicas.all();
+            due.retain(|(_, replica)| {
+                replica.needs_manifest(interval * FOLLOW_CHECKS) && manifests.uses_bucket(replica)
+            });
+            let read =
+                |(_, replica): (_, Arc<Replica>)| async move { manifests.read(&replica).await };
+            // The first read goes alone, so a bucket that fails gets only that one.
+            if let Some(first) = due.pop() {
+                read(first).await;
+            }
+            stream::iter(due)
+                .for_each_concurrent(PARALLEL_MAX, read)
+                .await;
+            sleep(interval).await;
+        }
+    }
+
+    /// Fails unless the controllers use the same bucket. Below level 2, they may be of 0.1, which writes no heartbeat.
+    async fn check_bucket(&self) -> Result<(), PassError> {
+        let image = self.image.load_full();
+        if image.level() < ClusterLevel::V0_2 {
+            return Ok(());
+        }
+        let check = async || match self.bucket.get(&heartbeat_key(&Owner::of(&image))).await {
+            Ok(_) => Ok(()),
+            Err(TierError::Missing(_)) => Err(PassError::NoHeartbeat {
+                url: self.bucket.config().url.clone().unwrap_or_default(),
+                broker_id: self.registration.broker_id,
+            }),
+            Err(error) => Err(error.into()),
+        };
+        self.has_heartbeat.get_or_try_init(check).await.copied()
+    }
+
+    fn conflict(&self, replica: &Replica) -> Option<v1::ManifestConflict> {
+        let conflict = self.lock().get(&replica.group_id())?.conflict.clone()?;
+        Some(conflict.describe(replica))
+    }
+
     /// Why the partition's last pass or a recent read has failed, and for how long records have waited.
     fn trouble(&self, group: RaftGroupId) -> (Option<String>, Duration) {
         let of = |led: &Led| {
@@ -187,11 +246,7 @@ impl Tier {
     async fn check_all(&self) -> Vec<Pass> {
         let (mut due, mut described) = (Vec::new(), Vec::new());
         let mut tiered = self.replicas.all();
-        tiered.retain(|(_, replica)| {
-            replica.log_config().tier.may_have_objects()
-                || replica.tier_state().is_some()
-                || self.backs_up(replica)
-        });
+        tiered.retain(|(_, replica)| self.reads.manifests.uses_bucket(replica));
         for (_, replica) in &tiered {
             if let Err(error) = replica.trim_local(rules::local_start(replica, now_ms())) {
                 debug!(partition = %replica.log().name(), %error, "local retention postponed");
@@ -223,15 +278,6 @@ impl Tier {
         due
     }
 
-    /// Whether the partition is compacted, and has a backup in place of a tier.
-    fn backs_up(&self, replica: &Replica) -> bool {
-        let (config, image) = (replica.log_config(), self.image.load());
-        config.compacts
-            && image
-                .topic(config.place.topic_id)
-                .is_some_and(|topic| is_backed_up(&image, topic))
-    }
-
     fn wait_max(&self, is_backed_up: bool) -> Duration {
         let own_ms = if is_backed_up {
             self.settings.backup_after_ms
@@ -248,12 +294,15 @@ impl Tier {
             leader_epoch: replica.leadership().borrow().leader_epoch,
             is_busy: false,
             // Records of unknown age are due.
-            arrivals: Arrivals::new(age.unwrap_or(self.wait_max(self.backs_up(replica)))),
+            arrivals: Arrivals::new(
+                age.unwrap_or(self.wait_max(self.reads.manifests.backs_up(replica))),
+            ),
             next_release: now,
             next_retention: now,
             next_cleaning: now + self.orphan_age().min(FIRST_CLEANING_MAX),
             pause: Pause::none(),
             failure: None,
+            conflict: None,
         }
     }
 
@@ -261,7 +310,7 @@ impl Tier {
         let (leadership, now) = (*replica.leadership().borrow(), Instant::now());
         let (state, is_backed_up) = (
             replica.tier_state().unwrap_or_default(),
-            self.backs_up(replica),
+            self.reads.manifests.backs_up(replica),
         );
         let mut all = self.lock();
         let led = all.get_mut(&replica.group_id())?;
@@ -287,13 +336,16 @@ impl Tier {
                 && is_backed_up
                 && backup::is_bloated(&state, &replica.log().segments()),
         };
-        led.is_busy = work != Work::default() || rules::is_out_of_date(replica, &self.image.load());
+        led.is_busy = work != Work::default()
+            || led.conflict.is_some()
+            || rules::is_out_of_date(replica, &self.image.load());
         led.failure.take_if(|_| !led.is_busy);
         led.is_busy.then(|| Pass {
             replica: replica.clone(),
             leadership,
             work,
             is_retry: led.pause.has_failed,
+            last_conflict: led.conflict.clone(),
         })
     }
 
@@ -308,6 +360,10 @@ impl Tier {
         let mut all = self.lock();
         let led = all.get_mut(&pass.replica.group_id())?;
         led.is_busy = false;
+        led.conflict = match &outcome {
+            Err(PassError::Conflict(conflict)) => Some(conflict.clone()),
+            _ => None,
+        };
         let error = match outcome {
             Ok(has_uploaded) => {
                 if led.failure.take().is_some() {
@@ -396,7 +452,7 @@ pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
         ),
     };
     let state = replica.tier_state().unwrap_or_default();
-    let is_backed_up = tier.is_some_and(|tier| tier.backs_up(replica));
+    let is_backed_up = tier.is_some_and(|tier| tier.reads.manifests.backs_up(replica));
     let failure = failure.or_else(|| rules::defect(replica, is_backed_up));
     let start = replica.log_start_offset();
     let leader_epoch = replica.leadership().borrow().leader_epoch.0;
@@ -415,5 +471,6 @@ pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
         is_mounting: replica.is_mounting(),
         log_id: state.log_id,
         is_closed: state.is_closed,
+        conflict: tier.and_then(|tier| tier.conflict(replica)),
     }
 }

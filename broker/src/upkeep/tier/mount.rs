@@ -23,6 +23,10 @@ pub async fn follow(
     topic: &Topic,
 ) -> Result<(), PassError> {
     let (replica, config) = (&pass.replica, pass.replica.log_config());
+    // A drill may have no right to write, and then has no heartbeat.
+    if !config.tier.is_read_only() {
+        tier.check_bucket().await?;
+    }
     let known = replica.tier_state().unwrap_or_else(|| {
         // A load that has begun is finished, whatever the configs say by now.
         let loads = !config.tier.is_enabled || replica.high_watermark() > Offset::ZERO;

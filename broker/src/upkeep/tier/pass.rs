@@ -4,12 +4,12 @@
 //! ```text
 //!                                        if interrupted
 //!  1. put the objects                    they are orphans, and the next pass uploads again
-//!  2. replace the manifest               the next pass finds that, and goes on with 3
+//!  2. replace the manifest               the next pass compares it with the log, and goes on with 3
 //!  3. commit the tier's new state        replicas may delete their local records
 //! ```
 //!
 //! Invariant: objects are deleted only below a committed log start, or if other objects or all replicas have their
-//! records. A pass keeps nothing for the next one.
+//! records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::writer::Writer;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::BrokerId;
 use chronik_types::incarnation::have_same_lock;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
@@ -29,8 +30,10 @@ use tokio::time::Instant;
 use tracing::info;
 use uuid::Uuid;
 
+use super::history::Conflict;
 use super::{Tier, backup, mount, repair, rules, switch, upload};
 use crate::replica::{AppendError, LogStartError, Replica, TierState};
+use crate::upkeep::retention::Retention;
 
 /// How long an entry may take to be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,6 +44,8 @@ pub struct Pass {
     pub work: Work,
     /// The last pass has failed.
     pub is_retry: bool,
+    /// Spares the pass a download that would find the same.
+    pub last_conflict: Option<Conflict>,
 }
 
 /// What is due besides following changes.
@@ -80,6 +85,17 @@ pub enum PassError {
         topic: String,
         local_start: i64,
     },
+    #[error(
+        "{url} lacks this cluster's heartbeat, so broker {broker_id} writes nothing there: give it the same [bucket] \
+         as the controllers, and check that their leader can write to it"
+    )]
+    NoHeartbeat { url: String, broker_id: BrokerId },
+    #[error(transparent)]
+    Conflict(Conflict),
+    #[error(
+        "the tier is not off yet, and nothing is deleted: broker {0} has to report which records its disk has"
+    )]
+    NoAnswer(BrokerId),
     #[error("the backup cannot be loaded: {0}")]
     Load(String),
     #[error(transparent)]
@@ -88,7 +104,10 @@ pub enum PassError {
 
 impl PassError {
     pub fn is_of_bucket(&self) -> bool {
-        matches!(self, PassError::Bucket(error) if error.is_of_bucket())
+        match self {
+            PassError::Bucket(error) => error.is_of_bucket(),
+            other => matches!(other, PassError::NoHeartbeat { .. }),
+        }
     }
 }
 
@@ -177,7 +196,7 @@ impl Pass {
                 .await
                 .map(|()| false);
         }
-        let mut state = switch::follow_configs(self, &image, topic).await?;
+        let mut state = switch::follow_configs(self, tier, &image, topic).await?;
         let _no_compaction = replica.compaction_turn().await;
         let open = |state| repair::open(self, tier, self.own_manifest(&image, topic, state));
         let (mut writer, is_repaired) = open(state).await?;
@@ -205,6 +224,7 @@ impl Pass {
         if self.work.releases && state.is_closed && state.relies_on_bucket() {
             switch::release(self, tier, &mut writer).await?;
         }
+        tier.reads.manifests.note(replica, writer.manifest());
         if self.work.cleans {
             let count = writer
                 .clean(now_ms().saturating_sub_unsigned(tier.bucket.config().orphan_age_ms))
@@ -241,8 +261,8 @@ impl Pass {
         wanted: TierState,
     ) -> Result<TierState, PassError> {
         let (replica, local) = (&self.replica, self.replica.log().segments());
-        let is_active =
-            self.work.upload_until.is_some() || rules::uploads(replica, tier.backs_up(replica));
+        let is_active = self.work.upload_until.is_some()
+            || rules::uploads(replica, tier.reads.manifests.backs_up(replica));
         let is_due = is_active
             && backup::needs_replacing(&wanted, writer.manifest(), &local, self.work.cleans);
         if wanted.is_backup && !is_due {
@@ -277,7 +297,7 @@ impl Pass {
         Ok(())
     }
 
-    async fn follow_log_start(&self, writer: &mut Writer) -> Result<(), TierError> {
+    pub async fn follow_log_start(&self, writer: &mut Writer) -> Result<(), TierError> {
         let start = self.replica.log_start_offset().0;
         if writer.manifest().start_offset < start {
             writer.raise_start(start).await?;
@@ -288,7 +308,9 @@ impl Pass {
     /// Applies the retention of the whole log.
     async fn retain(&self, writer: &Writer, tier: &Tier) -> Result<(), PassError> {
         let segments = writer.oldest_first().await?;
-        if let Some(target) = rules::retention_target(&self.replica, &segments, now_ms()) {
+        let retention = Retention::of(&self.replica.log_config());
+        if let Some(target) = rules::retention_target(&self.replica, retention, &segments, now_ms())
+        {
             let log_start_offset = self.raise_log_start(target).await?;
             tier.metrics.retention_runs.inc();
             info!(partition = %self.replica.log().name(), %log_start_offset, "partition retention deleted old records");

@@ -5,12 +5,15 @@
 
 use chronik_tier::TierError;
 use chronik_tier::manifest::Manifest;
-use chronik_tier::writer::Writer;
+use chronik_tier::object::Listed;
+use chronik_tier::writer::{Writer, read_manifest};
 use chronik_types::offset::Offset;
 use tracing::warn;
 
+use super::compare::{Comparison, SegmentObject, compare};
 use super::pass::{Pass, PassError};
-use super::{Tier, compare, upload};
+use super::{Tier, history, upload};
+use crate::replica::Replica;
 
 /// Returns the writer, and whether the manifest was repaired. A backup's compaction turn must be held.
 pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bool), PassError> {
@@ -26,7 +29,17 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
         key: place.manifest(),
         why,
     };
-    let (mut writer, is_lost) = match Writer::open(tier.bucket.clone(), place, own.clone()).await {
+    tier.check_bucket().await?;
+    let opened = match read_manifest(&tier.bucket, place).await {
+        Ok(found) => {
+            if let Some((manifest, _)) = &found {
+                history::check(pass, tier, manifest, &own).await?;
+            }
+            Writer::open_found(tier.bucket.clone(), place, own.clone(), found).await
+        }
+        Err(error) => Err(error),
+    };
+    let (mut writer, is_lost) = match opened {
         Err(cause @ (TierError::Missing(_) | TierError::Damaged { .. })) => {
             if !has_all {
                 return Err(beyond_repair(cause));
@@ -38,7 +51,7 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
         }
         // Release 0.1 uploads the first segment before the manifest, and may have been interrupted between the two.
         Err(TierError::Unaccounted { segments, .. })
-            if compare::are_copies(tier, replica, &segments).await? =>
+            if are_copies(tier, replica, &segments).await? =>
         {
             (
                 Writer::start(tier.bucket.clone(), place, own.clone()).await?,
@@ -48,13 +61,6 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
         opened => (opened?, false),
     };
     let (start, end) = (writer.manifest().start_offset, writer.manifest().end_offset);
-    let high_watermark = replica.high_watermark();
-    if end > high_watermark.0 {
-        return Err(foreign(format!(
-            "ends at offset {end}, past the log's end at {high_watermark}"
-        ))
-        .into());
-    }
     let is_short = end.max(log_start) < own.end_offset;
     if is_short && end < local_start && !has_all {
         let why = format!(
@@ -78,4 +84,15 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
     upload::all(tier, replica, &mut writer, until).await?;
     warn!(partition = %replica.log().name(), "manifest was lost or incomplete, and is repaired from the disk");
     Ok((writer, true))
+}
+
+/// Whether the log has all records of the segments, unless they are deleted.
+async fn are_copies(tier: &Tier, replica: &Replica, listed: &[Listed]) -> Result<bool, PassError> {
+    let place = replica.log_config().place;
+    let segments = Vec::from_iter(listed.iter().map(|one| SegmentObject {
+        key: one.key.clone(),
+        start_offset: Offset(place.offset_of(&one.key).unwrap_or_default()),
+        size_bytes: one.size_bytes,
+    }));
+    Ok(compare(tier, replica, &segments, replica.log_start_offset()).await? == Comparison::Same)
 }

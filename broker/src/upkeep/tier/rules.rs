@@ -125,12 +125,8 @@ pub fn local_start(replica: &Replica, now_ms: i64) -> Offset {
     if log.is_damaged() || log.check_room(0).is_err() {
         return state.end_offset;
     }
-    let retention = Retention {
-        ms: config.local_retention_ms,
-        bytes: config.local_retention_bytes,
-    };
     let extents: Vec<Extent> = log.segments().iter().map(Extent::from).collect();
-    let target = retention.target(
+    let target = Retention::local(&replica.log_config()).target(
         &extents,
         now_ms,
         log.log_start_offset(),
@@ -157,8 +153,13 @@ pub fn may_expire(replica: &Replica, waiting_bytes: u64, now_ms: i64) -> bool {
         })
 }
 
-/// The new log start offset by the retention of the whole log: the bucket's segments, and the local ones after them.
-pub fn retention_target(replica: &Replica, in_bucket: &[Segment], now_ms: i64) -> Option<Offset> {
+/// Where `retention` lets the whole log start: the bucket's segments, and the local ones after them.
+pub fn retention_target(
+    replica: &Replica,
+    retention: Retention,
+    in_bucket: &[Segment],
+    now_ms: i64,
+) -> Option<Offset> {
     let extent = |segment: &Segment| Extent {
         next_offset: Offset(segment.end_offset),
         size_bytes: segment.size_bytes,
@@ -171,7 +172,7 @@ pub fn retention_target(replica: &Replica, in_bucket: &[Segment], now_ms: i64) -
         .map(extent)
         .chain(extents(&local, from, Offset(i64::MAX)))
         .collect();
-    Retention::of(&replica.log_config()).target(
+    retention.target(
         &all,
         now_ms,
         replica.log_start_offset(),
@@ -187,11 +188,17 @@ pub fn is_out_of_date(replica: &Replica, image: &ClusterImage) -> bool {
             || config.is_enabled && image.is_forgotten(state.revision)
             || state.kept_offset < state.start_offset.min(state.end_offset)
     });
-    lags || config.is_read_only() || replica.is_mounting()
+    lags || replica.has_unlisted_uploads() || config.is_read_only() || replica.is_mounting()
 }
 
 /// What an operator has to know although no pass fails.
 pub fn defect(replica: &Replica, is_backed_up: bool) -> Option<String> {
+    if replica.is_behind_bucket() {
+        return Some(
+            "the bucket has later records than the log, and the leader is comparing the two"
+                .to_owned(),
+        );
+    }
     let state = replica
         .tier_state()
         .filter(|state| state.relies_on_bucket())?;

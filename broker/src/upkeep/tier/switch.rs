@@ -1,21 +1,26 @@
 //! Turns a partition's tier on and off, and deletes its objects after that.
 //!
-//! Invariant: records are given up only with `remote.log.delete.on.disable`, and only those that the leader's disk
-//! lacks. Any other object is deleted only when every replica has its records.
+//! Invariant: records are given up only with `remote.log.delete.on.disable`, and only those that are past the local
+//! retention and on no replica's disk. Any other object is deleted only when every replica has its records.
 
 use std::time::Duration;
 
 use chronik_client::rpc;
 use chronik_proto::v1;
+use chronik_tier::manifest::Manifest;
 use chronik_tier::writer::Writer;
+use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::BrokerId;
+use chronik_types::offset::Offset;
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use tokio::time::timeout;
 use tracing::info;
 
-use super::Tier;
 use super::pass::{Pass, PassError};
-use crate::replica::{Replica, TierState};
+use super::{Tier, repair, rules};
+use crate::replica::{AppendError, Replica, TierState};
+use crate::upkeep::retention::Retention;
 
 /// How long another broker may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +28,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Commits the state that the topic's configs ask for. A backup becomes a tier only later, once it is replaced.
 pub async fn follow_configs(
     pass: &Pass,
+    tier: &Tier,
     image: &ClusterImage,
     topic: &Topic,
 ) -> Result<TierState, PassError> {
@@ -38,13 +44,16 @@ pub async fn follow_configs(
     if before.is_backup {
         return Ok(before);
     }
-    if state.is_closed && !before.is_closed {
-        state.start_offset = pass
-            .raise_log_start(pass.replica.local_start_offset())
-            .await?;
+    if state.is_closed && !before.is_closed && before.has_records() {
+        give_up_cold_records(pass, tier, pass.own_manifest(image, topic, before)).await?;
+        state.start_offset = pass.replica.log_start_offset();
     }
     state.is_backup = is_backed_up(image, topic) && !state.has_records();
-    Ok(pass.publish(state).await?)
+    let state = pass.publish(state).await?;
+    if state.is_closed && !before.is_closed {
+        info!(partition = %pass.replica.log().name(), log_start_offset = %state.start_offset, "the tier is off");
+    }
+    Ok(state)
 }
 
 /// The state by these configs.
@@ -70,9 +79,19 @@ pub fn wanted(
 
 /// Deletes the objects of a closed tier that no replica needs. Does nothing until all replicas have answered.
 pub async fn release(pass: &Pass, tier: &Tier, writer: &mut Writer) -> Result<(), PassError> {
-    let Some(needed_end) = highest_local_start(tier, &pass.replica).await else {
+    // A replica's local start can rise until it has closed the tier, or while it is copied.
+    if pass.replica.offers_copy() {
+        return Ok(());
+    }
+    let replicas = describe_replicas(tier, &pass.replica).await;
+    let Some(replicas) = replicas
+        .ok()
+        .filter(|all| all.iter().all(|one| one.is_closed))
+    else {
         return Ok(());
     };
+    let local_starts = replicas.iter().map(|one| one.local_start_offset);
+    let needed_end = local_starts.fold(pass.replica.local_start_offset().0, i64::max);
     let before = writer.manifest().end_offset;
     writer.lower_end(needed_end).await?;
     if writer.manifest().end_offset < before {
@@ -85,35 +104,64 @@ pub async fn release(pass: &Pass, tier: &Tier, writer: &mut Writer) -> Result<()
     Ok(())
 }
 
-/// None: it is unknown, or may still rise.
-async fn highest_local_start(tier: &Tier, replica: &Replica) -> Option<i64> {
-    if replica.offers_copy() {
-        return None;
+/// Raises the log start over the records that a topic without a tier would no longer have. A new replica has no copy of
+/// uploaded records, so the disks alone do not show which these are.
+async fn give_up_cold_records(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(), PassError> {
+    let replica = &pass.replica;
+    if replica.local_start_offset() <= replica.log_start_offset() {
+        return Ok(());
     }
-    let (image, group) = (tier.image.load_full(), replica.group_id());
-    let topic = image.topic(replica.log_config().place.topic_id)?;
-    let partition = topic
-        .partitions
-        .iter()
-        .find(|one| one.raft_group_id == group)?;
-    let mut highest = replica.local_start_offset().0;
-    for other in &partition.replicas {
-        let address = &image.brokers.get(&other.broker_id)?.rpc_address;
+    let replicas = describe_replicas(tier, replica).await?;
+    let local_starts = replicas.iter().map(|one| Offset(one.local_start_offset));
+    let first_on_disk = local_starts.fold(replica.local_start_offset(), Offset::min);
+    let retention = Retention::local(&replica.log_config());
+    let (mut writer, _) = repair::open(pass, tier, own).await?;
+    // Each round sees the segments of one more page.
+    loop {
+        pass.follow_log_start(&mut writer).await?;
+        let (segments, first) = (writer.oldest_first().await?, replica.log_start_offset());
+        let expired_end = rules::retention_target(replica, retention, &segments, now_ms());
+        let end = expired_end.unwrap_or_default().min(first_on_disk);
+        if end <= first {
+            return Ok(());
+        }
+        let (partition, first_offset, last_offset) = (replica.log().name(), first.0, end.0 - 1);
+        info!(%partition, first_offset, last_offset, "the tier is turned off: deleting records that only the bucket has");
+        pass.raise_log_start(end).await?;
+    }
+}
+
+/// What each assigned replica has.
+async fn describe_replicas(
+    tier: &Tier,
+    replica: &Replica,
+) -> Result<Vec<v1::TierPartition>, PassError> {
+    let (image, place) = (tier.image.load_full(), replica.log_config().place);
+    let partition = image
+        .topic(place.topic_id)
+        .and_then(|topic| topic.partition(place.partition))
+        .filter(|partition| partition.raft_group_id == replica.group_id())
+        .ok_or(AppendError::NotLeader { leader: None })?;
+    let describe = async |broker_id: BrokerId| {
+        let address = &image.brokers.get(&broker_id)?.rpc_address;
         let mut client = rpc::tier(tier.brokers.get(address)?);
         let call = client.describe_tier_replicas(v1::DescribeTierRequest {
-            raft_group_ids: vec![group.0],
+            raft_group_ids: vec![replica.group_id().0],
         });
-        let mut answer = timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?.into_inner();
-        let described = answer.partitions.pop().filter(|one| one.is_closed)?;
-        highest = highest.max(described.local_start_offset);
+        let response = timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?;
+        response.into_inner().partitions.pop()
+    };
+    let mut all = Vec::new();
+    for assigned in &partition.replicas {
+        let described = describe(assigned.broker_id).await;
+        all.push(described.ok_or(PassError::NoAnswer(assigned.broker_id))?);
     }
-    Some(highest)
+    Ok(all)
 }
 
 #[cfg(test)]
 mod tests {
     use chronik_types::cluster_image::Restore;
-    use chronik_types::offset::Offset;
 
     use super::*;
 

@@ -12,12 +12,12 @@ use chronik_rest_types::{
 use clap::Subcommand;
 
 use self::changes::{Mount, Repair, Restore};
-use super::{Column, cell, client_with_timeout, read, show, table};
+use super::{Column, cell, client, client_with_timeout, read, show, table};
 use crate::access::Access;
-use crate::progress;
 use crate::rest::{RestClient, RestError, with_query};
 use crate::units::{bytes, duration, time};
 use crate::watch::Reading;
+use crate::{output, progress};
 
 /// The least that these commands wait: they take a few requests to the bucket for each partition.
 const TIMEOUT_MIN_MS: u64 = 3_600_000;
@@ -51,7 +51,7 @@ pub enum TierCommand {
     ///
     /// Exit codes: 0 restored; 1 refused or failed, or a damaged topic was left out; 64 usage error.
     Restore(Restore),
-    /// Take topics back from another cluster that has taken them over.
+    /// Take topics back from another cluster that has taken them over, or from the history before a reset of the disks.
     TakeBack {
         /// [default: all]
         topic: Option<String>,
@@ -106,6 +106,49 @@ pub async fn run(command: TierCommand) -> anyhow::Result<()> {
             .await
             .context("cannot purge the topic"),
     }
+}
+
+/// Names the records that turning a topic's tier off can delete. The right to change configs does not include the right
+/// to read this status, so a failure is only reported.
+pub(super) async fn note_cold_records(access: &Access, topic: &str) {
+    let query = TierQuery {
+        topic: Some(topic.to_owned()),
+    };
+    let path = with_query("/v1/tier", &query);
+    let status = async { anyhow::Ok(client(access)?.get::<TierStatus>(&path).await?) };
+    match status.await {
+        Ok(status) => status
+            .topics
+            .iter()
+            .flat_map(cold_records)
+            .for_each(|line| output::note(&line)),
+        Err(error) => output::note(&format!(
+            "warning: cannot list the records that only the bucket has: {error:#}"
+        )),
+    }
+}
+
+fn cold_records(topic: &TierTopic) -> Vec<String> {
+    let describe = |row: &TierPartition| {
+        let name = format!("{}-{}", cell(&topic.name), row.partition);
+        let (first, last) = (row.log_start_offset, row.local_start_offset - 1);
+        let offsets = match row.high_watermark {
+            ..0 => format!("{name}: its leader does not answer, so the offsets are unknown"),
+            _ if first <= last => {
+                format!("{name}: offsets {first} to {last} are not on the leader's disk")
+            }
+            _ => return None,
+        };
+        Some(format!(
+            "{offsets}; those past the local retention that no replica has will be deleted"
+        ))
+    };
+    topic
+        .partitions
+        .iter()
+        .flatten()
+        .filter_map(describe)
+        .collect()
 }
 
 async fn check(access: &Access, query: &TierQuery) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! Routes that continue partitions which have lost the majority of their replicas.
+//! Routes that continue partitions which have lost the majority of their replicas, or whose logs are behind the bucket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,11 +25,13 @@ use crate::rest::Api;
 use crate::rest::error::{ApiError, JsonBody};
 use crate::rest::health::survey::Survey;
 use crate::rpc::decisions::DecisionsRpc;
+use crate::tier::status;
 
 /// How long a recovery waits for the new leaders.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// For each offline partition, where it would continue from and what would be lost. Changes nothing.
+/// For each partition that is offline or behind the bucket, where it would continue from and what would be lost.
+/// Changes nothing.
 #[utoipa::path(get, path = "/v1/recovery/partitions", tag = "recovery",
     responses((status = 200, body = PartitionRecoveries),
         (status = 409, body = Problem, content_type = "application/problem+json")))]
@@ -39,7 +41,7 @@ pub async fn plan_partition_recoveries(
     Ok(Json(plan_all(&api.controller).await?.0))
 }
 
-/// Continues offline partitions from their most complete copy, and waits for their leaders.
+/// Continues such partitions from their most complete copy, and waits for their leaders.
 #[utoipa::path(post, path = "/v1/recovery/partitions", tag = "recovery", request_body = NewPartitionRecoveries,
     responses((status = 200, body = PartitionRecoveries),
         (status = 409, body = Problem, content_type = "application/problem+json"),
@@ -117,12 +119,15 @@ async fn wait_for_leaders(
 async fn plan_all(
     controller: &Controller,
 ) -> Result<(PartitionRecoveries, Vec<PartitionRecovery>), ApiError> {
-    let survey = Survey::take(controller).await;
+    let (survey, behind) =
+        tokio::join!(Survey::take(controller), status::behind_bucket(controller));
     let image = survey.image.clone();
     let (mut offline, mut groups, mut reads) = (Vec::new(), Vec::new(), Vec::new());
     for topic in image.topics.values() {
         for partition in &topic.partitions {
-            if survey.is_in(topic, partition, PartitionState::Offline) {
+            if survey.is_in(topic, partition, PartitionState::Offline)
+                || behind.contains(&partition.raft_group_id)
+            {
                 offline.push((topic, partition));
                 groups.push(partition.raft_group_id.0);
                 reads.push(uploaded(controller, &image, topic, partition.partition));
@@ -150,6 +155,7 @@ async fn plan_all(
             end_offset: plan.end_offset,
             replicas: numbers(&plan.recovery.brokers),
             has_majority: has_majority(partition, &holdings),
+            behind_bucket: behind.contains(&partition.raft_group_id),
             obstacle,
         };
         partitions.push((shown, plan.recovery));
@@ -171,7 +177,8 @@ async fn uploaded(
     topic: &Topic,
     partition: PartitionIndex,
 ) -> Result<Uploaded, String> {
-    let uses_bucket = TierConfig::new(&topic.configs).is_enabled || is_backed_up(image, topic);
+    let uses_bucket =
+        TierConfig::new(&topic.configs).may_have_objects() || is_backed_up(image, topic);
     let Some(bucket) = controller.bucket().filter(|_| uses_bucket) else {
         return Ok(Uploaded::default());
     };

@@ -16,15 +16,26 @@ impl Writer {
     /// Continues the partition's manifest, or begins with `own`. `own` names the writer, and the offsets that its Raft
     /// group expects in the bucket. The manifest may have fewer, if it is an old version or was rebuilt.
     pub async fn open(bucket: Bucket, place: Place, own: Manifest) -> Result<Writer> {
+        let found = read_manifest(&bucket, place).await?;
+        Writer::open_found(bucket, place, own, found).await
+    }
+
+    /// Like `open`, for a caller that has examined what `read_manifest` returned.
+    pub async fn open_found(
+        bucket: Bucket,
+        place: Place,
+        own: Manifest,
+        found: Option<(Manifest, Condition)>,
+    ) -> Result<Writer> {
         let needed = own.start_offset..own.end_offset;
-        let Some((found, condition)) = read_manifest(&bucket, place).await? else {
+        let Some((found, condition)) = found else {
             if !needed.is_empty() {
                 return Err(TierError::Missing(place.manifest()));
             }
             check_accounted_for(&bucket, place, &own).await?;
             return Writer::start(bucket, place, own).await;
         };
-        if let Some(why) = refusal(&found, &own) {
+        if let Some(why) = found.refusal(&own) {
             return Err(foreign(place, why));
         }
         let manifest = Manifest {
@@ -150,27 +161,32 @@ impl Writer {
     }
 }
 
-/// Why the writer of `own` may not continue this manifest.
-fn refusal(found: &Manifest, own: &Manifest) -> Option<String> {
-    if !found.belongs_to(&own.owner()) {
-        let founding = if found.cluster_id == own.cluster_id {
-            " of another founding"
+impl Manifest {
+    /// Why the writer of `own` may not continue this manifest.
+    pub fn refusal(&self, own: &Manifest) -> Option<String> {
+        if !self.belongs_to(&own.owner()) {
+            let founding = if self.cluster_id == own.cluster_id {
+                " of another founding"
+            } else {
+                ""
+            };
+            Some(format!(
+                "belongs to cluster {}{founding}: to undo a take-over, run `chronik tier take-back {}`",
+                self.cluster_id, own.topic
+            ))
+        } else if self.log_id != own.log_id && self.end_offset > 0 {
+            Some(
+                "belongs to another log of the partition, whose replicas were all lost or reset"
+                    .to_owned(),
+            )
+        } else if self.leader_epoch > own.leader_epoch {
+            Some(format!(
+                "was written by a later leader, in epoch {}",
+                self.leader_epoch
+            ))
         } else {
-            ""
-        };
-        Some(format!(
-            "belongs to cluster {}{founding}: to undo a take-over, run `chronik tier take-back {}`",
-            found.cluster_id, own.topic
-        ))
-    } else if found.log_id != own.log_id && found.end_offset > 0 {
-        Some("belongs to an earlier log of the partition, whose replicas were all lost".to_owned())
-    } else if found.leader_epoch > own.leader_epoch {
-        Some(format!(
-            "was written by a later leader, in epoch {}",
-            found.leader_epoch
-        ))
-    } else {
-        None
+            None
+        }
     }
 }
 

@@ -52,7 +52,7 @@ fn restored_controllers_delete_nothing_and_only_consent_empties_the_bucket() {
     tiered.operator().chronik(decide);
     tiered.alter(
         "late",
-        "--set remote.storage.enable=false --set remote.log.delete.on.disable=true",
+        "--set remote.storage.enable=false --set remote.log.delete.on.disable=true --set local.retention.ms=1",
     );
     wait_for("all segments to be deleted", DEADLINE, || {
         let keys = tiered.segments("late");

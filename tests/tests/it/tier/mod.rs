@@ -7,8 +7,11 @@ mod keeping;
 mod metrics;
 mod reading;
 mod recovery;
+mod resets;
 mod retention;
 mod servers;
+mod turning_off;
+mod wrong_bucket;
 
 use chronik_tests::cluster::BROKERS;
 use chronik_tests::numbered::{read, write};

@@ -21,21 +21,7 @@ fn an_empty_broker_copies_only_what_the_bucket_lacks() {
     assert_eq!(state["local_start_offset"], 0);
     // In the end no replica has the first records.
     for broker in BROKERS {
-        let id = broker.trim_start_matches("broker-");
-        let epoch = |tiered: &Tiered| {
-            Ok::<_, String>(
-                tiered.cluster.rest().get(&format!("/v1/brokers/{id}"))?["broker_epoch"].take(),
-            )
-        };
-        let before = epoch(&tiered);
-        tiered.cluster.kill_9(broker);
-        std::fs::remove_dir_all(tiered.cluster.data_dir().join(broker))
-            .expect("the folder can be removed");
-        tiered.cluster.start_service(broker);
-        wait_for("the broker to register", DEADLINE, || {
-            holds(epoch(&tiered) != before, "it has not")
-        });
-        tiered.cluster.rest().wait_until_healthy("long", DEADLINE);
+        tiered.replace_disk(broker, "long");
         let bytes = chronik_tests::log_files::size(&tiered.cluster, broker);
         assert!(bytes < 8 * MIB, "{broker} has {bytes} bytes");
     }
