@@ -11,6 +11,8 @@ use tonic::Status;
 
 use crate::mirror_syncs::BLOCKER;
 
+pub const SOURCE_UNREADABLE: &str = "source-unreadable";
+
 const FINDINGS_MAX: usize = 100;
 const SUBJECTS_MAX: usize = 20;
 /// In a line of text.
@@ -73,6 +75,10 @@ impl Findings {
 
     pub fn has(&self, severity: Severity) -> bool {
         self.0.keys().any(|key| key.0 == severity)
+    }
+
+    pub fn has_kind(&self, kind: &str) -> bool {
+        self.0.keys().any(|key| key.1 == kind)
     }
 
     pub fn blocks(&self) -> bool {

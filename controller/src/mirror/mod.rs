@@ -22,6 +22,7 @@ mod stop;
 pub mod survey;
 mod sync;
 mod topics;
+mod unread;
 
 #[cfg(test)]
 mod mirror_test;

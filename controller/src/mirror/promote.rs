@@ -4,6 +4,7 @@
 //! Invariant: until its one command, a promotion does only what a sync does. The source's ends are read before and
 //! after everything else, and must be the same.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_kafka_client::Metadata;
@@ -15,8 +16,8 @@ use chronik_types::mirror::MirrorState;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Status};
 
-use super::findings::Findings;
 use super::findings::Severity::{Blocker, Delay, Warning};
+use super::findings::{Findings, SOURCE_UNREADABLE};
 use super::groups::Purpose;
 use super::last_look::add_late_records;
 use super::source::{Ends, Source};
@@ -24,6 +25,7 @@ use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
 use super::{Member, find, groups, member};
+use crate::mirror_configs::are_alike;
 
 /// The source's ends must not move for this long.
 const REST: Duration = Duration::from_secs(1);
@@ -44,6 +46,13 @@ const OF_USE: [&str; 5] = [
     "transaction-open",
 ];
 
+/// The images on which `prepare` has judged.
+struct Judged {
+    /// Has the configs that it read from the source.
+    configured: Arc<ClusterImage>,
+    surveyed: Arc<ClusterImage>,
+}
+
 pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
     let (deadline, mut blocked_count) = (Instant::now() + switch.timeout, 0);
     loop {
@@ -58,8 +67,8 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
         let source = Source::of_running(switch.controller, mirror)?;
         let attempt = timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
-            Ok((findings, survey)) if !findings.blocks() && !switch.dry_run => {
-                match switch.decide(&survey.image).await {
+            Ok((findings, judged)) if !findings.blocks() && !switch.dry_run => {
+                match decide(switch, &judged).await {
                     Ok(()) => return Ok(finish(switch, findings).await),
                     Err(status) if status.code() == Code::Aborted => failure(&status),
                     Err(status) => return Err(status),
@@ -91,6 +100,22 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
     }
 }
 
+/// ABORTED if the mirror's own sync has changed the configs since. It may have read the source earlier than the
+/// promotion, and applied that later.
+async fn decide(switch: &Switch<'_>, judged: &Judged) -> Result<(), Status> {
+    let _turn = switch.controller.mirror_turn().await;
+    let image = switch.controller.image();
+    let has_changed = |(topic, record): &Member| {
+        let before = judged.configured.topic(topic.topic_id);
+        record.state == MirrorState::Copying
+            && before.is_some_and(|before| !are_alike(&before.configs, &topic.configs))
+    };
+    if switch.members(&image).iter().any(has_changed) {
+        return Err(Status::aborted("the configs of a topic have just changed"));
+    }
+    switch.decide(&judged.surveyed).await
+}
+
 /// Judges a source that may be in use. `switch` is a dry run.
 pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Status> {
     let mirror = find(&switch.controller.image(), switch.name)?;
@@ -103,7 +128,7 @@ pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Stat
         Ok((findings, _)) => findings,
         Err(status) => {
             let mut findings = Findings::default();
-            findings.add(Delay, "source-unreadable", status.message(), "");
+            findings.add(Delay, SOURCE_UNREADABLE, status.message(), "");
             findings
         }
     };
@@ -129,16 +154,16 @@ fn too_slow() -> Status {
     Status::aborted("the source does not answer in time")
 }
 
-/// The last sync. Without a blocker, the topics of the survey's image can be stopped.
+/// The last sync. Without a blocker, the topics of the surveyed image can be stopped.
 async fn prepare(
     switch: &Switch<'_>,
     source: &Source,
     rest: Duration,
-) -> Result<(Findings, Survey), Status> {
+) -> Result<(Findings, Judged), Status> {
     let controller = switch.controller;
     let (metadata, ends) = look(switch, source).await?;
     let rested = Instant::now() + rest;
-    let mut findings = follow(controller, source, &metadata, switch.dry_run).await?;
+    let (mut findings, configured) = follow(controller, source, &metadata, switch.dry_run).await?;
     sleep_until(rested).await;
     let survey = switch.survey().await;
     // Otherwise the findings say why a topic cannot be copied.
@@ -173,7 +198,14 @@ async fn prepare(
     for one in &switch.members(&survey.image) {
         compare(&survey, one, [&ends, &later_ends], &mut findings);
     }
-    Ok((findings, survey))
+    let surveyed = survey.image;
+    Ok((
+        findings,
+        Judged {
+            configured,
+            surveyed,
+        },
+    ))
 }
 
 async fn look(switch: &Switch<'_>, source: &Source) -> Result<(Metadata, Ends), Status> {
@@ -290,6 +322,7 @@ async fn finish(switch: &Switch<'_>, mut findings: Findings) -> dto::MirrorSwitc
         false => switch.complete().await,
     };
     add_late_records(switch, &mut topics, &mut findings).await;
+    switch.add_paused(&mut findings);
     match switch.dry_run {
         true => dry_answer(&findings, topics),
         false => answer(findings, topics),

@@ -1,10 +1,10 @@
 //! The old source's half of a reversal: its topics become mirrors of their copies, which are promoted afterwards.
 //!
-//! 1. The copies reach the ends that the topics had when the request began, and the transactions of that moment end.
-//!    Otherwise nothing is changed.
+//! 1. The copies reach the ends that the topics had when the request began, and get their configs. The transactions of
+//!    that moment end. Otherwise nothing is changed.
 //! 2. One command holds the topics. Their leaders commit that, and refuse records from then on.
 //! 3. Open transactions end, and the copies get the rest.
-//! 4. If both ends are equal in all partitions, one command lets the topics copy from there on.
+//! 4. If the configs and the ends of all partitions are equal, one command lets the topics copy from there on.
 //!
 //! A failback needs only the second step: the two logs differ, so its command saves the rest and deletes the topics.
 //!
@@ -30,10 +30,12 @@ use super::patterns::{self, Filter};
 use super::source::{Ends, Source};
 use super::stop::{POLL, dry_answer, timeout_of};
 use super::survey::{Survey, partition_name};
+use super::topics::{describe, source_configs};
 use super::{Member, find, members, settings};
 use crate::broker_calls::{HIGH_WATERMARK, Offsets, last_stable_offsets, offsets_at};
 use crate::command::mirror::{Action, Step};
 use crate::controller::Controller;
+use crate::mirror_configs::{COPIED, are_alike};
 
 const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
                           `chronik mirror failover` at the old source. It has stopped because";
@@ -242,6 +244,8 @@ impl Reversal<'_> {
             let ends = offsets_at(self.controller, &image, &partitions, HIGH_WATERMARK).await;
             let stable = last_stable_offsets(self.controller, &image, &partitions).await;
             let mut findings = Findings::default();
+            self.compare_configs(&image, &metadata, &mut findings)
+                .await?;
             for (topic, copy_id) in &topics {
                 for partition in topic.partitions.iter() {
                     let group = partition.raft_group_id;
@@ -289,10 +293,10 @@ impl Reversal<'_> {
             return Ok(findings);
         }
         let names = Vec::from_iter(held.iter().map(|(topic, _)| &*topic.name));
-        let ends = self
-            .source
-            .ends(&self.source.metadata(Some(&names)).await?)
-            .await;
+        let metadata = self.source.metadata(Some(&names)).await?;
+        let ends = self.source.ends(&metadata).await;
+        self.compare_configs(&survey.image, &metadata, &mut findings)
+            .await?;
         for member in &held {
             compare(&survey, member, &ends, &mut findings);
         }
@@ -307,6 +311,31 @@ impl Reversal<'_> {
                 .await?;
         }
         Ok(findings)
+    }
+
+    /// Once a topic copies, it takes the configs of its former copy. A change that this still lacked would be undone in
+    /// both clusters.
+    async fn compare_configs(
+        &self,
+        image: &ClusterImage,
+        copies: &Metadata,
+        findings: &mut Findings,
+    ) -> Result<(), Status> {
+        let described = describe(&self.source, copies, Some(&COPIED)).await?;
+        for copy in &copies.topics {
+            let Some(topic) = image.topic_by_name(&copy.name) else {
+                continue;
+            };
+            match source_configs(copy, &described) {
+                Ok(configs) if are_alike(configs, &image.configs_of(topic, None)) => {}
+                Ok(_) => {
+                    let message = "the copy has not taken the topic's configs yet";
+                    findings.add(Delay, "configs-not-copied", message, &copy.name);
+                }
+                Err((kind, message)) => findings.add(Delay, kind, message, &copy.name),
+            }
+        }
+        Ok(())
     }
 }
 

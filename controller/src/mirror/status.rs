@@ -92,11 +92,10 @@ pub async fn health(controller: &Controller) -> Health {
         Survey::new(image, Vec::new())
     });
     for (name, last) in syncs {
-        health.incomplete.extend(
-            blockers(&last.findings)
-                .first()
-                .map(|line| format!("{name}: {line}")),
-        );
+        let lines = blockers(&last.findings).into_iter();
+        health
+            .incomplete
+            .extend(lines.map(|line| format!("{name}: {line}")));
         for ahead in last.findings.iter().filter(|one| one.kind == GROUP_AHEAD) {
             let groups = ahead.subjects.join(", ");
             let line = format!("{name}: groups would skip records after a switch ({groups})");

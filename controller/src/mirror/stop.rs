@@ -24,9 +24,12 @@ use super::survey::Survey;
 use super::{Member, find, member, members};
 use crate::command::mirror::{Action, Step};
 use crate::controller::{Controller, Role};
+use crate::mirror_configs::deletes_nothing;
 
 pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse` or `failback`, or undo \
                         it with `chronik mirror failover` in this cluster";
+const PAUSED: &str = "the topic deletes and compacts nothing, as when a mirror cannot take its source's configs: check \
+                      cleanup.policy, the retention and the compaction lags after the switch";
 pub const GROUP_AHEAD: &str = "group-ahead";
 pub const POLL: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 const TIMEOUT_MS: u64 = 30_000;
@@ -124,6 +127,7 @@ impl<'a> Switch<'a> {
         self.add_unsynced(&before, &mut findings);
         add_unfinalized(&self.controller.image(), Warning, &mut findings);
         if self.dry_run {
+            self.add_paused(&mut findings);
             add_losses(&before, &mut findings);
             return Ok(dry_answer(&findings, before));
         }
@@ -137,6 +141,7 @@ impl<'a> Switch<'a> {
         }
         drop(turn);
         let mut topics = self.complete().await;
+        self.add_paused(&mut findings);
         keep_last_contact(&before, &mut topics);
         let held: HashSet<_> = before
             .iter()
@@ -184,6 +189,16 @@ impl<'a> Switch<'a> {
         *self.controller.role().borrow() == Role::Leader
     }
 
+    /// No sync ends a pause after the switch, so the operator has to.
+    pub fn add_paused(&self, findings: &mut Findings) {
+        let image = self.controller.image();
+        for (topic, _) in self.members(&image) {
+            if deletes_nothing(&image.configs_of(topic, None)) {
+                findings.add(Warning, "deletions-paused", PAUSED, &topic.name);
+            }
+        }
+    }
+
     fn add_unsynced(&self, topics: &[dto::MirrorTopic], findings: &mut Findings) {
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
         if let Some(seconds) = partitions
@@ -204,7 +219,8 @@ impl<'a> Switch<'a> {
                 format!("{} s ago", (now_ms() - ms) / 1000)
             });
         let message = format!(
-            "topics and group offsets were last copied in full {when}: groups may read records again"
+            "topics, configs and group offsets were last copied in full {when}: later changes of a retention are \
+             missing, and groups may read records again"
         );
         findings.add(Warning, "last-sync", message, "");
         add_left_behind(&last.findings, findings);

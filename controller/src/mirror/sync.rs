@@ -15,10 +15,11 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::findings::{Findings, Severity, blockers};
+use super::findings::{Findings, SOURCE_UNREADABLE, Severity, blockers};
 use super::groups::Purpose;
 use super::source::Source;
 use super::survey::Survey;
+use super::unread::FailedReads;
 use super::{acls, groups, members, stop, topics};
 use crate::controller::{Controller, lanes};
 use crate::mirror_syncs::Syncs;
@@ -92,7 +93,9 @@ async fn while_active(controller: &Controller, name: String) -> String {
 async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
     let interval = Duration::from_millis(controller.config().mirror_sync_interval_ms);
     let (source, mut refresh_at) = (Source::new(controller, mirror.clone()), Instant::now());
+    let mut failed_reads = FailedReads::default();
     loop {
+        let still_copied = failed_reads.still_copied(controller, &mirror.name).await;
         let (begun, begun_ms, revision) = (Instant::now(), now_ms(), controller.image().revision);
         let mut purpose = Purpose::Sync;
         if begun >= refresh_at {
@@ -102,7 +105,10 @@ async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
             Ok(source) => sync(controller, source, purpose).await,
             Err(status) => Err(status.clone()),
         };
-        let findings = synced.unwrap_or_else(|status| failure(&status));
+        let mut findings = synced.unwrap_or_else(|status| failure(&status));
+        failed_reads
+            .note(controller, &mirror.name, &still_copied, &mut findings)
+            .await;
         controller.mirror_syncs().update(&mirror.name, |last| {
             let was_blocked = !blockers(&last.findings).is_empty();
             (last.revision, last.findings) = (revision, findings.list());
@@ -135,7 +141,7 @@ async fn sync(
     let metadata = source.followed(&controller.image()).await?;
     let mut findings = follow(controller, source, &metadata, false)
         .await
-        .unwrap_or_else(|status| failure(&status));
+        .map_or_else(|status| failure(&status), |(findings, _)| findings);
     let survey = Survey::take(controller, controller.image()).await;
     groups::copy(
         controller,
@@ -158,12 +164,13 @@ async fn sync(
 }
 
 /// Copies the ACLs, and then the topics: an ALLOW for a prefix must not meet a new topic before its DENY does.
+/// Returns the same as `topics::follow`.
 pub(super) async fn follow(
     controller: &Controller,
     source: &Source,
     metadata: &Metadata,
     dry_run: bool,
-) -> Result<Findings, Status> {
+) -> Result<(Findings, Arc<ClusterImage>), Status> {
     let rights = acls::copy(controller, source, dry_run).await;
     let without_new = rights.is_err().then(|| {
         let (image, mut known) = (controller.image(), metadata.clone());
@@ -173,9 +180,9 @@ pub(super) async fn follow(
         known
     });
     let metadata = without_new.as_ref().unwrap_or(metadata);
-    let mut findings = topics::follow(controller, source, metadata, dry_run).await?;
+    let (mut findings, image) = topics::follow(controller, source, metadata, dry_run).await?;
     acls::report(&rights, &mut findings);
-    Ok(findings)
+    Ok((findings, image))
 }
 
 /// The finding for an attempt that did not get to its end.
@@ -185,7 +192,7 @@ pub(super) fn failure(status: &Status) -> Findings {
         status.code(),
         Code::FailedPrecondition | Code::InvalidArgument
     ) {
-        findings.add(Severity::Blocker, "source-unreadable", status.message(), "");
+        findings.add(Severity::Blocker, SOURCE_UNREADABLE, status.message(), "");
     } else {
         findings.add(Severity::Delay, "sync-interrupted", status.message(), "");
     }

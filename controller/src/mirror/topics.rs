@@ -1,7 +1,8 @@
 //! Follows the topics of a source: creates new ones, adds partitions, and copies configs.
 //!
 //! Invariant: a topic is created only with the source's configs, and follows only the source topic that it was created
-//! for. A topic that cannot be copied does not hold up the others.
+//! for. A topic that cannot be copied does not hold up the others. Each sync that sees a copy's source topic gives the
+//! copy its configs, or pauses the copy's deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +26,9 @@ use crate::command::{PartitionsPlan, SetTopicConfigs, TopicPlan};
 use crate::controller::Controller;
 use crate::limits::off_thread;
 use crate::mirror::propose::outdated;
-use crate::mirror_configs::{COPIED, TIMESTAMP_DIFFERENCE, fit_tier, merged};
+use crate::mirror_configs::{
+    COPIED, TIMESTAMP_DIFFERENCE, followed, for_new_copy, with_deletions_paused,
+};
 use crate::refused::Refused;
 
 const NONE_MATCHES: &str =
@@ -36,6 +39,7 @@ const EXISTS: &str =
     "this cluster has another topic of this name: delete it, or exclude it from the mirror";
 const UNDECIDED: &str = "the controllers were restored, and brokers may have this copy: run `chronik topic recover --all`";
 const WITHOUT_ID: &str = "the topic has no id: the source needs Kafka's protocol 2.8 or later";
+const PAUSED: &str = "retention and compaction of the copy are paused";
 /// Each has a dozen configs, so this keeps a command below 1 MB.
 const TOPICS_PER_COMMAND: usize = 500;
 
@@ -51,12 +55,13 @@ pub struct Plan {
     pub findings: Findings,
 }
 
+/// Also returns the image that has the changes, and none of a later sync.
 pub async fn follow(
     controller: &Controller,
     source: &Source,
     metadata: &Metadata,
     dry_run: bool,
-) -> Result<Findings, Status> {
+) -> Result<(Findings, Arc<ClusterImage>), Status> {
     let keys = [&COPIED[..], &[TIMESTAMP_DIFFERENCE]].concat();
     let described = describe(source, metadata, Some(&keys)).await?;
     let _turn = controller.mirror_turn().await;
@@ -70,7 +75,26 @@ pub async fn follow(
             action.propose(controller, &image, &mirror.name).await?;
         }
     }
-    Ok(plan.findings)
+    Ok((plan.findings, controller.image()))
+}
+
+/// Pauses the deletions of these copies, until a sync reads their source's configs again.
+pub async fn pause_deletions(
+    controller: &Controller,
+    mirror: &str,
+    topic_ids: &BTreeSet<TopicId>,
+) -> Result<(), Status> {
+    let _turn = controller.mirror_turn().await;
+    let (image, mut plan) = (controller.image(), Plan::default());
+    for (topic, record) in members(&image, mirror) {
+        if record.state == MirrorState::Copying && topic_ids.contains(&topic.topic_id) {
+            plan.pause_deletions(topic);
+        }
+    }
+    for action in plan.actions() {
+        action.propose(controller, &image, mirror).await?;
+    }
+    Ok(())
 }
 
 /// Names the patterns that match nothing, as after a typing error. `metadata` has the topics that are followed.
@@ -128,9 +152,8 @@ impl Plan {
                     .avoiding_faults(&controller.samples().last_usage()),
             );
             for topic in &topics {
-                if let Err((kind, message)) =
-                    plan.add(&mut planner, &image, &mirror, topic, &described)
-                {
+                let added = plan.add(&mut planner, &image, &mirror, topic, &described);
+                for (kind, message) in added.into_iter().filter_map(Result::err) {
                     plan.findings
                         .add(Severity::Blocker, kind, message, &topic.name);
                 }
@@ -159,6 +182,7 @@ impl Plan {
         configured.chain(grown).chain(created).collect()
     }
 
+    /// The configs and the partitions of a copy follow independently, so each has its outcome.
     fn add(
         &mut self,
         planner: &mut Planner,
@@ -166,77 +190,116 @@ impl Plan {
         mirror: &Mirror,
         topic: &TopicMetadata,
         described: &Described,
-    ) -> Result<(), Obstacle> {
-        if let Some(error) = &topic.error {
-            return Err((
-                "topic-unreadable",
-                format!("the source does not describe the topic: {error}"),
-            ));
-        }
-        let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    ) -> Vec<Result<(), Obstacle>> {
+        let source = source_configs(topic, described);
         match member(image, &mirror.name, &topic.name) {
-            Some((_, record)) if record.state != MirrorState::Copying => Ok(()),
-            Some((_, record)) if record.source_topic_id != topic.topic_id => {
-                Err(("topic-recreated", RECREATED.to_owned()))
+            Some((_, record)) if record.state != MirrorState::Copying => Vec::new(),
+            // A topic with an error may come without its id.
+            Some((_, record))
+                if topic.error.is_none() && record.source_topic_id != topic.topic_id =>
+            {
+                vec![Err(("topic-recreated", RECREATED.to_owned()))]
             }
-            Some((present, _)) => {
-                if present.partitions.len() < topic.partitions.len() {
-                    check_decided(image)?;
-                    let wanted = v1::NewPartitions {
-                        name: topic.name.clone(),
-                        total_count: count,
-                        ..Default::default()
-                    };
-                    let grown = planner.partitions(&wanted);
-                    self.grown.push(grown.map_err(refused_topic)?);
-                }
-                self.configure(
-                    image,
-                    present,
-                    copied(&present.configs, &topic.name, described)?,
-                )
-            }
-            None if image.topic_by_name(&topic.name).is_some() => {
-                Err(("topic-exists", EXISTS.to_owned()))
-            }
-            None if topic.topic_id.0.is_nil() => Err(("topic-without-id", WITHOUT_ID.to_owned())),
-            None => {
-                check_decided(image)?;
-                let mut configs = copied(&mirror.topic_configs, &topic.name, described)?;
-                fit_tier(&mut configs);
-                let planned = planner.topic(&v1::NewTopic {
-                    name: topic.name.clone(),
-                    partition_count: count,
-                    replication_factor: mirror.replication_factor.map_or(-1, i32::from),
-                    configs: configs.into_iter().collect(),
-                    ..Default::default()
-                });
-                let planned = planned.map_err(refused_topic)?;
-                self.created.push((planned, topic.topic_id));
-                Ok(())
-            }
+            Some((present, _)) => vec![
+                self.configure(image, present, source),
+                self.grow(planner, image, present, topic),
+            ],
+            None => vec![self.create(planner, image, mirror, topic, source)],
         }
+    }
+
+    fn create(
+        &mut self,
+        planner: &mut Planner,
+        image: &ClusterImage,
+        mirror: &Mirror,
+        topic: &TopicMetadata,
+        source: Result<&Configs, Obstacle>,
+    ) -> Result<(), Obstacle> {
+        check_described(topic)?;
+        if image.topic_by_name(&topic.name).is_some() {
+            return Err(("topic-exists", EXISTS.to_owned()));
+        }
+        if topic.topic_id.0.is_nil() {
+            return Err(("topic-without-id", WITHOUT_ID.to_owned()));
+        }
+        check_decided(image)?;
+        let configs = for_new_copy(&image.resource_configs, &mirror.topic_configs, source?);
+        let planned = planner.topic(&v1::NewTopic {
+            name: topic.name.clone(),
+            partition_count: partition_count(topic),
+            replication_factor: mirror.replication_factor.map_or(-1, i32::from),
+            configs: configs.map_err(refused_configs)?.into_iter().collect(),
+            ..Default::default()
+        });
+        self.created
+            .push((planned.map_err(refused_topic)?, topic.topic_id));
+        Ok(())
+    }
+
+    fn grow(
+        &mut self,
+        planner: &mut Planner,
+        image: &ClusterImage,
+        present: &Topic,
+        topic: &TopicMetadata,
+    ) -> Result<(), Obstacle> {
+        if topic.error.is_none() && present.partitions.len() < topic.partitions.len() {
+            check_decided(image)?;
+            let grown = planner.partitions(&v1::NewPartitions {
+                name: topic.name.clone(),
+                total_count: partition_count(topic),
+                ..Default::default()
+            });
+            self.grown.push(grown.map_err(refused_topic)?);
+        }
+        Ok(())
     }
 
     fn configure(
         &mut self,
         image: &ClusterImage,
         topic: &Topic,
-        configs: Configs,
+        source: Result<&Configs, Obstacle>,
     ) -> Result<(), Obstacle> {
+        let taken = match source {
+            Ok(source) => {
+                let (configs, refusal) = followed(&image.resource_configs, &topic.configs, source);
+                self.set_configs(topic, configs);
+                refusal.map(refused_configs).map_or(Ok(()), Err)
+            }
+            Err(obstacle) => {
+                self.pause_deletions(topic);
+                Err(obstacle)
+            }
+        };
+        taken.map_err(|(kind, cause)| (kind, format!("{cause}; {PAUSED}")))
+    }
+
+    fn pause_deletions(&mut self, topic: &Topic) {
+        self.set_configs(topic, with_deletions_paused(topic.configs.clone()));
+    }
+
+    fn set_configs(&mut self, topic: &Topic, configs: Configs) {
         if configs != topic.configs {
-            image
-                .resource_configs
-                .check_with_defaults(&configs)
-                .map_err(refused_configs)?;
             self.configured.push(SetTopicConfigs {
                 topic_id: topic.topic_id,
                 expected: topic.configs.clone(),
                 configs,
             });
         }
-        Ok(())
     }
+}
+
+fn partition_count(topic: &TopicMetadata) -> i32 {
+    i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+}
+
+fn check_described(topic: &TopicMetadata) -> Result<(), Obstacle> {
+    topic.error.map_or(Ok(()), |error| {
+        let message = format!("the source does not describe the topic: {error}");
+        Err(("topic-unreadable", message))
+    })
 }
 
 /// A new topic or partition would take the place of a forgotten one, which may have been switched and written to.
@@ -247,10 +310,15 @@ fn check_decided(image: &ClusterImage) -> Result<(), Obstacle> {
     }
 }
 
-fn copied(local: &Configs, topic: &str, described: &Described) -> Result<Configs, Obstacle> {
-    let cause = match described.get(topic) {
+/// The effective configs of a topic of the source.
+pub fn source_configs<'a>(
+    topic: &TopicMetadata,
+    described: &'a Described,
+) -> Result<&'a Configs, Obstacle> {
+    check_described(topic)?;
+    let cause = match described.get(&topic.name) {
         Some(Ok(source)) if source.effective.contains_key(CLEANUP_POLICY) => {
-            return merged(local, &source.effective).map_err(refused_configs);
+            return Ok(&source.effective);
         }
         Some(Err(error)) => error.to_string(),
         _ => "the answer lacks them".to_owned(),
@@ -273,4 +341,63 @@ fn refused_configs(error: impl std::fmt::Display) -> Obstacle {
         "configs-refused",
         format!("cannot take the source's configs: {error}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_kafka_client::{ErrorCode, PartitionMetadata};
+    use chronik_types::facts::Fact;
+
+    use super::*;
+    use crate::census::Census;
+    use crate::config::Config;
+    use crate::mirror::mirror_test::{mirror, with_topics};
+    use crate::testing::{configs, topic_id};
+
+    /// The kinds of the obstacles and the next policy of a copy, whose source has a partition that cannot be added.
+    fn follow_with(error: Option<ErrorCode>, policy: Result<&str, Error>) -> (String, String) {
+        let mut image = ClusterImage::clone(&with_topics(1).image);
+        image.set_fact(Fact::DeletionsPausedAt(Some(1)));
+        let topic = TopicMetadata {
+            name: "t1".to_owned(),
+            topic_id: error.map_or(topic_id(1), |_| TopicId::default()),
+            error,
+            partitions: vec![PartitionMetadata::default(); 2],
+            ..TopicMetadata::default()
+        };
+        let source = policy.map(|policy| SourceConfigs {
+            effective: configs(&[(CLEANUP_POLICY, policy)]),
+            set: Vec::new(),
+        });
+        let described = Described::from([(topic.name.clone(), source)]);
+        let (config, mut plan) = (Config::default(), Plan::default());
+        let mut planner = Planner::new(&config, &image, &Census::default());
+        let outcomes = plan.add(&mut planner, &image, &mirror(), &topic, &described);
+        let kinds = Vec::from_iter(outcomes.into_iter().filter_map(|one| Some(one.err()?.0)));
+        (
+            kinds.join(" "),
+            plan.configured[0].configs[CLEANUP_POLICY].clone(),
+        )
+    }
+
+    #[test]
+    fn a_copy_gets_the_policy_of_its_source_or_none_whatever_else_is_blocked() {
+        let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        for (error, policy, kinds, expected) in [
+            (None, Ok("compact"), "restore-undecided", "compact"),
+            (None, Ok("archive"), "configs-refused restore-undecided", ""),
+            (
+                None,
+                Err(Error::Refused(denied)),
+                "configs-unreadable restore-undecided",
+                "",
+            ),
+            (Some(denied), Ok("delete"), "topic-unreadable", ""),
+        ] {
+            assert_eq!(
+                follow_with(error, policy),
+                (kinds.to_owned(), expected.to_owned())
+            );
+        }
+    }
 }

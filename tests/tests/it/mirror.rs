@@ -1,10 +1,13 @@
 //! What the controllers do for a mirror: they follow topics, configs and group offsets until a switch, and no longer.
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::mirror::sync::{
-    MIRROR, commit, expect_copied_offset, mirror_of, quick, send, shows, write,
+    DEADLINE, MIRROR, commit, expect_copied_offset, mirror_of, quick, send, shows, write,
 };
 use chronik_tests::ports::Ports;
+use chronik_tests::s3::bucket_setting;
+use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
 const CONFIGS: &str = "PATCH /v1/topics/t/configs";
@@ -94,6 +97,99 @@ fn a_mirror_follows_its_source_until_the_switch() {
     send(&here, "DELETE /v1/mirrors/east", json!({}), 204, "");
     write(&here, "last", 1);
     here.assert_sound();
+}
+
+#[test]
+fn a_failover_deletes_nothing_by_a_policy_that_the_source_no_longer_has() {
+    // The source applies its retention only when configs change, so the copies have expired records.
+    let lazy = ("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", "3600000");
+    let mut source = Cluster::start_with(
+        "policy-source",
+        quick(Options::smallest().with_setting(lazy.0, lazy.1)),
+    );
+    let mut options = quick(Options::smallest().with_setting(lazy.0, 100));
+    let bucket = tempfile::tempdir().expect("a folder");
+    let url = format!("file://{}", bucket.path().display());
+    options.environment.extend(bucket_setting("URL", &url));
+    let mut here = source.start_another("policy-copy", options);
+    let keys = String::from_iter((0..100).map(|key| format!("{key}:value\n")));
+    for (topic, retention_ms) in [("t", "1"), ("unchanged", "1"), ("short", "-1")] {
+        source
+            .rest()
+            .create_topic(topic, 1, 1, json!({"retention.ms": retention_ms}));
+        Kcat::of(&source, topic, DEADLINE).write("-K :", &keys);
+    }
+    let mut mirror = mirror_of(&source);
+    mirror["topic_configs"] =
+        json!({"remote.storage.enable": "true", "local.retention.ms": "3600000"});
+    send(&here, "POST /v1/mirrors", mirror, 201, "");
+    let count = |here: &Cluster, topic| {
+        Kcat::of(here, topic, DEADLINE)
+            .read("-o beginning")
+            .lines()
+            .count()
+    };
+    let wait_for_count = |here: &Cluster, topic, expected| {
+        wait_quietly_for(&format!("{expected} records in {topic}"), DEADLINE, || {
+            here.rest().partition(topic, 0)?;
+            holds(count(here, topic) == expected, "it has another number")
+        });
+    };
+    wait_for_count(&here, "t", 100);
+    wait_for_count(&here, "unchanged", 100);
+    wait_for_count(&here, "short", 100);
+
+    // That is below the copy's local retention, which gives way.
+    let lowered = json!({"configs": {"retention.ms": "1800000"}});
+    send(&source, "PATCH /v1/topics/short/configs", lowered, 200, "");
+    shows(&here, "/v1/topics/short/configs", "1800000");
+    let promotion = json!({"dry_run": true, "timeout_ms": 100_000});
+    send(
+        &here,
+        "POST /v1/mirrors/east/promote",
+        promotion,
+        200,
+        r#""outcome":"ready""#,
+    );
+
+    for cluster in [&here, &source] {
+        cluster.rest().create_topic("taken", 1, 1, json!({}));
+    }
+    send(
+        &source,
+        CONFIGS,
+        json!({"configs": {"cleanup.policy": "compact"}}),
+        200,
+        "",
+    );
+    let health = shows(
+        &here,
+        "/v1/cluster/health",
+        "compaction of the copy are paused (t)",
+    );
+    assert!(health.contains("another topic of this name"), "{health}");
+
+    source.kill_9_everything();
+    here.crash_and_restart("controller-1", DEADLINE);
+    shows(&here, MIRROR, "source-unreadable");
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"timeout_ms": 100_000}),
+        200,
+        r#"after the switch","subjects":["t"]"#,
+    );
+    wait_for_count(&here, "unchanged", 0);
+    assert_eq!(count(&here, "t"), 100);
+    send(
+        &here,
+        CONFIGS,
+        json!({"configs": {"cleanup.policy": "delete"}}),
+        200,
+        "",
+    );
+    wait_for_count(&here, "t", 0);
+    here.assert_no_panic();
 }
 
 fn assert_bad_mirrors_are_refused(source: &Cluster, here: &Cluster) {

@@ -13,7 +13,7 @@ use crate::cluster_level::ClusterLevel;
 /// Stored with the configs of a topic that came from the bucket. It is no known config, so no request can set it.
 pub const MOUNT: &str = "chronik.mount";
 /// A local retention that is the same as the whole one.
-const AS_THE_WHOLE: i64 = -2;
+pub const AS_THE_WHOLE: i64 = -2;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TierConfig {

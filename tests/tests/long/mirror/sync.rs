@@ -90,6 +90,82 @@ fn a_restarted_sync_rewinds_no_group_and_a_failover_outlives_its_controller() {
     send(&here, FAIL_OVER, patient(), 200, DONE);
 }
 
+/// The value of a config of `t`.
+fn config(cluster: &Cluster, name: &str) -> Result<Value, String> {
+    Ok(cluster.rest().get("/v1/topics/t")?["configs"][name].take())
+}
+
+fn expect_config(cluster: &Cluster, name: &str, value: &str) {
+    wait_quietly_for(&format!("{name}={value}"), DEADLINE, || {
+        let found = config(cluster, name)?;
+        holds(found == value, found)
+    });
+}
+
+#[test]
+fn a_reversal_waits_for_a_config_that_the_copy_lacks() {
+    let (source, mut here) = pair("sync-reversal-configs");
+    here.kill_9(CONTROLLER);
+    here.start_service_with(
+        CONTROLLER,
+        &[("CHRONIK_CONTROLLER_MIRROR_SYNC_INTERVAL_MS", "3600000")],
+    );
+    wait_quietly_for("the only sync", DEADLINE, || {
+        let mirror = here.rest().get(MIRROR)?;
+        holds(mirror["synced_ms"].is_i64(), mirror)
+    });
+    let forever = json!({"configs": {"retention.ms": "-1"}});
+    send(&source, "PATCH /v1/topics/t/configs", forever, 200, "");
+    send(
+        &source,
+        REVERSE,
+        reversal(&here, 0),
+        409,
+        "has not taken the topic's configs",
+    );
+    write(&source, "t", 1);
+
+    here.crash_and_restart(CONTROLLER, DEADLINE);
+    send(&source, REVERSE, reversal(&here, 140_000), 200, DONE);
+    send(&here, PROMOTE, patient(), 200, DONE);
+    for cluster in [&source, &here] {
+        assert_eq!(config(cluster, "retention.ms"), Ok(json!("-1")));
+    }
+}
+
+#[test]
+fn a_copy_deletes_nothing_while_only_the_brokers_reach_the_source() {
+    const TABLE: &str = "\n[mirror-credentials.east]\nprotocol = \"PLAINTEXT\"\n";
+    let (_source, mut here) = pair("sync-unread");
+    for service in [BROKER, CONTROLLER] {
+        here.restart_with_config(service, |text| text + TABLE);
+    }
+    send(
+        &here,
+        "PATCH /v1/mirrors/east",
+        json!({"credentials": "east"}),
+        200,
+        "",
+    );
+    here.restart_with_config(CONTROLLER, |text| text.replace(TABLE, ""));
+    shows(
+        &here,
+        "/v1/cluster/health",
+        "retention and compaction are paused",
+    );
+    assert_eq!(config(&here, "cleanup.policy"), Ok(json!("")));
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"dry_run": true}),
+        200,
+        "deletions-paused",
+    );
+
+    here.restart_with_config(CONTROLLER, |text| text + TABLE);
+    expect_config(&here, "cleanup.policy", "delete");
+}
+
 #[test]
 fn a_reversal_goes_on_after_a_crash_and_can_be_undone_halfway() {
     let (mut source, mut here) = pair("sync-reversal");
