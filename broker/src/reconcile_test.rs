@@ -293,6 +293,7 @@ fn other_logs_are_untouched_until_a_recovery_has_a_leader() {
         source: RecoverySource::Replica,
         first_voter: replica(2, 9),
         leader_epoch: LeaderEpoch(1000),
+        end_offset: None,
     };
     for group in groups(&[7, 8]) {
         image.set_fact(recovery.fact(group));

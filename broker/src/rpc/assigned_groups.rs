@@ -124,10 +124,15 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.alter_share_offsets");
         let request = request.into_inner();
         let offsets = request.offsets.iter();
-        let offsets: Vec<_> = offsets
+        let mut offsets: Vec<_> = offsets
             .map(|one| ((to_topic(&one.topic_id), one.partition), one.start_offset))
             .collect();
         let altered = self.decide(request.group, |table, step, id| {
+            if request.keeps_present
+                && let Ok(group) = table.assigned(id, Kind::Share)
+            {
+                offsets.retain(|(partition, _)| !group.shares.contains_key(partition));
+            }
             table.alter_share_offsets(step, id, &offsets)
         });
         Ok(Response::new(from_outcomes(

@@ -3,10 +3,12 @@
 use bytes::Bytes;
 use chronik_coordinator::testing::groups::{Broker, GROUP, commit_one, config};
 use chronik_proto::v1;
+use chronik_proto::v1::assigned_groups_server::AssignedGroups;
 use chronik_proto::v1::groups_server::Groups;
 use chronik_types::id::RaftGroupId;
 use tonic::{Request, Response, Status};
 
+use crate::rpc::assigned_groups::AssignedGroupsService;
 use crate::rpc::groups::GroupsService;
 use crate::testing::wait::within;
 
@@ -148,6 +150,68 @@ async fn the_service_maps_requests_and_errors() {
     assert_eq!(described.groups[0].members[0].assignment, &b"p0"[..]);
     assert_eq!(described.groups[1].error(), v1::GroupError::UnknownGroup);
     assert_eq!(described.groups[1].state, "Dead");
+    within(broker.coordinators.shutdown()).await;
+}
+
+#[tokio::test]
+async fn a_late_restore_replaces_no_offset() {
+    let broker = Broker::leading(config()).await;
+    commit_one(&broker.get(), 9).await.unwrap();
+    let saved = [0, 1].map(|partition| v1::OffsetToCommit {
+        topic: "t".to_owned(),
+        partition,
+        offset: 5,
+        ..Default::default()
+    });
+    let restore = v1::CommitOffsetsRequest {
+        raft_group_id: GROUP.0,
+        consumer_group: "g".to_owned(),
+        generation: -1,
+        offsets: saved.to_vec(),
+        keeps_present: true,
+        ..Default::default()
+    };
+    let service = GroupsService::new(broker.coordinators.clone());
+    let results = response(service.commit_offsets(Request::new(restore)))
+        .await
+        .results;
+    assert_eq!(
+        Vec::from_iter(results.iter().map(|one| one.error())),
+        [v1::GroupError::None; 2]
+    );
+    let offsets = broker.get().offsets("g", None).unwrap().into_iter();
+    assert_eq!(
+        Vec::from_iter(offsets.map(|one| one.value.unwrap().offset)),
+        [9, 5]
+    );
+
+    let shares = AssignedGroupsService(broker.coordinators.clone());
+    let group = v1::GroupRef {
+        raft_group_id: GROUP.0,
+        consumer_group: "queue".to_owned(),
+    };
+    for (partitions, start_offset, keeps_present) in [(0..1, 9, false), (0..2, 5, true)] {
+        let offsets = partitions.map(|partition| v1::ShareOffset {
+            topic_id: vec![1; 16].into(),
+            partition,
+            start_offset,
+            ..Default::default()
+        });
+        let request = v1::AlterShareOffsetsRequest {
+            group: Some(group.clone()),
+            offsets: offsets.collect(),
+            keeps_present,
+        };
+        let altered = response(shares.alter_share_offsets(Request::new(request))).await;
+        assert_eq!(altered.error(), v1::GroupError::None);
+    }
+    let offsets = response(shares.describe_share_offsets(Request::new(group)))
+        .await
+        .offsets;
+    assert_eq!(
+        Vec::from_iter(offsets.iter().map(|one| one.start_offset)),
+        [9, 5]
+    );
     within(broker.coordinators.shutdown()).await;
 }
 

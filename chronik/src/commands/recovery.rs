@@ -6,9 +6,10 @@ use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
     AcceptedLoss, ChosenTopic, ForgottenGroup, ForgottenGroups, ForgottenTopic, ForgottenTopics,
     KeptLog, KeptLogDeletion, KeptLogs, NewGroupRecoveries, NewPartitionRecoveries,
-    NewTopicRecoveries, PartitionRecoveries, PlannedRecovery, SetAsideDeletion, SetAsideFile,
-    SetAsideFiles,
+    NewTopicRecoveries, PartitionRecoveries, PartitionRecoveriesQuery, PlannedRecovery,
+    SetAsideDeletion, SetAsideFile, SetAsideFiles,
 };
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 use clap::Args;
 use reqwest::Method;
 use serde::Serialize;
@@ -21,7 +22,8 @@ use crate::access::{Access, OutputFormat};
 use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::progress;
-use crate::rest::Answer;
+use crate::rest::{Answer, with_query};
+use crate::units::time;
 use crate::usage::UsageError;
 
 const PARTITIONS: &str = "/v1/recovery/partitions";
@@ -39,6 +41,9 @@ pub struct RecoverPartitions {
     /// Start partitions of which no copy is found again at offset 0.
     #[arg(long)]
     allow_empty: bool,
+    /// Do not take the offsets of groups from the bucket. Groups whose partition starts empty then have none.
+    #[arg(long)]
+    skip_offsets: bool,
     #[command(flatten)]
     steps: Steps,
 }
@@ -181,7 +186,9 @@ pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
     let is_chosen = |row: &PlannedRecovery| {
         command.all && is_lost(row) || named.iter().any(|one| names(one, row))
     };
-    let plan: Answer<PartitionRecoveries> = steps.plan(PARTITIONS, is_chosen).await?;
+    let skip_offsets = command.skip_offsets.then_some(true);
+    let path = with_query(PARTITIONS, &PartitionRecoveriesQuery { skip_offsets });
+    let plan: Answer<PartitionRecoveries> = steps.plan(&path, is_chosen).await?;
     let rows = &plan.partitions;
     for (one, text) in named.iter().zip(&command.partitions) {
         ensure!(
@@ -205,6 +212,7 @@ pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
     };
     let body = NewPartitionRecoveries {
         partitions: rows.iter().map(accepted).collect(),
+        skip_offsets: command.skip_offsets,
     };
     steps
         .carry_out(
@@ -372,8 +380,31 @@ impl Plan for PartitionRecoveries {
             &self.unreachable_brokers,
             columns,
             "no partition has lost its majority",
-        )
+        ) + &offsets_note(&self.partitions).unwrap_or_default()
     }
+}
+
+/// What becomes of the groups whose partition of `__consumer_offsets` starts empty, if there is one.
+fn offsets_note(rows: &[PlannedRecovery]) -> Option<String> {
+    let is_emptied = |row: &&PlannedRecovery| {
+        row.topic == CONSUMER_OFFSETS && row.source == "empty" && row.obstacle.is_none()
+    };
+    let emptied = Vec::from_iter(rows.iter().filter(is_emptied));
+    let Some(first) = &emptied.first()?.saved_offsets else {
+        return Some(format!(
+            "the groups in the empty partitions of {CONSUMER_OFFSETS} lose their offsets\n"
+        ));
+    };
+    let saved = emptied.iter().flat_map(|row| &row.saved_offsets);
+    let groups = counted(saved.map(|one| one.group_count).sum(), "group");
+    let backup = format!("the backup of {}", time(first.backup_ms));
+    Some(match first.needs_finalize {
+        true => format!(
+            "the offsets of {groups} in {backup} are given up, unless you run \
+             `chronik cluster upgrade finalize` first\n"
+        ),
+        false => format!("the offsets of {groups} come from {backup}; later commits are lost\n"),
+    })
 }
 
 impl Plan for ForgottenTopics {

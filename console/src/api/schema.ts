@@ -699,6 +699,7 @@ export interface components {
       | "partitions-under-replicated"
       | "topics-forgotten"
       | "groups-forgotten"
+      | "offsets-restoring"
       | "logs-kept"
       | "controllers-lagging"
       | "controllers-disagree"

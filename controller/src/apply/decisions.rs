@@ -12,6 +12,7 @@ use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::{PartitionPast, Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::brokers::following;
 use super::restore::renew;
@@ -36,6 +37,15 @@ pub fn decide(
         }
         Decision::ChangeBalancer(policy) => policy.apply(&state.image, change),
         Decision::RecoverPartitions(plans) => recover_partitions(state, &plans, change)?,
+        Decision::FinishOffsetRestores(finished) => {
+            let restoring = &state.image.facts.restoring_offsets;
+            let current = finished
+                .into_iter()
+                .filter(|(index, at)| restoring.get(index) == Some(at));
+            change
+                .facts
+                .extend(current.map(|(index, _)| Fact::RestoringOffsets(index, None)));
+        }
         Decision::RecoverTopics(plans) => recover_topics(state, plans, change)?,
         Decision::RecoverGroups(plans) => recover_groups(&state.image, plans, change)?,
         Decision::AddController(controller) => controllers::add(&state.image, controller, change)?,
@@ -183,11 +193,30 @@ fn recover_partitions(
             source: plan.source,
             first_voter: next.replicas[0],
             leader_epoch: plan.leader_epoch,
+            end_offset: plan.end_offset,
         };
         change.facts.push(recovery.fact(group));
+        change
+            .facts
+            .extend(offset_restore(&image, plan, change.revision));
         change.partitions.push((plan.at.topic_id, next));
     }
     Ok(())
+}
+
+/// Begins the restore of a partition's group offsets, or decides about the one that an earlier recovery has begun.
+fn offset_restore(image: &ClusterImage, plan: &PartitionRecovery, revision: u64) -> Option<Fact> {
+    if *image.topic(plan.at.topic_id)?.name != *CONSUMER_OFFSETS {
+        return None;
+    }
+    let was_restoring = image
+        .facts
+        .restoring_offsets
+        .contains_key(&plan.at.partition);
+    // The survivor may lack offsets that the restore has committed.
+    let restores = plan.restores_offsets || was_restoring && plan.source == RecoverySource::Replica;
+    (restores || was_restoring)
+        .then(|| Fact::RestoringOffsets(plan.at.partition, restores.then_some(revision)))
 }
 
 fn recover_topics(

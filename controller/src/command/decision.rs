@@ -1,4 +1,4 @@
-//! Commands that only an operator gives.
+//! Commands that only an operator gives, and the end of a recovery that one has begun.
 //!
 //! Invariant: a decision names the state that it was planned on. If that has changed, nothing of it is applied.
 
@@ -9,7 +9,7 @@ use chronik_types::cluster_image::{Controller, Partition};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::facts::Fact;
-use chronik_types::id::{BrokerId, ControllerId, TopicId};
+use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, TopicId};
 use chronik_types::recovery::RecoverySource;
 use chronik_types::resource_configs::Configs;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ pub enum Decision {
     RaiseLevel(ClusterLevel),
     ChangeBalancer(PolicyChange),
     RecoverPartitions(Vec<PartitionRecovery>),
+    /// The groups of these partitions of `__consumer_offsets` have their offsets. Each comes with the revision of its
+    /// recovery, because a later one needs another restore.
+    FinishOffsetRestores(Vec<(PartitionIndex, u64)>),
     RecoverTopics(Vec<TopicRecovery>),
     /// These topics stay as the restored backup has them.
     KeepRestored(Vec<TopicId>),
@@ -46,6 +49,12 @@ pub struct PartitionRecovery {
     /// The new assignment. The first broker holds the first voter.
     pub brokers: Vec<BrokerId>,
     pub leader_epoch: LeaderEpoch,
+    /// Records from this offset on are given up. Set from level 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end_offset: Option<i64>,
+    /// For `__consumer_offsets`: its groups wait until they have the offsets of the newest backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restores_offsets: bool,
 }
 
 /// Brings back what restored controllers have forgotten of a topic.

@@ -67,6 +67,14 @@ impl Gated for Decision {
         match self {
             // The leader proposes it only after all members have reported the new level.
             Self::RaiseLevel(_) => ClusterLevel::V0_1,
+            Self::RecoverPartitions(plans)
+                if plans
+                    .iter()
+                    .any(|one| one.end_offset.is_some() || one.restores_offsets) =>
+            {
+                ClusterLevel::V0_4
+            }
+            Self::FinishOffsetRestores(_) => ClusterLevel::V0_4,
             Self::ChangeBalancer(_)
             | Self::RecoverPartitions(_)
             | Self::KeepRestored(_)

@@ -20,7 +20,7 @@ use super::source::{PARALLEL_MAX, Source};
 use super::survey::Survey;
 use crate::controller::Controller;
 use crate::mirror_syncs::{Seen, SeenOffsets};
-use crate::tier::groups::{SavedOffset, read_marked, write_once};
+use crate::tier::groups::{Commit, SavedOffset, read_marked, write_once};
 
 /// The local id and the high watermark of each partition that is being copied.
 type Limits<'a> = HashMap<(&'a str, i32), (TopicId, i64)>;
@@ -223,13 +223,16 @@ impl Copier<'_> {
         if commits.is_empty() || self.purpose == Purpose::DryRun {
             return Ok(());
         }
-        let marks = image.level() >= ClusterLevel::V0_3;
+        let commit = match image.level() >= ClusterLevel::V0_3 {
+            true => Commit::Marked,
+            false => Commit::Plain,
+        };
         match write_once(
             self.controller,
             &group.id,
             group.is_share_group(),
             &commits,
-            marks,
+            commit,
         )
         .await
         {

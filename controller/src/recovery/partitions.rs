@@ -4,6 +4,7 @@
 //! recent log is used again.
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, TopicId};
 use chronik_types::recovery::RecoverySource;
@@ -98,6 +99,8 @@ pub fn plan(
         source,
         brokers,
         leader_epoch: LeaderEpoch(highest.saturating_add(LEADER_EPOCH_STEP)),
+        end_offset: (image.level() >= ClusterLevel::V0_4).then_some(end_offset),
+        restores_offsets: false,
     };
     (!recovery.brokers.is_empty()).then_some(Plan {
         recovery,

@@ -19,6 +19,7 @@ use axum::extract::State;
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use self::survey::Survey;
 use super::Api;
@@ -59,6 +60,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     problems.extend(oauth_keys::missing(&keys));
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);
+    problems.extend(offsets_restoring(&survey.image, tier.offsets_failure));
     problems.extend(stalled);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
     warnings.extend(two_replicas(&survey.image));
@@ -147,6 +149,15 @@ fn partition_problems(survey: &Survey) -> Vec<dto::HealthProblem> {
         problem(kind, what, &names)
     };
     states.into_iter().filter_map(in_state).collect()
+}
+
+fn offsets_restoring(image: &ClusterImage, cause: Option<String>) -> Option<dto::HealthProblem> {
+    let indexes = image.facts.restoring_offsets.keys();
+    let names = Vec::from_iter(indexes.map(|index| format!("{CONSUMER_OFFSETS}-{index}")));
+    let what = "partitions whose groups wait for their offsets from the bucket";
+    let mut found = problem(ProblemKind::OffsetsRestoring, what, &names)?;
+    found.detail.extend(cause.map(|cause| format!("; {cause}")));
+    Some(found)
 }
 
 fn upgrade_not_finalized(image: &ClusterImage) -> Option<dto::HealthProblem> {

@@ -31,6 +31,9 @@ const KEPT: usize = 100;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct Backup {
+    /// Of the metadata. It is stored in the key.
+    #[serde(skip)]
+    pub revision: u64,
     pub cluster_id: String,
     pub created_ms: i64,
     pub next_producer_id: i64,
@@ -145,7 +148,11 @@ async fn write_if_changed(
     let last = match last {
         Some(last) => last,
         none => none.insert(match newest(bucket, &folder).await {
-            Err(TierError::Damaged { .. }) => Backup::default(),
+            // It is replaced at once, and must not take the groups with it whose coordinators do not answer.
+            Err(TierError::Damaged { .. }) => Backup {
+                ends: None,
+                ..newest_readable(bucket, &folder).await?.unwrap_or_default()
+            },
             found => found?.unwrap_or_default(),
         }),
     };
@@ -167,7 +174,8 @@ async fn write_if_changed(
     let mut backup = Backup {
         topics: topics.collect(),
         rights: off_thread(move || SavedRights::of(&resources)).await?,
-        groups: groups::read(controller, &last.groups).await,
+        groups: groups::read(controller, &last.groups, last.revision).await,
+        revision: last.revision,
         cluster_id: owner.cluster_id,
         founding_id: owner.founding_id,
         ends: last.ends.clone(),
@@ -190,11 +198,11 @@ async fn write_if_changed(
     if backup == *last && are_ends_current {
         return Ok(());
     }
-    backup.ends = Some(ends);
+    (backup.ends, backup.revision) = (Some(ends), dump.revision);
     backup.created_ms = now_ms().max(last.created_ms + 1);
     let key = format!(
         "{BACKUPS}{folder}/{:020}-{:015}.json",
-        dump.revision, backup.created_ms
+        backup.revision, backup.created_ms
     );
     bucket.put(&key, bucket.encode(&backup)?).await?;
     *last = backup;
@@ -270,9 +278,26 @@ async fn newest(bucket: &Bucket, folder: &str) -> Result<Option<Backup>, TierErr
     }
 }
 
+/// Skips damaged backups.
+pub async fn newest_readable(bucket: &Bucket, folder: &str) -> Result<Option<Backup>, TierError> {
+    for key in keys(bucket, folder).await?.iter().rev() {
+        match read(bucket, key).await {
+            Err(TierError::Damaged { .. }) => {}
+            found => return found.map(Some),
+        }
+    }
+    Ok(None)
+}
+
 pub async fn read(bucket: &Bucket, key: &str) -> Result<Backup, TierError> {
     let mut backup: Backup = decode(key, &bucket.get(key).await?.bytes)?;
     backup.resources.retain(|one| one.kind.is_portable());
+    let revision = key
+        .rsplit('/')
+        .next()
+        .and_then(|name| name.split_once('-')?.0.parse().ok());
+    // With 0, all recoveries count as later ones, so no group skips records.
+    backup.revision = revision.unwrap_or(0);
     Ok(backup)
 }
 

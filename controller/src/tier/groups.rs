@@ -1,7 +1,8 @@
 //! Reads the offsets of all groups from their coordinators for a backup, and commits them in a restored cluster.
-//! Mirrors use the same calls.
+//! Recoveries and mirrors use the same calls.
 //!
-//! Invariant: a group whose coordinator does not answer keeps the offsets that it has in the last backup.
+//! Invariant: a group whose coordinator does not answer, or has yet to get its offsets from the bucket, keeps those
+//! that it has in the last backup. They are lowered only where a recovery has given up the records since.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use chronik_proto::v1::{self, GroupError};
 use chronik_proto::{COPIED_LEADER_EPOCH, uuid, uuid_bytes};
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::layout::Place;
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::TopicId;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,22 @@ pub struct SavedOffset {
     pub metadata: String,
 }
 
+/// How `write_once` commits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Commit {
+    Plain,
+    /// With a mirror's mark, which the offsets of a share group cannot have.
+    Marked,
+    /// Only for the partitions in which the group has no offset.
+    Missing,
+}
+
 impl SavedOffset {
+    /// `None`: its topic was deleted.
+    pub fn partition_in<'a>(&self, image: &'a ClusterImage) -> Option<&'a Partition> {
+        image.topic(self.topic_id)?.partition(self.partition.into())
+    }
+
     pub fn place(&self) -> Place {
         Place {
             topic_id: self.topic_id,
@@ -50,9 +66,28 @@ impl SavedOffset {
     }
 }
 
+impl Offsets {
+    /// Lowers the offsets of a backup at `revision` to the ends of later recoveries. From there on, the offsets belong
+    /// to other records, which the group has not read.
+    pub fn within_recoveries(mut self, image: &ClusterImage, revision: u64) -> Self {
+        for one in &mut self.offsets {
+            let end = one
+                .partition_in(image)
+                .and_then(|partition| image.recovery(partition.raft_group_id))
+                // The incarnation is the revision of the recovery.
+                .filter(|recovery| recovery.first_voter.incarnation > revision)
+                .and_then(|recovery| recovery.end_offset);
+            one.offset = one.offset.min(end.unwrap_or(i64::MAX));
+        }
+        self
+    }
+}
+
+/// `last` has the groups of the last backup, which is of `last_revision`.
 pub async fn read(
     controller: &Controller,
     last: &BTreeMap<String, Offsets>,
+    last_revision: u64,
 ) -> BTreeMap<String, Offsets> {
     let image = controller.image();
     let list = |channel| async {
@@ -77,7 +112,13 @@ pub async fn read(
                 is_share_group,
                 offsets,
             })
-            .or_else(|| last.get(&id).cloned());
+            .or_else(|| {
+                Some(
+                    last.get(&id)?
+                        .clone()
+                        .within_recoveries(image, last_revision),
+                )
+            });
         group
             .filter(|group| !group.offsets.is_empty())
             .map(|group| (id, group))
@@ -107,6 +148,9 @@ pub async fn read_marked(
     id: &str,
     is_share_group: bool,
 ) -> Option<Vec<(SavedOffset, bool)>> {
+    if image.is_restoring_offsets(id) {
+        return None;
+    }
     let (channel, group) = coordinator(controller, image, id)?;
     if is_share_group {
         let answer = within(rpc::assigned_groups(channel).describe_share_offsets(group)).await?;
@@ -167,7 +211,7 @@ pub async fn write(
 ) -> Result<(), String> {
     let attempts = async {
         loop {
-            match write_once(controller, id, is_share_group, offsets, false).await {
+            match write_once(controller, id, is_share_group, offsets, Commit::Plain).await {
                 Some(GroupError::None) => return Ok(()),
                 None
                 | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
@@ -184,15 +228,19 @@ pub async fn write(
         .unwrap_or_else(|_| Err(format!("the coordinator of group '{id}' does not answer")))
 }
 
-/// `None`: the coordinator does not answer. The offsets of a share group cannot have a mirror's mark.
+/// `None`: the coordinator does not answer.
 pub async fn write_once(
     controller: &Controller,
     id: &str,
     is_share_group: bool,
     offsets: &[(&str, SavedOffset)],
-    marks: bool,
+    commit: Commit,
 ) -> Option<GroupError> {
-    let (channel, group) = coordinator(controller, &controller.image(), id)?;
+    let (image, keeps_present) = (controller.image(), commit == Commit::Missing);
+    if image.is_restoring_offsets(id) && !keeps_present {
+        return None;
+    }
+    let (channel, group) = coordinator(controller, &image, id)?;
     if is_share_group {
         let offsets = offsets.iter().map(|(_, one)| v1::ShareOffset {
             topic_id: uuid_bytes(one.topic_id.0),
@@ -203,6 +251,7 @@ pub async fn write_once(
         let request = v1::AlterShareOffsetsRequest {
             group: Some(group),
             offsets: offsets.collect(),
+            keeps_present,
         };
         return Some(
             within(rpc::assigned_groups(channel).alter_share_offsets(request))
@@ -216,7 +265,11 @@ pub async fn write_once(
         partition: one.partition,
         offset: one.offset,
         // Those of the old cluster mean nothing here.
-        leader_epoch: if marks { COPIED_LEADER_EPOCH } else { -1 },
+        leader_epoch: if commit == Commit::Marked {
+            COPIED_LEADER_EPOCH
+        } else {
+            -1
+        },
         metadata: one.metadata.clone(),
     });
     let request = v1::CommitOffsetsRequest {
@@ -225,6 +278,7 @@ pub async fn write_once(
         generation: -1,
         offsets: offsets.collect(),
         retention_ms: -1,
+        keeps_present,
         ..Default::default()
     };
     let results = within(rpc::groups(channel).commit_offsets(request))

@@ -20,6 +20,8 @@ pub struct Findings {
     /// Partitions whose uploads or reads fail. The first one comes with its cause.
     pub failing: Vec<String>,
     pub backup_failure: Option<String>,
+    /// Why groups still wait for their offsets after a recovery.
+    pub offsets_failure: Option<String>,
     /// Topics in the bucket that nothing accounts for.
     pub unaccounted: Vec<String>,
 }
@@ -59,6 +61,7 @@ pub async fn findings(controller: &Controller) -> Findings {
     Findings {
         failing,
         backup_failure: of_leader.backup_failure.or(of_leader.heartbeat_failure),
+        offsets_failure: of_leader.offsets_failure,
         unaccounted: [of_leader.unaccounted, of_leader.strays].concat(),
     }
 }

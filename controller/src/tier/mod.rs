@@ -11,6 +11,7 @@ pub(crate) mod groups;
 pub mod health;
 pub(crate) mod heartbeat;
 mod mount;
+pub(crate) mod offset_restore;
 mod purge;
 mod repair;
 mod restore;
@@ -45,6 +46,7 @@ async fn keep_bucket(controller: &Controller) {
         *controller.tier().health() = v1::BucketHealth::default();
         tokio::join!(
             backup::run(controller, bucket),
+            offset_restore::run(controller, bucket),
             heartbeat::run(controller, bucket),
             strays::run(controller, bucket),
             purge::run(controller, bucket),

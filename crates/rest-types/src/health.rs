@@ -51,6 +51,7 @@ pub enum ProblemKind {
     PartitionsUnderReplicated,
     TopicsForgotten,
     GroupsForgotten,
+    OffsetsRestoring,
     LogsKept,
     ControllersLagging,
     ControllersDisagree,

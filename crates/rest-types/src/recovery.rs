@@ -3,8 +3,15 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
+
+#[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct PartitionRecoveriesQuery {
+    /// Plan as for a request with `skip_offsets`.
+    pub skip_offsets: Option<bool>,
+}
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PartitionRecoveries {
@@ -27,6 +34,20 @@ pub struct PlannedRecovery {
     pub has_majority: bool,
     /// Why the partition cannot be recovered now.
     pub obstacle: Option<String>,
+    /// For a partition of `__consumer_offsets` that starts empty: what the newest backup has for its groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_offsets: Option<SavedOffsets>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct SavedOffsets {
+    /// When the backup was written. Later commits are lost.
+    pub backup_ms: i64,
+    pub group_count: usize,
+    /// Partitions that the groups read, and that have lost their majority too. The request must include them.
+    pub needed_partitions: Vec<String>,
+    /// The groups get these offsets only if the upgrade is finalized before the recovery.
+    pub needs_finalize: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -34,6 +55,9 @@ pub struct PlannedRecovery {
 pub struct NewPartitionRecoveries {
     #[serde(deserialize_with = "crate::request::objects")]
     pub partitions: Vec<AcceptedLoss>,
+    /// Groups whose partition of `__consumer_offsets` starts empty get no offsets from the bucket.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_offsets: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -375,6 +375,16 @@ impl ClusterImage {
         self.partition_by_hash(CONSUMER_OFFSETS, java_hash(group) & i32::MAX)
     }
 
+    /// Whether the group's partition was recovered, and has yet to get its offsets from the bucket. Until then, only
+    /// that restore may use the coordinator: any other caller would take the group for one without offsets.
+    pub fn is_restoring_offsets(&self, group: &str) -> bool {
+        let restoring = &self.facts.restoring_offsets;
+        !restoring.is_empty()
+            && self
+                .partition_of_group(group)
+                .is_some_and(|one| restoring.contains_key(&one.partition))
+    }
+
     /// The partition of `__transaction_state` that a transactional id belongs to, as in Apache Kafka.
     pub fn partition_of_transactional_id(&self, transactional_id: &str) -> Option<&Partition> {
         let hash = java_hash(transactional_id).checked_abs().unwrap_or(0);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::cluster_level::ClusterLevel;
-use crate::id::{ControllerId, RaftGroupId, TopicId};
+use crate::id::{ControllerId, PartitionIndex, RaftGroupId, TopicId};
 use crate::members::MemberId;
 use crate::mirror::{Mirror, MirrorTopic, OwnedMirrorTopic};
 use crate::recovery::{PartitionPast, Recovery};
@@ -49,6 +49,9 @@ pub struct Facts {
     pub deleted_groups: Map<u64, u64>,
     /// None of them is empty.
     pub partitions: Map<RaftGroupId, PartitionPast>,
+    /// The partitions of `__consumer_offsets` whose groups wait for their offsets from the bucket, each with the
+    /// revision of its recovery.
+    pub restoring_offsets: Map<PartitionIndex, u64>,
     pub mirrors: Map<String, Arc<Mirror>>,
     pub mirror_topics: Map<TopicId, OwnedMirrorTopic>,
 }
@@ -73,6 +76,7 @@ pub enum Fact {
     DeletedTopic(TopicId, Option<String>),
     DeletedGroups(u64, Option<u64>),
     Partition(RaftGroupId, PartitionPast),
+    RestoringOffsets(PartitionIndex, Option<u64>),
     Mirror(String, Option<Arc<Mirror>>),
     MirrorTopic(TopicId, Option<OwnedMirrorTopic>),
 }
@@ -129,6 +133,7 @@ impl Facts {
                 let past = (past != PartitionPast::default()).then_some(past);
                 put(&mut self.partitions, group, past);
             }
+            Fact::RestoringOffsets(index, at) => put(&mut self.restoring_offsets, index, at),
             Fact::Mirror(name, mirror) => put(&mut self.mirrors, name, mirror),
             Fact::MirrorTopic(id, topic) => put(&mut self.mirror_topics, id, topic),
         }
@@ -160,6 +165,7 @@ impl Facts {
             deleted_topics,
             deleted_groups,
             partitions,
+            restoring_offsets,
             mirrors,
             mirror_topics,
         } = self;
@@ -185,6 +191,9 @@ impl Facts {
         all.extend(items(deleted_topics).map(|(id, name)| Fact::DeletedTopic(id, Some(name))));
         all.extend(items(deleted_groups).map(|(start, end)| Fact::DeletedGroups(start, Some(end))));
         all.extend(items(partitions).map(|(group, past)| Fact::Partition(group, past)));
+        all.extend(
+            items(restoring_offsets).map(|(index, at)| Fact::RestoringOffsets(index, Some(at))),
+        );
         all.extend(items(mirrors).map(|(name, one)| Fact::Mirror(name, Some(one))));
         all.extend(items(mirror_topics).map(|(id, one)| Fact::MirrorTopic(id, Some(one))));
         all

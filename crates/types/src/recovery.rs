@@ -26,6 +26,8 @@ pub struct Recovery {
     pub first_voter: ReplicaId,
     /// Above all terms before the recovery, and below those of all leaders after it.
     pub leader_epoch: LeaderEpoch,
+    /// The offsets from this one on are used again. `None`: the recovery was made below level 4.
+    pub end_offset: Option<i64>,
 }
 
 /// Where the records of a recovered partition come from.

@@ -11,13 +11,13 @@ use crate::cluster_image::{ClusterImage, ImageChange};
 use crate::cluster_level::{ClusterLevel, Gated};
 use crate::epoch::LeaderEpoch;
 use crate::facts::{BalancerMode, Changed, Fact};
-use crate::id::{BrokerId, ControllerId, RaftGroupId, ReplicaId, TopicId};
+use crate::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use crate::members::MemberId;
 use crate::mirror::{Mirror, MirrorState, OwnedMirrorTopic};
 use crate::recovery::{PartitionPast, Recovery, RecoverySource};
 use crate::resource_configs::{Configs, Resource, ResourceKind, VALUE};
 
-// Names of resources of the cluster. The last six are followed by '/' and what they are about.
+// Names of resources of the cluster. The last seven are followed by '/' and what they are about.
 const LEVEL: &str = "level";
 const FOUNDING: &str = "founding";
 const SECURITY_REVISION: &str = "security-revision";
@@ -30,10 +30,12 @@ const EXCLUDED: &str = "balancer-excludes";
 const DECIDED: &str = "decided";
 const DECIDED_GROUP: &str = "decided-group";
 const CHANGED: &str = "changed";
+const RESTORING_OFFSETS: &str = "restoring-offsets";
 
 // Names of configs.
 const TOPIC: &str = "topic";
 const RECOVERY: &str = "recovery";
+const RECOVERY_END: &str = "recovery-end";
 const FOLDER_PREFIX: &str = "folder/";
 const TOPIC_CONFIG_PREFIX: &str = "config.";
 
@@ -180,6 +182,9 @@ impl Fact {
                 (Kind::DeletedGroups, format!("{start:020}"), single(*end))
             }
             Self::Partition(group, past) => (Kind::Partition, group.to_string(), write_past(past)),
+            Self::RestoringOffsets(index, at) => {
+                cluster(&format!("{RESTORING_OFFSETS}/{index}"), single(*at))
+            }
             Self::Mirror(name, mirror) => {
                 let settings = mirror.as_deref().map(Mirror::settings);
                 (Kind::Mirror, name.clone(), settings.unwrap_or_default())
@@ -217,6 +222,8 @@ impl Gated for Resource {
         use ResourceKind::*;
         match self.kind {
             ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
+            Cluster if self.name.starts_with(RESTORING_OFFSETS) => ClusterLevel::V0_4,
+            Partition if self.configs.contains_key(RECOVERY_END) => ClusterLevel::V0_4,
             Cluster if is_new_in_0_3(&self.name) => ClusterLevel::V0_3,
             Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
             | MirrorTopic => ClusterLevel::V0_2,
@@ -267,6 +274,8 @@ fn write_past(past: &PartitionPast) -> Configs {
         let (source, epoch) = (recovery.source.name(), recovery.leader_epoch.0);
         let value = format!("{source} {broker_id} {incarnation} {epoch}");
         configs.insert(RECOVERY.to_owned(), value);
+        let end = recovery.end_offset;
+        configs.extend(end.map(|end| (RECOVERY_END.to_owned(), end.to_string())));
     }
     for ((broker_id, folder), incarnation) in &past.former_folders {
         let key = format!("{FOLDER_PREFIX}{broker_id}/{folder}");
@@ -328,6 +337,7 @@ fn guess_of_cluster(name: &str, configs: &Configs) -> Option<Fact> {
         EXCLUDED => Fact::ExcludedTopic(TopicId(parse(about)?), !configs.is_empty()),
         DECIDED => Fact::DecidedTopic(TopicId(parse(about)?), value(configs)?),
         DECIDED_GROUP => Fact::DecidedGroup(about.to_owned(), value(configs)?),
+        RESTORING_OFFSETS => Fact::RestoringOffsets(PartitionIndex(parse(about)?), value(configs)),
         CHANGED => Fact::ChangedAt(guess_changed(about)?, value(configs)),
         _ => return None,
     })
@@ -366,6 +376,7 @@ fn guess_recovery(configs: &Configs) -> Option<Recovery> {
             incarnation: parse(words.next()?)?,
         },
         leader_epoch: LeaderEpoch(parse(words.next()?)?),
+        end_offset: configs.get(RECOVERY_END).and_then(|end| parse(end)),
     })
 }
 

@@ -53,6 +53,7 @@ fn stored() -> Vec<Resource> {
         cluster("ip/controller 1", "2001:db8::1"),
         cluster("leadership/7", "ID"),
         cluster("level", "2"),
+        cluster("restoring-offsets/3", "37"),
         cluster("security-revision", "33"),
         resource(
             Kind::DeletedGroups,
@@ -61,6 +62,7 @@ fn stored() -> Vec<Resource> {
         ),
         resource(Kind::Partition, "10", &past[..1]),
         resource(Kind::Partition, "4", &past),
+        resource(Kind::Partition, "5", &[past[1], ("recovery-end", "90")]),
         resource(Kind::Mirror, "east", &mirror),
         resource(Kind::MirrorTopic, "ID", &[("value", "east ID held 52")]),
     ]
@@ -80,6 +82,8 @@ fn every_fact_is_read_and_written_in_the_form_of_release_0_2() {
     let recovery = image.recovery(RaftGroupId(4)).unwrap();
     assert_eq!(recovery.source, RecoverySource::Bucket);
     assert_eq!(recovery.first_voter.incarnation, 37);
+    let ends = [4, 5].map(|id| image.recovery(RaftGroupId(id)).unwrap().end_offset);
+    assert_eq!(ends, [None, Some(90)]);
     assert_eq!(image.recovery(RaftGroupId(10)), None);
     assert_eq!(image.mirror("east").unwrap().source, ["a:1", "b:2"]);
     assert_eq!(
@@ -110,6 +114,7 @@ fn damage_is_an_error_that_names_the_resource() {
             &[("value", "-")],
         ),
         resource(Kind::Partition, "4", &[("recovery", "bucket 1 37")]),
+        resource(Kind::Partition, "4", &[("recovery-end", "90")]),
         resource(Kind::Partition, "4", &[("folder/2/x", "8")]),
         resource(Kind::MirrorTopic, "ID", &[("value", "east ID helt 52")]),
         resource(Kind::Mirror, "east", &[("acls", "true")]),

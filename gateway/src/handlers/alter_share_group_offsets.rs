@@ -61,7 +61,11 @@ pub async fn handle(
             let (group, offsets) = (Some(group), offsets.clone());
             async move {
                 client
-                    .alter_share_offsets(v1::AlterShareOffsetsRequest { group, offsets })
+                    .alter_share_offsets(v1::AlterShareOffsetsRequest {
+                        group,
+                        offsets,
+                        keeps_present: false,
+                    })
                     .await
             }
         },

@@ -27,6 +27,9 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub fn partition_of_group(snapshot: &Snapshot, group: &str) -> Result<Partition, ErrorCode> {
+    if snapshot.image.is_restoring_offsets(group) {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
     let partition = snapshot.image.partition_of_group(group);
     partition.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
 }

@@ -47,6 +47,7 @@ pub async fn handle(context: Context, request: m::OffsetCommitRequest) -> m::Off
         offsets,
         retention_ms: request.retention_time_ms,
         knows_member_epochs: context.version >= MEMBER_EPOCHS_FROM,
+        keeps_present: false,
     };
     let answer = if wire.offsets.is_empty() {
         Ok(v1::CommitOffsetsResponse::default())

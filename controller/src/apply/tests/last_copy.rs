@@ -2,10 +2,11 @@
 
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::recovery::RecoverySource;
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::*;
-use crate::command::PartitionAt;
 use crate::command::decision::{Decision, PartitionRecovery};
+use crate::command::{PartitionAt, TopicPlan};
 
 fn decide(state: &mut State, decision: Decision) -> Outcome {
     apply(state, Command::Decide { decision }).0
@@ -82,6 +83,8 @@ fn a_recovery_applies_once_and_shuts_out_earlier_leaders() {
             source,
             brokers: broker_ids(&[2, 1]),
             leader_epoch: LeaderEpoch(1001),
+            end_offset: None,
+            restores_offsets: false,
         }]);
         assert_eq!(decide(&mut state, plan.clone()), Outcome::Decided(Ok(())));
         let recovered = partition(&state);
@@ -102,4 +105,46 @@ fn a_recovery_applies_once_and_shuts_out_earlier_leaders() {
         assert!(matches!(decide(&mut state, plan), Outcome::Decided(Err(_))));
         assert_eq!(partition(&state), recovered);
     }
+}
+
+#[test]
+fn groups_wait_until_the_restore_of_their_last_recovery_has_finished() {
+    let mut state = finalized();
+    decide(&mut state, Decision::RaiseLevel(ClusterLevel::V0_4));
+    let topics = vec![TopicPlan {
+        topic_id: topic_id(2),
+        name: CONSUMER_OFFSETS.to_owned(),
+        configs: Default::default(),
+        assignments: vec![broker_ids(&[1])],
+        by_hand: false,
+    }];
+    apply(&mut state, Command::CreateTopics { topics });
+    let index = PartitionIndex(0);
+    // Returns the decision that finishes the restore.
+    let recover = |state: &mut State, source, restores_offsets| {
+        let plan = PartitionRecovery {
+            at: PartitionAt {
+                topic_id: topic_id(2),
+                partition: index,
+                partition_epoch: state.image.partition_of_group("g").unwrap().partition_epoch,
+            },
+            source,
+            brokers: broker_ids(&[1]),
+            leader_epoch: LeaderEpoch(1001),
+            end_offset: Some(0),
+            restores_offsets,
+        };
+        decide(state, Decision::RecoverPartitions(vec![plan]));
+        Decision::FinishOffsetRestores(vec![(index, state.image.revision)])
+    };
+    let first = recover(&mut state, RecoverySource::Empty, true);
+    let second = recover(&mut state, RecoverySource::Replica, false);
+    decide(&mut state, first);
+    assert!(state.image.is_restoring_offsets("g"));
+    decide(&mut state, second);
+    assert!(!state.image.is_restoring_offsets("g"));
+
+    recover(&mut state, RecoverySource::Empty, true);
+    recover(&mut state, RecoverySource::Empty, false);
+    assert!(!state.image.is_restoring_offsets("g"));
 }

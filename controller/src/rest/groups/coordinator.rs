@@ -51,6 +51,12 @@ pub async fn change(controller: &Controller, id: &str, change: Change) -> Result
 impl Coordinator {
     fn of(controller: &Controller, id: &str) -> Result<Self, ApiError> {
         let image = controller.image();
+        if image.is_restoring_offsets(id) {
+            let detail = format!(
+                "group '{id}' waits for its offsets from the bucket: see `chronik cluster health`"
+            );
+            return Err(ApiError::unavailable(detail));
+        }
         let offline = || {
             let why = format!("its partition of {CONSUMER_OFFSETS} has no leader");
             ApiError::unavailable(format!("group '{id}' has no coordinator: {why}"))
@@ -250,6 +256,7 @@ impl Coordinator {
                 let request = v1::AlterShareOffsetsRequest {
                     group: Some(group),
                     offsets: offsets.clone(),
+                    keeps_present: false,
                 };
                 self.check(
                     leader

@@ -4,6 +4,7 @@
 
 pub mod groups;
 pub mod kept_logs;
+mod offsets;
 pub mod partitions;
 pub mod set_aside;
 pub mod topics;

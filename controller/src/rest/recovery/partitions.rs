@@ -6,7 +6,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use chronik_rest_types::{
-    NewPartitionRecoveries, PartitionRecoveries, PartitionState, PlannedRecovery, Problem,
+    NewPartitionRecoveries, PartitionRecoveries, PartitionRecoveriesQuery, PartitionState,
+    PlannedRecovery, Problem,
 };
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::layout::Place;
@@ -16,27 +17,29 @@ use chronik_types::id::PartitionIndex;
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use futures::{StreamExt, stream};
 
-use super::{PLAN_TIMEOUT, conflict, numbers};
+use super::{PLAN_TIMEOUT, conflict, numbers, offsets};
 use crate::command::decision::{Decision, PartitionRecovery};
 use crate::controller::Controller;
 use crate::recovery::Holdings;
 use crate::recovery::partitions::{Uploaded, has_majority, plan};
 use crate::rest::Api;
-use crate::rest::error::{ApiError, JsonBody};
+use crate::rest::error::{ApiError, JsonBody, QueryOf};
 use crate::rest::health::survey::Survey;
 use crate::rpc::decisions::DecisionsRpc;
 
-/// How long a recovery waits for the new leaders.
+/// How long a recovery waits for the new leaders and the offsets of groups.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// For each offline partition, where it would continue from and what would be lost. Changes nothing.
-#[utoipa::path(get, path = "/v1/recovery/partitions", tag = "recovery",
+#[utoipa::path(get, path = "/v1/recovery/partitions", tag = "recovery", params(PartitionRecoveriesQuery),
     responses((status = 200, body = PartitionRecoveries),
         (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub async fn plan_partition_recoveries(
     State(api): State<Api>,
+    QueryOf(query): QueryOf<PartitionRecoveriesQuery>,
 ) -> Result<Json<PartitionRecoveries>, ApiError> {
-    Ok(Json(plan_all(&api.controller).await?.0))
+    let skips_offsets = query.skip_offsets.unwrap_or_default();
+    Ok(Json(plan_all(&api.controller, skips_offsets).await?.0))
 }
 
 /// Continues offline partitions from their most complete copy, and waits for their leaders.
@@ -48,7 +51,7 @@ pub async fn recover_partitions(
     State(api): State<Api>,
     JsonBody(asked): JsonBody<NewPartitionRecoveries>,
 ) -> Result<Json<PartitionRecoveries>, ApiError> {
-    let (mut answer, planned) = plan_all(&api.controller).await?;
+    let (mut answer, planned) = plan_all(&api.controller, asked.skip_offsets).await?;
     let mut plans = BTreeMap::new();
     for (plan, recovery) in answer.partitions.drain(..).zip(planned) {
         plans.insert((plan.topic.clone(), plan.partition), (plan, recovery));
@@ -73,6 +76,7 @@ pub async fn recover_partitions(
         answer.partitions.push(plan);
         recoveries.push(recovery);
     }
+    offsets::check_needed(&answer.partitions)?;
     DecisionsRpc(api.controller.clone())
         .submit(&Decision::RecoverPartitions(recoveries.clone()))
         .await?;
@@ -85,11 +89,11 @@ pub async fn recover_partitions(
             "partition recovered by an operator: later records are given up"
         );
     }
-    wait_for_leaders(&api.controller, &recoveries).await?;
+    wait_until_serving(&api.controller, &recoveries).await?;
     Ok(Json(answer))
 }
 
-async fn wait_for_leaders(
+async fn wait_until_serving(
     controller: &Controller,
     recoveries: &[PartitionRecovery],
 ) -> Result<(), ApiError> {
@@ -99,16 +103,32 @@ async fn wait_for_leaders(
             .and_then(|topic| topic.partition(recovery.at.partition));
         partition.is_none_or(|partition| partition.leader_epoch > recovery.leader_epoch)
     };
+    let has_offsets = |image: &ClusterImage, recovery: &PartitionRecovery| {
+        !recovery.restores_offsets
+            || !image
+                .facts
+                .restoring_offsets
+                .contains_key(&recovery.at.partition)
+    };
     let mut images = controller.feed().subscribe();
-    let all_led = images.wait_for(|image| recoveries.iter().all(|one| is_led(image, one)));
+    let serving = images.wait_for(|image| {
+        recoveries
+            .iter()
+            .all(|one| is_led(image, one) && has_offsets(image, one))
+    });
     if matches!(
-        tokio::time::timeout(LEADER_TIMEOUT, all_led).await,
+        tokio::time::timeout(LEADER_TIMEOUT, serving).await,
         Ok(Ok(_))
     ) {
         return Ok(());
     }
+    let image = controller.image();
+    let rest = match recoveries.iter().all(|one| is_led(&image, one)) {
+        true => "groups still wait for their offsets: `chronik cluster health` shows why",
+        false => "some partitions have no leader yet",
+    };
     Err(ApiError(Problem {
-        detail: "the recovery is recorded, but some partitions have no leader yet".to_owned(),
+        detail: format!("the recovery is recorded, but {rest}"),
         ..ApiError::not_shown().0
     }))
 }
@@ -116,6 +136,7 @@ async fn wait_for_leaders(
 /// The plan, and the decision for each of its partitions, in the same order.
 async fn plan_all(
     controller: &Controller,
+    skips_offsets: bool,
 ) -> Result<(PartitionRecoveries, Vec<PartitionRecovery>), ApiError> {
     let survey = Survey::take(controller).await;
     let image = survey.image.clone();
@@ -151,8 +172,12 @@ async fn plan_all(
             replicas: numbers(&plan.recovery.brokers),
             has_majority: has_majority(partition, &holdings),
             obstacle,
+            saved_offsets: None,
         };
         partitions.push((shown, plan.recovery));
+    }
+    if !skips_offsets {
+        offsets::add_restores(controller, &image, &mut partitions).await;
     }
     partitions.sort_by(|(one, _), (other, _)| {
         (&one.topic, one.partition).cmp(&(&other.topic, other.partition))

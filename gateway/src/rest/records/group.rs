@@ -176,6 +176,7 @@ async fn commit(
                 offsets: offsets.clone(),
                 retention_ms: -1,
                 knows_member_epochs: true,
+                keeps_present: false,
             };
             async move { client.commit_offsets(request).await }
         },

@@ -4,6 +4,7 @@
 mod compacted;
 mod crashes;
 mod manifests;
+mod offsets;
 mod recovery;
 mod restores;
 mod runbooks;

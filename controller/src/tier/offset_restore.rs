@@ -1,0 +1,216 @@
+//! Gives groups the offsets of this cluster's newest backup, after their partition of `__consumer_offsets` was
+//! recovered without a survivor.
+//!
+//! ```text
+//!  1. the recovery marks the partition   its groups have no coordinator, and backups carry their offsets over
+//!  2. the leader commits the offsets     only where a group has none, and within the partition's log
+//!  3. it removes the mark                clients continue
+//! ```
+//!
+//! Invariant: the mark is in the image, so any leading controller completes the restore, and no client sees a group
+//! without the offsets that the bucket has for it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use chronik_proto::v1::GroupError;
+use chronik_tier::inventory::PARALLEL_MAX;
+use chronik_tier::manifest::Owner;
+use chronik_tier::{Bucket, TierError};
+use chronik_types::backoff::Backoff;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{PartitionIndex, RaftGroupId};
+use futures::{StreamExt, stream};
+
+use super::backup::{self, folder_of};
+use super::groups::{Commit, Offsets, write_once};
+use super::status;
+use crate::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
+use crate::command::Command;
+use crate::command::decision::Decision;
+use crate::controller::Controller;
+
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+
+/// The log start and the high watermark of each partition that serves clients.
+type Bounds = HashMap<RaftGroupId, RangeInclusive<i64>>;
+
+/// The groups of the newest backup, with their offsets in the topics that still exist.
+pub struct SavedGroups {
+    pub created_ms: i64,
+    by_partition: BTreeMap<PartitionIndex, Vec<(String, Offsets)>>,
+}
+
+impl SavedGroups {
+    /// `None`: the bucket has no backup of this cluster.
+    pub async fn read(bucket: &Bucket, image: &ClusterImage) -> Result<Option<Self>, TierError> {
+        let found = backup::newest_readable(bucket, &folder_of(&Owner::of(image))).await?;
+        Ok(found.map(|backup| {
+            let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+            for (id, group) in backup.groups {
+                let mut group = group.within_recoveries(image, backup.revision);
+                group
+                    .offsets
+                    .retain(|one| one.partition_in(image).is_some());
+                if let Some(home) = image.partition_of_group(&id)
+                    && !group.offsets.is_empty()
+                {
+                    by_partition
+                        .entry(home.partition)
+                        .or_default()
+                        .push((id, group));
+                }
+            }
+            Self {
+                created_ms: backup.created_ms,
+                by_partition,
+            }
+        }))
+    }
+
+    /// The groups of a partition of `__consumer_offsets`.
+    pub fn of(&self, partition: PartitionIndex) -> &[(String, Offsets)] {
+        self.by_partition.get(&partition).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// The leader's work. Never returns.
+pub async fn run(controller: &Controller, bucket: &Bucket) {
+    let (mut images, mut retry) = (controller.feed().subscribe(), RETRY);
+    loop {
+        // The controller has the sender.
+        drop(
+            images
+                .wait_for(|image| !image.facts.restoring_offsets.is_empty())
+                .await,
+        );
+        let failure = restore(controller, bucket)
+            .await
+            .err()
+            .map(|why| why.to_string());
+        controller
+            .tier()
+            .health()
+            .offsets_failure
+            .clone_from(&failure);
+        match failure {
+            Some(_) => tokio::time::sleep(retry.next_delay()).await,
+            None => retry.reset(),
+        }
+    }
+}
+
+/// Finishes the partitions that it can. The error says why one of the others has to wait.
+async fn restore(controller: &Controller, bucket: &Bucket) -> anyhow::Result<()> {
+    let image = controller.image();
+    let Some(saved) = SavedGroups::read(bucket, &image).await? else {
+        anyhow::bail!("the bucket has no backup of this cluster: check bucket.url");
+    };
+    let restoring = &image.facts.restoring_offsets;
+    let groups = Vec::from_iter(
+        restoring
+            .keys()
+            .flat_map(|index| saved.of(*index).iter().map(move |group| (*index, group))),
+    );
+    let bounds = bounds(
+        controller,
+        &image,
+        &Vec::from_iter(groups.iter().map(|(_, (_, group))| group)),
+    )
+    .await;
+    let mut commits = Vec::new();
+    for (index, (id, group)) in groups {
+        let committed = commit(controller, &image, &bounds, id, group);
+        commits.push(async move { committed.await.err().map(|why| (index, why)) });
+    }
+    let failures = stream::iter(commits).buffer_unordered(PARALLEL_MAX);
+    let failures: BTreeMap<_, _> = failures.filter_map(std::future::ready).collect().await;
+    let mut finished = Vec::from_iter(restoring.iter().map(|(index, at)| (*index, *at)));
+    finished.retain(|(index, _)| !failures.contains_key(index));
+    if !finished.is_empty() {
+        let group_count: usize = finished
+            .iter()
+            .map(|(index, _)| saved.of(*index).len())
+            .sum();
+        let decision = Decision::FinishOffsetRestores(finished);
+        let proposed = controller.propose(Command::Decide { decision }).await;
+        proposed
+            .map_err(|failed| anyhow::anyhow!("{}", crate::error::proposal(failed).message()))?;
+        let backup_ms = saved.created_ms;
+        tracing::info!(
+            group_count,
+            backup_ms,
+            "restored group offsets from the bucket"
+        );
+    }
+    failures.into_values().next().map_or(Ok(()), Err)
+}
+
+/// Of the partitions in which these groups have offsets.
+async fn bounds(controller: &Controller, image: &ClusterImage, groups: &[&Offsets]) -> Bounds {
+    let (mut topics, mut partitions) = (BTreeMap::new(), BTreeMap::new());
+    for one in groups.iter().flat_map(|group| &group.offsets) {
+        topics.extend(image.topic(one.topic_id).map(|topic| (one.topic_id, topic)));
+        partitions.extend(
+            one.partition_in(image)
+                .map(|found| (found.raft_group_id, found)),
+        );
+    }
+    // This comes first, because a partition reports too low an end while its records come from the bucket.
+    let tiers = status::of(controller, &Vec::from_iter(topics.into_values().cloned())).await;
+    partitions.retain(|id, _| tiers.get(id).is_some_and(|tier| !tier.is_mounting));
+    let partitions = Vec::from_iter(partitions.into_values());
+    let starts = offsets_at(controller, image, &partitions, LOG_START).await;
+    let ends = offsets_at(controller, image, &partitions, HIGH_WATERMARK).await;
+    let both = |(id, start): (RaftGroupId, i64)| Some((id, start..=start.max(*ends.get(&id)?)));
+    starts.into_iter().filter_map(both).collect()
+}
+
+async fn commit(
+    controller: &Controller,
+    image: &ClusterImage,
+    bounds: &Bounds,
+    id: &str,
+    group: &Offsets,
+) -> anyhow::Result<()> {
+    let mut offsets = Vec::new();
+    for saved in &group.offsets {
+        let Some((topic, partition)) = image.topic(saved.topic_id).zip(saved.partition_in(image))
+        else {
+            continue;
+        };
+        let Some(log) = bounds.get(&partition.raft_group_id) else {
+            anyhow::bail!(
+                "group '{id}' reads {}-{}, which serves no clients yet",
+                topic.name,
+                saved.partition
+            );
+        };
+        // Outside of the log, a consumer would jump to the end.
+        let mut nearest = saved.clone();
+        nearest.offset = saved.offset.clamp(*log.start(), *log.end());
+        offsets.push((&*topic.name, nearest));
+    }
+    match write_once(
+        controller,
+        id,
+        group.is_share_group,
+        &offsets,
+        Commit::Missing,
+    )
+    .await
+    {
+        Some(GroupError::None) => Ok(()),
+        // Members can only have joined after a restore that was finished, and that restored controllers have forgotten.
+        Some(
+            GroupError::UnknownMember | GroupError::NonEmptyGroup | GroupError::RebalanceInProgress,
+        ) => Ok(()),
+        None | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
+            anyhow::bail!("the coordinator of group '{id}' does not answer")
+        }
+        Some(error) => {
+            anyhow::bail!("the coordinator refuses the offsets of group '{id}': {error:?}")
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Groups get their offsets from the bucket when their partition of `__consumer_offsets` is recovered.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::scope;
+
+use chronik_tests::mirror::Application;
+use chronik_tests::mirror::sync::send;
+use chronik_tests::s3::relay::error;
+use chronik_tests::tiered::runbooks::{small, wait_for_backup, wait_for_health};
+use chronik_tests::tiered::wait_for_upload;
+use reqwest::Method;
+
+use super::*;
+
+const RECOVER_OFFSETS: &str = "partition recover __consumer_offsets --allow-empty";
+
+/// Only the bucket is left of `archive`, with 100 of its 150 records. The groups are in the backup.
+fn without_disks(name: &str) -> Tiered {
+    let one_partition = ("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", "1");
+    let mut tiered = Tiered::start_with(name, |relay| small(relay, &[one_partition]));
+    let cluster = &tiered.cluster;
+    cluster
+        .rest()
+        .create_topic("archive", 1, 1, json!({"remote.storage.enable": "true"}));
+    write(cluster, "archive", 0, 100);
+    wait_for_upload(&tiered, "archive", 100);
+    tiered.alter("archive", "--set remote.log.copy.disable=true");
+    write(cluster, "archive", 100, 50);
+    for (group, kind, offset) in [
+        ("billing", "consumer", 40),
+        ("ahead", "consumer", 150),
+        ("queue", "share", 30),
+    ] {
+        let reset = json!({"to_offset": offset, "create": kind, "topics": [{"topic": "archive"}]});
+        send(
+            cluster,
+            &format!("POST /v1/groups/{group}/reset"),
+            reset,
+            200,
+            "",
+        );
+    }
+    wait_for_backup(&tiered, r#""queue""#);
+    tiered.cluster.kill_9("broker-1");
+    std::fs::remove_dir_all(tiered.cluster.data_dir().join("broker-1"))
+        .expect("the folder can be removed");
+    tiered.cluster.start_service("broker-1");
+    wait_for("the plan", DEADLINE, || {
+        let plan = tiered.cluster.rest().get("/v1/recovery/partitions")?;
+        let rows = plan["partitions"].as_array().into_iter().flatten();
+        holds(
+            rows.filter(|row| row["has_majority"] == false).count() == 2,
+            &plan,
+        )
+    });
+    tiered
+}
+
+/// Returns once a backup has been written that began after now.
+fn wait_for_next_backup(tiered: &Tiered, new_topic: &str) {
+    tiered
+        .cluster
+        .rest()
+        .create_topic(new_topic, 1, 1, json!({}));
+    wait_for_backup(tiered, new_topic);
+}
+
+#[track_caller]
+fn assert_offsets(tiered: &Tiered, expected: &[(&str, i64)]) {
+    for (group, offset) in expected {
+        let described = tiered.cluster.rest().text(&format!("/v1/groups/{group}"));
+        let is_there = |text: &String| text.contains(&format!(r#""offset":{offset},"#));
+        assert!(
+            described.as_ref().is_ok_and(is_there),
+            "{group}: {described:?}"
+        );
+    }
+}
+
+#[test]
+fn a_recovery_gives_groups_the_offsets_of_the_newest_backup() {
+    let tiered = without_disks("recover-offsets");
+    let (operator, line) = (
+        tiered.operator(),
+        "partition recover --all --allow-empty --yes",
+    );
+    let shown = operator.run(line).output_of_success(line);
+    assert_offsets(&tiered, &[("billing", 40), ("ahead", 100), ("queue", 30)]);
+    assert!(
+        shown.contains("the offsets of 3 groups come from the backup of"),
+        "{shown}"
+    );
+    wait_for_health(&tiered.cluster, r#""healthy":true"#);
+    tiered.stop();
+}
+
+#[test]
+fn groups_wait_for_their_offsets_through_later_backups_and_a_killed_controller() {
+    let mut tiered = without_disks("recover-offsets-crash");
+    let operator = tiered.operator();
+    operator.assert_fails(
+        &format!("{RECOVER_OFFSETS} --yes"),
+        "read archive-0, which is offline",
+    );
+    // The offsets from 100 on get other records, which `ahead` has not read.
+    operator.chronik("partition recover archive --yes");
+    write(&tiered.cluster, "archive", 1000, 100);
+    wait_for_next_backup(&tiered, "first");
+
+    // The plan can read the backup, but the restore cannot.
+    let reads = AtomicUsize::new(0);
+    tiered.relay.set(move |request| {
+        match request.is("GET", ".json")
+            && request.is("GET", "/backups/")
+            && reads.fetch_add(1, Ordering::Relaxed) > 0
+        {
+            true => error(403, "AccessDenied", ""),
+            false => request.forward(),
+        }
+    });
+    let rest = tiered.cluster.rest();
+    let body =
+        json!({"partitions": [{"topic": "__consumer_offsets", "partition": 0, "end_offset": 0}]});
+    let reader = scope(|threads| {
+        threads.spawn(|| rest.ask(Method::POST, "/v1/recovery/partitions", Some(&body)));
+        wait_for_health(&tiered.cluster, "from the bucket: __consumer_offsets-0; ");
+        // The backups go on while the empty partition has a leader.
+        rest.wait_for_leader("__consumer_offsets", 0);
+        let bootstrap = tiered.cluster.bootstrap();
+        let reader =
+            Application::start(&tiered.cluster, &["read", &bootstrap, "archive", "billing"]);
+        wait_for_next_backup(&tiered, "second");
+        operator.assert_fails("group describe ahead", "waits for its offsets");
+        tiered.cluster.kill_9("controller-1");
+        reader
+    });
+    tiered.relay.heal();
+    tiered.cluster.start_service("controller-1");
+    assert_eq!(reader.stop_after(160)[0], "0 40");
+    assert_offsets(&tiered, &[("ahead", 100), ("queue", 30)]);
+    tiered.stop();
+}
+
+#[test]
+fn an_unreadable_bucket_stops_a_recovery_unless_the_offsets_are_given_up() {
+    let tiered = without_disks("recover-offsets-skipped");
+    tiered.relay.set(|_| error(403, "AccessDenied", ""));
+    let operator = tiered.operator();
+    operator.assert_fails(
+        &format!("{RECOVER_OFFSETS} --yes"),
+        "the bucket may have the groups' offsets",
+    );
+    let line = format!("{RECOVER_OFFSETS} --skip-offsets --yes");
+    let shown = operator.run(&line).output_of_success(&line);
+    assert!(shown.contains("lose their offsets"), "{shown}");
+    send(
+        &tiered.cluster,
+        "GET /v1/groups/billing",
+        json!({}),
+        404,
+        "",
+    );
+    tiered.stop();
+}
