@@ -7,6 +7,7 @@ use sqlx::Connection;
 
 use super::*;
 use crate::db::backup::{self, BackupError, BackupLabel};
+use crate::db::seal::Sealer;
 use crate::db::{AppliedRow, ClusterRow, Db, FILE_NAME, StateRows, connect, execute};
 use crate::identity::NodeId;
 use crate::state::StateDump;
@@ -95,9 +96,12 @@ async fn assert_at(file: &Path, level: ClusterLevel) {
     connection.close().await.unwrap();
 }
 
+/// Changes the file as a controller would, with its seal.
 async fn change(file: &Path, sql: &'static str) {
     let mut connection = connect(file).await.unwrap();
+    let mut sealer = Sealer::resume(&mut connection).await.unwrap();
     execute(&mut connection, sql).await.unwrap();
+    sealer.update(&mut connection).await.unwrap();
     connection.close().await.unwrap();
 }
 
