@@ -1,7 +1,7 @@
 //! Checks the batches that a source has sent, and makes Raft entries without gaps from them.
 //!
-//! Invariant: pure. No byte of a batch changes. Whatever the input, the entries continue the log, and clients can read
-//! them.
+//! Invariant: pure. No byte of a batch changes. Whatever the input, the entries continue the log, and their records are
+//! well-formed. A batch that only some clients can read is copied too: the source has acknowledged it.
 
 use std::collections::HashSet;
 use std::ops::{ControlFlow, Range};
@@ -220,10 +220,11 @@ pub fn broken(cause: impl ToString) -> Flaw {
 #[cfg(test)]
 mod tests {
     use chronik_fuzz::{Random, Subject};
-    use chronik_types::record_batch::{batches, stamp};
+    use chronik_records::codec;
+    use chronik_types::record_batch::{Compression, batches, stamp};
 
     use super::*;
-    use crate::testing::batches::{commit_marker, idempotent, transactional, value};
+    use crate::testing::batches::{Spec, batch, commit_marker, idempotent, transactional, value};
 
     fn at(offset: i64, mut batch: Vec<u8>) -> Vec<u8> {
         stamp(&mut batch, Offset(offset), LeaderEpoch(0));
@@ -290,6 +291,21 @@ mod tests {
             .flat_map(|id| at(id, transactional(id, 0, 0, 1)))
             .collect();
         assert_eq!(check(&many).1, Some(TooManyTransactions));
+    }
+
+    #[test]
+    fn a_batch_that_produce_would_refuse_is_copied_if_its_records_can_be_read() {
+        for compression in [Compression::Gzip, Compression::Lz4] {
+            let mut padded = Vec::new();
+            codec::compress(compression, None, &value("a")[HEADER_SIZE..], &mut padded).unwrap();
+            padded.extend([0; 8]);
+            let spec = Spec {
+                attributes: compression as i16,
+                record_count: 1,
+                ..Spec::default()
+            };
+            assert_eq!(check(&at(10, batch(spec, &padded))), (vec![10], None));
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Broken compressed bytes give an error, and take little memory.
+//! Broken compressed bytes give an error, and take little memory. What is accepted strictly is also read leniently.
 
 use chronik_fuzz::{Counted, Random, Subject, check};
 
@@ -33,8 +33,14 @@ fn decompress(input: &[u8]) {
         return;
     };
     let kind = KINDS[usize::from(*kind) % KINDS.len()];
-    if let Ok(reader) = reader(kind, body, WINDOW_LOG) {
-        let _ = io::copy(&mut reader.take(READ_MAX), &mut io::sink());
+    let checksum_of_content = |strictness| -> io::Result<(u64, u32)> {
+        let mut content = reader(kind, body, WINDOW_LOG, strictness)?.take(READ_MAX);
+        let mut checked = flate2::CrcWriter::new(io::sink());
+        Ok((io::copy(&mut content, &mut checked)?, checked.crc().sum()))
+    };
+    let lenient = checksum_of_content(Strictness::Lenient).ok();
+    if let Ok(strict @ (..READ_MAX, _)) = checksum_of_content(Strictness::Strict) {
+        assert_eq!(Some(strict), lenient);
     }
 }
 

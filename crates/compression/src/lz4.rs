@@ -3,7 +3,8 @@
 //! `lz4_flex`'s frame decoder clears a buffer of the block size that a frame declares. That can be 4 MiB,
 //! however small the batch is.
 //!
-//! Invariant: the buffer grows with what a block contains, up to the declared block size.
+//! Invariant: the buffer grows with what a block contains, up to the declared block size. A new batch has
+//! one whole frame and nothing after it.
 
 use std::hash::Hasher;
 use std::io::{self, Read};
@@ -13,7 +14,11 @@ use lz4_flex::block::{DecompressError, decompress_into};
 use lz4_flex::frame::{Error, FrameDecoder};
 use twox_hash::XxHash32;
 
+use crate::{Strictness, invalid};
+
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4D, 0x18];
+const LEGACY_MAGIC: [u8; 4] = [0x02, 0x21, 0x4C, 0x18];
+const END_MARK: [u8; 4] = [0; 4];
 /// The flags for version 1 and independent blocks.
 const INDEPENDENT: u8 = 0x60;
 const HAS_BLOCK_CHECKSUMS: u8 = 0x10;
@@ -24,16 +29,25 @@ const OPTIONS: u8 = HAS_BLOCK_CHECKSUMS | HAS_CONTENT_SIZE | HAS_CONTENT_CHECKSU
 const IS_UNCOMPRESSED: u32 = 1 << 31;
 /// How much a block is expected to expand. If it expands more, it is decompressed again with a larger buffer.
 const EXPECTED_RATIO: usize = 4;
+/// The reference decoder, which most clients use, needs so many literals after a block's last match.
+const LAST_LITERALS_MIN: usize = 5;
+/// It also needs so much room in its buffer from where a match begins.
+const MATCH_ROOM_MIN: usize = 12;
+const MATCH_BYTES_MIN: usize = 4;
 
-/// Leaves other kinds of frames, and the errors for invalid headers, to the library.
-pub fn reader(body: &[u8]) -> Box<dyn Read + '_> {
-    match FrameReader::new(body) {
-        Some(frame) => Box::new(frame),
-        None => Box::new(FrameDecoder::new(body)),
+/// A lenient reader leaves other kinds of frames, and the errors for invalid headers, to the library.
+pub fn reader(body: &[u8], strictness: Strictness) -> io::Result<Box<dyn Read + '_>> {
+    match (FrameReader::new(body, strictness), strictness) {
+        (Some(frame), _) => Ok(Box::new(frame)),
+        (None, Strictness::Lenient) => Ok(Box::new(FrameDecoder::new(body))),
+        (None, Strictness::Strict) => Err(invalid(
+            "the LZ4 header is not that of a frame with independent blocks and no dictionary",
+        )),
     }
 }
 
 struct FrameReader<'a> {
+    is_strict: bool,
     left: &'a [u8],
     block_bytes_max: usize,
     has_block_checksums: bool,
@@ -43,12 +57,12 @@ struct FrameReader<'a> {
     buffer: Vec<u8>,
     /// The part of `buffer` that was not read yet.
     unread: Range<usize>,
-    /// Reads what follows the frame, once that has ended.
+    /// Reads the frames that follow this one, once it has ended.
     rest: Option<FrameDecoder<&'a [u8]>>,
 }
 
 impl<'a> FrameReader<'a> {
-    fn new(body: &'a [u8]) -> Option<Self> {
+    fn new(body: &'a [u8], strictness: Strictness) -> Option<Self> {
         let header = body.strip_prefix(&MAGIC)?;
         let mut left = header;
         let [flags, block_size] = take(&mut left).ok()?;
@@ -68,6 +82,7 @@ impl<'a> FrameReader<'a> {
         };
         let checksum = XxHash32::oneshot(0, &header[..header.len() - left.len()]);
         (take(&mut left).ok()? == [(checksum >> 8) as u8]).then(|| FrameReader {
+            is_strict: strictness == Strictness::Strict,
             left,
             block_bytes_max,
             has_block_checksums: flags & HAS_BLOCK_CHECKSUMS != 0,
@@ -81,9 +96,11 @@ impl<'a> FrameReader<'a> {
     }
 
     fn next_block(&mut self) -> Result<(), Error> {
-        // Like the library, accept a frame without its end mark: logs may have such batches.
-        let Ok(word) = take(&mut self.left).map(u32::from_le_bytes) else {
-            return Ok(());
+        let word = match take(&mut self.left) {
+            Ok(word) => u32::from_le_bytes(word),
+            Err(error) if self.is_strict => return Err(error.into()),
+            // Like the library, accept a frame without its end mark: logs may have such batches.
+            Err(_) => return Ok(()),
         };
         if word == 0 {
             return self.end();
@@ -103,6 +120,10 @@ impl<'a> FrameReader<'a> {
                 size
             }
         };
+        // Java's client takes an empty block for the end of the content.
+        if self.is_strict && size == 0 && !self.left.starts_with(&END_MARK) {
+            return Err(invalid("an empty LZ4 block is not followed by the end mark").into());
+        }
         self.unread = 0..size;
         self.content_bytes += size as u64;
         if let Some(hasher) = &mut self.content_hasher {
@@ -119,6 +140,11 @@ impl<'a> FrameReader<'a> {
                 Err(DecompressError::OutputTooSmall { .. }) if size < self.block_bytes_max => {
                     size *= EXPECTED_RATIO;
                 }
+                Ok(size) if self.is_strict && !ends_well(block, self.block_bytes_max - size) => {
+                    return Err(
+                        invalid("an LZ4 block has a match at or too close to its end").into(),
+                    );
+                }
                 result => return result.map_err(Error::DecompressionError),
             }
         }
@@ -134,7 +160,12 @@ impl<'a> FrameReader<'a> {
         {
             return Err(Error::ContentChecksumError);
         }
-        self.rest = Some(FrameDecoder::new(self.left));
+        if self.is_strict && !self.left.is_empty() {
+            return Err(invalid("bytes follow the first LZ4 frame").into());
+        }
+        // Like Apache Kafka, ignore bytes that are no frame.
+        let has_frame = self.left.starts_with(&MAGIC) || self.left.starts_with(&LEGACY_MAGIC);
+        self.rest = Some(FrameDecoder::new(if has_frame { self.left } else { &[] }));
         Ok(())
     }
 }
@@ -146,11 +177,48 @@ impl Read for FrameReader<'_> {
         }
         if self.unread.is_empty() {
             self.next_block()?;
+            // After an empty last block, the end of the frame is still to be checked.
+            if self.is_strict && self.unread.is_empty() && self.rest.is_none() {
+                self.next_block()?;
+            }
         }
         let count = (&self.buffer[self.unread.clone()]).read(out)?;
         self.unread.start += count;
         Ok(count)
     }
+}
+
+/// Whether all decoders accept the end of a valid block that leaves `free_bytes` of its buffer unused.
+fn ends_well(block: &[u8], free_bytes: usize) -> bool {
+    let (mut at, mut last_match) = (0, None);
+    while let Some(token) = block.get(at) {
+        at += 1;
+        let literals = length(block, &mut at, token >> 4);
+        at += literals;
+        if at >= block.len() {
+            // Go's decoder refuses a last token that announces a match.
+            return token & 0x0F == 0
+                && last_match.is_none_or(|bytes| {
+                    literals >= LAST_LITERALS_MIN && bytes + literals + free_bytes >= MATCH_ROOM_MIN
+                });
+        }
+        // A match has a distance, and then the rest of its length.
+        at += size_of::<u16>();
+        last_match = Some(MATCH_BYTES_MIN + length(block, &mut at, token & 0x0F));
+    }
+    false
+}
+
+/// A length that begins with four bits of a token. The largest value continues in the bytes from `at` on.
+#[inline]
+fn length(block: &[u8], at: &mut usize, bits: u8) -> usize {
+    let (mut length, mut goes_on) = (usize::from(bits), bits == 0x0F);
+    while goes_on && let Some(byte) = block.get(*at) {
+        *at += 1;
+        length += usize::from(*byte);
+        goes_on = *byte == u8::MAX;
+    }
+    length
 }
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {

@@ -8,6 +8,7 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use chronik_compression::Strictness;
 use chronik_types::record_batch::{
     BatchHeader, Compression, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c,
 };
@@ -292,12 +293,13 @@ fn take<'a>(left: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
 }
 
 fn varint(left: &mut &[u8]) -> Option<i64> {
-    source::varint(left, VARLONG_BYTES_MAX).ok()
+    source::varint::<false>(left, VARLONG_BYTES_MAX).ok()
 }
 
 fn decompress(compression: Compression, body: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
-    let reader = codec::reader(compression, body, Limit::WIDEST.window_log)?;
+    let window_log = Limit::WIDEST.window_log;
+    let reader = codec::reader(compression, body, window_log, Strictness::Lenient)?;
     reader.take(DECOMPRESSED_MAX + 1).read_to_end(&mut out)?;
     if out.len() as u64 > DECOMPRESSED_MAX {
         return Err(invalid("the batch is too large when decompressed"));

@@ -9,7 +9,7 @@ use chronik_types::record_batch::{
 };
 
 use crate::test_batches::{COMPRESSIONS, Plain, batch, body, compress};
-use crate::{Limit, edit, marker, max_timestamp, walk};
+use crate::{Limit, edit, marker, max_timestamp, walk, walk_new};
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
@@ -42,7 +42,9 @@ fn read_batch(input: &[u8]) {
     let Ok(header) = BatchHeader::parse(&batch) else {
         return;
     };
-    let _ = walk(&header, &batch, Limit::USUAL, |_| ControlFlow::Continue(()));
+    let stored = walk(&header, &batch, Limit::USUAL, |_| ControlFlow::Continue(()));
+    let new = walk_new(&header, &batch, Limit::USUAL, |_| ControlFlow::Continue(()));
+    assert!(new.is_err() || new.ok() == stored.ok());
     let _ = max_timestamp(&header, &batch);
     let _ = marker::transaction_end(&header, &batch);
     let _ = edit::rewritten(&header, &batch, Compression::Lz4, None);

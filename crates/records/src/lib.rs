@@ -1,8 +1,8 @@
 //! Reads the records of a batch one by one, without a copy if they are not compressed.
 //!
-//! Invariant: every client can read what `walk` accepts: there are as many records as the header says, each has the
-//! length that it claims, and no byte follows the last one. Any bytes give a result or an error, never a panic.
-//! `chronik_compression` limits the memory, and `DECOMPRESSED_MAX` the time.
+//! Invariant: `walk` accepts a batch only if there are as many records as the header says, each has the length that it
+//! claims, and no byte follows the last one. `walk_new` also refuses what only some clients can read. Any bytes give a
+//! result or an error, never a panic. `chronik_compression` limits the memory, and `DECOMPRESSED_MAX` the time.
 
 pub mod edit;
 pub mod marker;
@@ -14,6 +14,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 pub use chronik_compression as codec;
+use chronik_compression::Strictness;
 use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE, InvalidBatch};
 use chronik_types::varint::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
 
@@ -75,10 +76,29 @@ pub struct RecordHead {
     pub has_key: bool,
 }
 
-/// Reads the records of the batch at the front of `batch` until `visit` breaks, and returns the
+/// Reads the records of the stored batch at the front of `batch` until `visit` breaks, and returns the
 /// bytes of the records that were read. `header` must have been parsed from `batch`. Fails with
 /// `TooLarge` if the records have more bytes than `limit` allows.
 pub fn walk(
+    header: &BatchHeader,
+    batch: &[u8],
+    limit: Limit,
+    visit: impl FnMut(RecordHead) -> ControlFlow<()>,
+) -> Result<u64, Unreadable> {
+    walk_batch::<false>(header, batch, limit, visit)
+}
+
+/// Like `walk`, for a batch from a producer: it must be one that Java's client, librdkafka and franz-go can all read.
+pub fn walk_new(
+    header: &BatchHeader,
+    batch: &[u8],
+    limit: Limit,
+    visit: impl FnMut(RecordHead) -> ControlFlow<()>,
+) -> Result<u64, Unreadable> {
+    walk_batch::<true>(header, batch, limit, visit)
+}
+
+fn walk_batch<const IS_STRICT: bool>(
     header: &BatchHeader,
     batch: &[u8],
     limit: Limit,
@@ -86,26 +106,30 @@ pub fn walk(
 ) -> Result<u64, Unreadable> {
     let body = &batch[HEADER_SIZE..header.size_bytes()];
     match header.compression()? {
-        Compression::None => walk_source(header, &mut Slice::new(body), &mut visit),
+        Compression::None => walk_source::<IS_STRICT>(header, &mut Slice::new(body), &mut visit),
         compression => {
-            let reader = codec::reader(compression, body, limit.window_log)?;
+            let strictness = match IS_STRICT {
+                true => Strictness::Strict,
+                false => Strictness::Lenient,
+            };
+            let reader = codec::reader(compression, body, limit.window_log, strictness)?;
             let mut records = Stream::new(reader, limit.records_bytes);
-            walk_source(header, &mut records, &mut visit)
+            walk_source::<IS_STRICT>(header, &mut records, &mut visit)
         }
     }
 }
 
-fn walk_source(
+fn walk_source<const IS_STRICT: bool>(
     header: &BatchHeader,
     source: &mut impl Source,
     visit: &mut impl FnMut(RecordHead) -> ControlFlow<()>,
 ) -> Result<u64, Unreadable> {
     for _ in 0..header.record_count {
-        let length = source.varint(VARINT_BYTES_MAX)?;
+        let length = source.varint::<IS_STRICT>(VARINT_BYTES_MAX)?;
         let length =
             u64::try_from(length).map_err(|_| malformed("a record's length is negative"))?;
         let start = source.position();
-        let record = record(header, source)?;
+        let record = record::<IS_STRICT>(header, source)?;
         if source.position() - start != length {
             return Err(malformed("a record is longer or shorter than it says"));
         }
@@ -121,22 +145,25 @@ fn walk_source(
 
 /// Reads a record after its length.
 #[inline]
-fn record(header: &BatchHeader, source: &mut impl Source) -> Result<RecordHead, Unreadable> {
+fn record<const IS_STRICT: bool>(
+    header: &BatchHeader,
+    source: &mut impl Source,
+) -> Result<RecordHead, Unreadable> {
     // The attributes of a record have no meaning yet.
     source.skip(1)?;
-    let timestamp_delta = source.varint(VARLONG_BYTES_MAX)?;
-    let offset_delta = source.varint(VARINT_BYTES_MAX)?;
-    let has_key = skip_sized(source)?;
-    skip_sized(source)?;
-    let header_count = source.varint(VARINT_BYTES_MAX)?;
+    let timestamp_delta = source.varint::<IS_STRICT>(VARLONG_BYTES_MAX)?;
+    let offset_delta = source.varint::<IS_STRICT>(VARINT_BYTES_MAX)?;
+    let has_key = skip_sized::<IS_STRICT>(source)?;
+    skip_sized::<IS_STRICT>(source)?;
+    let header_count = source.varint::<IS_STRICT>(VARINT_BYTES_MAX)?;
     if header_count < 0 {
         return Err(malformed("a record's number of headers is negative"));
     }
     for _ in 0..header_count {
-        if !skip_sized(source)? {
+        if !skip_sized::<IS_STRICT>(source)? {
             return Err(malformed("a record's header has no key"));
         }
-        skip_sized(source)?;
+        skip_sized::<IS_STRICT>(source)?;
     }
     Ok(RecordHead {
         offset_delta,
@@ -148,10 +175,12 @@ fn record(header: &BatchHeader, source: &mut impl Source) -> Result<RecordHead, 
 
 /// Skips bytes that follow their length. Returns false if they are null.
 #[inline]
-fn skip_sized(source: &mut impl Source) -> Result<bool, Unreadable> {
-    match u64::try_from(source.varint(VARINT_BYTES_MAX)?) {
-        Ok(length) => source.skip(length).map(|()| true),
-        Err(_) => Ok(false),
+fn skip_sized<const IS_STRICT: bool>(source: &mut impl Source) -> Result<bool, Unreadable> {
+    match source.varint::<IS_STRICT>(VARINT_BYTES_MAX)? {
+        length @ 0.. => source.skip(length.cast_unsigned()).map(|()| true),
+        // librdkafka takes only -1 for null.
+        ..=-2 if IS_STRICT => Err(malformed("a length in a record is below -1")),
+        _ => Ok(false),
     }
 }
 

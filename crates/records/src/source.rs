@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 
 pub trait Source {
     /// Reads a zigzag varint of at most `bytes_max` bytes.
-    fn varint(&mut self, bytes_max: usize) -> Result<i64, Unreadable>;
+    fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable>;
     fn skip(&mut self, count: u64) -> Result<(), Unreadable>;
     /// Number of bytes that were read or skipped.
     fn position(&self) -> u64;
@@ -36,8 +36,8 @@ impl<'a> Slice<'a> {
 
 impl Source for Slice<'_> {
     #[inline]
-    fn varint(&mut self, bytes_max: usize) -> Result<i64, Unreadable> {
-        varint(&mut self.left, bytes_max)
+    fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable> {
+        varint::<IS_STRICT>(&mut self.left, bytes_max)
     }
 
     #[inline]
@@ -63,9 +63,12 @@ fn ends_early() -> Unreadable {
     malformed("its records end early")
 }
 
-/// Reads a varint from the front.
+/// Reads a varint from the front. If `IS_STRICT`, it must fit into 64 bits, or franz-go would skip the records.
 #[inline]
-pub fn varint(left: &mut &[u8], bytes_max: usize) -> Result<i64, Unreadable> {
+pub fn varint<const IS_STRICT: bool>(
+    left: &mut &[u8],
+    bytes_max: usize,
+) -> Result<i64, Unreadable> {
     // Most numbers in a record take one byte.
     if let [first, rest @ ..] = *left
         && *first < 0x80
@@ -73,7 +76,12 @@ pub fn varint(left: &mut &[u8], bytes_max: usize) -> Result<i64, Unreadable> {
         *left = rest;
         return Ok(unzigzag(u64::from(*first)));
     }
-    long_varint(left, bytes_max)
+    let all = *left;
+    let value = long_varint(left, bytes_max)?;
+    if IS_STRICT && all.len() - left.len() == VARLONG_BYTES_MAX && all[VARLONG_BYTES_MAX - 1] > 1 {
+        return Err(malformed("a number has more than 64 bits"));
+    }
+    Ok(value)
 }
 
 fn long_varint(left: &mut &[u8], bytes_max: usize) -> Result<i64, Unreadable> {
@@ -123,10 +131,10 @@ impl<R: Read> Stream<R> {
 
 impl<R: Read> Source for Stream<R> {
     #[inline]
-    fn varint(&mut self, bytes_max: usize) -> Result<i64, Unreadable> {
+    fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable> {
         while self.end - self.at < VARLONG_BYTES_MAX && self.read_on()? {}
         let mut left = &self.buffer[self.at..self.end];
-        let value = varint(&mut left, bytes_max)?;
+        let value = varint::<IS_STRICT>(&mut left, bytes_max)?;
         self.at = self.end - left.len();
         Ok(value)
     }

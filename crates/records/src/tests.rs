@@ -69,6 +69,26 @@ fn records_are_read_in_every_compression() {
 }
 
 #[test]
+fn numbers_that_only_some_clients_read_are_refused_when_new_and_read_when_stored() {
+    let too_wide = [&[0][..], &[0x80; 9], &[2, 0, 1, 1, 0]].concat();
+    let cases = [
+        (&[0, 0, 0, 3, 1, 0][..], "below -1"),
+        (&[0, 0, 0, 1, 3, 0], "below -1"),
+        (&[0, 0, 0, 1, 1, 2, 0, 3], "below -1"),
+        (&too_wide, "more than 64 bits"),
+    ];
+    for (fields, cause) in cases {
+        for (attributes, body) in compressed(&[&[fields.len() as u8 * 2], fields].concat()) {
+            assert_eq!(seen(attributes, 1, &body).unwrap(), [(0, 1000, false)]);
+            let batch = batch(attributes, 1, &body);
+            let header = BatchHeader::parse(&batch).unwrap();
+            let new = walk_new(&header, &batch, Limit::USUAL, |_| ControlFlow::Continue(()));
+            assert!(new.unwrap_err().to_string().contains(cause), "{fields:?}");
+        }
+    }
+}
+
+#[test]
 fn a_batch_that_contradicts_its_header_is_rejected() {
     let good = body(&RECORDS);
     let mut longer = good.clone();

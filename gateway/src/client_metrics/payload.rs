@@ -5,6 +5,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
+use chronik_compression::Strictness;
 use chronik_types::record_batch::Compression;
 
 use super::PUSH_BYTES_MAX;
@@ -32,7 +33,8 @@ pub fn decompress(metrics: Bytes, compression: Compression) -> Result<Bytes, Err
     if compression == Compression::None {
         return Ok(metrics);
     }
-    let reader = chronik_compression::reader(compression, &metrics, WINDOW_LOG);
+    let reader =
+        chronik_compression::reader(compression, &metrics, WINDOW_LOG, Strictness::Lenient);
     let reader = reader.map_err(|_| ErrorCode::InvalidRecord)?;
     let mut plain = Vec::new();
     // One byte more than allowed shows that there are too many.

@@ -2,6 +2,9 @@
 package main
 
 import (
+	"bytes"
+	"compress/gzip"
+	"encoding/binary"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +15,9 @@ import (
 const (
 	// Attributes of a batch.
 	gzipBatch, zstdBatch, appendTimeBatch, transactionalBatch, controlBatch = 1, 4, 0x08, 0x10, 0x20
+	snappyBatch, lz4Batch                                                   = 2, 3
+
+	batchHeaderSize = 61
 
 	// No partition of a test gets to this leader epoch.
 	futureEpoch = 1000
@@ -90,6 +96,31 @@ func (s *session) produceCases(version int16) {
 	s.prepare(kmsg.Produce, numbered)
 	s.try("time of the broker again", kmsg.Produce, numbered)
 	s.try("acks=1", kmsg.Produce, write(stamped, valid).and(with{"Acks": 1}))
+	s.compressionCases(valid[batchHeaderSize:])
+}
+
+// compressionCases sends one short record in forms that only some clients can read.
+func (s *session) compressionCases(record []byte) {
+	topic := s.topic("compressed")
+	try := func(label string, codec int, parts ...[]byte) {
+		fields := with{"Attributes": codec, "Records": slices.Concat(parts...)}
+		s.try(label, kmsg.Produce, write(topic, s.batch(fields, with{})))
+	}
+	zeros := make([]byte, 8)
+	var member bytes.Buffer
+	zipper := gzip.NewWriter(&member)
+	_, _ = zipper.Write(record)
+	_ = zipper.Close()
+	try("zeros after gzip", gzipBatch, member.Bytes(), zeros)
+
+	// The block is stored as it is, and the end mark follows it.
+	blocks := slices.Concat(binary.LittleEndian.AppendUint32(nil, uint32(len(record))|1<<31), record, zeros[:4])
+	try("zeros after LZ4", lz4Batch, []byte("\x04\x22\x4d\x18\x60\x40\x82"), blocks, zeros)
+	try("linked LZ4 blocks", lz4Batch, []byte("\x04\x22\x4d\x18\x40\x40\xc0"), blocks)
+
+	// The block has its size in the framing, the size of its content, and one literal.
+	header, size := []byte("\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01"), byte(len(record))
+	try("header after snappy", snappyBatch, header, []byte{0, 0, 0, size + 2, size, (size - 1) << 2}, record, header)
 }
 
 func producedBy(producer int64, epoch int16, sequence int) with {

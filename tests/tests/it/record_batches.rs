@@ -1,13 +1,17 @@
 //! Record batches are stored as Apache Kafka stores them, and refused where Apache Kafka refuses them, record by
-//! record. The batches are built by hand, since current clients do not send any like these.
+//! record. They are also refused if a consumer could not read them. The batches are built by hand, since current
+//! clients do not send any like these.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kafka_tools::CONSOLE_CONSUMER;
 use chronik_tests::kcat::Kcat;
+use chronik_tests::process::Talking;
+use chronik_tests::tools::{franz_go, kafka_tool, python, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::wire::{Answer, RawConnection, crc32c, put_varint, request_header};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -26,8 +30,20 @@ fn now_ms() -> i64 {
 
 /// A batch with these timestamps but no maximum timestamp in its header, as Sarama up to 1.45 sends it.
 fn batch(attributes: i16, timestamps: &[i64]) -> Vec<u8> {
-    let base = timestamps[0];
-    let count = timestamps.len() as i32;
+    let (base, mut body) = (timestamps[0], Vec::new());
+    for (index, timestamp) in timestamps.iter().enumerate() {
+        let mut record = vec![0];
+        put_varint(&mut record, timestamp - base);
+        put_varint(&mut record, index as i64);
+        // No key, a value of one byte, no headers.
+        record.extend([1, 2, b'v', 0]);
+        put_varint(&mut body, record.len() as i64);
+        body.extend(record);
+    }
+    with_header(attributes, timestamps.len() as i32, base, &body)
+}
+
+fn with_header(attributes: i16, count: i32, base: i64, body: &[u8]) -> Vec<u8> {
     // The part that the checksum covers, from the attributes on.
     let mut covered = attributes.to_be_bytes().to_vec();
     covered.extend((count - 1).to_be_bytes());
@@ -37,15 +53,7 @@ fn batch(attributes: i16, timestamps: &[i64]) -> Vec<u8> {
     covered.extend((-1i16).to_be_bytes());
     covered.extend((-1i32).to_be_bytes());
     covered.extend(count.to_be_bytes());
-    for (index, timestamp) in timestamps.iter().enumerate() {
-        let mut record = vec![0];
-        put_varint(&mut record, timestamp - base);
-        put_varint(&mut record, index as i64);
-        // No key, a value of one byte, no headers.
-        record.extend([1, 2, b'v', 0]);
-        put_varint(&mut covered, record.len() as i64);
-        covered.extend(record);
-    }
+    covered.extend(body);
     let mut out = 0i64.to_be_bytes().to_vec();
     out.extend((covered.len() as i32 + 9).to_be_bytes());
     out.extend((-1i32).to_be_bytes());
@@ -188,4 +196,58 @@ fn batches_rejected_by_apache_kafka_are_rejected_with_its_errors(cluster: &Clust
     check(8, "plain", &two, (INVALID_RECORD, vec![]));
     check(8, "plain", &batch(0, &good), (NONE, vec![]));
     assert_eq!(offset_at(cluster, "plain", -1), 3);
+}
+
+#[test]
+fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read() {
+    let mut cluster = Cluster::start_with("batch-forms", Options::smallest());
+    cluster.rest().create_topic("forms", 1, 1, json!({}));
+    cluster.rest().wait_until_healthy("forms", DEADLINE);
+    let (mut stored, mut wrong) = (Vec::new(), Vec::new());
+    for line in run_ok(&mut python("batch_forms.py", &[]), "", DEADLINE).lines() {
+        let form: Value = serde_json::from_str(line).expect("it is JSON");
+        let (codec, hex, values): (i16, String, Vec<String>) =
+            serde_json::from_value(json!([form["codec"], form["body"], form["values"]]))
+                .expect("it is a form");
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("it is hexadecimal");
+        let body: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        let batch = with_header(codec, values.len() as i32, now_ms(), &body);
+        let is_read_by_all = form["fails"] == "";
+        match (produce(&cluster, 8, "forms", &batch).0, is_read_by_all) {
+            (NONE, true) => stored.extend(values),
+            (INVALID_RECORD, false) => {}
+            (error, _) => wrong.push(format!("{}: error {error}", form["name"])),
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+
+    let bootstrap = cluster.bootstrap();
+    let mut go = franz_go("group", &bootstrap, &words("-topic forms -group go"));
+    let go = Talking::spawn("franz-go", &mut go, &cluster.file("franz-go.log"));
+    let count = stored.len();
+    let java = format!(
+        "--bootstrap-server {bootstrap} --topic forms --partition 0 --offset 0 --max-messages {count}"
+    );
+    let java = run_ok(
+        &mut kafka_tool(CONSOLE_CONSUMER, &words(&java)),
+        "",
+        DEADLINE,
+    );
+    assert!(java.lines().eq(&stored), "Java has read other values");
+    let librdkafka = Kcat::of(&cluster, "forms", DEADLINE).read("-o beginning");
+    assert!(
+        librdkafka.lines().eq(&stored),
+        "librdkafka has read other values"
+    );
+    wait_for("franz-go to read all records", DEADLINE, || {
+        let lines = go.lines_so_far();
+        let read = lines
+            .iter()
+            .filter(|line| line.starts_with("record "))
+            .count();
+        holds(read == count, format!("{read} of {count}"))
+    });
+    go.finish(DEADLINE);
+    cluster.assert_no_panic();
+    cluster.stop();
 }

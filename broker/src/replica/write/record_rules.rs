@@ -169,7 +169,7 @@ impl RecordRules {
             count: 0,
             records: Vec::new(),
         };
-        let records_bytes = records::walk(header, batch, limit, |record| {
+        let records_bytes = records::walk_new(header, batch, limit, |record| {
             checked.max_timestamp = checked.max_timestamp.max(record.timestamp);
             checked.is_numbered &= record.offset_delta == i64::from(index);
             if let Some(reason) = self.refuse(record) {

@@ -1,0 +1,152 @@
+//! Reads gzip (RFC 1952): leniently for stored batches, and strictly for new ones.
+//!
+//! Invariant: the strict reader accepts one member and nothing after it. librdkafka reads only the first member, and
+//! franz-go fails at other bytes.
+
+use std::io::{self, Read};
+use std::ops::Range;
+
+use flate2::Crc;
+use flate2::bufread::GzDecoder;
+use miniz_oxide::inflate::TINFLStatus;
+use miniz_oxide::inflate::core::inflate_flags::TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF;
+use miniz_oxide::inflate::core::{DecompressorOxide, TINFL_LZ_DICT_SIZE, decompress};
+
+use crate::invalid;
+
+/// The magic number, and the method "deflate".
+const MAGIC: [u8; 3] = [0x1F, 0x8B, 8];
+const FIXED_HEADER_SIZE: usize = 10;
+const HAS_HEADER_CHECKSUM: u8 = 0x02;
+const HAS_EXTRA: u8 = 0x04;
+const HAS_NAME: u8 = 0x08;
+const HAS_COMMENT: u8 = 0x10;
+const RESERVED: u8 = 0xE0;
+/// Go's limit for a name or comment, with its closing zero.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// Reads any number of members. Like Apache Kafka, it ignores other bytes after them.
+pub struct LenientReader<'a>(GzDecoder<&'a [u8]>);
+
+impl<'a> LenientReader<'a> {
+    pub fn new(body: &'a [u8]) -> Self {
+        LenientReader(GzDecoder::new(body))
+    }
+}
+
+impl Read for LenientReader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let count = self.0.read(out)?;
+            let left = *self.0.get_ref();
+            if count > 0 || out.is_empty() || !left.starts_with(&MAGIC) {
+                return Ok(count);
+            }
+            self.0 = GzDecoder::new(left);
+        }
+    }
+}
+
+/// Does without `flate2`, which returns zeros for a match that begins before the content. All clients refuse that.
+pub struct StrictReader<'a> {
+    left: &'a [u8],
+    inflater: Box<DecompressorOxide>,
+    window: Vec<u8>,
+    /// The part of `window` that was not read yet.
+    unread: Range<usize>,
+    is_window_filled: bool,
+    checksum: Crc,
+    has_ended: bool,
+}
+
+impl<'a> StrictReader<'a> {
+    pub fn new(body: &'a [u8]) -> io::Result<Self> {
+        Ok(StrictReader {
+            left: after_header(body)?,
+            inflater: Box::default(),
+            window: vec![0; TINFL_LZ_DICT_SIZE],
+            unread: 0..0,
+            is_window_filled: false,
+            checksum: Crc::new(),
+            has_ended: false,
+        })
+    }
+
+    /// Fills the window again, or ends the member.
+    fn inflate(&mut self) -> io::Result<()> {
+        // This flag makes the library check distances. Once the window is filled, all of them are valid.
+        let flags = match self.is_window_filled {
+            true => 0,
+            false => TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF,
+        };
+        let (status, read, written) =
+            decompress(&mut self.inflater, self.left, &mut self.window, 0, flags);
+        (self.left, self.unread) = (&self.left[read..], 0..written);
+        self.checksum.update(&self.window[..written]);
+        match status {
+            TINFLStatus::HasMoreOutput if written == self.window.len() => {
+                self.is_window_filled = true;
+                Ok(())
+            }
+            TINFLStatus::Done => self.end(),
+            _ => Err(invalid("the gzip member has invalid or incomplete content")),
+        }
+    }
+
+    fn end(&mut self) -> io::Result<()> {
+        for expected in [self.checksum.sum(), self.checksum.amount()] {
+            if take(&mut self.left, 4)? != expected.to_le_bytes() {
+                return Err(invalid("the gzip member has a wrong checksum or size"));
+            }
+        }
+        if !self.left.is_empty() {
+            return Err(invalid("bytes follow the first gzip member"));
+        }
+        self.has_ended = true;
+        Ok(())
+    }
+}
+
+impl Read for StrictReader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.unread.is_empty() && !self.has_ended {
+            self.inflate()?;
+        }
+        let count = (&self.window[self.unread.clone()]).read(out)?;
+        self.unread.start += count;
+        Ok(count)
+    }
+}
+
+fn after_header(body: &[u8]) -> io::Result<&[u8]> {
+    let mut left = body;
+    let fixed = take(&mut left, FIXED_HEADER_SIZE)?;
+    let flags = fixed[MAGIC.len()];
+    if !fixed.starts_with(&MAGIC) || flags & RESERVED != 0 {
+        return Err(invalid("the gzip header is invalid"));
+    }
+    if flags & HAS_EXTRA != 0 {
+        let size = take(&mut left, 2)?;
+        take(&mut left, u16::from_le_bytes([size[0], size[1]]).into())?;
+    }
+    for text in [HAS_NAME, HAS_COMMENT] {
+        if flags & text != 0 {
+            let end = left.iter().take(TEXT_BYTES_MAX).position(|byte| *byte == 0);
+            let end = end.ok_or_else(|| invalid("a text in the gzip header is too long"))?;
+            left = &left[end + 1..];
+        }
+    }
+    if flags & HAS_HEADER_CHECKSUM != 0 {
+        let mut checksum = Crc::new();
+        checksum.update(&body[..body.len() - left.len()]);
+        if take(&mut left, 2)? != &checksum.sum().to_le_bytes()[..2] {
+            return Err(invalid("the gzip header has a wrong checksum"));
+        }
+    }
+    Ok(left)
+}
+
+fn take<'a>(left: &mut &'a [u8], count: usize) -> io::Result<&'a [u8]> {
+    let taken = left.split_off(..count);
+    taken.ok_or_else(|| invalid("the gzip member ends early"))
+}
