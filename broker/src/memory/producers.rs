@@ -1,62 +1,196 @@
 //! The share of the memory budget for the producer state of all replicas of a broker.
 //!
+//! A topic takes new producers while it holds less than three times what is free. So one topic gets at most three
+//! quarters of the pool, several together get nearly all of it, and the largest are refused first.
+//!
 //! Invariant: only a leader's decision about a new batch depends on it. Applying an entry counts its producer at once,
 //! so replicas stay alike, no commit waits, and no producer is forgotten early.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_service::memory::{Held, Pool, Usage};
+use chronik_service::memory::Usage;
 use chronik_storage::producer_state::ProducerError;
+use chronik_types::id::TopicId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// A topic may hold so many times what is free.
+const FREE_FACTOR: usize = 3;
+
 /// One per broker. Clones share it.
 #[derive(Debug, Clone)]
-pub struct ProducerMemory {
-    pool: Pool,
-    /// The first refusal since the pool last had room.
-    refusing_since: Arc<Mutex<Option<Instant>>>,
+pub struct ProducerMemory(Arc<Mutex<Shares>>);
+
+/// The part of one replica. It is given back on drop.
+#[derive(Debug)]
+pub struct ProducerPart {
+    pub(crate) memory: ProducerMemory,
+    topic: TopicId,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Shares {
+    size_bytes: usize,
+    /// Only topics that hold something.
+    held: HashMap<TopicId, usize>,
+    /// What all hold, without what one holds beyond the largest share. A topic gets there as a follower, or when its
+    /// tables grow in one step, and that must not lock the other topics out.
+    counted_bytes: usize,
+    /// The first refusal of each topic since it last had room.
+    refused_since: HashMap<TopicId, Instant>,
 }
 
 impl ProducerMemory {
     pub fn new(size_bytes: usize) -> ProducerMemory {
-        ProducerMemory {
-            pool: Pool::new(size_bytes),
-            refusing_since: Arc::default(),
-        }
+        ProducerMemory(Arc::new(Mutex::new(Shares {
+            size_bytes,
+            held: HashMap::new(),
+            counted_bytes: 0,
+            refused_since: HashMap::new(),
+        })))
     }
 
-    /// Refused producers try again, so the pool counts as stalled until it has room for them.
+    /// Refused producers try again, so the pool counts as stalled until their topics have room for them.
     pub fn usage(&self) -> Usage {
-        let mut since = self.refusing_since.lock();
-        since.take_if(|_| self.pool.free_bytes() > 0);
+        let mut shares = self.0.lock();
+        let mut refused = std::mem::take(&mut shares.refused_since);
+        refused.retain(|topic, _| !shares.has_room(*topic));
+        let first = refused.values().min().copied();
+        shares.refused_since = refused;
         Usage {
-            stalled_for: since.map_or(Duration::ZERO, |since| since.elapsed()),
-            ..self.pool.usage("producers")
+            pool: "producers",
+            size_bytes: shares.size_bytes,
+            used_bytes: shares.held.values().sum(),
+            stalled_for: first.map_or(Duration::ZERO, |first| first.elapsed()),
         }
     }
 
-    /// The part of one replica, empty at first.
-    pub(crate) fn part(&self) -> Held {
-        self.pool.count(0)
+    /// The part of a replica of this topic, empty at first.
+    pub(crate) fn part(&self, topic: TopicId) -> ProducerPart {
+        ProducerPart {
+            memory: self.clone(),
+            topic,
+            bytes: 0,
+        }
+    }
+}
+
+impl ProducerPart {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
-    /// Checks whether a leader may take the first batch of a producer that is new to its partition.
-    pub(crate) fn admit(&self) -> Result<(), ProducerError> {
-        let mut since = self.refusing_since.lock();
-        if self.pool.free_bytes() > 0 {
-            *since = None;
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        if bytes == self.bytes {
+            return;
+        }
+        let mut shares = self.memory.0.lock();
+        let before = shares.held.remove(&self.topic).unwrap_or(0);
+        let after = before - std::mem::replace(&mut self.bytes, bytes) + bytes;
+        if after > 0 {
+            shares.held.insert(self.topic, after);
+        }
+        let share_max = shares.size_bytes - shares.size_bytes / (FREE_FACTOR + 1);
+        shares.counted_bytes -= before.min(share_max);
+        shares.counted_bytes += after.min(share_max);
+    }
+
+    /// Checks whether the leader of `partition` may take the first batch of a producer that is new to it.
+    pub(crate) fn admit(&self, partition: impl FnOnce() -> Arc<str>) -> Result<(), ProducerError> {
+        let mut shares = self.memory.0.lock();
+        if shares.has_room(self.topic) {
+            shares.refused_since.remove(&self.topic);
             return Ok(());
         }
-        if since.is_none() {
-            *since = Some(Instant::now());
+        if let Entry::Vacant(first) = shares.refused_since.entry(self.topic) {
+            first.insert(Instant::now());
+            let (topic_bytes, size_bytes) = (shares.held_by(self.topic), shares.size_bytes);
+            drop(shares);
             tracing::warn!(
-                size_bytes = self.pool.size_bytes(),
-                "producer state fills its memory pool, new producers are refused: reuse producers, lower \
-                 producer.id.expiration.ms, or raise memory-budget-bytes"
+                partition = %partition(),
+                topic_bytes,
+                size_bytes,
+                "producer state fills a topic's share of its memory pool, the topic's new producers are refused: reuse \
+                 producers, lower producer.id.expiration.ms, or raise memory-budget-bytes"
             );
         }
         Err(ProducerError::TooManyProducers)
+    }
+}
+
+impl Drop for ProducerPart {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+impl Shares {
+    fn held_by(&self, topic: TopicId) -> usize {
+        self.held.get(&topic).copied().unwrap_or(0)
+    }
+
+    fn has_room(&self, topic: TopicId) -> bool {
+        let free_bytes = self.size_bytes.saturating_sub(self.counted_bytes);
+        self.held_by(topic) / FREE_FACTOR < free_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn part(memory: &ProducerMemory, topic: u128) -> ProducerPart {
+        memory.part(TopicId(Uuid::from_u128(topic)))
+    }
+
+    fn is_admitted(part: &ProducerPart) -> bool {
+        part.admit(|| "topic-0".into()).is_ok()
+    }
+
+    /// Adds producers of one byte to the parts in turn, until all are refused.
+    fn fill(parts: &mut [ProducerPart]) -> usize {
+        while parts.iter().any(is_admitted) {
+            for part in parts.iter_mut().filter(|part| is_admitted(part)) {
+                part.resize(part.bytes() + 1);
+            }
+        }
+        parts.iter().map(ProducerPart::bytes).sum()
+    }
+
+    #[test]
+    fn each_topic_that_takes_all_it_can_leaves_room_for_the_next() {
+        let memory = ProducerMemory::new(6400);
+        let mut topics = [1, 2, 3].map(|topic| [(); 32].map(|()| part(&memory, topic)));
+        assert_eq!(
+            topics.each_mut().map(|parts| fill(parts)),
+            [4800, 1200, 300]
+        );
+        assert!(is_admitted(&part(&memory, 4)));
+        drop(topics);
+        let usage = memory.usage();
+        assert_eq!((usage.used_bytes, usage.stalled_for), (0, Duration::ZERO));
+    }
+
+    #[test]
+    fn many_topics_can_use_nearly_all_of_the_pool_and_no_more() {
+        let memory = ProducerMemory::new(6400);
+        let mut parts: Vec<_> = (0..20).map(|topic| part(&memory, topic)).collect();
+        assert!((6250..=6400).contains(&fill(&mut parts)));
+    }
+
+    #[test]
+    fn a_topic_whose_followers_exceed_the_pool_leaves_the_others_their_quarter() {
+        let memory = ProducerMemory::new(6400);
+        let mut follower = part(&memory, 1);
+        follower.resize(9000);
+        assert!(!is_admitted(&part(&memory, 1)));
+        assert_eq!(fill(&mut [part(&memory, 2)]), 1200);
+        assert_eq!(memory.usage().used_bytes, 9000);
     }
 }

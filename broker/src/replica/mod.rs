@@ -245,7 +245,7 @@ impl Replica {
         let (replay_memory, log_waits) = (upkeep.replay_memory.clone(), upkeep.log_waits.clone());
         let peer_disks = upkeep.peer_disks.clone();
         let (pace, instances) = (upkeep.pace.clone(), upkeep.instances.clone());
-        let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
+        let state = Arc::new(ReplicaState::load(log.clone(), topic_id, upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
         let start: engine::Start = Box::new(move |beginning| {

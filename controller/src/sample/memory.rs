@@ -30,7 +30,7 @@ impl Findings {
             if stalled_for >= STALLED_FROM && pool.name == "producers" {
                 // It stays full for hours, and a rolling restart with more memory is a remedy.
                 self.over_budget.push(format!(
-                    "{process} (`producers` is full, so new producers are refused: see producer.id.expiration.ms)"
+                    "{process} (`producers` is full for a topic, which refuses new ones: see producer.id.expiration.ms)"
                 ));
             } else if stalled_for >= STALLED_FROM {
                 let (name, used, size) = (&pool.name, pool.used_bytes >> 20, pool.size_bytes >> 20);

@@ -151,7 +151,7 @@ struct Builder;
 impl StoreBuilder<TypeConfig, SuiteStore, StateMachine, Folder> for Builder {
     async fn build(&self) -> Result<(Folder, SuiteStore, StateMachine), StorageError<TypeConfig>> {
         let (folder, log, _) = new_log();
-        let state = Arc::new(ReplicaState::load(log.clone(), Upkeep::default()).unwrap());
+        let state = Arc::new(state_of(&log));
         let closing = CancellationToken::new();
         let store = SuiteStore {
             inner: LogStore::new(
@@ -212,7 +212,7 @@ async fn purged_entries_are_gone_for_raft_and_their_records_stay() {
 #[tokio::test]
 async fn of_two_concurrent_saves_the_newer_state_is_kept() {
     let (_folder, log, mut store) = new_log();
-    let state = Arc::new(ReplicaState::load(log.clone(), Upkeep::default()).unwrap());
+    let state = Arc::new(state_of(&log));
     store
         .blocking_append((0..500).map(|index| blank(1, index)))
         .await
@@ -235,6 +235,11 @@ async fn of_two_concurrent_saves_the_newer_state_is_kept() {
     }
     stop.cancel();
     saves.join().unwrap();
+}
+
+fn state_of(log: &PartitionLog) -> ReplicaState {
+    let topic = chronik_types::id::TopicId(uuid::Uuid::nil());
+    ReplicaState::load(log.clone(), topic, Upkeep::default()).unwrap()
 }
 
 fn new_log() -> (Folder, PartitionLog, LogStore) {
@@ -276,7 +281,7 @@ async fn applied_entries_can_be_purged_after_a_crash_that_lost_their_commit() {
     let entries = (0..5).map(|index| blank(1, index));
     store.blocking_append(entries).await.unwrap();
     log.set_committed(4);
-    let state = ReplicaState::load(log.clone(), Upkeep::default()).unwrap();
+    let state = state_of(&log);
     let entries = log.read_entries(0..5, usize::MAX).unwrap();
     state.apply_at_rest(entries).unwrap();
     // Makes the state durable, but not the commit of the last two entries.
@@ -284,7 +289,7 @@ async fn applied_entries_can_be_purged_after_a_crash_that_lost_their_commit() {
 
     let (_storage, log) = open(&disk.crash_copy());
     assert_eq!(log.committed(), Some(2));
-    let state = ReplicaState::load(log.clone(), Upkeep::default()).unwrap();
+    let state = state_of(&log);
     assert_eq!(state.applied_index(), Some(4));
     store_of(&log).purge(codec::log_id(1, 4)).await.unwrap();
     assert_eq!(log.first_index(), 5);

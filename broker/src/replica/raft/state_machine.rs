@@ -10,12 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_service::memory::Held;
-use chronik_storage::producer_state::ProducerTable;
+use chronik_storage::producer_state::{ProducerError, ProducerTable};
 use chronik_storage::{LogEntry, PartitionLog, StorageError};
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::clock::now_ms;
-use chronik_types::id::ReplicaId;
+use chronik_types::id::{ReplicaId, TopicId};
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch;
@@ -36,7 +35,7 @@ use super::engine::Contradicted;
 use super::purge::{PurgeMarks, Upkeep};
 use super::traces::Traces;
 use super::{codec, log_store};
-use crate::memory::producers::ProducerMemory;
+use crate::memory::producers::ProducerPart;
 use crate::replica::copy::Copies;
 use crate::replica::error::OpenError;
 use crate::replica::growth::Growth;
@@ -57,9 +56,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 256;
 pub struct ReplicaState {
     log: PartitionLog,
     applied: Mutex<Applied>,
-    pub producer_memory: ProducerMemory,
-    /// This replica's part of that. It is changed only under the lock of `applied`.
-    producers_held: Mutex<Held>,
+    /// This replica's part of the memory for producers. It is changed only under the lock of `applied`.
+    producers_held: Mutex<ProducerPart>,
     /// Term of the last applied entry. A leader is ready once this is its own term.
     applied_term: AtomicU64,
     pub watermark: Arc<Watermark>,
@@ -84,7 +82,11 @@ pub struct ReplicaState {
 
 impl ReplicaState {
     /// Loads the state that was saved with the log, if there is one.
-    pub fn load(log: PartitionLog, upkeep: Upkeep) -> Result<ReplicaState, OpenError> {
+    pub fn load(
+        log: PartitionLog,
+        topic: TopicId,
+        upkeep: Upkeep,
+    ) -> Result<ReplicaState, OpenError> {
         let applied = match log.replica_state() {
             Some((_, bytes)) => Applied::decode(&bytes)?,
             None => Applied::default(),
@@ -106,8 +108,7 @@ impl ReplicaState {
             is_other_registered: upkeep.is_other_registered.subscribe(),
             contradicted: upkeep.contradicted.clone(),
             metrics: upkeep.metrics.clone(),
-            producer_memory: upkeep.producer_memory.clone(),
-            producers_held: Mutex::new(upkeep.producer_memory.part()),
+            producers_held: Mutex::new(upkeep.producer_memory.part(topic)),
             compaction_turn: tokio::sync::Mutex::default(),
             retry_turn: tokio::sync::Mutex::default(),
             marks: PurgeMarks::new(log.group_id(), upkeep),
@@ -172,6 +173,17 @@ impl ReplicaState {
     /// Estimated memory of the producer state, with the saved copy that the log keeps for checkpoints.
     pub fn producer_bytes(&self) -> usize {
         self.producers_held.lock().bytes()
+    }
+
+    /// Checks whether the topic has memory left for a producer that is new to this partition.
+    pub fn admit_producer(&self) -> Result<(), ProducerError> {
+        self.producers_held.lock().admit(|| self.log.name())
+    }
+
+    /// The pool that the producer state is counted in.
+    #[cfg(test)]
+    pub fn producer_memory(&self) -> crate::memory::producers::ProducerMemory {
+        self.producers_held.lock().memory.clone()
     }
 
     fn count_producers(&self, applied: &Applied) {

@@ -124,18 +124,19 @@ async fn confirming_leadership_does_not_wait_for_the_next_heartbeat() {
 async fn a_leader_without_memory_for_producers_refuses_only_new_ones_and_forgets_none() {
     let mut cluster = Cluster::start(3, 3).await;
     let (leader, follower) = (cluster.replica(0).clone(), cluster.replica(1).clone());
-    let memory = &leader.state.producer_memory;
+    let memory = &leader.state.producer_memory();
     assert_eq!(cluster.ack(0, idempotent(9, 0, 0, 1)).await, 0);
     assert!(memory.usage().used_bytes > 0);
     assert_eq!(memory.usage().used_bytes, leader.producer_state_bytes());
 
-    // Other partitions take the rest.
+    // Other partitions of the topic take the rest.
+    let topic = leader.log_config().place.topic_id;
     let fill = |memory: &ProducerMemory| {
-        let mut others = memory.part();
+        let mut others = memory.part(topic);
         others.resize(memory.usage().size_bytes);
         others
     };
-    let (others, _of_follower) = (fill(memory), fill(&follower.state.producer_memory));
+    let (others, _of_follower) = (fill(memory), fill(&follower.state.producer_memory()));
     assert!(memory.usage().stalled_for.is_zero());
     let refused = cluster.refusal(0, idempotent(10, 0, 0, 1)).await;
     let full = AppendError::Producer(ProducerError::TooManyProducers);

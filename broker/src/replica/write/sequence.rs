@@ -98,7 +98,7 @@ fn stage(
                 // A coordinator's batch has a request that waits for it, and no producer that repeats it.
                 // Below level 3, an operator could not lower the expiration of producers.
                 if batch.is_numbered() && replica.log().level().get() >= ClusterLevel::V0_3 {
-                    replica.state.producer_memory.admit()?;
+                    replica.state.admit_producer()?;
                 }
                 replica.queue.refusals.check(batch, Instant::now())?;
             }

@@ -17,8 +17,8 @@ pub enum ProducerError {
     #[error("the partition has too many open transactions")]
     TooManyTransactions,
     #[error(
-        "the broker has no memory for another producer: reuse producers, lower producer.id.expiration.ms, or raise \
-         memory-budget-bytes"
+        "the broker has no memory for another producer of this topic: reuse producers, lower \
+         producer.id.expiration.ms, or raise memory-budget-bytes"
     )]
     TooManyProducers,
     #[error("a coordinator with epoch {current} has written a marker, this one has epoch {epoch}")]
