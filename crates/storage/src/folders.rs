@@ -83,6 +83,14 @@ impl Folders {
             .try_for_each(|folder| folder.present()?.check_reserve(new_bytes))
     }
 
+    /// The space of the data folder, which a compaction may use while it is full. It cannot free a folder of the WAL.
+    pub(crate) fn for_compaction(&self) -> Result<&SpaceWatch, StorageError> {
+        if let Some(wal) = &self.wal {
+            wal.present()?.check(0)?;
+        }
+        self.data.present()
+    }
+
     /// A write failed for lack of room.
     pub(crate) fn found_no_room(&self) {
         let full_wal = self.wal.as_ref().filter(|wal| wal.space().is_full);

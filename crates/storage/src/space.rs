@@ -39,6 +39,8 @@ pub struct SpaceWatch {
     unseen_bytes: AtomicU64,
     /// Of those, the bytes that were let into the reserve.
     followed_bytes: AtomicU64,
+    /// Bytes in the unfinished files of all compactions.
+    pub borrowed_bytes: AtomicU64,
 }
 
 /// Result of the last query of a disk.
@@ -65,6 +67,7 @@ impl SpaceWatch {
             reserve_bytes: AtomicU64::new(0),
             unseen_bytes: AtomicU64::new(0),
             followed_bytes: AtomicU64::new(0),
+            borrowed_bytes: AtomicU64::new(0),
         }
     }
 
@@ -111,6 +114,24 @@ impl SpaceWatch {
         }
         self.followed_bytes.fetch_add(new_bytes, Ordering::AcqRel);
         Ok(())
+    }
+
+    /// The free bytes that a compaction must leave if it begins now: the half of the reserve that followers leave too.
+    /// They may have taken all the rest, so compactions together can always borrow a quarter of what is free.
+    pub fn compaction_floor(&self, available_bytes: u64) -> u64 {
+        let free_bytes =
+            available_bytes.saturating_add(self.borrowed_bytes.load(Ordering::Relaxed));
+        (self.found().reserve_bytes / 2).min(free_bytes - free_bytes / 4)
+    }
+
+    /// The free bytes without the cache, for a caller that creates and deletes large files.
+    pub fn available_now(&self) -> u64 {
+        let cached = self.found().available_bytes;
+        if self.has_no_room.load(Ordering::Acquire) {
+            return 0;
+        }
+        let space = self.disk.space(&self.dir);
+        space.map_or(cached, |space| space.available_bytes)
     }
 
     pub fn found(&self) -> FreeSpace {

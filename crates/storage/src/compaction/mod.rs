@@ -11,10 +11,15 @@
 //! committed record of the same key, or if it is a tombstone that consumers had enough time to read. Only sealed
 //! segments whose entries Raft has purged are compacted, so Raft never needs what is removed, and appends never wait.
 
+mod job;
 mod keys;
+mod outcomes;
 mod plan;
 mod rewrite;
 mod run;
+mod scratch;
+mod sorter;
+mod writer;
 
 pub use plan::{CompactionReason, CompactionSettings};
 pub use run::{CompactionReport, CompactionRequest};

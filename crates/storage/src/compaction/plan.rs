@@ -1,4 +1,4 @@
-//! Decides which segments can be compacted, and whether compaction is due. Pure functions.
+//! Decides which segments can be compacted, and whether compaction is due.
 //!
 //! Invariant: the chosen segments are a prefix of the log, so the records of a key are always seen
 //! from the oldest on.
@@ -6,7 +6,7 @@
 use chronik_types::offset::Offset;
 
 use crate::partition_log::PartitionLog;
-use crate::partition_log::state::LogState;
+use crate::partition_log::state::{LogState, Obstacle};
 use crate::segment::Segment;
 
 /// A topic's settings, with the names and meanings of Apache Kafka.
@@ -29,6 +29,8 @@ pub enum CompactionReason {
     MaxLag,
     /// Tombstones or markers may be removed now.
     DeleteHorizon,
+    /// The disk is full, so any gain is worth the work.
+    DiskFull,
 }
 
 impl PartitionLog {
@@ -40,17 +42,36 @@ impl PartitionLog {
         limit: Offset,
         now_ms: i64,
     ) -> Option<CompactionReason> {
+        let space = self.log.core.space.data.space();
         let state = self.log.lock();
-        let is_blocked = state.compaction_blocked_at == Some((state.cleaned_offset, limit));
-        if state.is_deleted || state.is_compacting || is_blocked {
+        if state.is_deleted || state.is_compacting {
             return None;
         }
         let segments = state.cleanable(settings, now_ms, limit);
-        // Until the rebuild, every compaction would fail there.
-        if segments.iter().any(|segment| state.is_damaged(segment)) {
+        let (cleaned, end) = (state.cleaned_offset, segments.last()?.next_offset);
+        let is_blocked = state
+            .compaction_obstacle
+            .is_some_and(|obstacle| match obstacle {
+                Obstacle::Transaction { .. } => {
+                    obstacle == Obstacle::Transaction { cleaned, limit }
+                }
+                // Free space changes a little all the time.
+                Obstacle::Room {
+                    end: tried,
+                    available_bytes,
+                } => {
+                    tried == end
+                        && space.available_bytes.saturating_sub(available_bytes)
+                            <= available_bytes / 16
+                }
+            });
+        // Until the rebuild, every compaction would fail at a damaged segment.
+        if is_blocked || segments.iter().any(|segment| state.is_damaged(segment)) {
             return None;
         }
-        due(&segments, state.cleaned_offset, settings, now_ms)
+        let may_free_disk = space.is_full && end > cleaned;
+        due(&segments, cleaned, settings, now_ms)
+            .or(may_free_disk.then_some(CompactionReason::DiskFull))
     }
 }
 

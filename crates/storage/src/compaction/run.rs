@@ -1,31 +1,29 @@
-//! Runs a compaction on the caller's thread: passes over the log until it is clean.
+//! Runs a compaction on the caller's thread: learns the keys, and then rewrites the segments that change.
 //!
 //! Invariant: each group of segments is replaced in one step. A compaction that ends early, by choice or by a crash,
 //! leaves a logically equivalent log.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use chronik_records::edit::Filtered;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::BatchHeader;
 
+use super::job::{Halt, Job};
 use super::keys::Learned;
 use super::plan::CompactionSettings;
-use super::rewrite::{Retention, Writer};
+use super::rewrite::Retention;
+use super::writer::Writer;
 use crate::counters::Counters;
 use crate::error::StorageError;
+use crate::partition_log::state::Obstacle;
 use crate::partition_log::{Log, Origin, PartitionLog, Replacement};
 use crate::segment::Segment;
-use crate::segment::sidecar::Slot;
 use crate::segment::verify::Pace;
 use crate::transfer::Beside;
-
-/// Offsets and positions in a segment's indexes have 32 bits.
-const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
 /// What to compact, and how.
 #[derive(Debug, Clone)]
@@ -37,7 +35,7 @@ pub struct CompactionRequest {
     pub limit: Offset,
     /// Last offset of each producer that is remembered. The batch with it stays, without records if necessary.
     pub active_producers: HashMap<ProducerId, Offset>,
-    /// Memory for the newest offset of each key.
+    /// Memory for the keys. If they need more, they are sorted on the disk.
     pub map_max_bytes: usize,
 }
 
@@ -52,6 +50,8 @@ pub struct CompactionReport {
     /// These stay as they are. They have more than `RECORDS_MAX` records, or an earlier version accepted
     /// them from producers.
     pub unreadable_batches: u64,
+    /// Segments have stayed as they were, because the disk has no room for what is left of them, or for their keys.
+    pub has_lacked_room: bool,
     /// Everything that could be compacted now is done.
     pub is_complete: bool,
 }
@@ -76,102 +76,103 @@ impl PartitionLog {
     ) -> Result<CompactionReport, StorageError> {
         let log = &self.log;
         log.core.poison.check()?;
-        log.core.space.check(0)?;
+        let pace = RefCell::new(pace);
+        let pace = |bytes| pace.borrow_mut()(bytes);
+        let job = Job::new(log, &pace)?;
         {
             let mut state = log.lock();
             log.check_usable(&state)?;
             if std::mem::replace(&mut state.is_compacting, true) {
                 return Ok(CompactionReport::default());
             }
+            (state.is_compaction_outdated, state.compaction_obstacle) = (false, None);
         }
         let _turn = Turn(log);
         let _beside = Beside::begin(&log.core)?;
         log.core.announce_files()?;
         let mut run = Run {
             log,
+            job: &job,
             request,
             report: CompactionReport {
                 segments_before: log.lock().segments.len(),
                 ..CompactionReport::default()
             },
         };
-        let result = run.passes(pace);
+        let result = run.compact();
         let mut report = run.report;
+        (report.read_bytes, report.written_bytes) = job.bytes();
         report.segments_after = log.lock().segments.len();
         Counters::add(&log.core.counters.compactions, 1);
         match result {
             // The log start has moved past the segments that were being rewritten, or another
             // replica's segments have come.
-            Ok(()) | Err(StorageError::Superseded) => Ok(report),
-            Err(error) => {
+            Err(Halt::Failed(StorageError::Superseded)) => Ok(report),
+            Err(Halt::Failed(error)) => {
                 // If the log was deleted, report that: its files are gone.
                 log.check_usable(&log.lock())?;
-                if error.is_out_of_room() {
-                    log.core.space.found_no_room();
-                }
                 Err(error)
             }
+            Ok(()) | Err(Halt::Cancelled | Halt::NoRoom) => Ok(report),
         }
     }
 }
 
 struct Run<'a> {
-    log: &'a std::sync::Arc<Log>,
+    log: &'a Arc<Log>,
+    job: &'a Job<'a>,
     request: &'a CompactionRequest,
     report: CompactionReport,
 }
 
-impl Run<'_> {
-    fn passes(&mut self, pace: &mut Pace<'_>) -> Result<(), StorageError> {
-        let mut is_first = true;
-        loop {
-            let (segments, cleaned, limit) = {
-                let mut state = self.log.lock();
-                self.log.check_usable(&state)?;
-                state.is_compaction_outdated = false;
-                let (settings, now) = (&self.request.settings, self.request.now_ms);
-                let segments = state.cleanable(settings, now, self.request.limit);
-                // Records are removed only because of markers that a crash cannot take back.
-                let limit = self.request.limit.min(state.ready_offset());
-                (segments, state.cleaned_offset, limit)
-            };
-            let end = segments
-                .last()
-                .map_or(cleaned, |segment| segment.next_offset);
-            let is_over = |s: &Segment| s.has_passed_horizon(self.request.now_ms);
-            let has_work = end > cleaned || (is_first && segments.iter().any(is_over));
-            if !has_work {
-                self.report.is_complete = true;
-                return Ok(());
-            }
-            let mut learned = Learned::new(cleaned, self.request.map_max_bytes);
-            let read_bytes = &mut self.report.read_bytes;
-            if learned
-                .learn(self.log, &segments, limit, read_bytes, pace)?
-                .is_break()
-            {
-                return Ok(());
-            }
-            // A transaction that is open from the start blocks compaction of everything after it.
-            if end > cleaned && learned.end <= cleaned {
-                self.log.lock().compaction_blocked_at = Some((cleaned, limit));
-                return Ok(());
-            }
-            if self.rewrite(&segments, &learned, pace)?.is_break() {
-                return Ok(());
-            }
-            is_first = false;
+impl<'a> Run<'a> {
+    fn compact(&mut self) -> Result<(), Halt> {
+        let request = self.request;
+        let (segments, cleaned, limit) = {
+            let state = self.log.lock();
+            self.log.check_usable(&state)?;
+            let segments = state.cleanable(&request.settings, request.now_ms, request.limit);
+            // Records are removed only because of markers that a crash cannot take back.
+            let limit = request.limit.min(state.ready_offset());
+            (segments, state.cleaned_offset, limit)
+        };
+        let end = segments.last().map_or(cleaned, |last| last.next_offset);
+        let is_over = |segment: &Segment| segment.has_passed_horizon(request.now_ms);
+        if end <= cleaned && !segments.iter().any(is_over) {
+            self.report.is_complete = true;
+            return Ok(());
         }
+        let learned = Learned::new(self.job, &segments, cleaned, limit, request.map_max_bytes);
+        let result = learned.and_then(|learned| {
+            let reached = learned.end;
+            // A transaction without a marker blocks compaction of everything after it.
+            if reached > cleaned || reached >= end {
+                self.rewrite(&segments, learned)?;
+            }
+            Ok(reached)
+        });
+        let obstacle = match result {
+            Ok(cleaned) if cleaned < end => Some(Obstacle::Transaction { cleaned, limit }),
+            Ok(_) => None,
+            Err(Halt::NoRoom) => {
+                self.report.has_lacked_room = true;
+                let available_bytes = self.job.least_available();
+                Some(Obstacle::Room {
+                    end,
+                    available_bytes,
+                })
+            }
+            Err(other) => return Err(other),
+        };
+        self.report.is_complete = obstacle.is_none();
+        self.log.lock().compaction_obstacle = obstacle;
+        Ok(())
     }
 
-    fn rewrite(
-        &mut self,
-        segments: &[Segment],
-        learned: &Learned,
-        pace: &mut Pace<'_>,
-    ) -> Result<ControlFlow<()>, StorageError> {
-        let wanted = segments.iter().filter(|s| s.base_offset < learned.end);
-        let wanted: Vec<Segment> = wanted.copied().collect();
+    /// Goes on after a segment for which there is no room, since later ones may free some.
+    fn rewrite(&mut self, segments: &[Segment], learned: Learned<'a>) -> Result<(), Halt> {
+        let end = learned.end;
+        let wanted = &segments[..segments.partition_point(|segment| segment.base_offset < end)];
         let mut retention = Retention {
             learned,
             now_ms: self.request.now_ms,
@@ -179,97 +180,81 @@ impl Run<'_> {
             active_producers: &self.request.active_producers,
             limit: self.request.limit,
             has_batches: HashSet::new(),
+            has_skipped: false,
             records_removed: 0,
             unreadable_batches: 0,
         };
-        let segment_bytes = self.log.lock().segment_bytes.min(SEGMENT_BYTES_MAX);
-        let mut writer: Option<Writer<'_>> = None;
+        let mut writer = None;
         for (at, segment) in wanted.iter().enumerate() {
-            let mut group = match writer.take() {
-                Some(writer) => writer,
-                None => Writer::new(self.log, segment)?,
-            };
-            if self
-                .segment(segment, &mut group, &mut retention, pace)?
-                .is_break()
-            {
-                return Ok(ControlFlow::Break(()));
-            }
-            let fits = wanted.get(at + 1).is_some_and(|next| {
-                let bytes = group.segment.log_bytes.saturating_add(next.log_bytes);
-                let width = next
-                    .next_offset
-                    .0
-                    .saturating_sub(group.segment.base_offset.0);
-                bytes <= segment_bytes && width <= i64::from(i32::MAX)
-            });
-            match fits {
-                true => writer = Some(group),
-                false => self.commit(group)?,
+            match self.segment(segment, wanted.get(at + 1), writer.take(), &mut retention) {
+                Ok(Some(unfinished)) => writer = Some(unfinished),
+                Ok(None) => {
+                    self.report.records_removed += std::mem::take(&mut retention.records_removed)
+                }
+                Err(Halt::NoRoom) => (retention.has_skipped, retention.records_removed) = (true, 0),
+                Err(other) => return Err(other),
             }
         }
-        self.report.records_removed += retention.records_removed;
         self.report.unreadable_batches = retention.unreadable_batches;
-        self.log.core.signals.replace(
-            self.log.clone(),
-            Replacement {
-                old: Vec::new(),
-                new: Vec::new(),
-                cleaned_offset: learned.end,
-                origin: Origin::Compaction,
-            },
-        )?;
-        Ok(ControlFlow::Continue(()))
+        if retention.has_skipped {
+            return Err(Halt::NoRoom);
+        }
+        let mark = Replacement {
+            old: Vec::new(),
+            new: Vec::new(),
+            cleaned_offset: end,
+            origin: Origin::Compaction,
+        };
+        Ok(self.log.core.signals.replace(self.log.clone(), mark)?)
     }
 
-    /// Adds what stays of one old segment to the new segment of its group.
+    /// Adds what stays of one old segment to the new segment of its group. Returns that if `next` is to join it.
     fn segment(
-        &mut self,
+        &self,
         segment: &Segment,
-        group: &mut Writer<'_>,
+        next: Option<&Segment>,
+        mut writer: Option<Writer<'a>>,
         retention: &mut Retention<'_>,
-        pace: &mut Pace<'_>,
-    ) -> Result<ControlFlow<()>, StorageError> {
-        let written = Cell::new(0);
-        let log = self.log;
-        let mut visit = |slot: &Slot, header: &BatchHeader, _: u64, batch: &Bytes| {
-            let bytes = match retention.of(header, batch) {
-                Filtered::Whole => group.batch(slot, batch)?,
-                Filtered::Part(batch) => {
-                    group.is_changed = true;
-                    group.batch(slot, &batch)?
-                }
-                Filtered::Nothing => {
-                    group.is_changed = true;
-                    0
-                }
-            };
-            written.set(written.get() + bytes);
-            Ok(())
-        };
-        let report = &mut self.report;
-        let mut paced = |bytes: u64| {
-            let written = written.take();
-            report.read_bytes += bytes;
-            report.written_bytes += written;
-            pace(bytes.saturating_add(written))
-        };
-        let verified = log.view(*segment).verify(&mut visit, &mut paced);
-        let flow = log
-            .explain(segment, verified)?
-            .ok_or(StorageError::Superseded)?;
-        if flow.is_continue() {
-            group.end_of(segment);
+    ) -> Result<Option<Writer<'a>>, Halt> {
+        if writer.is_none() && self.may_join(segment, next) {
+            writer = Some(Writer::new(self.job, segment, 0)?);
         }
-        Ok(flow)
+        self.job
+            .read(segment, &mut |slot, header, position, batch| {
+                let left = retention.of(header, batch)?;
+                // A segment by itself is written only if it changes.
+                if writer.is_none() && left != Filtered::Whole {
+                    writer = Some(Writer::new(self.job, segment, position)?);
+                }
+                match (&mut writer, left) {
+                    (Some(writer), Filtered::Whole) => writer.batch(slot, batch)?,
+                    (Some(writer), Filtered::Part(part)) => writer.batch(slot, &part)?,
+                    (None, _) | (_, Filtered::Nothing) => {}
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        let Some(mut writer) = writer else {
+            return Ok(None);
+        };
+        writer.end_of(segment);
+        match self.may_join(&writer.segment, next) {
+            true => Ok(Some(writer)),
+            false => self.commit(writer).map(|()| None),
+        }
     }
 
-    fn commit(&mut self, mut group: Writer<'_>) -> Result<(), StorageError> {
-        // A single segment that has not changed can stay.
-        if !group.is_changed {
-            return Ok(());
-        }
-        self.report.written_bytes += group.finish()?;
+    /// Joining frees nothing, and delays the deletion of the old segments. So it does not use the disk's reserve.
+    fn may_join(&self, group: &Segment, next: Option<&Segment>) -> bool {
+        let segment_bytes = self.log.lock().segment_bytes;
+        next.is_some_and(|next| {
+            let bytes = group.log_bytes.saturating_add(next.log_bytes);
+            group.may_grow_to(bytes, next.next_offset, segment_bytes)
+                && self.job.is_above_reserve(bytes)
+        })
+    }
+
+    fn commit(&self, mut group: Writer<'_>) -> Result<(), Halt> {
+        group.finish()?;
         let replacement = Replacement {
             old: group.old.clone(),
             new: vec![group.segment],
@@ -284,6 +269,6 @@ impl Run<'_> {
             // The log has the segment now, or may have it: only the next start finds out.
             group.taken();
         }
-        replaced
+        Ok(replaced?)
     }
 }

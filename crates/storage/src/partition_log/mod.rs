@@ -356,6 +356,11 @@ impl PartitionLog {
         self.log.core.space.check(new_bytes)
     }
 
+    /// Whether the disk that has the segments has reached its reserve.
+    pub fn is_disk_full(&self) -> bool {
+        self.log.core.space.data.space().is_full
+    }
+
     /// Like `check_room`, but for records that a leader has already accepted: on `Full`, hold them
     /// back. Half of the reserve is kept for them, so that records that were in flight when the
     /// disks filled up still reach all replicas.

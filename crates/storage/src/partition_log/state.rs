@@ -34,6 +34,15 @@ pub struct TailEntry {
     pub is_prewritten: bool,
 }
 
+/// Why another compaction would get no further than the last one, as long as these values stay the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The transaction at the clean offset has no marker below the limit.
+    Transaction { cleaned: Offset, limit: Offset },
+    /// The cleanable segments up to `end` needed more free space than this.
+    Room { end: Offset, available_bytes: u64 },
+}
+
 #[derive(Debug, Default)]
 pub struct LogState {
     /// Set by the broker, for log lines.
@@ -98,12 +107,12 @@ pub struct LogState {
     /// In the order in which they were found.
     pub damaged: Vec<DamagedSegment>,
     pub is_deleted: bool,
-    /// The clean offset and the limit of a compaction that could not pass a transaction without a marker.
-    pub compaction_blocked_at: Option<(Offset, Offset)>,
+    /// What kept the last compaction from cleaning all that it could see.
+    pub compaction_obstacle: Option<Obstacle>,
     /// A compaction is running.
     pub is_compacting: bool,
-    /// Segments have come from another replica since that compaction began its pass. They may have records that it
-    /// has not seen, so it must change nothing more.
+    /// Segments have come from another replica since that compaction began. They may have records that it has not
+    /// seen, so it must change nothing more.
     pub is_compaction_outdated: bool,
     /// The log is in the flusher's queue of logs with something to delete.
     pub is_trim_queued: bool,

@@ -168,7 +168,7 @@ fn a_transaction_with_more_keys_than_the_memory_holds_is_compacted() {
     log.roll().unwrap();
     end(&log, 7, true);
     roll_and_purge(&log);
-    // The smallest map holds 16 keys.
+    // The least memory holds four keys.
     assert!(compact(&log, &request_at(&log, 100, 0)).is_complete);
     let expected: Vec<_> = (0..50)
         .map(|key| format!("{}:key {key:02}=new", 51 + key))
@@ -211,7 +211,7 @@ fn the_last_batch_of_a_producer_stays_without_records() {
 }
 
 #[test]
-fn little_memory_needs_more_passes_with_the_same_result() {
+fn little_memory_gives_the_same_result() {
     let (_, _storage, log) = new_log();
     for round in 0..6 {
         for key in 0..20 {
@@ -220,7 +220,7 @@ fn little_memory_needs_more_passes_with_the_same_result() {
         log.roll().unwrap();
     }
     purge_all(&log).unwrap();
-    // The smallest map holds 16 keys.
+    // The least memory holds four keys.
     let report = compact(&log, &request_at(&log, 100, 0));
     assert!(report.is_complete);
     let expected: Vec<_> = (0..20)

@@ -1,6 +1,7 @@
 //! Compaction. `kept` tests the rules case by case. `model` checks that after any writes, compactions, copies and power
 //! failures, the last committed value of each key is found at its own offset, and nothing is invented. `committed`
-//! tests `read_committed`, and `checkpoints` what a compaction records. This file has shared helpers.
+//! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, and `room` a full disk. This
+//! file has shared helpers.
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
@@ -8,8 +9,10 @@ mod checkpoints;
 mod committed;
 #[path = "../common/mod.rs"]
 mod common;
+mod growth;
 mod kept;
 mod model;
+mod room;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
@@ -36,8 +39,8 @@ const SETTINGS: CompactionSettings = CompactionSettings {
     max_compaction_lag_ms: i64::MAX,
     min_cleanable_dirty_ratio: 0.0,
 };
-/// Enough for all keys of any test.
-const MAP_BYTES: usize = 1 << 20;
+/// Enough for all keys of most tests.
+const MAP_BYTES: usize = 2 << 20;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
@@ -164,6 +167,27 @@ fn pair(key: &str, value: &str) -> Pair {
 fn write(log: &PartitionLog, pairs: &[(&str, &str)]) {
     let pairs: Vec<Pair> = pairs.iter().map(|(key, value)| pair(key, value)).collect();
     append_batch(log, |base| keyed(base, 10, 0, -1, &pairs)).unwrap();
+}
+
+/// For logs of many megabytes, which have one segment and never recycle the WAL.
+fn roomy(config: &mut StorageConfig) {
+    config.memory_max_bytes = 64 << 20;
+    config.segment_bytes = 64 << 20;
+    config.wal_file_size_bytes = 1 << 20;
+    config.wal_files_max = 1000;
+    config.reserve_bytes = Some(0);
+}
+
+/// It makes a record of 51 bytes.
+fn numbered(key: u32, round: u32) -> Pair {
+    pair(&format!("key-{key:08}"), &format!("{round:031}"))
+}
+
+fn write_keys(log: &PartitionLog, keys: impl Iterator<Item = u32>, round: u32) {
+    let pairs: Vec<Pair> = keys.map(|key| numbered(key, round)).collect();
+    for pairs in pairs.chunks(1000) {
+        append_batch(log, |base| keyed(base, 10, 0, -1, pairs)).unwrap();
+    }
 }
 
 fn transaction(log: &PartitionLog, producer: i64, key: &str, value: &str) {

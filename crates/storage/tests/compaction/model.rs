@@ -193,7 +193,8 @@ impl World {
             }
             Op::Compact(memory, is_cancelled) => {
                 let mut left = if *is_cancelled { 2 } else { usize::MAX };
-                let request = request_at(&log, self.model.now_ms, usize::from(*memory) * 10);
+                // In half of the cases, the six keys do not fit.
+                let request = request_at(&log, self.model.now_ms, usize::from(*memory) * 3);
                 let result = log.compact(&request, &mut |_| {
                     left = left.saturating_sub(1);
                     if left == 0 {
