@@ -145,8 +145,8 @@ settings! {
         compaction_check_interval_ms: u64 = 15_000, at_least 1;
         /// Limit for the bytes that compaction reads and writes per second; 0: no limit.
         compaction_bytes_per_second: u64 = 0;
-        /// Memory for the keys of one compaction: `log.cleaner.dedupe.buffer.size` of Apache Kafka.
-        /// Not set: a share of `memory-budget-bytes`, at most 128 MiB.
+        /// Memory for the keys of all compactions: `log.cleaner.dedupe.buffer.size` of Apache Kafka. More keys are
+        /// sorted on the disk. Not set: a share of `memory-budget-bytes`, at most 128 MiB.
         compaction_map_max_bytes: Option<usize> = None, at_least 1024 * 1024;
         /// Limit for all copies from other brokers together, in bytes per second; 0: no limit. Copies share disk and
         /// cores with clients.

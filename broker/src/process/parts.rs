@@ -53,7 +53,7 @@ use crate::rpc::health::HealthService;
 use crate::share::SharePartitions;
 use crate::throttle::Throttle;
 use crate::upkeep::catch_up::{CatchUpOptions, run_catch_up};
-use crate::upkeep::log_life::{CompactionLimits, LogLifeOptions, run_log_life};
+use crate::upkeep::log_life::{COMPACTIONS_MAX, CompactionLimits, LogLifeOptions, run_log_life};
 use crate::upkeep::tier::{Tier, TierMetrics};
 use crate::{mirror, resting};
 
@@ -288,7 +288,7 @@ impl Parts {
             behind,
             copying: ThreadPool::new("copy", COPY_THREADS, Some(Priority::Last))
                 .context("cannot start threads")?,
-            compacting: ThreadPool::new("compaction", 1, Some(Priority::Last))
+            compacting: ThreadPool::new("compaction", COMPACTIONS_MAX, Some(Priority::Last))
                 .context("cannot start threads")?,
             disk_watch,
             folder_watch,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_tests::cluster::{BROKERS, Cluster};
+use chronik_tests::cluster::{BROKERS, Cluster, Options};
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools, TOPICS};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::log_files;
@@ -220,6 +220,76 @@ fn a_compacted_topic_keeps_the_last_value_of_every_key_on_every_replica() {
         assert!(other.next().is_some(), "other keys stay");
         holds(left.count() == 0, "the key or its tombstone is still there")
     });
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// Starts one broker that checks its compacted topics often, and has these other settings of its logs.
+fn with_one_compactor(name: &str, settings: &[(&str, &str)]) -> Cluster {
+    let options = Options::smallest()
+        .with_setting("CHRONIK_BROKER_LOG__COMPACTION_CHECK_INTERVAL_MS", 100)
+        .with_settings("CHRONIK_BROKER_LOG__", settings);
+    Cluster::start_with(name, options)
+}
+
+#[test]
+fn a_small_log_is_compacted_during_the_long_compaction_of_a_large_one() {
+    // At this rate, the large log takes more than a minute.
+    let rate = [("COMPACTION_BYTES_PER_SECOND", "500000")];
+    let mut cluster = with_one_compactor("compaction-turns", &rate);
+    let rest = cluster.rest();
+    let compacted = json!({"cleanup.policy": "compact", "max.compaction.lag.ms": "100"});
+    rest.create_topic("large", 1, 1, json!({}));
+    rest.create_topic("small", 1, 1, compacted);
+    for topic in ["large", "small"] {
+        rest.wait_until_healthy(topic, DEADLINE);
+    }
+    let record = |key| format!("{}\t{:01000}\n", key / 2, 0);
+    let records: String = (0..20_000).map(record).collect();
+    Kcat::of(&cluster, "large", DEADLINE).write("-K \t", &records);
+    let alter =
+        "--alter --topic large --add-config cleanup.policy=compact,max.compaction.lag.ms=100";
+    KafkaTools::start(&cluster).ok(CONFIGS, &words(alter));
+    cluster.expect_metrics(BROKERS[0], "raft_log_purges_total > 0");
+
+    let small = Kcat::of(&cluster, "small", DEADLINE);
+    // The second time, the large log's compaction has surely begun.
+    for value in ["first", "second"] {
+        small.write("-K \t", &format!("key\told\nkey\t{value}\n"));
+        wait_for("the small log to be compacted", DEADLINE, || {
+            let left = small.read("-o beginning");
+            holds(left.trim() == value, left)
+        });
+    }
+    let large = Kcat::of(&cluster, "large", DEADLINE).read("-o beginning -f %o\n");
+    assert_eq!(large.lines().count(), 20_000, "the large log is done");
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_full_disk_gets_the_active_segment_of_a_compacted_topic_compacted() {
+    let mut cluster = with_one_compactor("compaction-full", &[]);
+    let rest = cluster.rest();
+    rest.create_topic("few", 1, 1, json!({"cleanup.policy": "compact"}));
+    rest.wait_until_healthy("few", DEADLINE);
+    let record = |number| format!("{}\t{number:08}{:01000}\n", number % 10, 0);
+    let records: String = (0..5_000).map(record).collect();
+    Kcat::of(&cluster, "few", DEADLINE).write("-K \t", &records);
+    let before = read_by_key(&cluster, "few");
+    cluster.stop_service(BROKERS[0]);
+    assert!(log_files::size(&cluster, BROKERS[0]) > 4 * MIB);
+    // No disk has so much free space.
+    let reserve = (1_u64 << 60).to_string();
+    cluster.start_service_with(
+        BROKERS[0],
+        &[("CHRONIK_BROKER_STORAGE__RESERVE_BYTES", &reserve)],
+    );
+    wait_for("the log to shrink", DEADLINE, || {
+        let bytes = log_files::size(&cluster, BROKERS[0]);
+        holds(bytes < MIB / 10, bytes)
+    });
+    assert_eq!(read_by_key(&cluster, "few"), before);
     cluster.assert_no_panic();
     cluster.stop();
 }

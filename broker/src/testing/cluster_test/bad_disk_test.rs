@@ -2,12 +2,16 @@
 //! brokers take over the rest.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_faulty_disk::{Fault, Operation};
 use chronik_proto::v1::PartitionError;
+use chronik_records::NewBatch;
 use chronik_telemetry::metrics::RpcKind;
+use chronik_types::clock::now_ms;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::Compression;
 
 use super::harness::{
     BROKERS, Cluster, RESERVE_BYTES, all_in_sync, all_registered, create_topic, first_leader,
@@ -165,6 +169,56 @@ async fn a_leader_with_a_full_disk_hands_over_until_it_has_room() {
     assert_ne!(cluster.produce(GROUP, "elsewhere").await, LEADER);
     cluster.disks[&LEADER].set_capacity(None);
     preferred_leaders(&controller).await;
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_frees_disks_that_the_active_segment_has_filled() {
+    let (cluster, controller) = start().await;
+    controller.change(|image| {
+        let mut topic = (**image.topics.values().next().unwrap()).clone();
+        topic
+            .configs
+            .insert("cleanup.policy".to_owned(), "compact".to_owned());
+        image.put_topic(Arc::new(topic));
+    });
+    let mut batch = NewBatch::default();
+    for key in 0..10 {
+        batch.push(now_ms(), Some(&[key]), Some(&[0; 90_000]), &[]);
+    }
+    let batch = batch.encode(Compression::None).unwrap();
+    let write = async || {
+        let (limit, leader) = (Duration::from_secs(10), first_leader(&controller)?);
+        let answer = cluster.produce_batch(limit, leader, GROUP, batch.to_vec(), None);
+        (answer.await == PartitionError::None).then_some(())
+    };
+    for _ in 0..20 {
+        wait_for("a batch is accepted", write).await;
+    }
+    let replicas = BROKERS.map(|id| cluster.replica_of(id, GROUP));
+    let has_all = |replica: &Arc<Replica>| replica.high_watermark() >= Offset(200);
+    until("every broker has the records", || {
+        replicas.iter().all(has_all)
+    })
+    .await;
+    // A follower takes records until half of the reserve is left.
+    for id in BROKERS {
+        let left_bytes = if id == FULL {
+            RESERVE_BYTES / 2
+        } else {
+            RESERVE_BYTES - (1 << 20)
+        };
+        cluster.fill_disk(id, left_bytes).await;
+    }
+    until("every broker has compacted", || {
+        replicas.iter().for_each(|replica| replica.ask_upkeep());
+        replicas
+            .iter()
+            .all(|replica| replica.log().size_bytes() < 1 << 20)
+    })
+    .await;
+    wait_for("records are accepted again", write).await;
+    drop(replicas);
     cluster.end();
 }
 

@@ -1,6 +1,6 @@
 //! Compacts the log of a replica of a compacted topic, at a limited rate.
 //!
-//! Invariant: one compaction at a time per broker, on a low-priority thread. The rate counts bytes read and written.
+//! Invariant: compactions run on low-priority threads, and share one rate. It counts bytes read and written.
 
 use std::collections::HashMap;
 use std::num::NonZeroU64;
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::Shared;
+use super::{COMPACTIONS_MAX, Shared};
 use crate::replica::{LogConfig, Replica};
 use crate::throttle::Throttle;
 
@@ -60,10 +60,10 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
         now_ms: now_ms(),
         limit: replica.ends().last_stable_offset,
         active_producers: replica.active_producers().collect::<HashMap<_, _>>(),
-        map_max_bytes: shared.limits.map_max_bytes,
+        map_max_bytes: shared.limits.map_max_bytes / COMPACTIONS_MAX,
     };
     let log = replica.log().clone();
-    let (limits, stop, runtime) = (shared.limits, shared.stop.clone(), Handle::current());
+    let (limits, own, runtime) = (shared.limits, shared.clone(), Handle::current());
     let began = Instant::now();
     let (image, broker) = (shared.image.clone(), limits.broker_id.0.to_string());
     let rate = move || {
@@ -73,7 +73,12 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
             .bytes_per_second(&broker, CLEANER_RATE);
         limits.bytes_per_second.into_iter().chain(set).min()
     };
-    let compact = move || log.compact(&request, &mut pace(rate, &stop, &runtime));
+    let compact = move || {
+        log.compact(
+            &request,
+            &mut pace(&own.throttle, rate, &own.stop, &runtime),
+        )
+    };
     match shared.background.run(compact).await {
         Some(Ok(report)) => {
             shared.metrics.compactions.inc();
@@ -82,6 +87,9 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
             let (read_bytes, written_bytes) = (report.read_bytes, report.written_bytes);
             let seconds = began.elapsed().as_secs_f64();
             info!(%partition, removed, before, after, read_bytes, written_bytes, seconds, "replica log compacted");
+            if report.has_lacked_room {
+                warn!(%partition, "replica log compaction left out segments for lack of disk space");
+            }
             let batches = report.unreadable_batches;
             if batches > 0 {
                 warn!(%partition, batches, "replica log compaction kept batches that are too large or cannot be read");
@@ -100,11 +108,13 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
 /// A callback that sleeps until the bytes are within the rate, and aborts when the process stops. For a thread that may
 /// block.
 fn pace(
+    throttle: &Throttle,
     current_rate: impl Fn() -> Option<NonZeroU64>,
     stop: &CancellationToken,
     runtime: &Handle,
 ) -> impl FnMut(u64) -> ControlFlow<()> {
-    let (throttle, began) = (Throttle::of(current_rate()), Instant::now());
+    let began = Instant::now();
+    throttle.set_rate(current_rate());
     move |bytes| {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         // The time of the work itself pays for bytes too.
@@ -133,7 +143,8 @@ mod tests {
         let compaction = tokio::task::spawn_blocking(move || {
             let (rate, stop) = (Cell::new(NonZeroU64::new(1000)), CancellationToken::new());
             let began = Instant::now();
-            let mut passed = pace(|| rate.get(), &stop, &runtime);
+            let throttle = Throttle::of(None);
+            let mut passed = pace(&throttle, || rate.get(), &stop, &runtime);
             assert!(passed(20).is_continue());
             assert!(began.elapsed() >= Duration::from_millis(19));
             rate.set(None);

@@ -5,6 +5,7 @@
 //! are purged from the Raft log. A check that finds nothing to do opens no Raft instance.
 
 mod compact;
+mod compaction_queue;
 mod rules;
 
 use std::collections::{HashSet, VecDeque};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use chronik_storage::ThreadPool;
+use chronik_storage::{SegmentState, ThreadPool};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -23,10 +24,13 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+pub use self::compaction_queue::COMPACTIONS_MAX;
+use self::compaction_queue::{CompactionQueue, DueLog};
 use super::retention::{Extent, Retention};
 use crate::metrics::BrokerMetrics;
 use crate::replica::{LogStartError, Replica};
 use crate::replicas::Replicas;
+use crate::throttle::Throttle;
 
 /// How long a new log start offset may take to be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,20 +49,20 @@ pub struct LogLifeOptions {
     /// How often the replicas of compacted topics are checked besides.
     pub compaction_check_interval: Duration,
     pub compaction: CompactionLimits,
-    /// Runs the compactions.
+    /// Runs the compactions, and has a thread for each of `COMPACTIONS_MAX`.
     pub background: ThreadPool,
     pub metrics: BrokerMetrics,
     pub stop: CancellationToken,
 }
 
-/// Resource limits of compaction.
+/// Resource limits of all compactions together.
 #[derive(Debug, Clone, Copy)]
 pub struct CompactionLimits {
     /// Its `log.cleaner.io.max.bytes.per.second` can lower the rate.
     pub broker_id: BrokerId,
     /// Bytes read and written; `None` means no limit.
     pub bytes_per_second: Option<NonZeroU64>,
-    /// Memory for the keys of one compaction.
+    /// Memory for keys.
     pub map_max_bytes: usize,
 }
 
@@ -66,6 +70,7 @@ struct Shared {
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
     limits: CompactionLimits,
+    throttle: Throttle,
     background: ThreadPool,
     metrics: BrokerMetrics,
     stop: CancellationToken,
@@ -88,15 +93,15 @@ pub async fn run_log_life(options: LogLifeOptions) {
         replicas,
         image,
         limits: compaction,
+        throttle: Throttle::of(None),
         background,
         metrics,
         stop: stop.clone(),
     });
     let mut ticks = every(check_interval).await;
     let mut compaction_ticks = every(compaction_check_interval).await;
-    let mut upkeep = Tasks::new(PARALLEL_MAX);
-    // One at a time: compaction is the least urgent work.
-    let mut compactions = Tasks::new(1);
+    let mut upkeep = Tasks::default();
+    let (mut queue, mut compactions) = (CompactionQueue::default(), JoinSet::new());
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
@@ -119,25 +124,30 @@ pub async fn run_log_life(options: LogLifeOptions) {
                 None => break,
             },
             Some(ended) = upkeep.running.join_next() => {
-                let (group, is_dirty) = upkeep.ended(ended);
-                if is_dirty {
-                    compactions.add(group);
+                if let Some(due) = upkeep.ended(joined(ended)) {
+                    queue.add(due);
                 }
             }
-            Some(ended) = compactions.running.join_next() => {
-                compactions.ended(ended);
-            }
+            Some(ended) = compactions.join_next() => queue.end(joined(ended)),
         }
-        upkeep.start(&shared, |shared, replica| async move {
-            look_after(&shared, &replica).await
-        });
-        compactions.start(&shared, |shared, replica| async move {
-            compact::run(&shared, &replica).await;
-            false
-        });
+        upkeep.start(&shared);
+        while let Some(group) = queue.begin() {
+            let shared = shared.clone();
+            compactions.spawn(async move {
+                if let Some(replica) = shared.replicas.get(group) {
+                    compact::run(&shared, &replica).await;
+                }
+                group
+            });
+        }
     }
     upkeep.running.shutdown().await;
-    compactions.running.shutdown().await;
+    compactions.shutdown().await;
+}
+
+/// These tasks are not aborted while they are awaited, so one without a result has panicked.
+fn joined<T>(ended: Result<T, JoinError>) -> T {
+    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 async fn every(period: Duration) -> Interval {
@@ -158,51 +168,31 @@ fn late_transactions(replicas: &Replicas, now_ms: i64) -> i64 {
     i64::try_from(late).unwrap_or(i64::MAX)
 }
 
-/// Groups with a waiting or running task.
+/// Groups whose upkeep waits or runs.
+#[derive(Default)]
 struct Tasks {
-    parallel_max: usize,
     waiting: VecDeque<RaftGroupId>,
     queued: HashSet<RaftGroupId>,
     busy: HashSet<RaftGroupId>,
-    running: JoinSet<(RaftGroupId, bool)>,
+    running: JoinSet<(RaftGroupId, Option<DueLog>)>,
 }
 
 impl Tasks {
-    fn new(parallel_max: usize) -> Tasks {
-        Tasks {
-            parallel_max,
-            waiting: VecDeque::new(),
-            queued: HashSet::new(),
-            busy: HashSet::new(),
-            running: JoinSet::new(),
-        }
-    }
-
     fn add(&mut self, group: RaftGroupId) {
         if self.queued.insert(group) {
             self.waiting.push_back(group);
         }
     }
 
-    fn ended(&mut self, ended: Result<(RaftGroupId, bool), JoinError>) -> (RaftGroupId, bool) {
-        match ended {
-            Ok((group, outcome)) => {
-                self.busy.remove(&group);
-                (group, outcome)
-            }
-            // These tasks are never aborted, so this one panicked.
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+    fn ended(&mut self, (group, due): (RaftGroupId, Option<DueLog>)) -> Option<DueLog> {
+        self.busy.remove(&group);
+        due
     }
 
-    /// Starts `work` on waiting groups. A group whose previous task still runs keeps waiting.
-    fn start<F: Future<Output = bool> + Send + 'static>(
-        &mut self,
-        shared: &Arc<Shared>,
-        work: impl Fn(Arc<Shared>, Arc<Replica>) -> F,
-    ) {
+    /// Starts the upkeep of waiting groups. A group whose previous task still runs keeps waiting.
+    fn start(&mut self, shared: &Arc<Shared>) {
         let mut later = Vec::new();
-        while self.running.len() < self.parallel_max
+        while self.running.len() < PARALLEL_MAX
             && let Some(group) = self.waiting.pop_front()
         {
             if self.busy.contains(&group) {
@@ -212,22 +202,25 @@ impl Tasks {
             self.queued.remove(&group);
             if let Some(replica) = shared.replicas.get(group) {
                 self.busy.insert(group);
-                let work = work(shared.clone(), replica);
-                self.running.spawn(async move { (group, work.await) });
+                let shared = shared.clone();
+                self.running
+                    .spawn(async move { (group, look_after(&shared, &replica).await) });
             }
         }
         self.waiting.extend(later);
     }
 }
 
-/// Does the upkeep that is due for one replica. Returns whether its log needs compaction.
-async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
+/// Does the upkeep that is due for one replica. Returns its log if that needs compaction.
+async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> Option<DueLog> {
     replica.upkeep_begins();
     replica.expire_producers(&shared.image.load().resource_configs, now_ms());
     let config = replica.log_config();
     let log = replica.log();
     log.set_segment_bytes(config.segment_bytes);
-    if rules::is_roll_due(&log.segments(), &config, now_ms()) {
+    let segments = log.segments();
+    let frees_room = rules::may_roll_free_room(&segments, &config) && log.is_disk_full();
+    if frees_room || rules::is_roll_due(&segments, &config, now_ms()) {
         let rolling = log.clone();
         match tokio::task::spawn_blocking(move || rolling.roll()).await {
             Ok(Ok(())) | Err(_) => {}
@@ -250,7 +243,15 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
         let partition = replica.log().name();
         debug!(%partition, %error, "replica log not purged, will retry");
     }
-    config.compacts && compact::is_due(replica, &config)
+    (config.compacts && compact::is_due(replica, &config)).then(|| {
+        let segments = log.segments().into_iter();
+        let sealed = segments.filter(|segment| segment.state == SegmentState::Sealed);
+        DueLog {
+            group: log.group_id(),
+            topic: config.place.topic_id,
+            size_bytes: sealed.map(|segment| segment.size_bytes).sum(),
+        }
+    })
 }
 
 /// Applies retention by time and size if this replica leads.

@@ -19,6 +19,13 @@ pub fn is_roll_due(segments: &[SegmentSummary], config: &LogConfig, now_ms: i64)
     growing.is_some_and(|segment| now_ms.saturating_sub(segment.created_ms) > limit)
 }
 
+/// Whether compaction could free room on a full disk if the active segment were sealed.
+pub fn may_roll_free_room(segments: &[SegmentSummary], config: &LogConfig) -> bool {
+    let is_active =
+        |segment: &SegmentSummary| segment.state == SegmentState::Active && segment.size_bytes > 0;
+    config.compacts && segments.iter().any(is_active)
+}
+
 /// How far the Raft log must be purged, so that segments below the log start offset can be deleted and sealed segments
 /// of a compacted topic can be compacted.
 pub fn purge_need(
