@@ -23,12 +23,16 @@ use crate::throttle::Throttle;
 /// How long a compaction waits for an upload of the log's backup. After that, it is left to the next check.
 const BACKUP_WAIT: Duration = Duration::from_secs(10);
 
-fn settings(config: &LogConfig) -> CompactionSettings {
+fn settings(replica: &Replica, config: &LogConfig) -> CompactionSettings {
     CompactionSettings {
         delete_retention_ms: config.delete_retention_ms,
         min_compaction_lag_ms: config.min_compaction_lag_ms,
         max_compaction_lag_ms: config.max_compaction_lag_ms,
         min_cleanable_dirty_ratio: config.min_cleanable_dirty_thousandths as f64 / 1000.0,
+        // The objects that remain of a tier are not compacted.
+        keeps_tombstones: replica
+            .tier_state()
+            .is_some_and(|tier| tier.relies_on_bucket()),
     }
 }
 
@@ -39,7 +43,7 @@ pub fn is_due(replica: &Replica, config: &LogConfig) -> bool {
         return false;
     }
     let limit = replica.ends().last_stable_offset;
-    let settings = settings(config);
+    let settings = settings(replica, config);
     let due = replica.log().compaction_due(&settings, limit, now_ms());
     due.is_some()
 }
@@ -56,7 +60,7 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
     }
     let partition = replica.log().name();
     let request = CompactionRequest {
-        settings: settings(&config),
+        settings: settings(replica, &config),
         now_ms: now_ms(),
         limit: replica.ends().last_stable_offset,
         active_producers: replica.active_producers().collect::<HashMap<_, _>>(),

@@ -20,6 +20,8 @@ pub struct CompactionSettings {
     pub max_compaction_lag_ms: i64,
     /// `min.cleanable.dirty.ratio`: compaction is due above this share of bytes that are not compacted.
     pub min_cleanable_dirty_ratio: f64,
+    /// Consumers can read earlier records elsewhere, so tombstones and markers are still needed.
+    pub keeps_tombstones: bool,
 }
 
 /// Why a log should be compacted now.
@@ -112,7 +114,8 @@ fn due(
     let oldest = with_records.map(Segment::oldest_ms).min();
     let is_late =
         oldest.is_some_and(|oldest| now_ms.saturating_sub(oldest) > settings.max_compaction_lag_ms);
-    let is_over = segments.iter().any(|s| s.has_passed_horizon(now_ms));
+    let is_over =
+        !settings.keeps_tombstones && segments.iter().any(|s| s.has_passed_horizon(now_ms));
     let share = dirty_bytes as f64 / total_bytes.max(1) as f64;
     if is_late {
         Some(CompactionReason::MaxLag)
@@ -147,6 +150,7 @@ mod tests {
 
     const SETTINGS: CompactionSettings = CompactionSettings {
         delete_retention_ms: 100,
+        keeps_tombstones: false,
         min_compaction_lag_ms: 50,
         max_compaction_lag_ms: 1000,
         min_cleanable_dirty_ratio: 0.5,

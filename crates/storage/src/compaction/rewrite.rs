@@ -29,8 +29,8 @@ pub struct Retention<'a> {
     /// Producers with remaining batches, perhaps without records, of a transaction whose marker is
     /// still to come.
     pub has_batches: HashSet<i64>,
-    /// An earlier segment has stayed as it was, for lack of room. Tombstones and markers may be needed for its records.
-    pub has_skipped: bool,
+    /// Earlier records are not compacted, and may need later tombstones and markers.
+    pub keeps_tombstones: bool,
     pub records_removed: u64,
     pub unreadable_batches: u64,
 }
@@ -39,7 +39,8 @@ impl Retention<'_> {
     /// Returns what stays of a batch. A batch that cannot be read stays as it is: it is too large, or an
     /// earlier version accepted it, which took whatever producers sent.
     pub fn of(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<Filtered, Halt> {
-        if header.next_offset() > self.learned.end || (header.is_control() && self.has_skipped) {
+        if header.next_offset() > self.learned.end || (header.is_control() && self.keeps_tombstones)
+        {
             return Ok(Filtered::Whole);
         }
         let body = edit::body_of(header, batch).ok();
@@ -101,7 +102,7 @@ impl Retention<'_> {
         mut keep: Vec<bool>,
     ) -> io::Result<Filtered> {
         let horizon = header.delete_horizon_ms();
-        let is_over = !self.has_skipped && horizon.is_some_and(|at| at <= self.now_ms);
+        let is_over = !self.keeps_tombstones && horizon.is_some_and(|at| at <= self.now_ms);
         let mut has_tombstone = false;
         for (record, stays) in found.iter().zip(&mut keep) {
             *stays &= record.value.is_some() || !is_over;
@@ -109,7 +110,7 @@ impl Retention<'_> {
         }
         let kept = keep.iter().filter(|keep| **keep).count();
         self.records_removed += (found.len() - kept) as u64;
-        let needs_horizon = has_tombstone && horizon.is_none() && !self.has_skipped;
+        let needs_horizon = has_tombstone && horizon.is_none() && !self.keeps_tombstones;
         let new_horizon = needs_horizon.then(|| self.horizon());
         let left = match edit::filter(header, batch, found, &keep, new_horizon)? {
             Filtered::Nothing if !self.is_needed_empty(header) => Filtered::Nothing,

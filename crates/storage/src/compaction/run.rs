@@ -180,23 +180,26 @@ impl<'a> Run<'a> {
             active_producers: &self.request.active_producers,
             limit: self.request.limit,
             has_batches: HashSet::new(),
-            has_skipped: false,
+            keeps_tombstones: self.request.settings.keeps_tombstones,
             records_removed: 0,
             unreadable_batches: 0,
         };
-        let mut writer = None;
+        let (mut writer, mut has_skipped) = (None, false);
         for (at, segment) in wanted.iter().enumerate() {
             match self.segment(segment, wanted.get(at + 1), writer.take(), &mut retention) {
                 Ok(Some(unfinished)) => writer = Some(unfinished),
                 Ok(None) => {
                     self.report.records_removed += std::mem::take(&mut retention.records_removed)
                 }
-                Err(Halt::NoRoom) => (retention.has_skipped, retention.records_removed) = (true, 0),
+                Err(Halt::NoRoom) => {
+                    has_skipped = true;
+                    (retention.keeps_tombstones, retention.records_removed) = (true, 0);
+                }
                 Err(other) => return Err(other),
             }
         }
         self.report.unreadable_batches = retention.unreadable_batches;
-        if retention.has_skipped {
+        if has_skipped {
             return Err(Halt::NoRoom);
         }
         let mark = Replacement {

@@ -75,6 +75,24 @@ fn tombstones_are_removed_after_their_retention() {
 }
 
 #[test]
+fn tombstones_stay_while_earlier_records_are_read_elsewhere() {
+    let (_, _storage, log) = new_log();
+    write(&log, &[("a", "1"), ("b", "1")]);
+    write(&log, &[("a", ""), ("b", "2")]);
+    compact_all(&log, 5000);
+    let mut request = request_at(&log, 6000, MAP_BYTES);
+    request.settings.keeps_tombstones = true;
+    assert_eq!(
+        log.compaction_due(&request.settings, request.limit, 6000),
+        None
+    );
+    compact(&log, &request);
+    assert_eq!(shown(&log), ["2:a=-", "3:b=2"]);
+    compact_at(&log, 6000);
+    assert_eq!(shown(&log), ["3:b=2"]);
+}
+
+#[test]
 fn a_removed_tombstone_does_not_make_compaction_due_again() {
     let (_, _storage, log) = new_log();
     write(&log, &[("a", "1")]);

@@ -38,6 +38,7 @@ const SETTINGS: CompactionSettings = CompactionSettings {
     min_compaction_lag_ms: 0,
     max_compaction_lag_ms: i64::MAX,
     min_cleanable_dirty_ratio: 0.0,
+    keeps_tombstones: false,
 };
 /// Enough for all keys of most tests.
 const MAP_BYTES: usize = 2 << 20;

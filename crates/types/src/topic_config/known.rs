@@ -245,7 +245,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     ),
     switch(
         REMOTE_LOG_DELETE_ON_DISABLE,
-        "Allows turning remote.storage.enable off, which deletes the records that are only in the bucket",
+        "Allows turning remote.storage.enable off, which deletes the records past the local retention that no disk has",
     ),
     switch(
         REMOTE_STORAGE_ENABLE,

@@ -129,7 +129,7 @@ pub fn check_change(before: &TierConfig, after: &TierConfig) -> Result<(), Inval
             "a read-only topic has all its records in the bucket: delete the topic instead"
         }
         true if !after.deletes_on_disable => {
-            "turning remote.storage.enable off deletes the records that are only in the bucket: set \
+            "turning remote.storage.enable off deletes the records past the local retention that no disk has: set \
              remote.log.delete.on.disable=true as well, or keep them with remote.log.copy.disable=true"
         }
         _ => return Ok(()),
