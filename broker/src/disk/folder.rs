@@ -24,6 +24,8 @@ pub struct DataFolder {
     storage: Option<Storage>,
     /// The WAL position with which this process started.
     start_position: u64,
+    /// The processes that ran on this folder before this one.
+    earlier_processes: Vec<Uuid>,
     heard: Mutex<BTreeMap<BrokerId, v1::FolderPosition>>,
     /// The last position that this process has sent to each peer in an answer.
     reported: Mutex<BTreeMap<BrokerId, u64>>,
@@ -37,6 +39,7 @@ impl DataFolder {
     /// Call it before anything is written. `heard` is what `positions` returned in the previous process.
     pub fn new(
         storage: Storage,
+        earlier_processes: Vec<Uuid>,
         heard: v1::FolderPositions,
         peer_processes: PeerProcesses,
     ) -> DataFolder {
@@ -44,6 +47,7 @@ impl DataFolder {
         let heard = heard.map(|position| (BrokerId(position.broker_id), position));
         DataFolder {
             start_position: storage.wal_position(),
+            earlier_processes,
             heard: Mutex::new(heard.collect()),
             reported: Mutex::default(),
             peer_processes,
@@ -98,11 +102,13 @@ impl DataFolder {
     /// The folder's part of a hello to `peer`.
     pub(crate) fn hello(&self, peer: BrokerId) -> Option<v1::FolderHello> {
         let storage = self.storage.as_ref()?;
+        let earlier = self.earlier_processes.iter().copied();
         Some(v1::FolderHello {
             storage_id: uuid_bytes(storage.storage_id()),
             wal_position: storage.wal_position(),
             is_disk_full: self.is_full(),
             last_heard: self.heard().get(&peer).cloned(),
+            earlier_incarnation_ids: earlier.map(uuid_bytes).collect(),
         })
     }
 

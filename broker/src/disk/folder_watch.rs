@@ -18,7 +18,9 @@ use prost::Message;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
+use uuid::Uuid;
 
+use crate::disk::earlier_processes;
 use crate::disk::folder::DataFolder;
 use crate::disk::peer_processes::PeerProcesses;
 use crate::metrics::BrokerMetrics;
@@ -37,8 +39,8 @@ pub struct FolderWatch {
 }
 
 impl FolderWatch {
-    /// Call it before any replica is opened. Blocks.
-    pub fn open(dir: &Path, storage: Storage) -> anyhow::Result<FolderWatch> {
+    /// Call it before any replica is opened. `incarnation` is this process. Blocks.
+    pub fn open(dir: &Path, storage: Storage, incarnation: Uuid) -> anyhow::Result<FolderWatch> {
         let birth_file = dir.join(BIRTH_FILE);
         let is_original = is_original(&birth_file);
         if is_original == Some(false) {
@@ -56,9 +58,10 @@ impl FolderWatch {
             debug!(%error, "copies of this data folder cannot be recognized");
         }
         let (heard, processes) = (load_positions(dir)?, PeerProcesses::load(dir)?);
+        let earlier = earlier_processes::record(dir, incarnation);
         Ok(FolderWatch {
             dir: dir.to_owned(),
-            folder: Arc::new(DataFolder::new(storage.clone(), heard, processes)),
+            folder: Arc::new(DataFolder::new(storage.clone(), earlier, heard, processes)),
             storage,
         })
     }

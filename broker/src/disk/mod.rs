@@ -1,6 +1,7 @@
 //! The broker's disks: its data folder, whether the disk works and has room, and the threads that wait for it.
 
 pub mod blocking;
+mod earlier_processes;
 pub mod file_system;
 pub mod folder;
 pub(super) mod folder_owner;

@@ -24,8 +24,8 @@ const PROCESSES_MAX: usize = 64;
 /// Oldest first. The last one has replaced the others.
 type ByPeer = BTreeMap<BrokerId, Vec<Uuid>>;
 
-/// One per process. The default saves nothing.
-#[derive(Default)]
+/// One per process; clones share it. The default saves nothing.
+#[derive(Clone, Default)]
 pub struct PeerProcesses {
     dir: Option<PathBuf>,
     known: Arc<RwLock<ByPeer>>,
@@ -80,10 +80,13 @@ impl PeerProcesses {
         self.count_after(peer, |one| one == process) > 0
     }
 
-    /// How many other folders have run at the peer's address since that of `process`. If there are any, its WAL
-    /// position says nothing about what it lacks, because both folders have been written since the copy.
-    pub fn successor_count(&self, peer: BrokerId, process: Uuid) -> usize {
-        self.count_after(peer, |one| have_same_lock(one, process) == Some(true))
+    /// How many other folders have run at the peer's address since that of `process` was last under the same lock. If
+    /// there are any, its WAL position says nothing about what it lacks, because both folders have been written since
+    /// the copy. `earlier` are the processes that ran on its own folder, which has only moved if they are the last.
+    pub fn successor_count(&self, peer: BrokerId, process: Uuid, earlier: &[Uuid]) -> usize {
+        let has_same_lock = |one| have_same_lock(one, process) == Some(true);
+        let since_lock = self.count_after(peer, has_same_lock);
+        since_lock.min(self.count_after(peer, |one| has_same_lock(one) || earlier.contains(&one)))
     }
 
     fn last(&self, peer: BrokerId) -> Option<Uuid> {
@@ -168,12 +171,31 @@ mod tests {
         assert!(known.was_replaced(PEER, original) && known.is_clone(PEER, original));
         assert!(!known.was_replaced(PEER, copy) && !known.is_clone(PEER, copy));
         assert!(!known.was_replaced(PEER, restarted));
-        assert_eq!(known.successor_count(PEER, restarted), 1);
+        assert_eq!(known.successor_count(PEER, restarted, &[original]), 1);
         assert!(!known.is_clone(BrokerId(3), original));
 
         known.reached(PEER, restarted).await;
-        assert_eq!(restart().successor_count(PEER, restarted), 0);
+        assert_eq!(restart().successor_count(PEER, restarted, &[original]), 0);
         assert!(restart().was_replaced(PEER, copy));
+    }
+
+    #[tokio::test]
+    async fn a_process_that_ran_on_the_same_folder_is_no_successor() {
+        let known = PeerProcesses::default();
+        let [first, second, third] = ["a", "b", "c"].map(under_lock);
+        for process in [first, second, third] {
+            known.reached(PEER, process).await;
+        }
+        let count = |lock, earlier: &[Uuid]| known.successor_count(PEER, under_lock(lock), earlier);
+        assert_eq!(count("a", &[first, second, third]), 0);
+        // The folder has replaced the second one before, so it was compared with that then.
+        assert_eq!(count("a", &[first, third]), 0);
+        assert_eq!(count("a", &[first, second]), 1);
+        // The same lock is not enough: a copy may have run under it since.
+        assert_eq!(count("a", &[first, under_lock("b"), under_lock("c")]), 2);
+        // Releases before 0.4 list no process, so a gap in the list says nothing about a folder on a new machine.
+        assert_eq!(count("a", &[]), 2);
+        assert_eq!(count("d", &[first]), 0);
     }
 
     #[tokio::test]
@@ -184,10 +206,10 @@ mod tests {
             known.reached(PEER, process).await;
         }
         assert!(!known.is_clone(PEER, upgraded));
-        assert_eq!(known.successor_count(PEER, upgraded), 1);
+        assert_eq!(known.successor_count(PEER, upgraded, &[]), 1);
         known.reached(PEER, upgraded).await;
         assert!(!known.is_clone(PEER, Uuid::new_v4()));
-        assert_eq!(known.successor_count(PEER, upgraded), 0);
+        assert_eq!(known.successor_count(PEER, upgraded, &[]), 0);
     }
 
     #[tokio::test]

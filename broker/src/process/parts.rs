@@ -116,7 +116,6 @@ impl Parts {
     ) -> anyhow::Result<Parts> {
         let memory = Memory::new(config);
         let storage = open_storage(config, &memory, host.disk).await?;
-        let folder_watch = FolderWatch::open(&config.data_dir, storage.clone())?;
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
         crate::disk::folder_owner::claim(
@@ -125,6 +124,7 @@ impl Parts {
             !storage.group_ids().is_empty(),
         )?;
         let incarnation = crate::disk::folder_owner::new_incarnation(&config.data_dir);
+        let folder_watch = FolderWatch::open(&config.data_dir, storage.clone(), incarnation)?;
         let replicas = Replicas::with_instances(memory.instances.clone());
         let held = {
             let (storage, replicas) = (storage.clone(), replicas.clone());

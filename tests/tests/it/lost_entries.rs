@@ -1,8 +1,8 @@
-//! Replicas that have lost entries which they had confirmed, and leaders that have to give way.
+//! Replicas that have lost entries which they had confirmed, others that only look so, and leaders that have to give way.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(90);
 const TOPIC: &str = "orders";
+const STALE: &str = "data folder is stale";
 const BLOCK_BYTES: usize = 4096;
 const ONE_BY_ONE: &str = "-X batch.num.messages=1 -X max.in.flight=1 -X enable.idempotence=true";
 
@@ -146,6 +147,63 @@ fn an_older_copy_of_a_data_folder_loses_no_acknowledged_record() {
     fs::remove_dir_all(&folder).unwrap();
     fs::rename(copy, folder).unwrap();
     assert_the_others_wait_for_the_first(cluster, brokers);
+}
+
+/// Restarts a broker as on the machine `to`. The files of its folder stay the same, but the folder has that machine's
+/// lock. The folder that it leaves is kept as `from`.
+fn move_volume(cluster: &mut Cluster, broker: &str, [from, to]: [&str; 2]) {
+    let (folder, from, to) = (
+        folder(cluster, broker),
+        cluster.file(from),
+        cluster.file(to),
+    );
+    let rename = |from: &Path, to: &Path| fs::rename(from, to).expect("it can be moved");
+    cluster.stop_service(broker);
+    fs::create_dir_all(&to).expect("the folder can be created");
+    for file in fs::read_dir(&folder).expect("the folder exists") {
+        let file = file.expect("the folder is read");
+        rename(&file.path(), &to.join(file.file_name()));
+    }
+    rename(&folder, &from);
+    rename(&to, &folder);
+    cluster.start_service(broker);
+}
+
+#[test]
+fn a_volume_that_returns_to_an_earlier_machine_serves_beside_one_other_replica() {
+    let (mut cluster, [_, moved, third]) = start("returning-volume");
+    move_volume(&mut cluster, &moved, ["machine-a", "machine-b"]);
+    cluster.wait_until_ready(&moved, DEADLINE);
+    cluster.kill_9(&third);
+    write(&cluster, 10..20);
+    move_volume(&mut cluster, &moved, ["machine-b", "machine-a"]);
+    write(&cluster, 20..30);
+    assert_records(&cluster, 30);
+    assert!(!cluster.log(&moved).contains(STALE));
+}
+
+#[test]
+fn an_original_that_returns_after_its_copy_has_served_is_stale() {
+    let (mut cluster, [_, copied, _]) = start("returning-original");
+    let (folder, original) = (folder(&cluster, &copied), cluster.file("original"));
+    cluster.stop_service(&copied);
+    fs::rename(&folder, &original).unwrap();
+    let copy = Command::new("cp")
+        .arg("-a")
+        .args([&original, &folder])
+        .status();
+    assert!(copy.unwrap().success());
+    cluster.start_service(&copied);
+    cluster.wait_until_ready(&copied, DEADLINE);
+    cluster.stop_service(&copied);
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(&original, &folder).unwrap();
+    cluster.start_service(&copied);
+    wait_for("a peer to report it", DEADLINE, || {
+        holds(cluster.log(&copied).contains(STALE), &copied)
+    });
+    cluster.wait_until_ready(&copied, DEADLINE);
+    assert_records(&cluster, 10);
 }
 
 #[test]

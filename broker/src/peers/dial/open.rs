@@ -141,7 +141,10 @@ impl Attempt<'_> {
         if folder.peer_processes.was_replaced(peer, process) {
             return Err(DialError::Replaced);
         }
-        let successor_count = folder.peer_processes.successor_count(peer, process);
+        let earlier = earlier_processes(hello)?;
+        let successor_count = folder
+            .peer_processes
+            .successor_count(peer, process, &earlier);
         if successor_count > 0 && folder.declare_stale(hello, successor_count) {
             return Err(DialError::ReplacedFolder);
         }
@@ -162,6 +165,12 @@ impl Attempt<'_> {
             .await
             .unwrap_or(Err(DialError::Timeout(limit)))
     }
+}
+
+fn earlier_processes(hello: &v1::PeerHello) -> Result<Vec<Uuid>, DialError> {
+    let ids = (hello.folder.iter()).flat_map(|folder| &folder.earlier_incarnation_ids);
+    ids.map(|id| chronik_proto::uuid("earlier_incarnation_ids", id).map_err(|_| DialError::NoHello))
+        .collect()
 }
 
 async fn read(connection: Arc<Connection>, mut inbound: Frames) -> DialError {
