@@ -399,6 +399,7 @@ impl Reconciler {
                         incarnation: wanted.replica_id.incarnation,
                         revision: image.revision,
                         leadership: image.leadership_at(image.revision),
+                        recovery: wanted.recovery,
                     };
                     self.logs.insert(group, Some(last));
                     let running = RunningReplica {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
-use chronik_types::facts::Fact;
+use chronik_types::facts::{Changed, Fact};
 use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::recovery::{Recovery, RecoverySource};
@@ -66,6 +66,7 @@ fn check(
         incarnation: id.incarnation,
         revision: id.incarnation,
         leadership: image.leadership_at(id.incarnation),
+        recovery: None,
     };
     let log = |group| (group, running.get(&group).map(opened));
     let on_disk = groups(on_disk).into_iter().map(log).collect();
@@ -233,6 +234,7 @@ fn a_forgotten_replica_that_was_recovered_is_deleted_after_a_move() {
             incarnation: 20,
             revision,
             leadership,
+            recovery: None,
         };
         let logs = [(RaftGroupId(7), Some(opened))].into();
         let (wanted, running) = (BTreeMap::new(), HashMap::new());
@@ -260,6 +262,7 @@ fn a_forgotten_replica_that_was_adopted_is_deleted_after_a_move() {
         incarnation: 20,
         revision: 25,
         leadership: Uuid::nil(),
+        recovery: None,
     };
     let mut logs: Logs = [7, 8].map(|id| (RaftGroupId(id), Some(opened))).into();
     let adopted = restored(&[replica(1, 20), replica(2, 5)], 110);
@@ -275,6 +278,41 @@ fn a_forgotten_replica_that_was_adopted_is_deleted_after_a_move() {
     );
     assert_eq!(moved.delete, [(RaftGroupId(7), MOVED)]);
     assert_eq!(moved.kept, [RaftGroupId(8)].into());
+}
+
+#[test]
+fn a_forgotten_replica_is_deleted_once_its_group_has_completed_a_move_since_the_restore() {
+    let deleted = |moved_at, recovery| {
+        let mut image = image(&[(7, &[replica(2, 130)])]);
+        image.restores.push(Restore {
+            backup_revision: 10,
+            revision: 100,
+        });
+        image.revision = 140;
+        elect(&mut image, 1);
+        image.set_fact(Fact::ChangedAt(Changed::Voters(RaftGroupId(7)), moved_at));
+        let mut index = GroupIndex::default();
+        index.follow(&image);
+        let opened = Opened {
+            incarnation: 20,
+            revision: 25,
+            leadership: Uuid::nil(),
+            recovery,
+        };
+        let logs = [(RaftGroupId(7), Some(opened))].into();
+        let (wanted, running) = (BTreeMap::new(), HashMap::new());
+        plan(&index, &wanted, &running, &logs, Trust::Full).delete
+    };
+    assert_eq!(deleted(Some(135), None), [(RaftGroupId(7), MOVED)]);
+    assert_eq!(deleted(None, None), []);
+    // That move followed an earlier restore.
+    assert_eq!(deleted(Some(5), None), []);
+    let forgotten = Recovery {
+        source: RecoverySource::Replica,
+        first_voter: replica(1, 20),
+        leader_epoch: LeaderEpoch(1000),
+    };
+    assert_eq!(deleted(Some(135), Some(forgotten)), []);
 }
 
 #[test]

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Changed;
 use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
-use chronik_types::recovery::RecoverySource;
+use chronik_types::recovery::{Recovery, RecoverySource};
 use uuid::Uuid;
 
 use super::assignment::Wanted;
@@ -28,6 +29,8 @@ pub struct Opened {
     pub revision: u64,
     /// Names the history of that revision.
     pub leadership: Uuid,
+    /// The last recovery of the partition in that image.
+    pub recovery: Option<Recovery>,
 }
 
 /// What to do in one pass, in this order.
@@ -160,11 +163,7 @@ fn reason_to_delete(
     partition: Option<&Partition>,
     opened: Option<Opened>,
 ) -> Option<&'static str> {
-    // The replica was assigned in the history that led to this image, so a command has removed it since.
-    let was_removed = opened.is_some_and(|opened| {
-        !image.has_diverged_from(opened.revision, opened.leadership)
-            && (!image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision))
-    });
+    let was_removed = opened.is_some_and(|opened| was_removed(image, group, opened));
     let incarnation = opened.map(|opened| opened.incarnation);
     let Some(partition) = partition else {
         // Below that level, deletions are not recorded, but no other command removes a Raft group.
@@ -177,4 +176,16 @@ fn reason_to_delete(
         .is_some_and(|recovery| incarnation < Some(recovery.first_voter.incarnation));
     let has_moved = (was_removed || image.restores.is_empty()) && !predates_recovery;
     (has_moved && partition.leader.is_some()).then_some(MOVED)
+}
+
+/// Whether a recorded decision has removed the replica, which the image does not assign. A restore alone has not.
+fn was_removed(image: &ClusterImage, group: RaftGroupId, opened: Opened) -> bool {
+    // It was assigned in the history that led to this image, so a command has removed it since.
+    let is_remembered =
+        !image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision);
+    // Or its own Raft group has completed a move since the restore, and so has committed voters without it. After a
+    // recovery that only one side has seen, these would be two groups under one id.
+    let has_moved_on = image.has_changed(&Changed::Voters(group), image.restored_at())
+        && image.recovery(group) == opened.recovery;
+    !image.has_diverged_from(opened.revision, opened.leadership) && (is_remembered || has_moved_on)
 }

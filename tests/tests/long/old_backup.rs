@@ -90,6 +90,39 @@ fn a_moved_partition_is_brought_back_if_one_of_its_remaining_disks_is_lost_too()
 }
 
 #[test]
+fn a_broker_that_missed_a_restore_deletes_a_recovered_replica_that_has_moved_since() {
+    let options = Options {
+        brokers: 4,
+        ..Options::one_controller()
+    };
+    let mut cluster = Cluster::start_with("backup-and-moved-away", options);
+    let operator = Operator::of(&cluster);
+    let backup = back_up(&cluster);
+    create(&cluster, "newer", json!({}));
+    write(&cluster, "newer", 0, 300);
+    wait_for_plan(&cluster, Deletions::Running, &[]);
+    cluster.stop_service("broker-3");
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[3]);
+    operator.chronik("topic recover newer --yes");
+    operator.chronik("topic recover --all --keep-restored --yes");
+    cluster.rest().wait_for_leader("newer", 0);
+    operator.chronik("partition reassign newer:0=1,2,4");
+    wait_until_led_by_first(&cluster, "newer", [1, 2, 4]);
+
+    assert!(!log_files::folders(&cluster, "broker-3").is_empty());
+    cluster.start_service("broker-3");
+    wait_for("broker 3 to delete its log", DEADLINE, || {
+        let left = log_files::folders(&cluster, "broker-3");
+        holds(left.is_empty(), format!("{left:?}"))
+    });
+    wait_until_cluster_is_healthy(&cluster);
+    assert_has_all(&cluster, "newer", 300);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
 fn a_leader_with_an_empty_disk_applies_no_retention_until_an_operator_decides() {
     let settings = [("RETENTION_CHECK_INTERVAL_MS", "100")];
     let mut cluster = Cluster::with_log_settings("backup-and-empty-disk", &settings);
