@@ -282,10 +282,9 @@ impl Driver {
             GroupEvent::Assigned(assigned) => {
                 let group = assigned.group;
                 if let Some(state) = self.groups.get_mut(&group) {
-                    state.replicas = assigned.replicas;
                     state.moving = assigned.moving;
-                    if state.voters != assigned.voters {
-                        state.voters = assigned.voters;
+                    if state.voters != assigned.voters || state.replicas != assigned.replicas {
+                        (state.voters, state.replicas) = (assigned.voters, assigned.replicas);
                         if let Some(change) = &state.changing_voters {
                             change.cancel();
                         }

@@ -1,9 +1,13 @@
 //! Changes a Raft group's voters to match the assignment, after replicas were moved or one was replaced by a new
 //! incarnation, as after the loss of a disk.
 //!
-//! Invariant: a new replica votes only once it has the log, and old ones are removed in the same change, so the group
-//! is never weaker than its assignment. A leader never removes itself: it hands over, and its successor removes it.
-//! Safe to repeat at any point.
+//! Invariant: a new replica votes only once it has the log, and only in the place of an old one or to complete the
+//! change, so the group is never weaker than it was. A leader never removes itself: it hands over, and its successor
+//! removes it. Safe to repeat at any point.
+
+mod goal;
+#[cfg(test)]
+mod goal_test;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,11 +16,16 @@ use chronik_types::id::ReplicaId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
 
+pub use self::goal::Goal;
+use self::goal::{Change, Next};
+use crate::peers::LinkTable;
 use crate::replica::raft::config::TypeConfig;
-use crate::replica::{FollowerProgress, Members, Replica};
+use crate::replica::{Members, Replica};
 
 /// A new replica becomes a voter once it has the log as it was one to two rounds ago. This is the last round of section
 /// 4.2.1 of the Raft dissertation, measured in time. The number of missing entries would not show how long the group
@@ -24,8 +33,9 @@ use crate::replica::{FollowerProgress, Members, Replica};
 const ROUND: Duration = Duration::from_millis(200);
 /// How long one change of membership may take to be committed.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// If new replicas make no progress for this long, the change ends to make room for those of other groups.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this long, a change stops waiting for its learners, to make room for the changes of other groups. The learners
+/// continue to catch up meanwhile.
+const TURN: Duration = Duration::from_secs(5);
 
 /// Why a change of voters failed.
 #[derive(Debug, thiserror::Error)]
@@ -36,53 +46,70 @@ pub enum MembershipError {
     TimedOut,
     #[error("the replica no longer leads")]
     NotLeader,
-    #[error("a new replica makes no progress towards the log end")]
-    Stalled,
+    #[error("a new replica has not reached the log end yet")]
+    Behind,
+    #[error("the broker of a new replica is unreachable")]
+    Unreachable,
     #[error("interrupted by a new assignment or a hand-over")]
     Abandoned,
 }
 
-/// Makes `wanted` the group's voters, together with this replica, which leads. New replicas are learners first. Waits
-/// for them as long as they make progress, this replica leads and `abandoned` is not cancelled. If it gives up, the
-/// next change completes or undoes the steps taken so far.
+/// Makes the goal's voters those of the group, together with this replica, which leads. New replicas are learners
+/// first. Waits for them for one turn, as long as this replica leads and `abandoned` is not cancelled. If it gives up,
+/// the next change completes or undoes the steps taken so far.
 pub async fn change_voters(
     replica: &Replica,
-    wanted: &BTreeSet<ReplicaId>,
+    goal: &Goal,
+    mut links: watch::Receiver<LinkTable>,
     abandoned: &CancellationToken,
 ) -> Result<(), MembershipError> {
-    let mut step = wanted.clone();
-    step.insert(replica.replica_id());
-    let members = || Members::of(replica).ok_or(MembershipError::NotLeader);
-    let new: Vec<ReplicaId> = step.difference(&members()?.nodes).copied().collect();
-    if !new.is_empty()
-        && let Err(error) = replica.purge_for_new_replica().await
-    {
-        // The new replica then gets the log entry by entry, not as a copy.
-        tracing::debug!(partition = %replica.log().name(), %error, "replica log not purged");
+    let turn_ends = Instant::now() + TURN;
+    let mut ends = RecentEnds::new(log_end(replica)?, Instant::now());
+    while !abandoned.is_cancelled() {
+        let raft = replica
+            .leading_raft()
+            .await
+            .ok_or(MembershipError::NotLeader)?;
+        let mut metrics = raft.data_metrics();
+        drop(metrics.borrow_and_update());
+        ends.observe(log_end(replica)?, Instant::now());
+        let members = Members::of(replica).ok_or(MembershipError::NotLeader)?;
+        let reached = goal.reached(&links.borrow_and_update());
+        let whole = followers_with_entry(replica, ends.older)?;
+        match goal.next(&members, &reached, &whole) {
+            Next::Done => return until_applied(replica).await,
+            Next::Blocked => return Err(MembershipError::Unreachable),
+            Next::Change(change) => {
+                prepare(replica, &change).await;
+                carry_out(replica, &change).await?;
+                ends = RecentEnds::new(log_end(replica)?, Instant::now());
+            }
+            Next::CatchUp => tokio::select! {
+                biased;
+                () = abandoned.cancelled() => {}
+                () = sleep_until(turn_ends) => return Err(MembershipError::Behind),
+                Ok(()) = links.changed() => {}
+                changed = metrics.changed() => changed.map_err(|_| MembershipError::NotLeader)?,
+            },
+        }
     }
-    for learner in &new {
-        carry_out(replica, &Change::AddLearner(*learner)).await?;
-    }
-    tokio::select! {
-        biased;
-        () = abandoned.cancelled() => return Err(MembershipError::Abandoned),
-        result = until_caught_up(replica, &step) => result?,
-    }
-    if !members()?.have_voters(&step) {
-        carry_out(replica, &Change::Voters(step.clone())).await?;
-    }
-    let strays: BTreeSet<ReplicaId> = members()?.nodes.difference(&step).copied().collect();
-    if !strays.is_empty() {
-        carry_out(replica, &Change::RemoveLearners(strays)).await?;
-    }
-    until_applied(replica).await
+    Err(MembershipError::Abandoned)
 }
 
-/// One membership change in Raft.
-enum Change {
-    AddLearner(ReplicaId),
-    Voters(BTreeSet<ReplicaId>),
-    RemoveLearners(BTreeSet<ReplicaId>),
+async fn prepare(replica: &Replica, change: &Change) {
+    let partition = replica.log().name();
+    match change {
+        Change::AddLearner(_) => {
+            if let Err(error) = replica.purge_for_new_replica().await {
+                // The new replica then gets the log entry by entry, not as a copy.
+                debug!(%partition, %error, "replica log not purged");
+            }
+        }
+        Change::ReplaceVoters(voters) => {
+            info!(%partition, ?voters, "partition voters change in part: other new replicas are not ready");
+        }
+        Change::Voters(_) | Change::RemoveLearners(_) => {}
+    }
 }
 
 /// Makes one change. After a rest, the leader first has to renew its lease and to commit a blank entry.
@@ -97,6 +124,7 @@ async fn carry_out(replica: &Replica, change: &Change) -> Result<(), MembershipE
             match change {
                 Change::AddLearner(learner) => raft.add_learner(*learner, (), false).await,
                 Change::Voters(voters) => raft.change_membership(voters.clone(), false).await,
+                Change::ReplaceVoters(voters) => raft.change_membership(voters.clone(), true).await,
                 Change::RemoveLearners(gone) => {
                     let removal = ChangeMembers::RemoveNodes(gone.clone());
                     raft.change_membership(removal, false).await
@@ -152,38 +180,6 @@ async fn until_applied(replica: &Replica) -> Result<(), MembershipError> {
     Ok(())
 }
 
-async fn until_caught_up(
-    replica: &Replica,
-    wanted: &BTreeSet<ReplicaId>,
-) -> Result<(), MembershipError> {
-    let raft = replica
-        .leading_raft()
-        .await
-        .ok_or(MembershipError::NotLeader)?;
-    let mut metrics = raft.data_metrics();
-    let mut best = Vec::new();
-    let mut deadline = Instant::now() + STALL_TIMEOUT;
-    let mut ends = RecentEnds::new(log_end(replica)?, Instant::now());
-    loop {
-        ends.observe(log_end(replica)?, Instant::now());
-        let behind = lagging(replica, wanted, ends.older)?;
-        if behind.is_empty() {
-            return Ok(());
-        }
-        // Progress: the list gets shorter, or a replica in it gets further.
-        let now: Vec<Option<u64>> = behind.iter().map(|follower| follower.matched).collect();
-        if now != best {
-            best = now;
-            deadline = Instant::now() + STALL_TIMEOUT;
-        }
-        match timeout_at(deadline, metrics.changed()).await {
-            Ok(Ok(())) => drop(metrics.borrow_and_update()),
-            Ok(Err(_)) => return Err(MembershipError::NotLeader),
-            Err(_) => return Err(MembershipError::Stalled),
-        }
-    }
-}
-
 /// Where the log ended a moment ago. Must be updated at every change of the log end.
 struct RecentEnds {
     older: u64,
@@ -223,33 +219,14 @@ fn log_end(replica: &Replica) -> Result<u64, MembershipError> {
     Ok(progress.due_index.unwrap_or(0))
 }
 
-/// The new replicas in `wanted` that lack entries up to `end` and so must not vote yet. Current voters need not be
-/// reachable for a change.
-fn lagging(
+fn followers_with_entry(
     replica: &Replica,
-    wanted: &BTreeSet<ReplicaId>,
-    end: u64,
-) -> Result<Vec<FollowerProgress>, MembershipError> {
+    index: u64,
+) -> Result<BTreeSet<ReplicaId>, MembershipError> {
     let progress = replica.progress().ok_or(MembershipError::NotLeader)?;
-    let voters = Members::of(replica)
-        .ok_or(MembershipError::NotLeader)?
-        .all_voters();
-    let new = wanted
-        .iter()
-        .filter(|id| **id != replica.replica_id() && !voters.contains(id));
-    let state = |id: &ReplicaId| {
-        let known = progress.followers.iter().find(|f| f.replica == *id);
-        FollowerProgress {
-            replica: *id,
-            matched: known.and_then(|follower| follower.matched),
-        }
-    };
-    let has_it =
-        |follower: &FollowerProgress| follower.matched.is_some_and(|matched| matched >= end);
-    Ok(new
-        .map(state)
-        .filter(|follower| !has_it(follower))
-        .collect())
+    let followers = progress.followers.iter();
+    let having = followers.filter(|follower| follower.matched >= Some(index));
+    Ok(having.map(|follower| follower.replica).collect())
 }
 
 #[cfg(test)]
@@ -273,14 +250,16 @@ mod tests {
         let raft = leader.raft().unwrap();
         raft.add_learner(learner, (), false).await.unwrap();
         drop(raft);
-        let voters: BTreeSet<ReplicaId> = cluster.nodes.iter().map(|node| node.id).collect();
+        let voters = Vec::from_iter(cluster.nodes.iter().map(|node| node.id));
+        let goal = Goal::new(voters[0], &voters, &voters, &Default::default());
         for follower in &cluster.nodes[1..] {
             cluster.router.cut(follower.id);
         }
         // The first call proposes to remove the learner, and gives up.
         for _ in 0..2 {
             let never = CancellationToken::new();
-            let change = change_voters(&leader, &voters, &never);
+            let links = watch::channel(LinkTable::default()).1;
+            let change = change_voters(&leader, &goal, links, &never);
             let changed = timeout(Duration::from_millis(300), change).await;
             assert!(!matches!(changed, Ok(Ok(()))), "{changed:?}");
         }

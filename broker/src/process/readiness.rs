@@ -132,13 +132,16 @@ impl Readiness {
 
     fn is_behind(&self, image: &ClusterImage, partition: &Partition, waited: Duration) -> bool {
         let is_new = partition.adding().contains(&self.broker_id);
+        // A replica whose place a new one has taken never returns to the ISR.
+        let is_replaced =
+            partition.removing().contains(&self.broker_id) && !partition.is_under_replicated();
         let live = partition.brokers().filter(|id| image.is_live(*id));
         // Nothing depends on a replica that a move adds, and none can catch up without a majority.
         if is_new || live.count() <= partition.replicas.len() / 2 {
             return false;
         }
         match partition.leader {
-            Some(_) => !partition.isr.contains(&self.broker_id),
+            Some(_) => !partition.isr.contains(&self.broker_id) && !is_replaced,
             None => waited < ELECTION_WAIT,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_types::cluster_image::Topic;
+use chronik_types::cluster_image::{Reassignment, Topic};
 use chronik_types::id::TopicId;
 
 use super::*;
@@ -85,6 +85,22 @@ fn a_broker_is_ready_when_it_is_reached_and_in_sync() {
     });
     check(BEHIND, |case| _ = case.partition.isr.remove(0));
     check(BEHIND, |case| case.partition.leader = None);
+}
+
+#[test]
+fn a_replica_that_moves_away_counts_until_a_new_one_has_taken_its_place() {
+    for (isr, expected) in [(&[2, 3][..], BEHIND), (&[2, 4, 3], None)] {
+        check(expected, |case| {
+            case.partition.replicas = [2, 4, 5, 1, 3].map(replica_on).into();
+            case.partition.isr = isr.iter().copied().map(BrokerId).collect();
+            case.partition.reassignment = Some(Box::new(Reassignment {
+                target: [2, 4, 5].map(BrokerId).into(),
+                original: [1, 2, 3].map(BrokerId).into(),
+                active: true,
+                cause: Default::default(),
+            }));
+        });
+    }
 }
 
 #[test]

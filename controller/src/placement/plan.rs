@@ -220,7 +220,8 @@ pub fn at(topic_id: TopicId, partition: &Partition) -> PartitionAt {
     }
 }
 
-/// Whether a majority of the replicas is on live brokers. Those that are being added do not count.
+/// Whether a majority of the replicas is on live brokers. Those that are being added count only in a majority
+/// that is in sync: each of them then votes in the place of an old one.
 pub fn has_live_majority(image: &ClusterImage, partition: &Partition) -> bool {
     let moving = partition.reassignment.as_deref();
     let voters = || {
@@ -228,7 +229,10 @@ pub fn has_live_majority(image: &ClusterImage, partition: &Partition) -> bool {
             .brokers()
             .filter(|id| moving.is_none_or(|moving| moving.original.contains(id)))
     };
-    voters().filter(|id| image.is_live(*id)).count() > voters().count() / 2
+    let live = voters().filter(|id| image.is_live(*id)).count();
+    let in_sync = partition.isr.iter().filter(|id| image.is_live(**id));
+    let in_sync = moving.map_or(0, |_| in_sync.count());
+    live.max(in_sync) > voters().count() / 2
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::ledger::Production;
+use chronik_tests::numbered::{read, write};
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
@@ -343,6 +344,66 @@ fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     run_franz_go("probe", &cluster.bootstrap(), &more, DEADLINE);
     cluster.start_service("broker-1");
     rest.wait_until_healthy("refilled", DEADLINE);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// Waits until exactly these brokers are in sync.
+fn wait_for_isr(rest: &Rest, topic: &str, isr: &[i64]) {
+    wait_for(&format!("{isr:?} to be in sync"), DEADLINE, || {
+        let partition = rest.partition(topic, 0)?;
+        holds(partition.isr == isr, format!("{partition:?}"))
+    });
+}
+
+#[test]
+fn new_replicas_vote_while_a_move_waits_for_another_broker() {
+    let options = Options {
+        brokers: 5,
+        ..Options::one_controller()
+    };
+    // Moves start only to brokers that have a session, so broker 5 keeps its own after the kill.
+    let options = options.with_setting("CHRONIK_CONTROLLER_SESSION_TIMEOUT_MS", 60_000);
+    let mut cluster = Cluster::start_with("refill-during-move", options);
+    let rest = cluster.rest();
+    // Broker 1 keeps the first topic and gives up the second. The third one moves to two brokers.
+    let moves = [
+        ("stays", [2, 1, 5]),
+        ("leaves", [2, 3, 5]),
+        ("two", [3, 4, 5]),
+    ];
+    for (topic, _) in moves {
+        create_on(&rest, topic, &[vec![3, 2, 1]]);
+        write(&cluster, topic, 0, 100);
+    }
+    cluster.kill_9("broker-5");
+    let start = |(topic, target): (&str, [i64; 3])| {
+        ask_to_move(&rest, topic, &[target.to_vec()]);
+        wait_for("the move to start", DEADLINE, || {
+            let partition = rest.partition(topic, 0)?;
+            holds(partition.replicas.contains(&5), format!("{partition:?}"))
+        });
+    };
+    start(moves[0]);
+    start(moves[1]);
+    cluster.stop_service("broker-1");
+    start(moves[2]);
+    std::fs::remove_dir_all(cluster.data_dir().join("broker-1")).expect("its data is there");
+    cluster.start_service("broker-1");
+    wait_for_isr(&rest, "stays", &[1, 2, 3]);
+    wait_for_isr(&rest, "leaves", &[1, 2, 3]);
+    wait_for_isr(&rest, "two", &[2, 3, 4]);
+    cluster.kill_9("broker-2");
+    for (topic, _) in moves {
+        write(&cluster, topic, 100, 10);
+    }
+
+    cluster.start_service("broker-2");
+    cluster.start_service("broker-5");
+    for (topic, target) in moves {
+        wait_until_at(&rest, topic, &[target.to_vec()]);
+        assert_eq!(read(&cluster, topic), Vec::from_iter(0..110));
+    }
     cluster.assert_no_panic();
     cluster.stop();
 }

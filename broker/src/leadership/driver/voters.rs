@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_types::id::{RaftGroupId, ReplicaId};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -15,7 +15,8 @@ use tracing::info;
 use super::hand_back::{HAND_OVER_RETRY_MIN, YIELD_TIME};
 use super::{Driver, Group, LedEvent, TaskEvent};
 use crate::leadership::hand_over::{HandOver, hand_over_to};
-use crate::leadership::membership::{MembershipError, change_voters};
+use crate::leadership::membership::{Goal, MembershipError, change_voters};
+use crate::peers::LinkTable;
 use crate::replica::{Members, Replica};
 
 const CHANGE_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -51,12 +52,16 @@ impl Driver {
             return;
         }
         self.unsettled.insert(id);
-        let mut new = wanted.difference(&members.nodes);
-        if new.any(|replica| !self.links.status(replica.broker_id).is_up()) {
+        let (leader, image) = (
+            group.replica.replica_id(),
+            self.options.view.borrow().image.clone(),
+        );
+        let goal = Goal::new(leader, &group.voters, &group.replicas, &image);
+        if goal.is_blocked(&members, &self.links) {
             // Checked again when the links or the image change.
             return;
         }
-        if !wanted.contains(&group.replica.replica_id()) {
+        if !wanted.contains(&leader) {
             // This leader will hand over at the end of the change, and must not campaign against its successor.
             group.yields_until = Some(Instant::now() + CHANGE_RETRY_DELAY + YIELD_TIME);
         }
@@ -67,9 +72,10 @@ impl Driver {
             self.events.clone(),
             self.changes.clone(),
         );
-        let (voters, stop) = (group.voters.clone(), group.stop_watching.clone());
+        let (links, stop) = (self.options.peers.links(), group.stop_watching.clone());
         let change = async move {
-            let retry_delay = match settle_voters(&replica, &voters, &changes, &abandoned).await {
+            let settled = settle_voters(&replica, &goal, links, &changes, &abandoned);
+            let retry_delay = match settled.await {
                 Ok(HandOver::Done) => Duration::ZERO,
                 Ok(HandOver::NoneReady) => CHANGE_RETRY_DELAY,
                 Ok(HandOver::Failed) => {
@@ -121,10 +127,11 @@ pub(super) fn electorate(group: &Group) -> Vec<ReplicaId> {
     voters
 }
 
-/// Changes the voters to `voters`. A leader that is not among them hands over afterwards.
+/// Changes the voters to those of the goal. A leader that is not among them hands over afterwards.
 async fn settle_voters(
     replica: &Replica,
-    voters: &[ReplicaId],
+    goal: &Goal,
+    links: watch::Receiver<LinkTable>,
     changes: &Semaphore,
     abandoned: &CancellationToken,
 ) -> Result<HandOver, MembershipError> {
@@ -134,14 +141,13 @@ async fn settle_voters(
     };
     // The semaphore is never closed.
     let _permit = permit.ok();
-    let partition = replica.log().name();
+    let (partition, voters) = (replica.log().name(), goal.voters());
     info!(%partition, wanted = ?voters, "partition voters change");
-    let wanted: BTreeSet<ReplicaId> = voters.iter().copied().collect();
     let step = replica.assigned_step("broker.change_voters");
     step.text("voters", format_args!("{voters:?}"));
-    step.finish(change_voters(replica, &wanted, abandoned))
+    step.finish(change_voters(replica, goal, links, abandoned))
         .await?;
-    if !wanted.contains(&replica.replica_id()) && !abandoned.is_cancelled() {
+    if !voters.contains(&replica.replica_id()) && !abandoned.is_cancelled() {
         info!(
             %partition,
             "partition hand-over starts: this replica leaves the group"

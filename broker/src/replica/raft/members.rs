@@ -34,6 +34,13 @@ impl Members {
         open.or_else(|| Members::at_rest(replica))
     }
 
+    /// An applied membership without learners.
+    #[cfg(test)]
+    pub fn with_voters(voters: Vec<BTreeSet<ReplicaId>>) -> Members {
+        let membership = Membership::new_with_defaults(voters, []);
+        Members::new(&membership, Some(&membership), true)
+    }
+
     fn at_rest(replica: &Replica) -> Option<Members> {
         let (membership, is_applied) = replica.engine().membership_at_rest()?;
         let committed = is_applied.then_some(&membership);

@@ -37,6 +37,24 @@ fn moves_start_up_to_the_limit_and_stuck_ones_do_not_count() {
 }
 
 #[test]
+fn a_new_replica_counts_for_the_majority_once_it_is_in_sync() {
+    let mut image = image(5, &[&[1, 4, 5, 2, 3]]);
+    partition_mut(&mut image, 0).reassignment = Some(Box::new(Reassignment {
+        target: broker_ids(&[1, 4, 5]),
+        original: broker_ids(&[1, 2, 3]),
+        active: true,
+        cause: ReassignmentCause::Heal,
+    }));
+    for id in [2, 3] {
+        broker_mut(&mut image, id).fenced = true;
+    }
+    for (isr, expected) in [(&[1][..], false), (&[1, 4], true)] {
+        partition_mut(&mut image, 0).isr = broker_ids(isr);
+        assert_eq!(has_live_majority(&image, partitions(&image)[0].1), expected);
+    }
+}
+
+#[test]
 fn leadership_returns_to_settled_preferred_leaders_and_leaves_drained_brokers() {
     let mut image = image(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
     let wanted = |image: &ClusterImage, settled: bool| -> Vec<(i32, Option<i32>)> {

@@ -1,0 +1,174 @@
+//! Decides the next step from a Raft group's members towards its assignment (decision 0010).
+//!
+//! Invariant: pure. Until the last new replica has the log, voters are only replaced one for one, and never so that the
+//! loss of another rack would leave no majority. A replaced voter that is still assigned stays as a learner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{BrokerId, ReplicaId};
+
+use crate::peers::LinkTable;
+use crate::replica::Members;
+
+type Replicas = BTreeSet<ReplicaId>;
+
+/// What the assignment requires of a group that is led here.
+#[derive(Debug)]
+pub struct Goal {
+    leader: ReplicaId,
+    /// Preferred leader first.
+    voters: Vec<ReplicaId>,
+    /// The voters, and the replicas that a move will remove.
+    assigned: Replicas,
+    racks: BTreeMap<BrokerId, String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Change(Change),
+    /// A learner is reachable, and can vote once it has the log.
+    CatchUp,
+    /// Nothing can change before another broker is reachable.
+    Blocked,
+    /// The members are the goal's voters and the leader.
+    Done,
+}
+
+/// One membership change in Raft.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    AddLearner(ReplicaId),
+    /// The other voters become learners.
+    ReplaceVoters(Replicas),
+    /// The other voters leave the group.
+    Voters(Replicas),
+    RemoveLearners(Replicas),
+}
+
+impl Goal {
+    pub fn new(
+        leader: ReplicaId,
+        voters: &[ReplicaId],
+        assigned: &[ReplicaId],
+        image: &ClusterImage,
+    ) -> Goal {
+        let rack = |id: &ReplicaId| {
+            let broker = image.brokers.get(&id.broker_id)?;
+            Some((id.broker_id, broker.rack.clone()?))
+        };
+        Goal {
+            leader,
+            voters: voters.to_vec(),
+            assigned: assigned.iter().copied().collect(),
+            racks: assigned.iter().filter_map(rack).collect(),
+        }
+    }
+
+    /// Preferred leader first.
+    pub fn voters(&self) -> &[ReplicaId] {
+        &self.voters
+    }
+
+    /// Whether nothing can change before another broker is reachable.
+    pub fn is_blocked(&self, members: &Members, links: &LinkTable) -> bool {
+        self.next(members, &self.reached(links), &Replicas::new()) == Next::Blocked
+    }
+
+    /// The assigned replicas whose brokers are reachable.
+    pub(super) fn reached(&self, links: &LinkTable) -> Replicas {
+        let is_up = |id: &&ReplicaId| links.status(id.broker_id).is_up();
+        self.assigned.iter().filter(is_up).copied().collect()
+    }
+
+    /// `whole` are the followers that have confirmed the log up to its recent end.
+    pub(super) fn next(&self, members: &Members, reached: &Replicas, whole: &Replicas) -> Next {
+        let (last, voting) = (self.last_voters(), members.all_voters());
+        if members.have_voters(&last) {
+            return match &members.nodes - &last {
+                strays if strays.is_empty() => Next::Done,
+                strays => Next::Change(Change::RemoveLearners(strays)),
+            };
+        }
+        if let Some(change) = self.change_of_voters(members, reached, whole) {
+            return Next::Change(change);
+        }
+        // A replica that moves away is refilled too, if its broker has lost a voter. The move may take hours.
+        let is_needed =
+            |id: &&ReplicaId| last.contains(id) || on_broker_of(**id, &voting).is_some();
+        if let Some(new) = reached.difference(&members.nodes).find(is_needed) {
+            return Next::Change(Change::AddLearner(*new));
+        }
+        let strays = &(&members.nodes - &voting) - &self.assigned;
+        if !strays.is_empty() {
+            return Next::Change(Change::RemoveLearners(strays));
+        }
+        match self.change_of_voters(members, reached, &members.nodes) {
+            Some(_) => Next::CatchUp,
+            None => Next::Blocked,
+        }
+    }
+
+    /// The voters at the end of this leader's part of the change.
+    fn last_voters(&self) -> Replicas {
+        self.voters.iter().copied().chain([self.leader]).collect()
+    }
+
+    fn change_of_voters(
+        &self,
+        members: &Members,
+        reached: &Replicas,
+        whole: &Replicas,
+    ) -> Option<Change> {
+        let ready = &(reached & whole);
+        let (last, voting) = (self.last_voters(), members.all_voters());
+        // A replica that votes already need not be reachable.
+        if last.difference(&voting).all(|new| ready.contains(new)) {
+            return Some(Change::Voters(last));
+        }
+        // An earlier leader may have left a joint change. This one completes it, unless that would remove itself.
+        let mut sets = members.voters.iter();
+        let mut voters = sets.rfind(|set| set.contains(&self.leader))?.clone();
+        for new in &(ready - &voters) {
+            if let Some(former) = on_broker_of(*new, &voters) {
+                voters = replaced(&voters, former, *new);
+            }
+        }
+        for new in (&last - &voters).intersection(ready) {
+            let mut leaving = Vec::from_iter(&voters - &last);
+            // A voter that is gone is the smallest loss, and one that lags the next.
+            leaving.sort_by_key(|old| (reached.contains(old), ready.contains(old)));
+            let mut options = leaving.iter().map(|old| replaced(&voters, *old, *new));
+            if let Some(next) = options.find(|next| self.keeps_racks(&voters, next)) {
+                voters = next;
+            }
+        }
+        (!members.have_voters(&voters)).then_some(Change::ReplaceVoters(voters))
+    }
+
+    /// Whether `next` depends on no rack but those on which the group depends now or after the move.
+    fn keeps_racks(&self, voters: &Replicas, next: &Replicas) -> bool {
+        let target = self.voters.iter().copied().collect();
+        self.racks.values().all(|rack| {
+            let depends = |voters| self.depends_on(rack, voters);
+            !depends(next) || depends(voters) || depends(&target)
+        })
+    }
+
+    /// Whether the loss of the rack leaves the voters without a majority.
+    fn depends_on(&self, rack: &String, voters: &Replicas) -> bool {
+        let is_elsewhere = |id: &&ReplicaId| self.racks.get(&id.broker_id) != Some(rack);
+        voters.iter().filter(is_elsewhere).count() <= voters.len() / 2
+    }
+}
+
+/// The voter on the same broker as `replica`, which is not among the voters. That broker no longer runs the voter.
+fn on_broker_of(replica: ReplicaId, voters: &Replicas) -> Option<ReplicaId> {
+    let mut voters = voters.iter().copied();
+    voters.find(|voter| voter.broker_id == replica.broker_id)
+}
+
+fn replaced(voters: &Replicas, old: ReplicaId, new: ReplicaId) -> Replicas {
+    let staying = voters.iter().copied().filter(|voter| *voter != old);
+    staying.chain([new]).collect()
+}
