@@ -32,7 +32,6 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::copies::{Sources, purge_every};
-use crate::host::replica_id;
 use crate::network::Network;
 use crate::plan::{GroupPlan, Pools};
 use crate::requests::{self, Request, Response};
@@ -43,7 +42,9 @@ const HAND_OVER_LIMIT: Duration = Duration::from_millis(2_500);
 /// The first task of the process.
 pub struct Boot {
     pub broker_id: BrokerId,
+    pub incarnation: Uuid,
     pub storage: Storage,
+    pub folder: Arc<DataFolder>,
     pub replicas: Replicas,
     pub network: Network,
     pub view: watch::Receiver<ClusterView>,
@@ -152,11 +153,7 @@ impl Boot {
         let watch = DiskWatch::new(self.storage.clone(), stuck_after, Gauge::default());
         let is_disk_stuck = watch.is_stuck();
         tokio::spawn(watch.run(end.clone()));
-        let folder = Arc::new(DataFolder::new(
-            self.storage.clone(),
-            Default::default(),
-            Default::default(),
-        ));
+        let folder = self.folder.clone();
         tokio::spawn(watch_space(self.storage.clone(), folder.clone()));
         let (behind, requests) = mpsc::channel(4);
         let (storage, replicas) = (self.storage.clone(), self.replicas.clone());
@@ -165,7 +162,7 @@ impl Boot {
             PeersOptions {
                 link_bytes: self.pools.link_bytes,
                 broker_id: self.broker_id,
-                incarnation: Uuid::new_v4(),
+                incarnation: self.incarnation,
                 timing: settings.link_timing(),
                 groups: Arc::new(self.replicas.downgrade()),
                 behind,
@@ -206,12 +203,10 @@ async fn follow_voters(
 fn assigned(group: &GroupPlan, view: &ClusterView) -> Assigned {
     let topic = view.image.topic(group.place.topic_id).unwrap();
     let partition = topic.partition(group.place.partition).unwrap();
+    // No controller records the leader, which it would wait for during a move.
     Assigned {
-        group: group.id,
-        place: group.place,
-        voters: partition.replicas.clone(),
-        replicas: group.replicas.clone(),
         moving: None,
+        ..Assigned::new(topic.topic_id, partition)
     }
 }
 
@@ -244,7 +239,8 @@ struct Opener {
 
 impl Opener {
     async fn open(&self, group: GroupPlan, state: watch::Receiver<PartitionState>) {
-        let replica_id = replica_id(self.broker_id);
+        let mut replicas = assigned(&group, &self.view.borrow()).replicas.into_iter();
+        let replica_id = replicas.find(|id| id.broker_id == self.broker_id).unwrap();
         let log = self.storage.open_log(group.id).unwrap();
         let is_new = log.last_entry_id().is_none();
         let replica = Peers::open_replica(ReplicaOptions {
@@ -256,7 +252,7 @@ impl Opener {
             upkeep: self.upkeep.clone(),
         })
         .unwrap();
-        if is_new {
+        if is_new && group.replicas.contains(&replica_id) {
             let voters = group.replicas.iter().copied().collect();
             replica.initialize(voters).await.unwrap();
         }

@@ -6,7 +6,7 @@ use std::iter::repeat;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::Rng;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 use crate::host::{Cluster, DISK_RESERVE_BYTES, Host, Hosts};
 use crate::plan::{Sabotage, Wishes};
@@ -25,6 +25,7 @@ enum Repair {
     RestoreBackup(BrokerId),
     Unfence(BrokerId),
     AnyLeader(RaftGroupId),
+    OtherVoters(RaftGroupId, Vec<BrokerId>),
     AllVoters(RaftGroupId),
     WholeIsr(RaftGroupId),
 }
@@ -50,6 +51,7 @@ impl Faults {
                 fenced: BTreeSet::new(),
                 leaders: BTreeMap::new(),
                 removed: BTreeMap::new(),
+                refilled: None,
             },
         }
     }
@@ -81,6 +83,9 @@ impl Faults {
             };
             let kind = random.random_range(0..kinds);
             match kind {
+                21..=24 if cluster.plan.loses_disk => {
+                    self.lose_disk(now_ms, cluster, hosts, random)
+                }
                 21..=23 => self.back_up(now_ms, cluster, hosts, random),
                 24 => {
                     event!("a power failure marks all logs as incomplete");
@@ -177,7 +182,7 @@ impl Faults {
                 if let Some(backup) = host.backup.take() {
                     host.kill(&cluster.network);
                     cluster.network.set_frozen(broker, false);
-                    (host.disk, host.is_incomplete) = (backup, true);
+                    host.go_back_to(backup);
                     self.start(cluster, host)?;
                 }
             }
@@ -189,6 +194,10 @@ impl Faults {
             }
             Repair::Unfence(broker) => {
                 self.wishes.fenced.remove(&broker);
+                self.wishes.revision += 1;
+            }
+            Repair::OtherVoters(group, ref removed) => {
+                self.wishes.removed.insert(group, removed.clone());
                 self.wishes.revision += 1;
             }
             Repair::AllVoters(group) => {
@@ -259,10 +268,55 @@ impl Faults {
         };
         if let Some(host) = hosts.values_mut().find(|host| has_peers(host.id)) {
             event!("the disk of broker {} is copied", host.id);
-            host.backup = Some(host.disk.copy());
+            host.backup = Some(host.back_up());
             let span = random.random_range(50..3_000);
             self.later(now_ms + span, Repair::RestoreBackup(host.id));
         }
+    }
+
+    /// Gives one broker an empty disk, once in a run. Each of its partitions keeps a majority.
+    fn lose_disk(
+        &mut self,
+        now_ms: u64,
+        cluster: &Cluster,
+        hosts: &mut Hosts,
+        random: &mut StdRng,
+    ) {
+        let id = *cluster.plan.brokers.choose(random).unwrap();
+        let keep_majority = (cluster.plan.groups_of(id)).all(|group| group.replicas.len() >= 3);
+        if self.wishes.refilled.is_none() && keep_majority {
+            let host = hosts.get_mut(&id).unwrap();
+            host.kill(&cluster.network);
+            cluster.network.set_frozen(id, false);
+            host.replace_disk();
+            self.wishes.refilled = Some(id);
+            self.wishes.revision += 1;
+            self.later(now_ms + random.random_range(50..3_000), Repair::Start(id));
+        }
+    }
+
+    /// Takes replicas out of a group's voters for a while. Of five, two leave and are later exchanged for two others.
+    fn move_voters(&mut self, now_ms: u64, span: u64, cluster: &Cluster, random: &mut StdRng) {
+        let group = cluster.plan.groups.choose(random).unwrap();
+        let mut brokers = Vec::from_iter(group.replicas.iter().map(|replica| replica.broker_id));
+        brokers.shuffle(random);
+        let removed = match brokers.len() {
+            5 => {
+                let exchange = Repair::OtherVoters(group.id, brokers[2..4].to_vec());
+                self.later(now_ms + span / 2, exchange);
+                &brokers[..2]
+            }
+            // Two voters stay, so a record outlasts the old disk that one of them may get.
+            3 if !cluster.plan.loses_disk => &brokers[..1],
+            _ => return,
+        };
+        event!(
+            "brokers {removed:?} are to leave the voters of group {}",
+            group.id
+        );
+        self.wishes.removed.insert(group.id, removed.to_vec());
+        self.wishes.revision += 1;
+        self.later(now_ms + span, Repair::AllVoters(group.id));
     }
 
     /// A fault of one machine, or of all of them.
@@ -397,16 +451,7 @@ impl Faults {
                 self.wishes.revision += 1;
                 self.later(now_ms + span, Repair::AnyLeader(group.id));
             }
-            27..=29 => {
-                let group = cluster.plan.groups.choose(random).unwrap();
-                // Two voters stay, so a record outlasts the old disk that one of them may get.
-                if group.replicas.len() >= 3 {
-                    event!("broker {one} is to leave the voters of group {}", group.id);
-                    self.wishes.removed.insert(group.id, one);
-                    self.wishes.revision += 1;
-                    self.later(now_ms + span, Repair::AllVoters(group.id));
-                }
-            }
+            27..=29 => self.move_voters(now_ms, span, cluster, random),
             25 | 26 => {
                 let bytes_per_ms = random.random_range(50..1_000);
                 let ends = if kind == 25 { &brokers[..] } else { &[one] };

@@ -10,11 +10,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_broker::controller_client::ClusterView;
+use chronik_broker::disk::folder::DataFolder;
+use chronik_broker::disk::peer_processes::PeerProcesses;
 use chronik_broker::replica::PartitionState;
 use chronik_broker::replicas::Replicas;
 use chronik_faulty_disk::{Fault, FaultyDisk, Operation};
 use chronik_storage::{Disk, Driver, Storage, StorageConfig};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::incarnation::under_lock;
 use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 use rand::Rng;
@@ -22,6 +25,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::boot::Boot;
 use crate::copies::Sources;
@@ -74,12 +78,26 @@ pub struct Host {
     pub unreadable_at: Option<u64>,
     /// The process is about to die from a fault, so its errors are expected.
     pub is_dying: bool,
+    /// Last time at which `is_dying` was true.
+    pub dying_at: Option<u64>,
     /// An older state of the disk, which is about to replace it.
-    pub backup: Option<FaultyDisk>,
+    pub backup: Option<Backup>,
+    /// The disk has been replaced by an older state of itself.
+    pub has_gone_back: bool,
+    /// Stands for the inode of the data folder.
+    disk_number: u64,
+    /// These two stand for files of the data folder that are outside the storage.
+    processes: Vec<Uuid>,
+    peer_processes: PeerProcesses,
     /// The next process finds that its disk may have lost writes.
     pub is_incomplete: bool,
     /// For `Sabotage::ForgetVotes`: the votes at the previous start.
     votes: BTreeMap<RaftGroupId, bytes::Bytes>,
+}
+
+pub struct Backup {
+    disk: FaultyDisk,
+    processes: Vec<Uuid>,
 }
 
 pub struct Running {
@@ -87,6 +105,7 @@ pub struct Running {
     driver: Driver,
     /// Closed when it is dropped.
     pub storage: Storage,
+    pub folder: Arc<DataFolder>,
     pub replicas: Replicas,
     pub requests: mpsc::UnboundedSender<Request>,
     pub responses: Arc<Mutex<Vec<Response>>>,
@@ -115,7 +134,12 @@ impl Host {
             cannot_read: false,
             unreadable_at: None,
             is_dying: false,
+            dying_at: None,
             backup: None,
+            has_gone_back: false,
+            disk_number: 0,
+            processes: Vec::new(),
+            peer_processes: PeerProcesses::default(),
             is_incomplete: false,
             votes: BTreeMap::new(),
         }
@@ -149,6 +173,16 @@ impl Host {
         if std::mem::take(&mut self.is_incomplete) {
             process.enter(|| storage.mark_all_incomplete()).unwrap();
         }
+        // Each process runs on one of three machines, so the disk keeps returning to an earlier one.
+        let machine = rand::random_range(0..3);
+        let incarnation = under_lock(&format!("{machine} {}", self.disk_number));
+        let folder = Arc::new(DataFolder::new(
+            storage.clone(),
+            self.processes.clone(),
+            Default::default(),
+            self.peer_processes.clone(),
+        ));
+        self.processes.push(incarnation);
         let (request_sender, request_receiver) = mpsc::unbounded_channel();
         let (failure, has_failed) = watch::channel(false);
         let failed = storage.failed();
@@ -165,7 +199,9 @@ impl Host {
             stop: stop.clone(),
             stopped,
             broker_id: self.id,
+            incarnation,
             storage: storage.clone(),
+            folder: folder.clone(),
             replicas: replicas.clone(),
             network: cluster.network.clone(),
             view: view.subscribe(),
@@ -193,6 +229,7 @@ impl Host {
             process,
             driver,
             storage,
+            folder,
             replicas,
             requests: request_sender,
             responses,
@@ -206,6 +243,27 @@ impl Host {
             has_stopped,
         });
         Ok(())
+    }
+
+    pub fn back_up(&self) -> Backup {
+        Backup {
+            disk: self.disk.copy(),
+            processes: self.processes.clone(),
+        }
+    }
+
+    /// No process may run.
+    pub fn go_back_to(&mut self, backup: Backup) {
+        (self.disk, self.processes) = (backup.disk, backup.processes);
+        (self.is_incomplete, self.has_gone_back) = (true, true);
+    }
+
+    /// No process may run.
+    pub fn replace_disk(&mut self) {
+        event!("broker {} gets an empty disk", self.id);
+        self.disk = FaultyDisk::new();
+        self.disk_number += 1;
+        (self.processes, self.peer_processes) = Default::default();
     }
 
     /// Restores the vote of the previous start, as if no later one had reached the disk.
@@ -239,6 +297,9 @@ impl Host {
     pub fn step(&mut self, now_ms: u64, random: &mut StdRng) {
         if self.cannot_read {
             self.unreadable_at = Some(now_ms);
+        }
+        if self.is_dying && self.running.is_some() {
+            self.dying_at = Some(now_ms);
         }
         let is_stalled = now_ms < self.disk_stalls_until;
         let Some(running) = &mut self.running else {
@@ -335,7 +396,7 @@ impl Running {
     }
 }
 
-/// The id of a group's replica on a broker. The controllers make sure that it is never used twice.
+/// The id of a group's first replica on a broker. The controllers make sure that it is never used twice.
 pub fn replica_id(broker_id: BrokerId) -> ReplicaId {
     ReplicaId {
         broker_id,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_broker::controller_client::ClusterView;
 use chronik_broker::leadership::Place;
 use chronik_broker::replica::{LogConfig, PartitionState, RecordConfig};
-use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Topic};
+use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Reassignment, Topic};
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use rand::Rng;
@@ -80,9 +80,28 @@ impl GroupPlan {
         }
     }
 
-    fn voters(&self, wishes: &Wishes) -> Vec<ReplicaId> {
-        let stays = |replica: &&ReplicaId| wishes.removed.get(&self.id) != Some(&replica.broker_id);
-        self.replicas.iter().filter(stays).copied().collect()
+    /// The assignment. Replicas that should leave the voters stay in it, as during a move.
+    fn partition(&self, wishes: &Wishes) -> Partition {
+        let assigned = self.replicas.iter().map(|first| ReplicaId {
+            incarnation: first.incarnation + u64::from(wishes.refilled == Some(first.broker_id)),
+            ..*first
+        });
+        let brokers = || self.replicas.iter().map(|replica| replica.broker_id);
+        let reassignment = wishes.removed.get(&self.id).map(|removed| Reassignment {
+            target: brokers().filter(|id| !removed.contains(id)).collect(),
+            original: brokers().collect(),
+            active: true,
+            cause: Default::default(),
+        });
+        Partition {
+            partition: self.place.partition,
+            raft_group_id: self.id,
+            replicas: assigned.collect(),
+            isr: brokers().collect(),
+            reassignment: reassignment.map(Box::new),
+            wanted_leader: wishes.leaders.get(&self.id).copied(),
+            ..Partition::default()
+        }
     }
 
     pub fn state(&self) -> PartitionState {
@@ -127,8 +146,10 @@ pub struct Wishes {
     pub fenced: BTreeSet<BrokerId>,
     /// The broker that should lead a partition.
     pub leaders: BTreeMap<RaftGroupId, BrokerId>,
-    /// The broker whose replica should leave the voters of a partition.
-    pub removed: BTreeMap<RaftGroupId, BrokerId>,
+    /// The brokers whose replicas should leave the voters of a partition.
+    pub removed: BTreeMap<RaftGroupId, Vec<BrokerId>>,
+    /// The broker that has lost its disk, and so has new replicas.
+    pub refilled: Option<BrokerId>,
 }
 
 #[derive(Debug, Clone)]
@@ -159,6 +180,8 @@ pub struct Plan {
     pub large_share: f64,
     /// Minimum time between two batches of one producer.
     pub pace_ms: u64,
+    /// One broker may lose its disk. Otherwise disks may lose writes. Both together could need an operator.
+    pub loses_disk: bool,
 }
 
 impl Plan {
@@ -195,6 +218,7 @@ impl Plan {
             record_bytes_max: pick(&[10, 200, 2_000], random) as usize,
             large_share: pick(&[0, 1, 3], random) as f64 / 100.0,
             pace_ms: pick(&[10, 30, 100], random),
+            loses_disk: random.random_bool(0.4),
         }
     }
 
@@ -224,14 +248,7 @@ impl Plan {
             };
             image.brokers.insert(*id, broker);
         }
-        let partitions = (0..).zip(&self.groups).map(|(index, group)| Partition {
-            partition: PartitionIndex(index),
-            raft_group_id: group.id,
-            replicas: group.voters(wishes),
-            isr: group.state().isr,
-            wanted_leader: wishes.leaders.get(&group.id).copied(),
-            ..Partition::default()
-        });
+        let partitions = self.groups.iter().map(|group| group.partition(wishes));
         image.put_topic(Arc::new(Topic {
             topic_id: TOPIC,
             name: "t".into(),

@@ -9,6 +9,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
+use crate::host::Host;
 use crate::invariants::{Stored, stored};
 use crate::plan::GroupPlan;
 use crate::requests::Ask;
@@ -112,7 +113,7 @@ impl Reader {
         now_ms: u64,
         request: u64,
         result: Result<ReadResult, ReadError>,
-        may_be_unreadable: bool,
+        host: &Host,
         random: &mut StdRng,
     ) -> Result<Option<Got>, String> {
         let Some(asked) = self.asked.take_if(|asked| asked.request == request) else {
@@ -121,12 +122,16 @@ impl Reader {
         let result = match result {
             Ok(result) => result,
             Err(error) => {
+                // The answer may have been in flight when the process ended.
+                let is_recent = |at: Option<u64>| at.is_some_and(|at| at + 1_000 > now_ms);
                 let hint = match &error {
                     ReadError::NotLeader { leader } => leader.map(|hint| hint.broker_id),
                     // The replica is behind another one from which this reader has read.
                     ReadError::OffsetOutOfRange { .. } => None,
                     // Only a broker that cannot read its disk may return this error.
-                    ReadError::Corrupt(_) if may_be_unreadable => None,
+                    ReadError::Corrupt(_) if is_recent(host.unreadable_at) => None,
+                    // Its disk has lost its power, and the process is about to notice.
+                    ReadError::Storage(_) if is_recent(host.dying_at) => None,
                     _ => return Err(format!("a reader got an unexpected error: {error}")),
                 };
                 self.resume_at_ms = now_ms + random.random_range(5..50);

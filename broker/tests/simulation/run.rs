@@ -22,7 +22,7 @@ use crate::invariants::refused_stays_out::RefusedStaysOut;
 use crate::invariants::replicas_agree::ReplicasAgree;
 use crate::invariants::transactions_are_whole::TransactionsAreWhole;
 use crate::invariants::watermark_never_falls::WatermarkNeverFalls;
-use crate::invariants::{gets_quiet, stored};
+use crate::invariants::{gets_quiet, stored, whole_folders_are_not_stale};
 use crate::machine::{self, Simulated};
 use crate::network::Network;
 use crate::plan::{Plan, Sabotage};
@@ -342,6 +342,9 @@ impl Run {
             if host.has_failed() && !host.is_dying {
                 return Err(format!("the storage of broker {id} failed without a fault"));
             }
+            if self.cluster.plan.sabotage == Sabotage::None {
+                whole_folders_are_not_stale::check(host)?;
+            }
         }
         Ok(())
     }
@@ -384,10 +387,8 @@ impl Run {
                     for reader in &mut self.readers {
                         let random = &mut self.random;
                         let result = result.clone();
-                        // The answer may have been in flight when the process ended.
-                        let unreadable_at = self.hosts[&reader.target()].unreadable_at;
-                        let unreadable = unreadable_at.is_some_and(|at| at + 1_000 > now_ms);
-                        let got = reader.answered(now_ms, request, result, unreadable, random)?;
+                        let host = &self.hosts[&reader.target()];
+                        let got = reader.answered(now_ms, request, result, host, random)?;
                         if let Some(got) = got {
                             let group = reader.group;
                             let batches = &got.batches;

@@ -12,6 +12,7 @@ pub mod refused_stays_out;
 pub mod replicas_agree;
 pub mod transactions_are_whole;
 pub mod watermark_never_falls;
+pub mod whole_folders_are_not_stale;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
