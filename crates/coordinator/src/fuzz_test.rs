@@ -78,13 +78,13 @@ fn subscriptions(random: &mut Random) -> Vec<u8> {
     let subscription = subscription(&["topic"], &partitions);
     match random.below(2) {
         0 => subscription.to_vec(),
-        _ => Assignment::encode(&partitions, subscription).to_vec(),
+        _ => Assignment::encode(&partitions, &subscription).to_vec(),
     }
 }
 
 fn read_subscription(input: &[u8]) {
-    let _ = Subscription::parse(Bytes::copy_from_slice(input));
-    let _ = Assignment::parse(Bytes::copy_from_slice(input));
+    let _ = Subscription::parse(input);
+    let _ = Assignment::parse(input);
 }
 
 #[test]

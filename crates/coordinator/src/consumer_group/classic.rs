@@ -182,7 +182,7 @@ impl<W> ClassicGroup<W> {
         let mut subscribed = BTreeSet::new();
         for member in self.members.values() {
             subscribed.extend(consumer_protocol::topics(
-                member.metadata(self.protocol_name()),
+                &member.metadata(self.protocol_name()),
             )?);
         }
         Some(Expiry {
@@ -204,7 +204,7 @@ impl<W> ClassicGroup<W> {
         // During a rebalance no protocol is chosen yet, so those of all assignors count.
         let protocols = self.members.values().flat_map(|member| &member.protocols);
         let topics: Option<Vec<Vec<String>>> = protocols
-            .map(|(_, metadata)| consumer_protocol::topics(metadata.clone()))
+            .map(|(_, metadata)| consumer_protocol::topics(metadata))
             .collect();
         Ok(topics.map(|topics| topics.into_iter().flatten().collect()))
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: any bytes are read as a value or as None. Later versions only add fields at the end.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::runtime::fields::{
     get_i16, get_i32, get_string, get_versioned_length, get_versioned_string, put_length,
@@ -33,13 +33,13 @@ pub struct Assignment {
 }
 
 /// The topics of a subscription.
-pub fn topics(mut subscription: Bytes) -> Option<Vec<String>> {
+pub fn topics(mut subscription: &[u8]) -> Option<Vec<String>> {
     get_version(&mut subscription)?;
     get_list(&mut subscription, get_string)
 }
 
 impl Subscription {
-    pub fn parse(mut bytes: Bytes) -> Option<Subscription> {
+    pub fn parse(mut bytes: &[u8]) -> Option<Subscription> {
         let bytes = &mut bytes;
         let version = get_version(bytes)?;
         let mut subscription = Subscription {
@@ -62,7 +62,7 @@ impl Subscription {
 
 impl Assignment {
     /// No bytes are no partitions: that is what a member has before its first assignment.
-    pub fn parse(mut bytes: Bytes) -> Option<Assignment> {
+    pub fn parse(mut bytes: &[u8]) -> Option<Assignment> {
         if bytes.is_empty() {
             return Some(Assignment::default());
         }
@@ -74,7 +74,7 @@ impl Assignment {
     }
 
     /// An assignment in the version of the member's subscription.
-    pub fn encode(partitions: &ByTopic, mut subscription: Bytes) -> Bytes {
+    pub fn encode(partitions: &ByTopic, mut subscription: &[u8]) -> Bytes {
         let mut out = BytesMut::new();
         out.put_i16(get_version(&mut subscription).unwrap_or(0).min(VERSION_MAX));
         put_partitions(&mut out, partitions);
@@ -83,16 +83,16 @@ impl Assignment {
     }
 }
 
-fn get_version(bytes: &mut Bytes) -> Option<i16> {
+fn get_version(bytes: &mut &[u8]) -> Option<i16> {
     get_i16(bytes).filter(|version| *version >= 0)
 }
 
-fn get_list<T>(bytes: &mut Bytes, get: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
+fn get_list<T>(bytes: &mut &[u8], get: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let count = get_i32(bytes).filter(|count| *count >= 0)?;
     (0..count).map(|_| get(bytes)).collect()
 }
 
-fn get_partitions(bytes: &mut Bytes) -> Option<ByTopic> {
+fn get_partitions(bytes: &mut &[u8]) -> Option<ByTopic> {
     get_list(bytes, |bytes| {
         Some((get_string(bytes)?, get_list(bytes, get_i32)?))
     })
@@ -110,10 +110,9 @@ fn put_partitions(out: &mut BytesMut, topics: &ByTopic) {
 }
 
 /// Returns its length.
-fn skip_user_data(bytes: &mut Bytes) -> Option<usize> {
+fn skip_user_data(bytes: &mut &[u8]) -> Option<usize> {
     let length = get_versioned_length(bytes, false)?.unwrap_or(0);
-    (length <= bytes.len()).then(|| bytes.advance(length))?;
-    Some(length)
+    bytes.split_off(..length).map(<[u8]>::len)
 }
 
 /// A subscription of version 1, without user data.
@@ -148,29 +147,26 @@ mod tests {
             let mut bytes = BytesMut::from(&version.to_be_bytes()[..]);
             theirs.encode(&mut bytes, version).unwrap();
             let bytes = bytes.freeze();
-            let ours = Subscription::parse(bytes.clone()).unwrap();
+            let ours = Subscription::parse(&bytes).unwrap();
             assert_eq!(
                 (&ours.topics[..], ours.rack.as_deref()),
                 (&["a", "b"].map(str::to_owned)[..], rack)
             );
-            assert_eq!(topics(bytes.clone()), Some(ours.topics));
+            assert_eq!(topics(&bytes), Some(ours.topics));
             for length in 0..bytes.len() {
-                assert_eq!(Subscription::parse(bytes.slice(..length)), None, "{length}");
+                assert_eq!(Subscription::parse(&bytes[..length]), None, "{length}");
             }
         }
-        assert_eq!(
-            topics(Bytes::from_static(&[0, 0, 0x7f, 0xff, 0xff, 0xff])),
-            None
-        );
-        assert_eq!(topics(Bytes::from_static(&[0xff, 0xff, 0, 0, 0, 0])), None);
+        assert_eq!(topics(&[0, 0, 0x7f, 0xff, 0xff, 0xff]), None);
+        assert_eq!(topics(&[0xff, 0xff, 0, 0, 0, 0]), None);
     }
 
     #[test]
     fn another_implementation_reads_our_assignments() {
         let partitions = vec![("a".to_owned(), vec![0, 2])];
-        let bytes = Assignment::encode(&partitions, subscription(&["a"], &vec![]));
+        let bytes = Assignment::encode(&partitions, &subscription(&["a"], &vec![]));
         let theirs = ConsumerProtocolAssignment::decode(&mut bytes.slice(2..), 1).unwrap();
         assert_eq!(theirs.assigned_partitions[0].partitions, [0, 2]);
-        assert_eq!(Assignment::parse(bytes).unwrap().partitions, partitions);
+        assert_eq!(Assignment::parse(&bytes).unwrap().partitions, partitions);
     }
 }

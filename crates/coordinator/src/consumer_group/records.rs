@@ -146,7 +146,7 @@ impl OffsetValue {
         out.freeze()
     }
 
-    pub fn parse(bytes: &Bytes) -> Result<OffsetValue, UnreadableRecord> {
+    pub fn parse(bytes: &[u8]) -> Result<OffsetValue, UnreadableRecord> {
         parse_versioned(bytes, "committed offset", 4, |bytes, version| {
             let offset = get_i64(bytes)?;
             let leader_epoch = if version >= 3 { get_i32(bytes)? } else { -1 };
@@ -206,7 +206,7 @@ impl GroupValue {
         32 + self.protocol_type.len() + optional(&self.protocol) + optional(&self.leader) + members
     }
 
-    pub fn parse(bytes: &Bytes) -> Result<GroupValue, UnreadableRecord> {
+    pub fn parse(bytes: &[u8]) -> Result<GroupValue, UnreadableRecord> {
         parse_versioned(bytes, "group metadata", 4, parse_group)
     }
 }
@@ -219,7 +219,7 @@ impl MemberValue {
     }
 }
 
-fn parse_group(bytes: &mut Bytes, version: i16) -> Option<GroupValue> {
+fn parse_group(bytes: &mut &[u8], version: i16) -> Option<GroupValue> {
     let flexible = version >= 4;
     let protocol_type = get_versioned_string(bytes, flexible)??;
     let generation = get_i32(bytes)?;
@@ -244,7 +244,7 @@ fn parse_group(bytes: &mut Bytes, version: i16) -> Option<GroupValue> {
     })
 }
 
-fn parse_member(bytes: &mut Bytes, version: i16) -> Option<MemberValue> {
+fn parse_member(bytes: &mut &[u8], version: i16) -> Option<MemberValue> {
     let flexible = version >= 4;
     let member_id = get_versioned_string(bytes, flexible)??;
     let group_instance_id = if version >= 3 {

@@ -48,12 +48,11 @@ pub enum UnreadableRecord {
 
 /// Parses a record's value that begins with its version. `parse` reads the rest, and `what` names the value in errors.
 pub fn parse_versioned<T>(
-    value: &Bytes,
+    mut bytes: &[u8],
     what: &'static str,
     version_max: i16,
-    parse: impl FnOnce(&mut Bytes, i16) -> Option<T>,
+    parse: impl FnOnce(&mut &[u8], i16) -> Option<T>,
 ) -> Result<T, UnreadableRecord> {
-    let mut bytes = value.clone();
     let version = super::fields::get_i16(&mut bytes).ok_or(UnreadableRecord::Malformed(what))?;
     if !(0..=version_max).contains(&version) {
         return Err(UnreadableRecord::UnknownVersion { what, version });

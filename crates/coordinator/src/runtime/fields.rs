@@ -1,6 +1,7 @@
 //! Strings, lengths and numbers in Kafka's record formats, both flexible and older ones.
 //!
-//! Invariant: any bytes are read as a value or as None, never with a panic.
+//! Invariant: any bytes are read as a value or as None, never with a panic. Values are copies: a slice in a
+//! coordinator's state would keep the whole buffer of a read or a request in memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_types::varint::{self, VARLONG_BYTES_MAX, put_uvarint};
@@ -71,36 +72,33 @@ pub fn put_compact_length(out: &mut BytesMut, length: usize) {
     put_uvarint(out, length as u64 + 1);
 }
 
-pub fn get_uvarint(bytes: &mut impl Buf) -> Option<u64> {
+pub fn get_uvarint(bytes: &mut &[u8]) -> Option<u64> {
     varint::get_uvarint(bytes, VARLONG_BYTES_MAX).ok()
 }
 
-pub fn get_i16(bytes: &mut impl Buf) -> Option<i16> {
+pub fn get_i16(bytes: &mut &[u8]) -> Option<i16> {
     bytes.try_get_i16().ok()
 }
 
-pub fn get_i32(bytes: &mut impl Buf) -> Option<i32> {
+pub fn get_i32(bytes: &mut &[u8]) -> Option<i32> {
     bytes.try_get_i32().ok()
 }
 
-pub fn get_i64(bytes: &mut impl Buf) -> Option<i64> {
+pub fn get_i64(bytes: &mut &[u8]) -> Option<i64> {
     bytes.try_get_i64().ok()
 }
 
-pub fn get_string(bytes: &mut impl Buf) -> Option<String> {
+pub fn get_string(bytes: &mut &[u8]) -> Option<String> {
     let length = usize::try_from(get_i16(bytes)?).ok()?;
     get_utf8(bytes, length)
 }
 
-pub fn get_utf8(bytes: &mut impl Buf, length: usize) -> Option<String> {
-    if length > bytes.remaining() {
-        return None;
-    }
-    String::from_utf8(bytes.copy_to_bytes(length).into()).ok()
+pub fn get_utf8(bytes: &mut &[u8], length: usize) -> Option<String> {
+    String::from_utf8(bytes.split_off(..length)?.to_vec()).ok()
 }
 
 /// A string in either encoding; the inner `None` is null.
-pub fn get_versioned_string(bytes: &mut Bytes, flexible: bool) -> Option<Option<String>> {
+pub fn get_versioned_string(bytes: &mut &[u8], flexible: bool) -> Option<Option<String>> {
     let length = if flexible {
         i64::try_from(get_uvarint(bytes)?).ok()?.checked_sub(1)?
     } else {
@@ -113,7 +111,7 @@ pub fn get_versioned_string(bytes: &mut Bytes, flexible: bool) -> Option<Option<
 }
 
 /// A number of items or bytes in either encoding; the inner `None` is null.
-pub fn get_versioned_length(bytes: &mut Bytes, flexible: bool) -> Option<Option<usize>> {
+pub fn get_versioned_length(bytes: &mut &[u8], flexible: bool) -> Option<Option<usize>> {
     let length = if flexible {
         i64::try_from(get_uvarint(bytes)?).ok()?.checked_sub(1)?
     } else {
@@ -125,39 +123,36 @@ pub fn get_versioned_length(bytes: &mut Bytes, flexible: bool) -> Option<Option<
     }
 }
 
-pub fn get_bytes(bytes: &mut Bytes, flexible: bool) -> Option<Bytes> {
+pub fn get_bytes(bytes: &mut &[u8], flexible: bool) -> Option<Bytes> {
     let length = get_versioned_length(bytes, flexible)??;
-    (length <= bytes.len()).then(|| bytes.split_to(length))
+    bytes.split_off(..length).map(Bytes::copy_from_slice)
 }
 
 /// `get` has to read at least one byte. Null is an error.
 pub fn get_compact_list<T, C: FromIterator<T>>(
-    bytes: &mut Bytes,
-    mut get: impl FnMut(&mut Bytes) -> Option<T>,
+    bytes: &mut &[u8],
+    mut get: impl FnMut(&mut &[u8]) -> Option<T>,
 ) -> Option<C> {
     let count = get_versioned_length(bytes, true)??;
     (0..count).map(|_| get(bytes)).collect()
 }
 
 /// Reads the tagged fields at the end of a structure, and returns the one with tag 0 if it is there.
-pub fn get_tag(bytes: &mut Bytes) -> Option<Option<Bytes>> {
+pub fn get_tag<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let mut first = None;
     for_each_tag(bytes, |tag, value| {
         if tag == 0 {
-            first = Some(Bytes::copy_from_slice(value));
+            first = Some(value);
         }
     })?;
     Some(first)
 }
 
-pub fn for_each_tag(bytes: &mut Bytes, mut each: impl FnMut(u64, &[u8])) -> Option<()> {
+pub fn for_each_tag<'a>(bytes: &mut &'a [u8], mut each: impl FnMut(u64, &'a [u8])) -> Option<()> {
     for _ in 0..get_uvarint(bytes)? {
         let tag = get_uvarint(bytes)?;
         let length = usize::try_from(get_uvarint(bytes)?).ok()?;
-        if length > bytes.len() {
-            return None;
-        }
-        each(tag, &bytes.split_to(length));
+        each(tag, bytes.split_off(..length)?);
     }
     Some(())
 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::varint::put_uvarint;
@@ -113,19 +113,18 @@ fn put_tags(out: &mut BytesMut, transaction: &Transaction) {
     }
 }
 
-pub fn parse_value(bytes: &Bytes) -> Result<Transaction, UnreadableRecord> {
+pub fn parse_value(bytes: &[u8]) -> Result<Transaction, UnreadableRecord> {
     parse_versioned(bytes, "transaction metadata", VALUE_VERSION, parse)
 }
 
-fn parse(bytes: &mut Bytes, version: i16) -> Option<Transaction> {
+fn parse(bytes: &mut &[u8], version: i16) -> Option<Transaction> {
     let flexible = version >= 1;
     let producer = Producer {
         id: ProducerId(get_i64(bytes)?),
         epoch: ProducerEpoch(get_i16(bytes)?),
     };
     let timeout_ms = get_i32(bytes)?;
-    let status = i8::from_be_bytes([*bytes.first()?]);
-    let _ = bytes.split_to(1);
+    let status = bytes.try_get_i8().ok()?;
     let mut transaction = Transaction {
         status: Status::ALL
             .into_iter()
@@ -142,7 +141,7 @@ fn parse(bytes: &mut Bytes, version: i16) -> Option<Transaction> {
     Some(transaction)
 }
 
-fn parse_partitions(bytes: &mut Bytes, flexible: bool) -> Option<Partitions> {
+fn parse_partitions(bytes: &mut &[u8], flexible: bool) -> Option<Partitions> {
     let mut topics = Partitions::new();
     for _ in 0..get_versioned_length(bytes, flexible)?.unwrap_or(0) {
         let topic = get_versioned_string(bytes, flexible)??;
@@ -249,7 +248,7 @@ mod tests {
         let mut bytes = vec![0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0, 1, 0, 0, 0, 7, 1];
         bytes.extend([0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1, 0, 0, 0, 3]);
         bytes.extend([0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 8]);
-        let read = parse_value(&bytes.into()).unwrap();
+        let read = parse_value(&bytes).unwrap();
         assert_eq!(read.status, Status::Ongoing);
         assert_eq!(read.producer.epoch, ProducerEpoch(1));
         assert_eq!(read.partitions["t"], BTreeSet::from([3]));

@@ -202,7 +202,7 @@ impl StateMachine for TransactionTable {
                 return;
             }
         };
-        match record.value.as_ref().map(parse_value).transpose() {
+        match record.value.as_deref().map(parse_value).transpose() {
             Ok(transaction) => {
                 let before = self.remove(&transactional_id);
                 if let Some(transaction) = transaction {

@@ -107,7 +107,7 @@ impl Change {
     /// The group's kind and id, and the change. None: the record is of another type.
     pub fn parse(record: &Record) -> Result<Option<(Kind, String, Change)>, UnreadableRecord> {
         const WHAT: &str = "record of a group";
-        let mut key = record.key.clone();
+        let mut key = &record.key[..];
         let record_type = get_i16(&mut key).ok_or(UnreadableRecord::Malformed(WHAT))?;
         let all = [EPOCH, PROFILE, ASSIGNMENT, TARGET, HOLDING];
         let kind = match all.iter().find(|types| types.contains(&record_type)) {
@@ -115,7 +115,7 @@ impl Change {
             None if record_type != SHARE_STATE => return Ok(None),
             _ => Kind::Share,
         };
-        let mut value = record.value.clone();
+        let mut value = record.value.as_deref();
         if let Some(version) = value
             .as_mut()
             .and_then(get_i16)
@@ -143,13 +143,13 @@ fn value<T>(content: &Option<T>, put: impl FnOnce(&mut BytesMut, &T)) -> Option<
 fn parse_change(
     record_type: i16,
     kind: Kind,
-    key: &mut Bytes,
-    value: Option<Bytes>,
+    key: &mut &[u8],
+    value: Option<&[u8]>,
 ) -> Option<Change> {
     /// The outer `None` is malformed, the inner one a tombstone.
     fn content<T>(
-        value: Option<Bytes>,
-        get: impl FnOnce(&mut Bytes) -> Option<T>,
+        value: Option<&[u8]>,
+        get: impl FnOnce(&mut &[u8]) -> Option<T>,
     ) -> Option<Option<T>> {
         value.map_or(Some(None), |mut value| get(&mut value).map(Some))
     }
@@ -165,7 +165,7 @@ fn parse_change(
             content(value, |bytes| get_profile(bytes, kind))?,
         )
     } else if TARGET.contains(&record_type) {
-        let target = |bytes: &mut Bytes| Some(get_held(bytes, 0)?.into_keys().collect());
+        let target = |bytes: &mut &[u8]| Some(get_held(bytes, 0)?.into_keys().collect());
         Change::Target(get_string(key)?, content(value, target)?)
     } else if HOLDING.contains(&record_type) {
         Change::Holding(
@@ -192,7 +192,7 @@ fn put_epoch(out: &mut BytesMut, kind: Kind, (epoch, hash): (i32, u64)) {
     }
 }
 
-fn get_epoch(bytes: &mut Bytes, kind: Kind) -> Option<(i32, u64)> {
+fn get_epoch(bytes: &mut &[u8], kind: Kind) -> Option<(i32, u64)> {
     let epoch = get_i32(bytes)?;
     let hash = match kind {
         Kind::Consumer => get_tagged_i64(bytes)?,
@@ -207,7 +207,7 @@ fn put_assignment(out: &mut BytesMut, (epoch, at_ms): &(i32, i64)) {
 }
 
 /// Tag 0; the default is 0.
-fn get_tagged_i64(bytes: &mut Bytes) -> Option<i64> {
+fn get_tagged_i64(bytes: &mut &[u8]) -> Option<i64> {
     get_tag(bytes)?.map_or(Some(0), |mut tag| get_i64(&mut tag))
 }
 
@@ -246,8 +246,8 @@ fn put_profile(out: &mut BytesMut, kind: Kind, profile: &Profile) {
     }
 }
 
-fn get_profile(bytes: &mut Bytes, kind: Kind) -> Option<Profile> {
-    let nullable = |bytes: &mut Bytes| get_versioned_string(bytes, true);
+fn get_profile(bytes: &mut &[u8], kind: Kind) -> Option<Profile> {
+    let nullable = |bytes: &mut &[u8]| get_versioned_string(bytes, true);
     let mut profile = Profile {
         instance_id: if kind == Kind::Consumer {
             nullable(bytes)?
@@ -267,7 +267,7 @@ fn get_profile(bytes: &mut Bytes, kind: Kind) -> Option<Profile> {
     profile.rebalance_timeout_ms = get_i32(bytes)?;
     profile.assignor = nullable(bytes)?;
     let mut caller = None;
-    for_each_tag(&mut bytes.clone(), |tag, value| {
+    for_each_tag(&mut &bytes[..], |tag, value| {
         if tag == CALLER_TAG {
             caller = Some(v1::MemberCaller::decode(value));
         }
@@ -307,7 +307,7 @@ fn put_holding(out: &mut BytesMut, kind: Kind, holding: &Holding) {
     put_tags(out, None);
 }
 
-fn get_holding(bytes: &mut Bytes, kind: Kind) -> Option<Holding> {
+fn get_holding(bytes: &mut &[u8], kind: Kind) -> Option<Holding> {
     let epoch = get_i32(bytes)?;
     let states = [
         MemberState::Stable,
@@ -348,7 +348,7 @@ fn put_partitions<'a>(
 }
 
 /// Partitions without an epoch of their own get `epoch`.
-fn get_held(bytes: &mut Bytes, epoch: i32) -> Option<Held> {
+fn get_held(bytes: &mut &[u8], epoch: i32) -> Option<Held> {
     let mut held = Held::new();
     get_compact_list::<(), ()>(bytes, |bytes| {
         let topic = get_topic_id(bytes)?;
@@ -367,7 +367,7 @@ fn get_held(bytes: &mut Bytes, epoch: i32) -> Option<Held> {
     Some(held)
 }
 
-fn get_topic_id(bytes: &mut Bytes) -> Option<TopicId> {
+fn get_topic_id(bytes: &mut &[u8]) -> Option<TopicId> {
     Some(TopicId(Uuid::from_u128(bytes.try_get_u128().ok()?)))
 }
 

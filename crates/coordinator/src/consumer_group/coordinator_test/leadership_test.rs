@@ -140,3 +140,16 @@ async fn groups_are_loaded_if_the_last_records_were_compacted_away() {
     let last = next.fail_over(3).await;
     assert_eq!(committed(&last.get(), "g"), vec![("t".to_owned(), 0, 5)]);
 }
+
+#[tokio::test]
+async fn a_loaded_group_keeps_no_buffer_of_the_log_in_memory() {
+    let broker = Broker::leading(config()).await;
+    within(member(broker.get(), "a".to_owned())).await;
+    let next = broker.fail_over(2).await;
+    let loaded = next.get().describe("g").unwrap().members.remove(0);
+    for kept in [loaded.metadata, loaded.assignment] {
+        assert_eq!(kept, "a");
+        let has_it = |batch: &Bytes| batch.as_ptr_range().contains(&kept.as_ptr());
+        assert!(!next.log.batches().iter().any(has_it));
+    }
+}

@@ -147,7 +147,7 @@ impl GroupTable {
         let synced = Synced {
             protocol_type: Some(CONSUMER.to_owned()),
             protocol_name: Some(protocol.clone()),
-            assignment: assignment_of(member, subscription.clone(), &self.view.load()),
+            assignment: assignment_of(member, subscription, &self.view.load()),
         };
         self.refresh(step.now, (id, KIND), member_id, |_, _| None)?;
         Ok(synced)

@@ -105,7 +105,7 @@ fn upgraded(group: &ClassicGroup<Waiter>, view: &ClusterView) -> Result<Vec<Chan
     let epoch = group.generation().max(FIRST_EPOCH);
     let (mut changes, mut subscriptions) = (Vec::new(), Subscriptions::default());
     for (id, member) in group.members() {
-        let assignment = Assignment::parse(member.assignment.clone()).ok_or(not_consumers)?;
+        let assignment = Assignment::parse(&member.assignment).ok_or(not_consumers)?;
         if assignment.has_user_data {
             return Err(GroupError::WrongType(
                 "the group is classic, and its assignor's own data would be lost",
@@ -210,7 +210,7 @@ fn downgraded(
             client_host: profile.client_host.clone(),
             rebalance_timeout_ms: profile.rebalance_timeout_ms,
             session_timeout_ms: profile.classic.as_ref()?.session_timeout_ms,
-            assignment: assignment_of(member, subscription.clone(), view),
+            assignment: assignment_of(member, &subscription, view),
             subscription,
         })
     };
@@ -240,11 +240,11 @@ pub(super) fn common_protocol(
 
 /// All of a member's assignors have the same subscription; only their user data differs.
 pub(super) fn subscription_of(classic: &ClassicProfile) -> Option<Subscription> {
-    Subscription::parse(classic.protocols.first()?.1.clone())
+    Subscription::parse(&classic.protocols.first()?.1)
 }
 
 /// The member's partitions in the classic protocol's format.
-pub(super) fn assignment_of(member: &Member, subscription: Bytes, view: &ClusterView) -> Bytes {
+pub(super) fn assignment_of(member: &Member, subscription: &[u8], view: &ClusterView) -> Bytes {
     let topics = by_topic(member.holding.assigned.keys()).into_iter();
     let named =
         topics.filter_map(|(id, partitions)| Some((view.topic_name(id)?.to_owned(), partitions)));

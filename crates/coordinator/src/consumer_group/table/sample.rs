@@ -53,7 +53,7 @@ fn owned(group: &Group, view: &ClusterView) -> BTreeMap<TopicId, Vec<i32>> {
     match group {
         Group::Classic(group) if group.protocol_type() == Some(CONSUMER) => {
             let members = group.members().values();
-            let assignments = members.filter_map(|one| Assignment::parse(one.assignment.clone()));
+            let assignments = members.filter_map(|one| Assignment::parse(&one.assignment));
             for (name, partitions) in assignments.flat_map(|one| one.partitions) {
                 if let Some(topic) = view.topic_id(&name) {
                     owned.entry(topic).or_default().extend(partitions);

@@ -23,7 +23,7 @@ fn rejoin(
         panic!("the sync waits");
     };
     let assignment = Some(with_ids(
-        Assignment::parse(synced?.assignment).unwrap().partitions,
+        Assignment::parse(&synced?.assignment).unwrap().partitions,
     ));
     Ok(shown(HeartbeatAnswer {
         member_epoch: joined.generation,

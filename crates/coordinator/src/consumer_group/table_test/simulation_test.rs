@@ -116,7 +116,7 @@ impl Client {
             }
             Reply::Sync(synced) => {
                 self.assigned = Some(with_ids(
-                    Assignment::parse(synced?.assignment).unwrap().partitions,
+                    Assignment::parse(&synced?.assignment).unwrap().partitions,
                 ))
             }
         }
@@ -136,7 +136,7 @@ impl Client {
 fn assign(joined: &Joined, partition_count: i32) -> Vec<(String, Partitions)> {
     let members = joined.members.iter();
     let owned: Vec<_> = members
-        .map(|one| with_ids(Subscription::parse(one.metadata.clone()).unwrap().owned))
+        .map(|one| with_ids(Subscription::parse(&one.metadata).unwrap().owned))
         .collect();
     let part = |at: usize| {
         let all = (0..partition_count)
