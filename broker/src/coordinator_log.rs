@@ -102,6 +102,10 @@ impl CoordinatorLog for ReplicaLog {
             && replica.log().check_room(0).is_ok()
     }
 
+    fn batch_max_bytes(&self) -> usize {
+        self.0.batch_max_bytes()
+    }
+
     async fn read_committed(
         &self,
         from: Offset,

@@ -104,7 +104,7 @@ impl Broker {
             ..GroupConfig::default()
         };
         let stop = CancellationToken::new();
-        let groups = ConsumerGroups::new(config, stop);
+        let groups = ConsumerGroups::new(config, chronik_coordinator::testing::resources(), stop);
         let mut broker = Broker {
             groups,
             replicas,

@@ -44,6 +44,8 @@ pub struct Memory {
     pub sessions: Pool,
     /// Reads from the disk for Raft instances that open or apply entries.
     pub replay: Pool,
+    /// Reads of coordinators that load their state.
+    pub loads: Pool,
     pub mirror: Pool,
     pub producers: ProducerMemory,
     pub compaction_bytes: usize,
@@ -69,6 +71,7 @@ impl Memory {
             readers: DiskReaders::default(),
             sessions: Pool::new(share(32, 256)),
             replay: Pool::new(share(32, 64)),
+            loads: Pool::new(share(32, 16)),
             mirror: Pool::new(share(16, 256)),
             // Large, because a full one refuses producers until others expire, and an empty one costs nothing.
             producers: ProducerMemory::new(budget.part(2)),
@@ -104,6 +107,7 @@ impl Memory {
                 self.fetch.usage("fetch"),
                 self.sessions.usage("sessions"),
                 self.replay.usage("replay"),
+                self.loads.usage("loads"),
                 self.mirror.usage("mirror"),
                 self.producers.usage(),
                 self.instances.usage(),

@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::Context;
 use chronik_client::SessionThread;
 use chronik_coordinator::consumer_group::ConsumerGroups;
+use chronik_coordinator::runtime::Resources;
 use chronik_coordinator::transactions::Transactions;
 use chronik_service::http::{Health, ServedMetrics, serve_http};
 use chronik_service::shards::{ShardThreads, Shards};
@@ -64,6 +65,7 @@ pub struct Running {
     peers: Peers,
     groups: Arc<ConsumerGroups>,
     transactions: Arc<Transactions>,
+    coordinator_resources: Resources,
     health: Health,
     draining: watch::Sender<bool>,
     /// Ends everything but the gRPC and HTTP servers.
@@ -159,6 +161,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     let readiness = parts.readiness(health.clone(), draining.subscribe());
     tasks.spawn(named("readiness", readiness.run(parts.stop.clone())));
     tasks.spawn(named("observer", parts.observer().run(parts.stop.clone())));
+    let coordinator_resources = parts.coordinator_resources.clone();
     let running = parts.spawn_workers(&config, &draining, &mut tasks);
     running.client.start();
     let broker_id = config.broker_id;
@@ -177,6 +180,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         peers: running.peers,
         groups: running.groups,
         transactions: running.transactions,
+        coordinator_resources,
         health,
         draining,
         stop: running.stop,
@@ -188,7 +192,14 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
 
 impl Running {
     /// Runs until `stop` is cancelled, then shuts down cleanly. If something fails, it stops at once with an error.
-    pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
+    pub async fn run_until(self, stop: CancellationToken) -> anyhow::Result<()> {
+        let coordinator_resources = self.coordinator_resources.clone();
+        let outcome = self.serve_until(stop).await;
+        coordinator_resources.close().await;
+        outcome
+    }
+
+    async fn serve_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         let (failed, cloned) = (self.storage.failed(), self.client.cloned());
         let resumed = self.peers.folder().resumed();
         let cloned = cloned.run_until_cancelled(resumed.cancelled());

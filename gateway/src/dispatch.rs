@@ -8,6 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_security::acl::CLUSTER;
 use chronik_telemetry::trace::{Span, within};
+use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tracing::error;
@@ -139,7 +141,7 @@ where
     F: Future,
 {
     let (version, correlation_id) = (context.version, context.correlation_id);
-    let request = match m::decode::<Q>(body, version) {
+    let request = match m::decode_within::<Q>(body, version, request_max_bytes(api, &context)) {
         Ok(request) => request,
         Err(error) => return Reply::Malformed(error),
     };
@@ -162,6 +164,19 @@ where
         (Reply::Send(response), None) => Reply::Send(response.in_trace(trace)),
         (reply, _) => reply,
     }
+}
+
+/// A SyncGroup has the assignments of a whole group, so it may be as large as the record that stores them.
+fn request_max_bytes(api: Api, context: &Context) -> usize {
+    if api != Api::SyncGroup {
+        return m::REQUEST_SIZE_MAX;
+    }
+    let snapshot = context.services.cache.load();
+    let topic = snapshot.image.topic_by_name(CONSUMER_OFFSETS);
+    let stored_max = topic.map_or(0, |topic| {
+        effective_number(&topic.configs, MAX_MESSAGE_BYTES)
+    });
+    m::REQUEST_SIZE_MAX.max(usize::try_from(stored_max).unwrap_or(0))
 }
 
 async fn fetch(context: Context, body: Bytes) -> Reply {

@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use chronik_client::names::Names;
 use chronik_client::{SecurityReporter, SessionThread};
 use chronik_coordinator::consumer_group::ConsumerGroups;
+use chronik_coordinator::runtime::Resources;
 use chronik_coordinator::transactions::Transactions;
 use chronik_coordinator::transactions::markers::GrpcTransport;
 use chronik_os::open_files_limit;
@@ -87,6 +88,7 @@ pub(super) struct Parts {
     missing: watch::Sender<usize>,
     pub(super) reconciler: Reconciler,
     image: Arc<ArcSwap<ClusterImage>>,
+    pub(super) coordinator_resources: Resources,
     pub(super) groups: Arc<ConsumerGroups>,
     pub(super) shares: Arc<SharePartitions>,
     pub(super) tier: Option<Arc<Tier>>,
@@ -250,8 +252,10 @@ impl Parts {
             missing: missing.clone(),
             stop: stop.clone(),
         })?;
+        let coordinator_resources = Resources::new(shards.count(), memory.loads.clone());
         let groups = Arc::new(ConsumerGroups::new(
             config.consumer_groups.clone(),
+            coordinator_resources.clone(),
             stop.child_token(),
         ));
         let shares = SharePartitions::new(
@@ -267,6 +271,7 @@ impl Parts {
             config.transactions.clone(),
             image.clone(),
             Arc::new(GrpcTransport::new(client.cluster())),
+            coordinator_resources.clone(),
             stop.child_token(),
         ));
         let mirrors = mirror::Supervisor::new(config, replicas.clone(), memory.mirror.clone());
@@ -296,6 +301,7 @@ impl Parts {
             missing,
             reconciler,
             image,
+            coordinator_resources,
             groups,
             shares,
             tier,

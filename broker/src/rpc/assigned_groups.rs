@@ -30,15 +30,17 @@ impl AssignedGroupsService {
     }
 
     /// Decides a request about a share group. Even a refusal is certainly that of the current coordinator.
-    async fn decide<T>(
+    async fn decide<T: Send + 'static>(
         &self,
         group: Option<v1::GroupRef>,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>,
+        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        + Send
+        + 'static,
     ) -> Result<T, GroupError> {
         let group = group.unwrap_or_default();
         let coordinator = self.coordinator(group.raft_group_id)?;
         coordinator
-            .run_confirmed(|table, step| decide(table, step, &group.consumer_group))
+            .run_confirmed(&group.consumer_group, decide)
             .await
     }
 }
@@ -57,9 +59,10 @@ impl AssignedGroups for AssignedGroupsService {
         );
         let answer = async {
             let coordinator = self.coordinator(request.raft_group_id)?;
-            let heartbeat = to_heartbeat(request);
             coordinator
-                .run(|table, step| table.member_heartbeat(step, &group, kind, &heartbeat))
+                .run(&group, move |table, step, id| {
+                    table.member_heartbeat(step, id, kind, &to_heartbeat(request))
+                })
                 .await
         };
         Ok(Response::new(match answer.await {
@@ -84,12 +87,10 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.describe_assigned_group");
         let request = request.into_inner();
         let (kind, group) = (to_kind(request.kind()), request.group.unwrap_or_default());
-        let describe =
-            |table: &GroupTable| table.assigned(&group.consumer_group, kind).map(from_group);
-        let described = self
-            .coordinator(group.raft_group_id)
-            .and_then(|one| one.peek(describe)?);
-        Ok(Response::new(described.unwrap_or_else(|error| {
+        let (raft_group_id, id) = (group.raft_group_id, group.consumer_group);
+        let describe = move |table: &GroupTable| table.assigned(&id, kind).map(from_group);
+        let described = async { self.coordinator(raft_group_id)?.read(describe).await? };
+        Ok(Response::new(described.await.unwrap_or_else(|error| {
             v1::DescribeAssignedGroupResponse {
                 error: to_wire(error).into(),
                 error_message: error.to_string(),
@@ -127,7 +128,7 @@ impl AssignedGroups for AssignedGroupsService {
         let offsets: Vec<_> = offsets
             .map(|one| ((to_topic(&one.topic_id), one.partition), one.start_offset))
             .collect();
-        let altered = self.decide(request.group, |table, step, id| {
+        let altered = self.decide(request.group, move |table, step, id| {
             table.alter_share_offsets(step, id, &offsets)
         });
         Ok(Response::new(from_outcomes(
@@ -142,7 +143,7 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.delete_share_offsets");
         let request = request.into_inner();
         let topics: Vec<TopicId> = request.topic_ids.iter().map(|id| to_topic(id)).collect();
-        let deleted = self.decide(request.group, |table, step, id| {
+        let deleted = self.decide(request.group, move |table, step, id| {
             table.delete_share_offsets(step, id, &topics)
         });
         Ok(Response::new(from_outcomes(deleted.await)))
@@ -159,7 +160,7 @@ impl AssignedGroups for AssignedGroupsService {
         );
         let owner = (state.owner, state.leader_epoch);
         let loaded = self
-            .decide(request.group, |table, step, id| {
+            .decide(request.group, move |table, step, id| {
                 table.load_share(step, id, partition, owner)
             })
             .await;
@@ -178,7 +179,7 @@ impl AssignedGroups for AssignedGroupsService {
             (to_topic(&request.topic_id), request.partition),
             request.state.unwrap_or_default(),
         );
-        let stored = self.decide(request.group, |table, step, id| {
+        let stored = self.decide(request.group, move |table, step, id| {
             table.store_share(step, id, partition, state)
         });
         Ok(Response::new(v1::ShareStateResponse {

@@ -55,6 +55,18 @@ impl GroupsService {
             .await
     }
 
+    async fn try_describe(&self, group: &v1::GroupRef) -> Result<v1::DescribedGroup, GroupError> {
+        let id = group.consumer_group.clone();
+        let describe = |table: &GroupTable| match table.get(&id) {
+            Some(Group::Classic(classic)) => Ok(from_classic(id, classic)),
+            // Tools then ask for the other types.
+            Some(Group::Assigned(_)) | None => Err(GroupError::UnknownGroup),
+        };
+        self.coordinator(group.raft_group_id)?
+            .read(describe)
+            .await?
+    }
+
     async fn try_leave(
         &self,
         request: &v1::LeaveGroupRequest,
@@ -260,18 +272,8 @@ impl Groups for GroupsService {
         mut request: Request<v1::DescribeGroupsRequest>,
     ) -> Result<Response<v1::DescribeGroupsResponse>, Status> {
         let _span = server_span(&mut request, "broker.describe_groups");
-        let describe = |group: v1::GroupRef| {
-            let describe = |table: &GroupTable| match table.get(&group.consumer_group) {
-                Some(Group::Classic(classic)) => {
-                    Ok(from_classic(group.consumer_group.clone(), classic))
-                }
-                // Tools then ask for the other types.
-                Some(Group::Assigned(_)) | None => Err(GroupError::UnknownGroup),
-            };
-            match self
-                .coordinator(group.raft_group_id)
-                .and_then(|one| one.peek(describe)?)
-            {
+        let describe = |group: v1::GroupRef| async move {
+            match self.try_describe(&group).await {
                 Ok(description) => description,
                 Err(error) => v1::DescribedGroup {
                     consumer_group: group.consumer_group,
@@ -287,12 +289,7 @@ impl Groups for GroupsService {
                 },
             }
         };
-        let groups = request
-            .into_inner()
-            .groups
-            .into_iter()
-            .map(describe)
-            .collect();
+        let groups = join_all(request.into_inner().groups.into_iter().map(describe)).await;
         Ok(Response::new(v1::DescribeGroupsResponse { groups }))
     }
 
@@ -302,11 +299,14 @@ impl Groups for GroupsService {
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
         let _span = server_span(&mut request, "broker.list_groups");
         let mut response = v1::ListGroupsResponse::default();
-        for coordinator in self.coordinators.all() {
-            let all = coordinator.peek(|table| response.groups.extend(table.iter().map(listed)));
-            // A partition that another broker leads is listed there.
-            if all == Err(GroupError::Loading) {
-                response.error = v1::GroupError::Loading.into();
+        let coordinators = self.coordinators.all();
+        let list = |table: &GroupTable| Vec::from_iter(table.iter().map(listed));
+        for groups in join_all(coordinators.iter().map(|one| one.read(list))).await {
+            match groups {
+                Ok(groups) => response.groups.extend(groups),
+                // A partition that another broker leads is listed there.
+                Err(GroupError::NotCoordinator) => {}
+                Err(_) => response.error = v1::GroupError::Loading.into(),
             }
         }
         Ok(Response::new(response))
@@ -349,10 +349,12 @@ pub(super) fn to_wire(error: GroupError) -> v1::GroupError {
         GroupError::RebalanceInProgress => v1::GroupError::RebalanceInProgress,
         GroupError::MemberIdRequired => v1::GroupError::MemberIdRequired,
         GroupError::FencedInstance => v1::GroupError::FencedInstance,
-        GroupError::GroupFull => v1::GroupError::GroupFull,
+        GroupError::GroupFull(_) => v1::GroupError::GroupFull,
         GroupError::InvalidGroup => v1::GroupError::InvalidGroup,
-        GroupError::UnknownGroup | GroupError::WrongType(_) => v1::GroupError::UnknownGroup,
-        GroupError::MetadataTooLarge => v1::GroupError::MetadataTooLarge,
+        GroupError::UnknownGroup | GroupError::WrongType(_) | GroupError::TooLargeToUpgrade(_) => {
+            v1::GroupError::UnknownGroup
+        }
+        GroupError::MetadataTooLarge | GroupError::TooLarge(_) => v1::GroupError::MetadataTooLarge,
         GroupError::TimedOut => v1::GroupError::TimedOut,
         GroupError::NonEmptyGroup => v1::GroupError::NonEmptyGroup,
         GroupError::SubscribedToTopic => v1::GroupError::SubscribedToTopic,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use chronik_client::ProcessSampler;
 use chronik_coordinator::consumer_group::ConsumerGroups;
-use chronik_coordinator::consumer_group::table::GroupTable;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_storage::Storage;
 use chronik_types::clock::now_ms;
@@ -77,7 +76,7 @@ impl SamplesService {
         let stats = self.storage.stats();
         let replicas = self.replicas.all();
         let coordinators = replicas.iter().filter_map(|(id, _)| {
-            let groups = self.groups.get(*id)?.peek(GroupTable::sample).ok()?;
+            let groups = self.groups.get(*id)?.sample_blocking().ok()?;
             Some(v1::SampledCoordinator {
                 raft_group_id: id.0,
                 groups,

@@ -89,7 +89,7 @@ impl TransactionsService {
             new_producer_id: ProducerId(asked.new_producer_id),
         };
         self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?
-            .ask(|table, now_ms| table.init_producer(&request, now_ms))
+            .ask(move |table, now_ms| table.init_producer(&request, now_ms))
             .await
     }
 
@@ -118,7 +118,7 @@ impl TransactionsService {
         if self.is_late(asked.arrived_ms) {
             return Err(TransactionError::Late);
         }
-        coordinator.add_partitions(&request, marked).await
+        coordinator.add_partitions(request, marked).await
     }
 
     async fn try_end(
@@ -134,7 +134,7 @@ impl TransactionsService {
             arrived_ms: asked.arrived_ms,
         };
         self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?
-            .ask(|table, now_ms| table.end(&request, now_ms))
+            .ask(move |table, now_ms| table.end(&request, now_ms))
             .await
     }
 
@@ -230,19 +230,18 @@ impl Service for TransactionsService {
     ) -> Result<Response<v1::ListTransactionsResponse>, Status> {
         let _span = server_span(&mut request, "broker.list_transactions");
         let mut response = v1::ListTransactionsResponse::default();
-        for coordinator in self.transactions.all() {
-            match coordinator.list() {
+        let coordinators = self.transactions.all();
+        for listed in join_all(coordinators.iter().map(TransactionCoordinator::list)).await {
+            match listed {
                 Ok(listed) => {
                     let listed = listed.into_iter();
                     response.transactions.extend(
                         listed.map(|(id, one)| from_transaction(id, &one, Partitions::new())),
                     );
                 }
-                Err(CoordinatorError::Loading) => {
-                    response.error = v1::TransactionError::Loading.into();
-                }
                 // A partition that another broker leads is listed there.
-                Err(_) => {}
+                Err(CoordinatorError::NotCoordinator) => {}
+                Err(_) => response.error = v1::TransactionError::Loading.into(),
             }
         }
         // The wall clock, for comparison with the start times.
@@ -296,7 +295,7 @@ fn to_wire(error: TransactionError) -> v1::TransactionError {
             CoordinatorError::NotCoordinator => v1::TransactionError::NotCoordinator,
             CoordinatorError::Loading => v1::TransactionError::Loading,
             CoordinatorError::Unavailable => v1::TransactionError::Unavailable,
-            CoordinatorError::TooLarge => v1::TransactionError::TooLarge,
+            CoordinatorError::TooLarge { .. } => v1::TransactionError::TooLarge,
             CoordinatorError::Unknown => v1::TransactionError::TimedOut,
         },
         TransactionError::Late => v1::TransactionError::Late,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_coordinator::consumer_group::{ConsumerGroups, GroupConfig};
 use chronik_coordinator::testing::memory_log::MemoryLog;
+use chronik_coordinator::testing::resources;
 use chronik_coordinator::transactions::markers::MarkerTransport;
 use chronik_coordinator::transactions::{TransactionConfig, Transactions};
 use chronik_proto::v1::transactions_server::Transactions as _;
@@ -43,8 +44,13 @@ async fn service() -> TransactionsService {
     // The coordinator waits for a newer image, and so for its partitions.
     let image = Arc::new(ArcSwap::from_pointee(ClusterImage::default()));
     let config = TransactionConfig::default();
-    let transactions = Transactions::new(config, image, Arc::new(Nowhere), stop.clone());
-    let groups = Arc::new(ConsumerGroups::new(GroupConfig::default(), stop));
+    let transactions =
+        Transactions::new(config, image, Arc::new(Nowhere), resources(), stop.clone());
+    let groups = Arc::new(ConsumerGroups::new(
+        GroupConfig::default(),
+        resources(),
+        stop,
+    ));
     let logs = HashMap::from([TRANSACTIONS, GROUPS, FOLLOWED].map(|id| (id, MemoryLog::new())));
     transactions.start(RaftGroupId(TRANSACTIONS), logs[&TRANSACTIONS].clone());
     transactions.start(RaftGroupId(FOLLOWED), logs[&FOLLOWED].clone());

@@ -61,6 +61,7 @@ fn cause(pool: &str) -> Option<&'static str> {
         }
         "fetch" => Some("for consumers or gateways that have stopped reading"),
         "log" | "replay" => Some("that broker's disk, on which replicas keep their entries"),
+        "loads" => Some("that broker's disk, from which coordinators load their state"),
         _ => None,
     }
 }

@@ -13,19 +13,28 @@ use super::apis::Api;
 use super::frame::{Response, begin_response, finish_response};
 use super::{ErrorCodes, Malformed};
 
-/// Largest request other than Produce. Decoded messages take several times the memory of their bytes.
+/// Largest request other than Produce and SyncGroup. Decoded messages take several times the memory of their bytes.
 pub const REQUEST_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Decodes a request body. Bytes after the message are ignored, as in Apache Kafka.
 pub fn decode<M: KafkaDecode>(body: Bytes, version: i16) -> Result<M, Malformed> {
-    if body.len() > REQUEST_SIZE_MAX {
+    decode_within(body, version, REQUEST_SIZE_MAX)
+}
+
+/// Like `decode`, with another limit for the size.
+pub fn decode_within<M: KafkaDecode>(
+    body: Bytes,
+    version: i16,
+    max_bytes: usize,
+) -> Result<M, Malformed> {
+    if body.len() > max_bytes {
         return Err(Malformed::FrameTooLarge {
             size: body.len(),
-            limit: REQUEST_SIZE_MAX,
+            limit: max_bytes,
         });
     }
     let malformed = |error: kafka_wire_core::DecodeError| Malformed::Message(error.to_string());
-    let mut decoder = Decoder::new(body, limits()).map_err(malformed)?;
+    let mut decoder = Decoder::new(body, limits(max_bytes)).map_err(malformed)?;
     M::decode(&mut decoder, ApiVersion::new(version)).map_err(malformed)
 }
 
@@ -67,11 +76,11 @@ pub fn uuid(uuid: WireUuid) -> uuid::Uuid {
     uuid::Uuid::from_bytes(uuid.to_bytes())
 }
 
-fn limits() -> DecodeLimits {
+fn limits(max_bytes: usize) -> DecodeLimits {
     let mut limits = DecodeLimits::default();
-    limits.max_frame_bytes = REQUEST_SIZE_MAX;
+    limits.max_frame_bytes = max_bytes;
     limits.max_string_bytes = 64 * 1024;
-    limits.max_bytes_bytes = REQUEST_SIZE_MAX;
+    limits.max_bytes_bytes = max_bytes;
     limits.max_array_elements = 1_000_000;
     limits.max_tagged_fields = 10_000;
     limits.max_tag_bytes = 64 * 1024;

@@ -1,4 +1,4 @@
-//! Coordinators of groups and transactions under faults.
+//! Coordinators of groups and transactions under faults, and at their limits.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::tools::{python, run_ok};
 use chronik_tests::transactions::{Producers, expect_committed};
 use chronik_tests::wait::{holds, wait_for};
+use chronik_tests::wire::{Answer, RawConnection, request_header};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -135,5 +136,116 @@ fn librdkafka_commits_offsets_after_its_group_coordinator_has_stopped() {
         ]);
     }
     expect_committed(&cluster, "t", 0, &["kept", "kept"]);
+    cluster.kill_9_everything();
+}
+
+/// The only member of the classic group `g`. It sends version 0 of each request, with an assignment of its choice.
+struct LoneMember {
+    bootstrap: String,
+    id: Vec<u8>,
+    generation: Vec<u8>,
+}
+
+impl LoneMember {
+    const JOIN_GROUP: i16 = 11;
+    const SYNC_GROUP: i16 = 14;
+
+    /// Returns the response after its error code. The fields follow the group's id.
+    fn ask(&self, api_key: i16, fields: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let header = request_header(api_key, 0, 1, false);
+        let mut connection = RawConnection::open(&self.bootstrap);
+        connection.send_frame(&[&header[..], b"\0\x01g", &fields.concat()].concat());
+        let Answer::Frame(mut response) = connection.answer("a request of a group") else {
+            return Err("closed".to_owned());
+        };
+        match i16::from_be_bytes([response[4], response[5]]) {
+            0 => Ok(response.split_off(6)),
+            code => Err(format!("error {code}")),
+        }
+    }
+
+    fn join(&mut self) -> Result<(), String> {
+        let (session_ms, one, none) = (600_000_i32.to_be_bytes(), 1_i32.to_be_bytes(), [0; 4]);
+        let fields = [
+            &session_ms[..],
+            b"\0\0",
+            b"\0\x01t",
+            &one,
+            b"\0\x01p",
+            &none,
+        ];
+        let response = self.ask(Self::JOIN_GROUP, &fields)?;
+        // The protocol's name is between the generation and the leader's id, which is the member's own.
+        let (generation, leader) = (&response[..4], &response[7..]);
+        (self.generation, self.id) = (
+            generation.to_vec(),
+            leader[..2 + usize::from(leader[1])].to_vec(),
+        );
+        Ok(())
+    }
+
+    /// Returns the size of the assignment that the coordinator answers with.
+    fn sync(&self, size_bytes: u32) -> Result<usize, String> {
+        let (one, size) = (1_i32.to_be_bytes(), size_bytes.to_be_bytes());
+        let assignment = vec![7; size_bytes as usize];
+        let fields = [
+            &self.generation[..],
+            &self.id,
+            &one,
+            &self.id,
+            &size,
+            &assignment,
+        ];
+        Ok(self.ask(Self::SYNC_GROUP, &fields)?.len() - size.len())
+    }
+}
+
+#[test]
+fn a_refused_group_is_logged_and_passes_every_hop_once_the_offsets_topic_allows_it() {
+    /// Above the limit for other requests.
+    const LARGE_BYTES: u32 = 9 << 20;
+    let options = Options::one_controller().with_setting(
+        "CHRONIK_BROKER_CONSUMER_GROUPS__INITIAL_REBALANCE_DELAY_MS",
+        0,
+    );
+    let mut cluster = Cluster::start_with("large-assignment", options);
+    let rest = cluster.rest();
+    rest.create_topic(CONSUMER_OFFSETS, 1, 3, json!({}));
+    rest.wait_until_healthy(CONSUMER_OFFSETS, DEADLINE);
+    let mut member = LoneMember {
+        bootstrap: cluster.bootstrap(),
+        id: Vec::new(),
+        generation: Vec::new(),
+    };
+    wait_for("the member to join", DEADLINE, || member.join());
+    let coordinator = format!("broker-{}", rest.wait_for_leader(CONSUMER_OFFSETS, 0));
+
+    assert_eq!(member.sync(2 << 20), Err("error 12".to_owned()));
+    wait_for("the refusal to be logged", DEADLINE, || {
+        let log = cluster.log(&coordinator);
+        let parts = [
+            "WARN",
+            "consumer_group",
+            "max.message.bytes of __consumer_offsets allows 1048588",
+        ];
+        holds(
+            log.lines()
+                .any(|line| parts.iter().all(|part| line.contains(part))),
+            &log,
+        )
+    });
+
+    let path = format!("/v1/topics/{CONSUMER_OFFSETS}/configs");
+    let raised = json!({"configs": {"max.message.bytes": "10000000"}});
+    let changed = rest.ask(Method::PATCH, &path, Some(&raised));
+    assert_eq!(changed.map(|answer| answer.status), Some(200));
+    let stored = wait_for("the assignment to be stored", DEADLINE, || {
+        member.sync(LARGE_BYTES)
+    });
+    cluster.kill_9(&coordinator);
+    let loaded = wait_for("another broker to load the group", DEADLINE, || {
+        member.sync(0)
+    });
+    assert_eq!([stored, loaded], [LARGE_BYTES as usize; 2]);
     cluster.kill_9_everything();
 }

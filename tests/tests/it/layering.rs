@@ -82,7 +82,14 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "coordinator",
         &[
-            "client", "proto", "records", "security", "storage", "types", "service",
+            "client",
+            "proto",
+            "records",
+            "security",
+            "storage",
+            "types",
+            "service",
+            "telemetry",
         ],
     ),
     (

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::admission::{self, Admitted};
 use super::contents::Contents;
 use super::proposer;
-use super::record_rules::RecordRules;
+use super::record_rules::{REWRITTEN_BYTES_MAX, RecordRules};
 use crate::replica::{Acks, AppendError, AppendFuture, ProduceItem, Replica};
 
 /// How long a marker waits for its commit.
@@ -57,6 +57,13 @@ impl Replica {
         let contents = Contents::check(&self.log, &header, &item.records, rules)?;
         let admitted = Admitted::new(&header, item.confirmation, contents);
         self.push(item, admitted)
+    }
+
+    /// For coordinators, whose batches no request has limited: the largest one that this replica takes, and can send to
+    /// its followers.
+    pub fn batch_max_bytes(&self) -> usize {
+        let configured = self.partition.borrow().max_message_bytes;
+        configured.min(REWRITTEN_BYTES_MAX)
     }
 
     /// For coordinators: appends a batch with acks=all, only if this replica leads in `leader_epoch`. Returns its base

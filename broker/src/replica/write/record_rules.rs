@@ -18,7 +18,7 @@ use crate::replica::PartitionState;
 use crate::replica::error::{AppendError, InvalidRecord, InvalidRecordReason, InvalidRecords};
 
 /// The largest batch that one request can carry. A log accepts no larger one.
-const REWRITTEN_BYTES_MAX: usize = 100 << 20;
+pub(super) const REWRITTEN_BYTES_MAX: usize = 100 << 20;
 /// Maximum number of rejected records that are reported one by one.
 const NAMED_MAX: usize = 1000;
 

@@ -150,19 +150,22 @@ impl AssignedGroup {
     }
 
     /// The targets that differ from the present ones. `Subscriptions::hash` has seen this view.
-    pub fn next_targets(&self, view: &ClusterView) -> Vec<(String, Partitions)> {
+    pub fn next_targets<'a>(&'a self, view: &ClusterView) -> Vec<(String, Partitions)> {
         let mut members: Vec<(&String, &Member)> = self.members.iter().collect();
         // Static members keep their place when their member id changes.
         members.sort_by_key(|(_, member)| {
             let instance = member.profile.instance_id.as_ref();
             (instance.is_none(), instance)
         });
-        let subscribers = members.iter().map(|(_, member)| Subscriber {
-            topics: self.subscriptions.topics_of(&member.profile, view),
+        let profiles = members.iter().map(|(_, member)| &member.profile);
+        let (subscriptions, indexes) = self.subscriptions.distinct(profiles, view);
+        let subscriber = |((_, member), subscription): (&(_, &'a Member), _)| Subscriber {
+            subscription,
             target: &member.target,
-        });
-        let subscribers: Vec<Subscriber<'_>> = subscribers.collect();
-        let targets = (self.assignor()).assign(&subscribers, &|topic| view.partition_count(topic));
+        };
+        let subscribers: Vec<_> = members.iter().zip(indexes).map(subscriber).collect();
+        let partition_count = |topic| view.partition_count(topic);
+        let targets = (self.assignor()).assign(&subscriptions, &subscribers, &partition_count);
         let changed = members.into_iter().zip(targets);
         changed
             .filter(|((_, member), target)| member.target != *target)
@@ -182,7 +185,7 @@ impl AssignedGroup {
         member.holding.next(&Surroundings {
             target: &member.target,
             assignment_epoch: self.assignment_epoch,
-            topics: &self.subscriptions.topics_of(&member.profile, view),
+            is_subscribed: &self.subscriptions.has_topic(&member.profile, view),
             owned: if is_shared { Some(&nothing) } else { owned },
             is_held: &|partition| !is_shared && self.holders.contains_key(partition),
         })

@@ -61,7 +61,7 @@ impl Scene {
         let instance = text(&rest, "instance");
         let (group, generation) = (&mut self.group, number(&rest, "gen"));
         match verb {
-            "join" => group.join(now, join(&rest), rest[0].to_owned(), &mut out),
+            "join" => group.join(now, join(&rest), 1_000, rest[0].to_owned(), &mut out),
             "sync" => group.sync(now, sync(&rest), rest[0].to_owned(), &mut out),
             "heartbeat" => lines.push(result(group.heartbeat(now, generation, id, instance))),
             "commit" => lines.push(result(group.check_commit(now, generation, id, instance))),
@@ -186,7 +186,9 @@ fn describe(reply: Reply) -> String {
             format!("{id} in gen={generation} {protocol} leader={leader}{skip}{members}")
         }
         Reply::Join(Err(JoinRefused { error, member_id })) => {
-            format!("{error:?} {member_id}").trim_end().to_owned()
+            format!("{} {member_id}", variant(error))
+                .trim_end()
+                .to_owned()
         }
         Reply::Sync(Ok(synced)) => {
             format!(
@@ -194,8 +196,13 @@ fn describe(reply: Reply) -> String {
                 std::str::from_utf8(&synced.assignment).unwrap()
             )
         }
-        Reply::Sync(Err(error)) => format!("{error:?}"),
+        Reply::Sync(Err(error)) => variant(error),
     }
+}
+
+/// The name of the error, without its values.
+fn variant(error: GroupError) -> String {
+    format!("{error:?}").split('(').next().unwrap().to_owned()
 }
 
 fn lines_of(transcript: &str) -> impl Iterator<Item = &str> {
@@ -267,19 +274,19 @@ fn commits_from_outside_need_an_empty_group() {
 }
 
 #[test]
-fn subscriptions_larger_than_a_record_are_refused() {
+fn subscriptions_and_assignments_above_the_setting_are_refused() {
     let config = Arc::new(GroupConfig {
-        group_size_max_bytes: 300,
+        group_size_max_bytes: Some(300),
         ..GroupConfig::default()
     });
     let mut scene = Scene::new();
     scene.group = ClassicGroup::new(config);
     let large = format!("join a new=A protocols=range:{}", "x".repeat(300));
-    assert_eq!(scene.run(&large), vec!["a: MetadataTooLarge"]);
+    assert_eq!(scene.run(&large), vec!["a: TooLarge"]);
     scene.run("join a new=A");
     scene.run("time 3");
     let large = format!("sync a id=A gen=1 give=A:{}", "x".repeat(301));
-    assert_eq!(scene.run(&large), vec!["a: MetadataTooLarge"]);
+    assert_eq!(scene.run(&large), vec!["a: TooLarge"]);
     assert_eq!(
         scene.run("sync a id=A gen=1 give=A:p0"),
         vec!["write gen=1 A:p0"]

@@ -9,6 +9,7 @@ use chronik_types::group_config::{self as names, OffsetReset};
 use chronik_types::resource_configs::{Configs, ResourceKind};
 
 use super::assigned::Kind;
+use super::limit::{Excess, Limit};
 
 settings! {
     /// The `consumer-groups` table of the broker's configuration.
@@ -23,9 +24,10 @@ settings! {
         /// Maximum number of members in one consumer group (`group.max.size`, `group.consumer.max.size`). Kafka's
         /// default sets no limit.
         members_max: usize = 10_000, at_least 1;
-        /// Maximum total size of the subscriptions, or of the assignments, of one classic group, in bytes. A group is
-        /// stored as one record, so this must stay below 500,000. Other groups may have this much per member.
-        group_size_max_bytes: usize = 448 * 1024, at_least 1;
+        /// Maximum total size of the subscriptions, or of the assignments, of one classic group, in bytes. Other groups
+        /// may have this much per member. Not set: only `max.message.bytes` of `__consumer_offsets` limits them, as in
+        /// Kafka.
+        group_size_max_bytes: Option<usize> = None, at_least 1;
         /// Maximum size of the metadata of one committed offset, in bytes (`offset.metadata.max.bytes`).
         offset_metadata_max_bytes: usize = 4_096;
         /// How long offsets are kept after their commit, unless a member subscribes to their topic. In an empty classic
@@ -164,11 +166,16 @@ impl GroupConfig {
         }
     }
 
-    pub fn members_max_of(&self, kind: Kind) -> usize {
+    pub(super) fn check_member_count(&self, kind: Kind, count: usize) -> Result<(), Excess> {
         match kind {
-            Kind::Consumer => self.members_max,
-            Kind::Share => self.share_members_max,
+            Kind::Consumer => Limit::Members.check(count, self.members_max),
+            Kind::Share => Limit::ShareMembers.check(count, self.share_members_max),
         }
+    }
+
+    pub(super) fn check_group_size(&self, size_bytes: usize) -> Result<(), Excess> {
+        let max_bytes = self.group_size_max_bytes.unwrap_or(usize::MAX);
+        Limit::GroupBytes.check(size_bytes, max_bytes)
     }
 
     pub fn timing(&self, image: &ClusterImage, group: &str, kind: Kind) -> Timing {

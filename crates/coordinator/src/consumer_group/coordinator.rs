@@ -1,9 +1,11 @@
 //! The coordinator of the groups in one partition of `__consumer_offsets`, as gateways call it.
 //!
-//! Invariant: a change is committed to the log before it is acknowledged.
+//! Invariant: a change is committed to the log before it is acknowledged. A refusal for a group's size is logged here.
 
 use std::sync::Arc;
 
+use chronik_proto::v1;
+use chronik_telemetry::log_limit::LogLimit;
 use tokio::sync::oneshot;
 
 use super::GroupError;
@@ -21,28 +23,61 @@ const PROTOCOLS_MAX: usize = 32;
 pub struct GroupCoordinator {
     pub(super) coordinator: Coordinator<GroupTable>,
     pub(super) config: Arc<GroupConfig>,
+    pub(super) warnings: Arc<LogLimit>,
 }
 
 impl GroupCoordinator {
-    /// Decides a request, and returns the answer once the log has all that it rests on.
-    pub async fn run<T>(
+    /// Decides a request about a group, and returns the answer once the log has all that it rests on.
+    pub async fn run<T: Send + 'static>(
         &self,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>) -> Result<T, GroupError>,
+        group: &str,
+        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        + Send
+        + 'static,
     ) -> Result<T, GroupError> {
-        self.coordinator.run(decide).await?
+        let id = group.to_owned();
+        let decided = self
+            .coordinator
+            .run(move |table, step| decide(table, step, &id));
+        decided
+            .await?
+            .inspect_err(|error| self.log_refusal(group, error))
     }
 
     /// Like `run`, where an old answer would do harm: another broker may coordinate the group without this one knowing.
-    pub async fn run_confirmed<T>(
+    pub async fn run_confirmed<T: Send + 'static>(
         &self,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>) -> Result<T, GroupError>,
+        group: &str,
+        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        + Send
+        + 'static,
     ) -> Result<T, GroupError> {
-        self.coordinator.run_confirmed(decide).await?
+        let id = group.to_owned();
+        let decided = self
+            .coordinator
+            .run_confirmed(move |table, step| decide(table, step, &id));
+        decided
+            .await?
+            .inspect_err(|error| self.log_refusal(group, error))
     }
 
     /// Reads the groups as they are now, for operators.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&GroupTable) -> T + Send + 'static,
+    ) -> Result<T, GroupError> {
+        Ok(self.coordinator.read(read).await?)
+    }
+
+    /// All groups with their positions. It blocks its thread, so a shard must not call it.
+    pub fn sample_blocking(&self) -> Result<Vec<v1::SampledGroup>, GroupError> {
+        Ok(self.coordinator.read_blocking(GroupTable::sample)?)
+    }
+
+    /// Reads the groups in place, for tests.
+    #[cfg(any(test, feature = "testing"))]
     pub fn peek<T>(&self, read: impl FnOnce(&GroupTable) -> T) -> Result<T, GroupError> {
-        Ok(self.coordinator.peek(read)?)
+        Ok(self.coordinator.read_blocking(read)?)
     }
 
     /// Waits until the group's rebalance has ended.
@@ -59,14 +94,15 @@ impl GroupCoordinator {
             return Err(JoinRefused::without_id(GroupError::InvalidSessionTimeout));
         }
         let (waiter, reply) = oneshot::channel();
-        let begun = self
-            .coordinator
-            .run(|table, step| table.join(step, group, request, waiter));
-        begun
-            .await
-            .map_err(|error| JoinRefused::without_id(error.into()))?;
+        let begun = self.run(group, |table, step, id| {
+            table.join(step, id, request, waiter);
+            Ok(())
+        });
+        begun.await.map_err(JoinRefused::without_id)?;
         match reply.await {
-            Ok(Reply::Join(outcome)) => outcome,
+            Ok(Reply::Join(outcome)) => {
+                outcome.inspect_err(|refused| self.log_refusal(group, &refused.error))
+            }
             Ok(Reply::Sync(_)) | Err(_) => Err(JoinRefused::without_id(GroupError::NotCoordinator)),
         }
     }
@@ -75,19 +111,24 @@ impl GroupCoordinator {
     pub async fn sync(&self, group: &str, request: Sync) -> Result<Synced, GroupError> {
         check_group_id(group)?;
         let (waiter, reply) = oneshot::channel();
-        self.coordinator
-            .run(|table, step| table.sync(step, group, request, waiter))
-            .await?;
+        let begun = self.run(group, |table, step, id| {
+            table.sync(step, id, request, waiter);
+            Ok(())
+        });
+        begun.await?;
         match reply.await {
-            Ok(Reply::Sync(outcome)) => outcome,
+            Ok(Reply::Sync(outcome)) => outcome.inspect_err(|error| self.log_refusal(group, error)),
             Ok(Reply::Join(_)) | Err(_) => Err(GroupError::NotCoordinator),
         }
     }
 
     pub async fn heartbeat(&self, group: &str, who: &CallerMembership) -> Result<(), GroupError> {
         check_group_id(group)?;
-        self.run(|table, step| table.heartbeat(step, group, who))
-            .await
+        let who = who.clone();
+        self.run(group, move |table, step, id| {
+            table.heartbeat(step, id, &who)
+        })
+        .await
     }
 
     pub async fn leave(
@@ -96,8 +137,11 @@ impl GroupCoordinator {
         members: &[(String, Option<String>)],
     ) -> Result<Outcomes, GroupError> {
         check_group_id(group)?;
-        self.run(|table, step| table.leave(step, group, members))
-            .await
+        let members = members.to_vec();
+        self.run(group, move |table, step, id| {
+            table.leave(step, id, &members)
+        })
+        .await
     }
 
     pub async fn commit(
@@ -108,8 +152,11 @@ impl GroupCoordinator {
         retention_ms: Option<i64>,
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
-        self.run(|table, step| table.commit(step, group, who, offsets, retention_ms))
-            .await
+        let who = who.clone();
+        self.run(group, move |table, step, id| {
+            table.commit(step, id, &who, offsets, retention_ms)
+        })
+        .await
     }
 
     /// Like `commit`, but the offsets take effect when the producer's transaction is committed.
@@ -121,11 +168,12 @@ impl GroupCoordinator {
         transaction: InTransaction,
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
+        let (id, who) = (group.to_owned(), who.clone());
         let decide =
-            |table: &GroupTable, now| table.commit_in_transaction(now, group, who, offsets);
-        self.coordinator
-            .run_in_transaction(transaction, decide)
-            .await??
+            move |table: &GroupTable, now| table.commit_in_transaction(now, &id, &who, offsets);
+        let written = self.coordinator.run_in_transaction(transaction, decide);
+        let written = written.await.map_err(GroupError::from);
+        written.inspect_err(|error| self.log_refusal(group, error))??
     }
 
     /// With `require_stable`, the offsets are certainly up to date. A consumer that starts at an old offset would
@@ -137,17 +185,18 @@ impl GroupCoordinator {
         topics: Option<&[(String, Vec<i32>)]>,
         require_stable: bool,
     ) -> Result<Vec<FetchedOffset>, GroupError> {
-        let fetch =
-            |table: &mut GroupTable, _: &mut Step<'_>| table.fetch_offsets(group, who, topics);
+        let (who, topics) = (who.clone(), topics.map(<[_]>::to_vec));
+        let fetch = move |table: &mut GroupTable, _: &mut Step<'_>, id: &str| {
+            table.fetch_offsets(id, &who, topics.as_deref())
+        };
         match require_stable {
-            true => self.run_confirmed(fetch).await,
-            false => self.run(fetch).await,
+            true => self.run_confirmed(group, fetch).await,
+            false => self.run(group, fetch).await,
         }
     }
 
     pub async fn delete_group(&self, group: &str) -> Result<(), GroupError> {
-        self.run(|table, step| table.delete_group(step, group))
-            .await
+        self.run(group, GroupTable::delete_group).await
     }
 
     pub async fn delete_offsets(
@@ -155,8 +204,18 @@ impl GroupCoordinator {
         group: &str,
         topics: &[(String, Vec<i32>)],
     ) -> Result<Outcomes, GroupError> {
-        self.run(|table, step| table.delete_offsets(step, group, topics))
-            .await
+        let topics = topics.to_vec();
+        self.run(group, move |table, step, id| {
+            table.delete_offsets(step, id, &topics)
+        })
+        .await
+    }
+
+    /// Most responses of the classic protocol have only an error code, so operators find the cause here.
+    fn log_refusal(&self, group: &str, error: &GroupError) {
+        if error.is_excess() && self.warnings.is_due() {
+            tracing::warn!(consumer_group = group, %error, "group coordinator refused a request at a limit");
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use super::config::GroupConfig;
 use super::table::GroupTable;
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
-use crate::runtime::{Clock, Coordinator, CoordinatorOptions};
+use crate::runtime::{Clock, Coordinator, CoordinatorOptions, Resources};
 
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct ConsumerGroups {
@@ -28,12 +28,16 @@ pub struct ConsumerGroups {
 
 impl ConsumerGroups {
     /// No coordinator runs before the first `refresh`.
-    pub fn new(config: GroupConfig, stop: CancellationToken) -> ConsumerGroups {
+    pub fn new(
+        config: GroupConfig,
+        resources: Resources,
+        stop: CancellationToken,
+    ) -> ConsumerGroups {
         ConsumerGroups {
             config: Arc::new(config),
             clock: Clock::start(),
             view: Arc::default(),
-            hosted: Hosted::new(CONSUMER_OFFSETS, stop),
+            hosted: Hosted::new(CONSUMER_OFFSETS, resources, stop),
         }
     }
 
@@ -72,16 +76,21 @@ impl ConsumerGroups {
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
             clock: self.clock,
+            resources: self.hosted.resources.clone(),
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };
         let (config, view) = (self.config.clone(), self.view.clone());
         let new = move || GroupTable::new(config.clone(), view.clone());
-        self.hosted
-            .start(partition, |tasks, stop| GroupCoordinator {
-                coordinator: Coordinator::start(options, log, new, tasks, stop),
+        self.hosted.start(partition, |stop| {
+            let (coordinator, task) = Coordinator::with_task(options, log, new, stop);
+            let coordinator = GroupCoordinator {
+                coordinator,
                 config: self.config.clone(),
-            });
+                warnings: Arc::default(),
+            };
+            (coordinator, task)
+        });
     }
 
     /// Stops all coordinators, and waits for their tasks.

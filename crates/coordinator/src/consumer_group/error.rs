@@ -1,5 +1,6 @@
 //! Why a group's coordinator rejects a request. The RPC layer maps this to the wire's errors.
 
+use super::limit::{Excess, Limit};
 use crate::runtime::{CoordinatorError, TransactionRefusal};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -12,6 +13,8 @@ pub enum GroupError {
     TimedOut,
     #[error("the metadata is too large")]
     MetadataTooLarge,
+    #[error("the request is too large: {0}")]
+    TooLarge(Excess),
     #[error("{0}")]
     InvalidRequest(&'static str),
     #[error("the group id is not valid")]
@@ -21,8 +24,10 @@ pub enum GroupError {
     /// The group is of another type than the request is for, and cannot be converted.
     #[error("{0}")]
     WrongType(&'static str),
-    #[error("the group is full")]
-    GroupFull,
+    #[error("the group is classic, and too large to upgrade: {0}")]
+    TooLargeToUpgrade(Excess),
+    #[error("the group is full: {0}")]
+    GroupFull(Excess),
     #[error("the group has members")]
     NonEmptyGroup,
     #[error("members of the group subscribe to the topic")]
@@ -61,13 +66,28 @@ pub enum GroupError {
     Transaction(#[from] TransactionRefusal),
 }
 
+impl GroupError {
+    /// Whether a higher limit would have let the request pass.
+    pub fn is_excess(&self) -> bool {
+        use GroupError::{GroupFull, TooLarge, TooLargeToUpgrade};
+        matches!(self, TooLarge(_) | TooLargeToUpgrade(_) | GroupFull(_))
+    }
+}
+
 impl From<CoordinatorError> for GroupError {
     fn from(error: CoordinatorError) -> GroupError {
         match error {
             CoordinatorError::NotCoordinator => GroupError::NotCoordinator,
             CoordinatorError::Loading => GroupError::Loading,
             CoordinatorError::Unavailable | CoordinatorError::Unknown => GroupError::TimedOut,
-            CoordinatorError::TooLarge => GroupError::MetadataTooLarge,
+            CoordinatorError::TooLarge {
+                size_bytes,
+                max_bytes,
+            } => GroupError::TooLarge(Excess {
+                limit: Limit::BatchBytes,
+                size: size_bytes,
+                max: max_bytes,
+            }),
         }
     }
 }

@@ -8,6 +8,7 @@
 
 pub mod config;
 mod error;
+mod limit;
 
 mod cluster_view;
 pub(crate) mod consumer_protocol;
@@ -33,3 +34,4 @@ pub use config::GroupConfig;
 pub use coordinator::GroupCoordinator;
 pub use coordinators::ConsumerGroups;
 pub use error::GroupError;
+pub use limit::{Excess, Limit};

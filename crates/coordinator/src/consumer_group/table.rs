@@ -268,6 +268,8 @@ impl StateMachine for GroupTable {
     }
 
     fn loaded(&mut self, now: Now) {
+        // The log may have held far more groups than are left.
+        self.groups.shrink_to_fit();
         self.next_expiry_check = now.moment + self.config.offsets_retention_check_interval();
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.start_sessions(now, &id);

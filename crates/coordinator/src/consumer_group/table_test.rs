@@ -7,6 +7,7 @@ mod conversion_test;
 mod removal_test;
 mod share_test;
 mod simulation_test;
+mod size_test;
 
 use std::collections::HashSet;
 use std::sync::Arc;

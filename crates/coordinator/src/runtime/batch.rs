@@ -84,6 +84,20 @@ pub fn encode_from(
     encoded.expect("a write is bounded far below 2 GiB")
 }
 
+/// The exact size of what `encode_from` returns.
+pub fn encoded_size_bytes(records: &[Record]) -> usize {
+    /// The attributes, the timestamp's delta and the number of headers.
+    const FIXED_BYTES: usize = 3;
+    // A varint has a sign, and seven bits in each byte.
+    let varint = |number: usize| (number << 1 | 1).ilog2() as usize / 7 + 1;
+    let sized = |length| varint(length) + length;
+    let record = |(delta, Record { key, value }): (usize, &Record)| {
+        let value = sized(value.as_ref().map_or(0, Bytes::len));
+        sized(FIXED_BYTES + varint(delta) + sized(key.len()) + value)
+    };
+    HEADER_SIZE + records.iter().enumerate().map(record).sum::<usize>()
+}
+
 /// Decodes the batch at the front of `bytes`: its header, and its records with their offsets. Values share the batch's
 /// memory. A control batch has no records for the coordinator.
 pub fn decode(bytes: &Bytes) -> Result<(BatchHeader, Vec<(Offset, Record)>), UnreadableBatch> {
@@ -177,6 +191,7 @@ mod tests {
         fn batches_round_trip(written in records(), timestamp in 0i64..i64::MAX) {
             let (header, read) = decode(&encode(&written, timestamp)).unwrap();
             prop_assert_eq!(header.max_timestamp, timestamp);
+            prop_assert_eq!(header.size_bytes(), encoded_size_bytes(&written));
             prop_assert_eq!(header.verify_from_producer(), Ok(()));
             let expected: Vec<_> =
                 written.into_iter().enumerate().map(|(at, r)| (Offset(at as i64), r)).collect();

@@ -1,23 +1,25 @@
-//! The public handle of a coordinator. Its task (`task`) loads the state, appends the records and runs the timers.
+//! The public handle of a coordinator. Requests are queued for its task (`task`), which alone changes the state.
 //!
 //! Invariant: an answer is sent only after the records it depends on are committed. With `ask` and `run_confirmed`, one
 //! that writes nothing also waits for a majority to confirm that this replica leads.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, oneshot, watch};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use super::clock::{Clock, Moment, Now};
+use super::clock::{Clock, Now};
 use super::log::{AppendError, CoordinatorLog};
+use super::resources::Resources;
 use super::state_machine::{Decision, StateMachine};
-use super::step::Step;
+use super::step::{Environment, Step};
 use super::task::Task;
 use super::writes::{InTransaction, TransactionRefusal, Writes, Written};
 
@@ -30,15 +32,16 @@ pub enum CoordinatorError {
     Loading,
     #[error("the log accepts no records at the moment")]
     Unavailable,
-    #[error("the records do not fit into a record batch")]
-    TooLarge,
+    #[error("the records need {size_bytes} bytes, and at most {max_bytes} fit into a record batch")]
+    TooLarge { size_bytes: usize, max_bytes: usize },
     #[error("the outcome is unknown")]
     Unknown,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct CoordinatorOptions {
     pub clock: Clock,
+    pub resources: Resources,
     /// After this time, a request is answered with an error.
     pub write_timeout: Duration,
     /// Maximum size of the records that wait for the log. Above it, requests wait.
@@ -78,28 +81,22 @@ impl<M> Clone for Coordinator<M> {
 /// State shared by callers and the task.
 pub(super) struct Shared<M> {
     pub options: CoordinatorOptions,
-    phase: Mutex<Phase<M>>,
-    /// Notified when a request has left work for the task.
+    /// The queue of the task, or why there is none.
+    pub requests: Mutex<Result<mpsc::Sender<Request<M>>, CoordinatorError>>,
+    /// Locked for as long as a step takes, so never by a shard.
+    pub leading: Mutex<Option<Leading<M>>>,
+    /// Notified when a deadline may have changed outside of a step.
     pub wake: Notify,
     pub progress: watch::Sender<Progress>,
-    /// Asks the log whether it takes records.
-    pub is_writable: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-pub(super) enum Phase<M> {
-    /// This broker does not lead the partition.
-    Following,
-    Loading,
-    Leading(Leading<M>),
-}
+pub(super) type Request<M> = Box<dyn FnOnce(&mut Leading<M>, &dyn Environment) + Send>;
 
 pub(super) struct Leading<M> {
     pub machine: M,
     pub writes: Writes,
     /// Answers that wait until a majority has confirmed the leadership.
     pub unconfirmed: Vec<oneshot::Sender<()>>,
-    /// When the task runs the timers, unless it is woken.
-    pub sleeps_until: Moment,
 }
 
 /// An answer that waits for the log.
@@ -120,37 +117,33 @@ enum Certainty {
 }
 
 impl<M: StateMachine> Coordinator<M> {
-    /// Starts the coordinator's task over `log`. `new` creates the state of an empty log.
-    pub fn start<L: CoordinatorLog>(
+    /// A coordinator over `log`, and its task for `Resources::spawn`. `new` creates the state of an empty log.
+    pub fn with_task<L: CoordinatorLog>(
         options: CoordinatorOptions,
         log: L,
         new: impl Fn() -> M + Send + Sync + 'static,
-        tasks: &TaskTracker,
         stop: CancellationToken,
-    ) -> Coordinator<M> {
-        let log = Arc::new(log);
-        let asked = log.clone();
+    ) -> (Coordinator<M>, impl Future<Output = ()> + Send + 'static) {
         let shared = Arc::new(Shared {
             options,
-            phase: Mutex::new(Phase::Following),
+            requests: Mutex::new(Err(CoordinatorError::NotCoordinator)),
+            leading: Mutex::new(None),
             wake: Notify::new(),
             progress: watch::Sender::new(Progress::default()),
-            is_writable: Box::new(move || asked.is_writable()),
         });
         let task = Task {
             shared: shared.clone(),
-            log,
+            log: Arc::new(log),
             new,
             stop,
         };
-        tasks.spawn(task.run());
-        Coordinator { shared }
+        (Coordinator { shared }, task.run())
     }
 
     /// Like `run_confirmed`, for a request that is decided by a function of the state and the time.
-    pub async fn ask<A>(
+    pub async fn ask<A: Send + 'static>(
         &self,
-        decide: impl FnOnce(&M, i64) -> Decision<A>,
+        decide: impl FnOnce(&M, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         let step = |machine: &mut M, step: &mut Step<'_>| {
             let Decision { records, answer } = decide(machine, step.now.wall_ms);
@@ -161,29 +154,29 @@ impl<M: StateMachine> Coordinator<M> {
 
     /// Runs a step. Returns its answer once everything that it says is committed. A leader that was replaced unnoticed
     /// may still give answers that write nothing.
-    pub async fn run<A>(
+    pub async fn run<A: Send + 'static>(
         &self,
-        step: impl FnOnce(&mut M, &mut Step<'_>) -> A,
+        step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         self.run_with(Certainty::Committed, step).await
     }
 
     /// Like `run`, but the answer is certainly that of the current leader.
-    pub async fn run_confirmed<A>(
+    pub async fn run_confirmed<A: Send + 'static>(
         &self,
-        step: impl FnOnce(&mut M, &mut Step<'_>) -> A,
+        step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         self.run_with(Certainty::Confirmed, step).await
     }
 
     /// Writes records as part of a producer's transaction. The partition may refuse them.
-    pub async fn run_in_transaction<A>(
+    pub async fn run_in_transaction<A: Send + 'static>(
         &self,
         transaction: InTransaction,
-        decide: impl FnOnce(&M, Now) -> Decision<A>,
+        decide: impl FnOnce(&M, Now) -> Decision<A> + Send + 'static,
     ) -> Result<Result<A, TransactionRefusal>, CoordinatorError> {
         let (refused, mut refusal) = oneshot::channel();
-        let step = |machine: &mut M, step: &mut Step<'_>| {
+        let step = move |machine: &mut M, step: &mut Step<'_>| {
             let Decision { records, answer } = decide(machine, step.now);
             step.write_in_transaction(machine, records, transaction, refused)
                 .map(|()| answer)
@@ -197,9 +190,26 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     /// Reads the state as it is now, which may be ahead of the log, or out of date if another broker has taken over.
-    pub fn peek<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, CoordinatorError> {
-        let mut phase = self.shared.lock();
-        Ok(read(&phase.leading()?.machine))
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&M) -> T + Send + 'static,
+    ) -> Result<T, CoordinatorError> {
+        self.call(self.deadline(), |leading, _| read(&leading.machine))
+            .await
+    }
+
+    /// Like `read`, on the caller's thread. It blocks while a step runs, so a shard must not call it.
+    pub fn read_blocking<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, CoordinatorError> {
+        self.check_leading()?;
+        let leading = self.shared.leading.lock();
+        let leading = leading.as_ref().ok_or(CoordinatorError::Loading)?;
+        Ok(read(&leading.machine))
+    }
+
+    /// Whether the coordinator serves requests.
+    pub fn check_leading(&self) -> Result<(), CoordinatorError> {
+        let requests = self.shared.requests.lock();
+        requests.as_ref().map(|_| ()).map_err(|error| *error)
     }
 
     /// Makes the coordinator look at its deadlines, which depend on something outside of it.
@@ -212,62 +222,70 @@ impl<M: StateMachine> Coordinator<M> {
         self.shared.progress.subscribe()
     }
 
-    async fn run_with<A>(
+    async fn run_with<A: Send + 'static>(
         &self,
         certainty: Certainty,
-        step: impl FnOnce(&mut M, &mut Step<'_>) -> A,
+        step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        let deadline = Instant::now() + self.shared.options.write_timeout;
-        let room = timeout_at(deadline, self.wait_for_room()).await;
-        room.unwrap_or(Err(CoordinatorError::Unavailable))?;
-        let decided = {
-            let mut phase = self.shared.lock();
-            let leading = phase.leading()?;
-            let (now, from) = (self.shared.now(), leading.writes.next());
-            let mut running = Step::new(now, &mut leading.writes, &self.shared.is_writable);
+        let deadline = self.deadline();
+        let decided = self.call(deadline, move |leading, environment| {
+            let from = leading.writes.next();
+            let mut running = Step::new(&mut leading.writes, environment);
             let answer = step(&mut leading.machine, &mut running);
-            self.park(leading, from, certainty, answer)
-        };
-        decided.released(deadline).await
+            leading.park(from, certainty, answer)
+        });
+        decided.await?.released(deadline).await
     }
 
-    async fn wait_for_room(&self) -> Result<(), CoordinatorError> {
-        let mut progress = self.progress();
-        loop {
-            // Before the check, so that no change is missed.
-            progress.borrow_and_update();
-            let waiting_bytes = self.shared.lock().leading()?.writes.waiting_bytes();
-            if waiting_bytes <= self.shared.options.waiting_max_bytes {
-                return Ok(());
-            }
-            let changed = progress.changed().await;
-            changed.map_err(|_| CoordinatorError::NotCoordinator)?;
-        }
-    }
-
-    /// Makes an answer wait for the log. The records from `from` on are its own.
-    fn park<A>(
+    /// Has the task run `work`, unless its turn comes after the deadline. It also runs if this future is dropped.
+    async fn call<T: Send + 'static>(
         &self,
-        leading: &mut Leading<M>,
-        from: Offset,
-        certainty: Certainty,
-        answer: A,
-    ) -> Decided<A> {
-        let has_records = leading.writes.next() > from;
+        deadline: Instant,
+        work: impl FnOnce(&mut Leading<M>, &dyn Environment) -> T + Send + 'static,
+    ) -> Result<T, CoordinatorError> {
+        let requests = self.shared.requests.lock().clone()?;
+        let (finish, finished) = oneshot::channel();
+        // Set by the task to begin the work, or here to prevent that, whichever comes first.
+        let is_claimed = Arc::new(AtomicBool::new(false));
+        let claim = is_claimed.clone();
+        let request: Request<M> = Box::new(move |leading, environment| {
+            if Instant::now() < deadline && !claim.swap(true, Ordering::SeqCst) {
+                // Sending fails if the caller has stopped waiting.
+                let _ = finish.send(work(leading, environment));
+            }
+        });
+        let outcome = async {
+            // While the queue has room, requests are decided in the order of their first polls.
+            unconstrained(requests.send(request)).await.ok()?;
+            finished.await.ok()
+        };
+        if let Ok(Some(outcome)) = timeout_at(deadline, outcome).await {
+            return Ok(outcome);
+        }
+        if is_claimed.swap(true, Ordering::SeqCst) {
+            return Err(CoordinatorError::Unknown);
+        }
+        self.check_leading().and(Err(CoordinatorError::Unavailable))
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.shared.options.write_timeout
+    }
+}
+
+impl<M> Leading<M> {
+    /// Makes an answer wait for the log. The records from `from` on are its own.
+    fn park<A>(&mut self, from: Offset, certainty: Certainty, answer: A) -> Decided<A> {
+        let has_records = self.writes.next() > from;
         let (release, written) = oneshot::channel();
         // Sending fails if the caller has stopped waiting.
         let release = move |written| _ = release.send(written);
-        leading.writes.wait(from, Box::new(release));
+        self.writes.wait(from, Box::new(release));
         let confirmed = (!has_records && certainty == Certainty::Confirmed).then(|| {
             let (confirm, confirmed) = oneshot::channel();
-            leading.unconfirmed.push(confirm);
+            self.unconfirmed.push(confirm);
             confirmed
         });
-        // Most heartbeats leave nothing to do.
-        let due = leading.machine.next_deadline(self.shared.now());
-        if has_records || confirmed.is_some() || due.is_some_and(|due| due < leading.sleeps_until) {
-            self.wake();
-        }
         Decided {
             answer,
             has_records,
@@ -293,25 +311,5 @@ impl<A> Decided<A> {
         };
         timeout_at(deadline, holds).await.unwrap_or(Err(unknown))?;
         Ok(self.answer)
-    }
-}
-
-impl<M> Shared<M> {
-    pub fn lock(&self) -> MutexGuard<'_, Phase<M>> {
-        self.phase.lock()
-    }
-
-    pub fn now(&self) -> Now {
-        self.options.clock.now()
-    }
-}
-
-impl<M> Phase<M> {
-    pub fn leading(&mut self) -> Result<&mut Leading<M>, CoordinatorError> {
-        match self {
-            Phase::Following => Err(CoordinatorError::NotCoordinator),
-            Phase::Loading => Err(CoordinatorError::Loading),
-            Phase::Leading(leading) => Ok(leading),
-        }
     }
 }

@@ -11,10 +11,11 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Record};
 use super::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Moment, Now, StateMachine,
-    Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Moment, Now, Resources,
+    StateMachine, Step,
 };
 use crate::testing::memory_log::{Fault, MemoryLog};
+use crate::testing::resources;
 use crate::testing::wait::{until, within};
 
 /// A negative number is removed as soon as it is seen.
@@ -55,17 +56,18 @@ impl StateMachine for Numbers {
 }
 
 /// Adds to a number. The answer is the sum.
-fn add(name: &str, count: i64) -> impl FnOnce(&Numbers, i64) -> Decision<i64> {
+fn add(name: &str, count: i64) -> impl FnOnce(&Numbers, i64) -> Decision<i64> + use<> {
+    let name = name.to_owned();
     move |numbers, _| {
-        let sum = numbers.0.get(name).unwrap_or(&0) + count;
+        let sum = numbers.0.get(&name).unwrap_or(&0) + count;
         Decision {
-            records: vec![record(name, Some(sum))],
+            records: vec![record(&name, Some(sum))],
             answer: sum,
         }
     }
 }
 
-fn get(name: &str) -> impl FnOnce(&Numbers, i64) -> Decision<Option<i64>> {
+fn get(name: &'static str) -> impl FnOnce(&Numbers, i64) -> Decision<Option<i64>> {
     move |numbers, _| Decision::answer(numbers.0.get(name).copied())
 }
 
@@ -78,14 +80,20 @@ struct Broker {
 
 impl Broker {
     fn start(log: MemoryLog, write_timeout: Duration) -> Broker {
+        Broker::start_with(log, write_timeout, &resources())
+    }
+
+    fn start_with(log: MemoryLog, write_timeout: Duration, resources: &Resources) -> Broker {
         let options = CoordinatorOptions {
             clock: Clock::start(),
+            resources: resources.clone(),
             write_timeout,
             waiting_max_bytes: 1_000,
         };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let new = Numbers::default;
-        let coordinator = Coordinator::start(options, log.clone(), new, &tasks, stop.clone());
+        let (coordinator, task) = Coordinator::with_task(options, log.clone(), new, stop.clone());
+        resources.spawn(&tasks, task);
         Broker {
             coordinator,
             log,
@@ -109,15 +117,15 @@ impl Broker {
         .await;
     }
 
-    async fn ask<A>(
+    async fn ask<A: Send + 'static>(
         &self,
-        decide: impl FnOnce(&Numbers, i64) -> Decision<A>,
+        decide: impl FnOnce(&Numbers, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         within(self.coordinator.ask(decide)).await
     }
 
     fn state(&self) -> Numbers {
-        self.coordinator.peek(Numbers::clone).unwrap()
+        self.coordinator.read_blocking(Numbers::clone).unwrap()
     }
 
     /// Starts a request and waits until it has changed the state.
@@ -175,7 +183,7 @@ async fn what_the_log_refuses_has_not_happened() {
     let unavailable = Err(CoordinatorError::Unavailable);
     assert_eq!(broker.ask(add("a", 1)).await, unavailable);
     until("the state is loaded again", || {
-        broker.coordinator.peek(|_| ()).is_ok()
+        broker.coordinator.read_blocking(|_| ()).is_ok()
     })
     .await;
     assert_eq!(broker.ask(get("a")).await, Ok(Some(1)));
@@ -233,7 +241,7 @@ async fn records_of_another_writer_are_loaded() {
         .log
         .push(batch::encode(&[record("a", Some(7))], 0), 1);
     until("the state is loaded again", || {
-        let state = broker.coordinator.peek(Numbers::clone);
+        let state = broker.coordinator.read_blocking(Numbers::clone);
         state.is_ok_and(|numbers| numbers.0.get("a") == Some(&7))
     })
     .await;

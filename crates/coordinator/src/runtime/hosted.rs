@@ -12,6 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::log::CoordinatorLog;
+use super::resources::Resources;
 
 /// The replicas that run on this broker. A replica that was opened again is another `Arc`, and gets a new coordinator.
 pub trait LocalReplicas {
@@ -27,6 +28,7 @@ pub trait LocalReplicas {
 pub struct Hosted<C> {
     topic: &'static str,
     partitions: Mutex<Partitions<C>>,
+    pub resources: Resources,
     pub tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -38,13 +40,14 @@ struct Partitions<C> {
 }
 
 impl<C: Clone> Hosted<C> {
-    pub fn new(topic: &'static str, stop: CancellationToken) -> Hosted<C> {
+    pub fn new(topic: &'static str, resources: Resources, stop: CancellationToken) -> Hosted<C> {
         Hosted {
             topic,
             partitions: Mutex::new(Partitions {
                 running: HashMap::new(),
                 seen: HashMap::new(),
             }),
+            resources,
             tasks: TaskTracker::new(),
             stop,
         }
@@ -85,14 +88,16 @@ impl<C: Clone> Hosted<C> {
         new
     }
 
-    /// Starts a partition's coordinator, and stops the previous one. Its tasks have to end with the token.
-    pub fn start(
+    /// Starts a partition's coordinator, and stops the previous one. Its task has to end with the token.
+    pub fn start<T: Future<Output = ()> + Send + 'static>(
         &self,
         partition: RaftGroupId,
-        start: impl FnOnce(&TaskTracker, CancellationToken) -> C,
+        with_task: impl FnOnce(CancellationToken) -> (C, T),
     ) {
         let stop = self.stop.child_token();
-        let running = (start(&self.tasks, stop.clone()), stop.drop_guard());
+        let (coordinator, task) = with_task(stop.clone());
+        self.resources.spawn(&self.tasks, task);
+        let running = (coordinator, stop.drop_guard());
         self.lock().running.insert(partition, running);
     }
 

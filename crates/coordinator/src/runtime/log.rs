@@ -65,6 +65,9 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// Whether there is room on the disk and enough replicas are in sync for an append, as far as this replica knows.
     fn is_writable(&self) -> bool;
 
+    /// The size of the largest batch that `append` takes: the topic's `max.message.bytes`.
+    fn batch_max_bytes(&self) -> usize;
+
     /// Committed batches from `from` on, whole and in order; the first may begin below `from`. Empty only if there are
     /// none up to the high watermark: compaction may have removed the last ones.
     fn read_committed(

@@ -20,6 +20,8 @@ pub(crate) mod batch;
 pub mod log;
 pub(crate) mod reader;
 
+mod load;
+mod resources;
 mod writes;
 
 mod coordinator;
@@ -31,12 +33,15 @@ pub(crate) mod hosted;
 
 #[cfg(test)]
 mod coordinator_test;
+#[cfg(test)]
+mod resources_test;
 
 pub(crate) use clock::{Clock, ClockSteps, Moment, Now};
 pub use coordinator::CoordinatorError;
 pub(crate) use coordinator::{Coordinator, CoordinatorOptions};
 pub use fields::STRING_MAX_BYTES;
 pub use hosted::LocalReplicas;
+pub use resources::Resources;
 pub(crate) use state_machine::{Decision, Pending, StateMachine};
 pub use step::Step;
 #[cfg(test)]

@@ -3,28 +3,43 @@
 //! Invariant: batches are passed on one by one, in order and without gaps, or the read fails. A wrong checksum also
 //! fails the read.
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use chronik_service::memory::Pool;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, batches};
+use tokio::task::yield_now;
 
 use super::batch::{self, Record, UnreadableBatch};
 use super::log::{CoordinatorLog, ReadError};
 
 /// Bytes requested from the log at a time.
-const CHUNK_MAX_BYTES: usize = 4 * 1024 * 1024;
+const CHUNK_MAX_BYTES: usize = 1024 * 1024;
 
-/// Passes the committed batches in `from..until` to `apply`, which returns the offset after its batch. Returns the
-/// offset up to which the log was read, which is `until` or above.
+/// Passes the committed batches at `offsets` to `apply`, which returns the offset after its batch. Returns the offset
+/// up to which the log was read, which is their end or above. Each read waits for room in `memory`.
 pub async fn for_each_batch<L: CoordinatorLog>(
     log: &L,
-    from: Offset,
-    until: Offset,
+    offsets: Range<Offset>,
+    memory: Option<&Pool>,
     mut apply: impl FnMut(&Bytes) -> Result<Offset, UnreadableBatch> + Send,
 ) -> Result<Offset, ReadError> {
-    let mut next = from;
+    let (mut next, until) = (offsets.start, offsets.end);
     while next < until {
         let before = next;
+        if before > offsets.start {
+            // A read from memory does not wait, and would keep the thread until the end of the log.
+            yield_now().await;
+        }
+        let mut held = match memory {
+            Some(pool) => Some(pool.take(CHUNK_MAX_BYTES).await),
+            None => None,
+        };
         let pieces = log.read_committed(next, CHUNK_MAX_BYTES).await?;
+        if let Some(held) = &mut held {
+            held.resize(pieces.iter().map(Bytes::len).sum());
+        }
         if pieces.is_empty() {
             // Compaction has removed all records from here on: they were tombstones.
             return Ok(until);

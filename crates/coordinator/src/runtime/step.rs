@@ -6,30 +6,48 @@
 use chronik_types::offset::Offset;
 use tokio::sync::oneshot;
 
-use super::batch::Record;
+use super::batch::{Record, encoded_size_bytes};
 use super::clock::Now;
 use super::coordinator::CoordinatorError;
 use super::log::AppendError;
 use super::state_machine::{Pending, StateMachine};
-use super::writes::{BATCH_MAX_BYTES, InTransaction, Transactional, Writes, Written};
+use super::writes::{InTransaction, Transactional, Writes, Written, round_max_bytes};
+
+/// The clock and the log, as far as a step may ask them. Neither does I/O for that.
+pub(super) trait Environment {
+    fn now(&self) -> Now;
+    fn is_writable(&self) -> bool;
+    fn batch_max_bytes(&self) -> usize;
+}
 
 /// Lives while the coordinator is locked.
 pub struct Step<'a> {
+    /// When the step began.
     pub now: Now,
     writes: &'a mut Writes,
-    is_writable: &'a dyn Fn() -> bool,
+    environment: &'a dyn Environment,
     /// The offset of the step's first record, if it writes one.
     from: Offset,
 }
 
 impl<'a> Step<'a> {
-    pub(super) fn new(now: Now, writes: &'a mut Writes, is_writable: &'a dyn Fn() -> bool) -> Self {
+    pub(super) fn new(writes: &'a mut Writes, environment: &'a dyn Environment) -> Self {
         Step {
-            now,
+            now: environment.now(),
             from: writes.next(),
             writes,
-            is_writable,
+            environment,
         }
+    }
+
+    /// The time after the work that the step has done so far.
+    pub fn current_time(&self) -> Now {
+        self.environment.now()
+    }
+
+    /// The limit for the records of one `write`.
+    pub fn batch_max_bytes(&self) -> usize {
+        self.environment.batch_max_bytes()
     }
 
     /// Changes the state by records, which reach the log together or not at all.
@@ -43,9 +61,10 @@ impl<'a> Step<'a> {
     pub fn write_each(&mut self, machine: &mut impl StateMachine, records: Vec<Record>) -> Written {
         let largest = records.iter().max_by_key(|record| record.size_bytes_max());
         self.check(largest.map_or(&[], std::slice::from_ref))?;
+        let max_bytes = round_max_bytes(self.batch_max_bytes());
         let (mut together, mut size_bytes) = (Vec::new(), 0);
         for record in records {
-            if size_bytes + record.size_bytes_max() > BATCH_MAX_BYTES {
+            if size_bytes + record.size_bytes_max() > max_bytes {
                 self.apply(machine, std::mem::take(&mut together));
                 size_bytes = 0;
             }
@@ -104,10 +123,17 @@ impl<'a> Step<'a> {
 
     /// Whether `write` would succeed.
     pub fn check(&self, records: &[Record]) -> Written {
-        if !Writes::fits(records) {
-            return Err(CoordinatorError::TooLarge);
+        if records.is_empty() {
+            return Ok(());
         }
-        match records.is_empty() || (self.is_writable)() {
+        let (size_bytes, max_bytes) = (encoded_size_bytes(records), self.batch_max_bytes());
+        if size_bytes > max_bytes {
+            return Err(CoordinatorError::TooLarge {
+                size_bytes,
+                max_bytes,
+            });
+        }
+        match self.environment.is_writable() {
             true => Ok(()),
             false => Err(CoordinatorError::Unavailable),
         }
@@ -130,15 +156,39 @@ pub struct Transcript {
     pub now: Now,
     pub records: Vec<Record>,
     pub is_full: bool,
+    /// None: the default of `max.message.bytes`.
+    pub batch_max_bytes: Option<usize>,
+    /// How long after its start a step finds the clock.
+    pub step_time: std::time::Duration,
+}
+
+#[cfg(test)]
+impl Environment for Transcript {
+    fn now(&self) -> Now {
+        Now {
+            moment: self.now.moment + self.step_time,
+            wall_ms: self.now.wall_ms + self.step_time.as_millis() as i64,
+        }
+    }
+
+    fn is_writable(&self) -> bool {
+        !self.is_full
+    }
+
+    fn batch_max_bytes(&self) -> usize {
+        (self.batch_max_bytes).unwrap_or(crate::testing::memory_log::BATCH_MAX_BYTES)
+    }
 }
 
 #[cfg(test)]
 impl Transcript {
     pub fn step<A>(&mut self, run: impl FnOnce(&mut Step<'_>) -> A) -> A {
         let mut writes = Writes::new(Offset(self.records.len() as i64));
-        let is_writable = || !self.is_full;
-        let answer = run(&mut Step::new(self.now, &mut writes, &is_writable));
-        while let Some(round) = writes.take() {
+        let mut step = Step::new(&mut writes, self);
+        step.now = self.now;
+        let answer = run(&mut step);
+        self.now = Environment::now(self);
+        while let Some(round) = writes.take(self.batch_max_bytes()) {
             self.records
                 .extend(round.into_iter().flat_map(|batch| batch.records));
             writes.appended(super::writes::Outcome::Committed);

@@ -1,5 +1,5 @@
-//! The task of a coordinator: loads the state when the replica leads, appends batches, runs the timers, and applies
-//! the transaction markers that other coordinators write into its partition.
+//! The task of a coordinator: loads the state when the replica leads, runs requests and timers, appends batches, and
+//! applies the transaction markers that other coordinators write into its partition. It runs on `Resources`.
 //!
 //! Invariant: the state is dropped whenever it may differ from the log: leadership ends, the log refuses a batch that
 //! is not of a transaction, or another writer appends anything but markers. One round is appended at a time.
@@ -16,23 +16,30 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
-use tokio::sync::watch;
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::batch::{self, UnreadableBatch};
-use super::clock::Moment;
-use super::coordinator::{CoordinatorError, Lead, Leading, Phase, Shared};
-use super::log::{AppendError, CoordinatorLog, ReadError, led_epoch};
-use super::reader::{for_each_batch, records_of};
-use super::state_machine::{Pending, StateMachine};
-use super::step::Step;
+use super::batch;
+use super::clock::Now;
+use super::coordinator::{CoordinatorError, Lead, Leading, Request, Shared};
+use super::load::load;
+use super::log::{AppendError, CoordinatorLog, led_epoch};
+use super::reader::for_each_batch;
+use super::state_machine::StateMachine;
+use super::step::{Environment, Step};
 use super::writes::{Batch, Outcome, Writes};
 
 /// Delay before the log is read again, and before what is due is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum sleep while nothing is due.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// After this much work, the task gives up its thread, and looks whether it still leads.
+const TURN_MAX: Duration = Duration::from_millis(10);
+/// Queued requests. Further callers wait, each with its own.
+const REQUESTS_MAX: usize = 1_024;
 
 pub(super) struct Task<M, L, N> {
     pub shared: Arc<Shared<M>>,
@@ -95,13 +102,16 @@ where
         };
         tokio::pin!(lost);
         loop {
-            *self.shared.lock() = Phase::Loading;
+            *self.shared.requests.lock() = Err(CoordinatorError::Loading);
+            let (queue, mut requests) = mpsc::channel(REQUESTS_MAX);
             let end = tokio::select! {
                 biased;
                 () = &mut lost => End::LeadershipLost,
-                end = self.load_and_lead(epoch) => end,
+                end = self.load_and_lead(epoch, queue, &mut requests) => end,
             };
             self.drop_state(end);
+            // Their callers now find the reason.
+            drop(requests);
             match end {
                 End::LeadershipLost => break,
                 End::OutcomeUnknown => {
@@ -115,14 +125,22 @@ where
                 },
             }
         }
-        *self.shared.lock() = Phase::Following;
+        *self.shared.requests.lock() = Err(CoordinatorError::NotCoordinator);
     }
 
-    async fn load_and_lead(&self, epoch: LeaderEpoch) -> End {
+    async fn load_and_lead(
+        &self,
+        epoch: LeaderEpoch,
+        queue: mpsc::Sender<Request<M>>,
+        requests: &mut mpsc::Receiver<Request<M>>,
+    ) -> End {
         let partition = self.log.name();
         let began = Instant::now();
+        let (clock, resources) = (self.shared.options.clock, &self.shared.options.resources);
         let (machine, next) = loop {
-            match self.load().await {
+            let memory = resources.load_memory.clone();
+            let loaded = load((self.new)(), self.log.clone(), memory, clock);
+            match resources.load(loaded).await {
                 Ok(loaded) => break loaded,
                 Err(error) => {
                     tracing::error!(%partition, %error, "coordinator cannot load its state");
@@ -136,12 +154,12 @@ where
             elapsed_ms = began.elapsed().as_millis() as u64,
             "coordinator is active"
         );
-        *self.shared.lock() = Phase::Leading(Leading {
+        *self.shared.leading.lock() = Some(Leading {
             machine,
             writes: Writes::new(next),
             unconfirmed: Vec::new(),
-            sleeps_until: Moment::ZERO,
         });
+        *self.shared.requests.lock() = Ok(queue);
         self.shared.progress.send_modify(|progress| {
             progress.lead = Some(Lead {
                 leader_epoch: epoch,
@@ -149,68 +167,77 @@ where
             });
             progress.committed = next;
         });
-        self.lead(epoch, next).await
-    }
-
-    /// Replays the log. Returns the state, and the end of the log.
-    async fn load(&self) -> Result<(M, Offset), ReadError> {
-        let mut machine = (self.new)();
-        let (start, end) = (self.log.log_start_offset(), self.log.high_watermark());
-        // For the warnings about unreadable records.
-        let span = tracing::error_span!("load", partition = %self.log.name());
-        let replay = |batch: &_| span.in_scope(|| replay(&mut machine, batch));
-        let next = for_each_batch(&*self.log, start, end, replay).await?;
-        machine.loaded(self.shared.now());
-        Ok((machine, next.max(start)))
+        self.lead(epoch, next, requests).await
     }
 
     /// `log_end`: the offset up to which the log was read.
-    async fn lead(&self, epoch: LeaderEpoch, mut log_end: Offset) -> End {
+    async fn lead(
+        &self,
+        epoch: LeaderEpoch,
+        mut log_end: Offset,
+        requests: &mut mpsc::Receiver<Request<M>>,
+    ) -> End {
         let mut append: Running<'_, Round> = None;
         let mut confirm: Running<'_, ()> = None;
+        let (mut received, mut worked) = (None, Duration::ZERO);
         loop {
-            let idle = {
-                let mut phase = self.shared.lock();
-                let Ok(leading) = phase.leading() else {
-                    return End::LeadershipLost;
-                };
+            let began = Instant::now();
+            let (idle, has_room) = {
+                let leading = &mut *self.leading();
+                while self.has_room(leading)
+                    && began.elapsed() < TURN_MAX
+                    && let Some(request) = received.take().or_else(|| requests.try_recv().ok())
+                {
+                    request(leading, self);
+                }
                 let idle = self.run_timers(leading);
-                if let Some(batches) = leading.writes.take() {
+                if let Some(batches) = leading.writes.take(self.batch_max_bytes()) {
                     append = Some(Box::pin(self.append(epoch, batches)));
                 }
                 if confirm.is_none() && !leading.unconfirmed.is_empty() {
                     let answers = std::mem::take(&mut leading.unconfirmed);
-                    confirm = Some(Box::pin(async move {
-                        if self.log.leads_still(epoch).await {
-                            for answer in answers {
-                                // The caller may have stopped waiting.
-                                let _ = answer.send(());
-                            }
-                        }
-                    }));
+                    confirm = Some(Box::pin(self.confirm(epoch, answers)));
                 }
-                idle
+                (idle, self.has_room(leading))
             };
+            worked += began.elapsed();
             let is_appending = append.is_some();
             let went_on = tokio::select! {
+                biased;
                 round = outcome_of(&mut append) => self.appended(round, &mut log_end).await,
                 // During an append, its outcome shows what else is in the log.
                 () = self.log.committed_beyond(log_end), if !is_appending => {
                     self.read_only_markers(&mut log_end, self.log.high_watermark()).await
                 }
                 () = outcome_of(&mut confirm) => Ok(()),
+                () = receive(requests, &mut received), if has_room => Ok(()),
                 () = self.shared.wake.notified() => Ok(()),
                 () = sleep(idle) => Ok(()),
             };
             if let Err(end) = went_on {
                 return end;
             }
+            if worked >= TURN_MAX {
+                worked = Duration::ZERO;
+                yield_now().await;
+            }
         }
+    }
+
+    fn leading(&self) -> MappedMutexGuard<'_, Leading<M>> {
+        MutexGuard::map(self.shared.leading.lock(), |leading| {
+            leading.as_mut().expect("only this task drops the state")
+        })
+    }
+
+    /// Whether steps may run. Otherwise too many records wait for the log.
+    fn has_room(&self, leading: &Leading<M>) -> bool {
+        leading.writes.waiting_bytes() <= self.shared.options.waiting_max_bytes
     }
 
     /// Runs the timers that are due. Returns how long the task may sleep.
     fn run_timers(&self, leading: &mut Leading<M>) -> Duration {
-        let now = self.shared.now();
+        let now = self.now();
         let left = |machine: &M| {
             let due = machine.next_deadline(now);
             due.map_or(SLEEP_MAX, |due| {
@@ -220,10 +247,8 @@ where
         let mut idle = left(&leading.machine);
         if idle.is_zero() {
             idle = RETRY_INTERVAL;
-            let writes = &mut leading.writes;
-            let is_full = writes.waiting_bytes() > self.shared.options.waiting_max_bytes;
-            if !is_full {
-                let mut step = Step::new(now, writes, &self.shared.is_writable);
+            if self.has_room(leading) {
+                let mut step = Step::new(&mut leading.writes, self);
                 leading.machine.on_time(&mut step);
                 let left = left(&leading.machine);
                 // If something is still due and nothing was written, the log takes nothing at the moment.
@@ -232,8 +257,17 @@ where
                 }
             }
         }
-        leading.sleeps_until = now.moment + idle;
         idle
+    }
+
+    /// Releases the answers if a majority confirms the leadership.
+    async fn confirm(&self, epoch: LeaderEpoch, answers: Vec<oneshot::Sender<()>>) {
+        if self.log.leads_still(epoch).await {
+            for answer in answers {
+                // The caller may have stopped waiting.
+                let _ = answer.send(());
+            }
+        }
     }
 
     async fn append(&self, epoch: LeaderEpoch, batches: Vec<Batch>) -> Round {
@@ -297,20 +331,17 @@ where
                 let producer = refusal
                     .is_none()
                     .then_some(transactional.transaction.producer_id);
-                let mut phase = self.shared.lock();
-                let leading = phase.leading().map_err(|_| End::LeadershipLost)?;
-                leading.machine.settle(transactional.from, producer);
+                self.leading().machine.settle(transactional.from, producer);
                 if let Some(refusal) = refusal {
                     // Sending fails if the caller has stopped waiting.
                     let _ = transactional.refused.send(refusal);
                 }
             }
         }
-        let mut phase = self.shared.lock();
-        let leading = phase.leading().map_err(|_| End::LeadershipLost)?;
+        let mut leading = self.leading();
         leading.writes.appended(outcome);
         let committed = leading.writes.committed();
-        drop(phase);
+        drop(leading);
         self.shared
             .progress
             .send_modify(|progress| progress.committed = committed);
@@ -341,13 +372,12 @@ where
                 other = other.or(Some(header.base_offset));
             } else if other.is_none()
                 && let Some(end) = marker::transaction_end(&header, bytes)
-                && let Ok(leading) = self.shared.lock().leading()
             {
-                leading.machine.end_transaction(&end);
+                self.leading().machine.end_transaction(&end);
             }
             Ok(header.next_offset())
         };
-        let read = for_each_batch(&*self.log, *log_end, until, apply).await;
+        let read = for_each_batch(&*self.log, *log_end..until, None, apply).await;
         let reached = read.map_err(|error| {
             let partition = self.log.name();
             tracing::error!(%partition, %error, "coordinator cannot read transaction markers");
@@ -359,16 +389,20 @@ where
 
     /// Answers all waiting calls, and stops the tasks that work on the state.
     fn drop_state(&self, end: End) {
-        let phase = std::mem::replace(&mut *self.shared.lock(), Phase::Loading);
+        use CoordinatorError::{Loading, NotCoordinator, Unavailable, Unknown};
+        *self.shared.requests.lock() = Err(match end {
+            End::LeadershipLost => NotCoordinator,
+            _ => Loading,
+        });
+        let leading = self.shared.leading.lock().take();
         self.shared.progress.send_modify(|progress| {
             if let Some(lead) = progress.lead.take() {
                 lead.ended.cancel();
             }
         });
-        let Phase::Leading(leading) = phase else {
+        let Some(leading) = leading else {
             return;
         };
-        use CoordinatorError::{NotCoordinator, Unavailable, Unknown};
         let (in_flight, others) = match end {
             End::LeadershipLost | End::OutcomeUnknown => (Unknown, NotCoordinator),
             End::NotLeader => (NotCoordinator, NotCoordinator),
@@ -381,20 +415,30 @@ where
     }
 }
 
-fn replay<M: StateMachine>(machine: &mut M, batch: &Bytes) -> Result<Offset, UnreadableBatch> {
-    let (header, records) = records_of(batch)?;
-    if let Some(end) = marker::transaction_end(&header, batch) {
-        machine.end_transaction(&end);
+impl<M, L: CoordinatorLog, N> Environment for Task<M, L, N> {
+    fn now(&self) -> Now {
+        self.shared.options.clock.now()
     }
-    for (offset, record) in &records {
-        match header.is_transactional() {
-            true => {
-                machine.replay_in_transaction(record, *offset, Pending::Marker(header.producer_id))
-            }
-            false => machine.replay(record, *offset),
-        }
+
+    fn is_writable(&self) -> bool {
+        self.log.is_writable()
     }
-    Ok(header.next_offset())
+
+    fn batch_max_bytes(&self) -> usize {
+        self.log.batch_max_bytes()
+    }
+}
+
+/// Resolves once `received` has a request.
+async fn receive<T>(requests: &mut mpsc::Receiver<T>, received: &mut Option<T>) {
+    if received.is_none() {
+        *received = Some(
+            requests
+                .recv()
+                .await
+                .expect("the task keeps a sender while it leads"),
+        );
+    }
 }
 
 /// Waits for the running future, and clears it. Never resolves if there is none.

@@ -10,14 +10,15 @@ use chronik_storage::producer_state::Confirmation;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::HEADER_SIZE;
 use tokio::sync::oneshot;
 
 use super::batch::Record;
 use super::coordinator::CoordinatorError;
 use super::log::AppendError;
 
-/// Maximum size of a record batch in bytes. Below the default of `max.message.bytes` (1,048,588).
-pub const BATCH_MAX_BYTES: usize = 1_000_000;
+/// Writes are merged up to this size. A larger one gets a round of its own.
+const ROUND_MAX_BYTES: usize = 1_000_000;
 /// Most batches of transactions in one round.
 const ROUND_BATCHES_MAX: usize = 1_000;
 
@@ -111,11 +112,6 @@ impl Writes {
         self.waiting_bytes
     }
 
-    /// Whether the records fit into one batch.
-    pub fn fits(records: &[Record]) -> bool {
-        size_bytes(records) <= BATCH_MAX_BYTES
-    }
-
     /// Adds records, which must fit into one batch.
     pub fn push(&mut self, records: Vec<Record>) {
         if records.is_empty() {
@@ -130,12 +126,7 @@ impl Writes {
     }
 
     fn push_batch(&mut self, records: Vec<Record>, transactional: Option<Transactional>) {
-        let size_bytes = size_bytes(&records);
-        assert!(
-            size_bytes <= BATCH_MAX_BYTES,
-            "{size_bytes} bytes of records at {}",
-            self.next
-        );
+        let size_bytes = records.iter().map(Record::size_bytes_max).sum();
         self.waiting_bytes += size_bytes;
         self.next = self.next.plus(records.len() as i64);
         self.batches.push_back(Batch {
@@ -158,7 +149,7 @@ impl Writes {
 
     /// Takes the batches of the next round, unless one is being appended: those of transactions, then one with all
     /// other records. If these were in two, the log could refuse the first and take the second, which builds on it.
-    pub fn take(&mut self) -> Option<Vec<Batch>> {
+    pub fn take(&mut self, batch_max_bytes: usize) -> Option<Vec<Batch>> {
         if self.in_flight.is_some() || self.batches.is_empty() {
             return None;
         }
@@ -166,7 +157,8 @@ impl Writes {
         let (mut plain_keys, mut hashed_count) = (HashSet::new(), 0);
         let (mut end, mut size_bytes) = (self.committed, 0);
         while let Some(batch) = self.batches.pop_front() {
-            let mut fits = size_bytes + batch.size_bytes <= BATCH_MAX_BYTES;
+            let mut fits = size_bytes == 0
+                || size_bytes + batch.size_bytes <= round_max_bytes(batch_max_bytes);
             if batch.transactional.is_some() {
                 plain_keys.extend(
                     plain.records[hashed_count..]
@@ -234,8 +226,9 @@ impl Writes {
     }
 }
 
-fn size_bytes(records: &[Record]) -> usize {
-    records.iter().map(Record::size_bytes_max).sum()
+/// How many bytes of records share a round, in a log with this limit for a batch.
+pub fn round_max_bytes(batch_max_bytes: usize) -> usize {
+    ROUND_MAX_BYTES.min(batch_max_bytes.saturating_sub(HEADER_SIZE))
 }
 
 #[cfg(test)]
@@ -271,17 +264,17 @@ mod tests {
         assert_eq!(released(&mut wait(&mut writes, 0)), Some(Ok(())));
         writes.push(vec![record(1)]);
         let mut first = wait(&mut writes, 1);
-        assert_eq!(writes.take().unwrap()[0].records.len(), 1);
+        assert_eq!(writes.take(usize::MAX).unwrap()[0].records.len(), 1);
         // Decided while the first batch is on its way.
         writes.push(vec![record(1), record(1)]);
         let mut second = wait(&mut writes, 2);
         let mut read = wait(&mut writes, 0);
-        assert!(writes.take().is_none());
+        assert!(writes.take(usize::MAX).is_none());
         assert_eq!(released(&mut first), None);
         writes.appended(Outcome::Committed);
         assert_eq!(released(&mut first), Some(Ok(())));
         assert_eq!((released(&mut second), released(&mut read)), (None, None));
-        writes.take().unwrap();
+        writes.take(usize::MAX).unwrap();
         writes.appended(Outcome::UnderReplicated);
         assert_eq!(released(&mut second), Some(Err(CoordinatorError::Unknown)));
         assert_eq!(released(&mut read), Some(Ok(())));
@@ -295,7 +288,7 @@ mod tests {
         writes.push(vec![record(1)]);
         let mut in_flight = wait(&mut writes, 1);
         let mut read = wait(&mut writes, 0);
-        writes.take().unwrap();
+        writes.take(usize::MAX).unwrap();
         writes.push(vec![record(1)]);
         let mut waiting = wait(&mut writes, 1);
         writes.fail(CoordinatorError::Unknown, CoordinatorError::NotCoordinator);
@@ -311,10 +304,10 @@ mod tests {
     #[test]
     fn a_call_with_records_in_two_batches_is_never_reported_as_not_done() {
         let mut writes = Writes::new(Offset(0));
-        writes.push(vec![record(BATCH_MAX_BYTES - 100)]);
+        writes.push(vec![record(ROUND_MAX_BYTES - 100)]);
         writes.push(vec![record(200)]);
         let mut answer = wait(&mut writes, 2);
-        writes.take().unwrap();
+        writes.take(usize::MAX).unwrap();
         writes.appended(Outcome::Committed);
         writes.fail(CoordinatorError::Unavailable, CoordinatorError::Unavailable);
         assert_eq!(released(&mut answer), Some(Err(CoordinatorError::Unknown)));
@@ -323,15 +316,16 @@ mod tests {
     #[test]
     fn the_records_of_a_decision_stay_together() {
         let mut writes = Writes::new(Offset(0));
-        let half = || record(BATCH_MAX_BYTES / 2 - 100);
+        let half = || record(ROUND_MAX_BYTES / 2 - 100);
         writes.push(vec![half()]);
         writes.push(vec![half(), record(200)]);
-        assert!(!Writes::fits(&[half(), half(), record(200)]));
+        writes.push(vec![half(), half(), half()]);
+        writes.push(vec![record(1)]);
         let mut taken = Vec::new();
-        while let Some(round) = writes.take() {
+        while let Some(round) = writes.take(usize::MAX) {
             taken.push(round[0].records.len());
             writes.appended(Outcome::Committed);
         }
-        assert_eq!(taken, vec![1, 2]);
+        assert_eq!(taken, vec![1, 2, 3, 1]);
     }
 }

@@ -35,7 +35,11 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(log: MemoryLog, config: GroupConfig) -> Broker {
-        let coordinators = Arc::new(ConsumerGroups::new(config, CancellationToken::new()));
+        let coordinators = Arc::new(ConsumerGroups::new(
+            config,
+            super::resources(),
+            CancellationToken::new(),
+        ));
         coordinators.start(GROUP, log.clone());
         Broker { coordinators, log }
     }

@@ -2,7 +2,7 @@
 //! appends can fail as real ones do. Transactions are checked by the producer state of real partitions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use chronik_storage::producer_state::{Confirmation, Marker, ProducerTable, Sequence};
@@ -14,6 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::runtime::log::{AppendError, CoordinatorLog, ReadError, led_epoch};
+
+/// The default of `max.message.bytes`.
+pub const BATCH_MAX_BYTES: usize = 1_048_588;
 
 /// How the next append fails. The replica continues to lead, unlike a real one after an unknown outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +44,7 @@ pub struct MemoryLog {
     end: Arc<watch::Sender<Offset>>,
     leadership: Arc<watch::Sender<Leadership>>,
     is_writable: Arc<AtomicBool>,
+    batch_max_bytes: Arc<AtomicUsize>,
     /// Whether a majority confirms the leader.
     is_confirmed: Arc<AtomicBool>,
     /// Each call needs a permit. There are plenty, unless a test removes them.
@@ -63,6 +67,7 @@ impl MemoryLog {
             records: Arc::default(),
             end: Arc::new(watch::channel(Offset::ZERO).0),
             is_writable: Arc::new(true.into()),
+            batch_max_bytes: Arc::new(BATCH_MAX_BYTES.into()),
             is_confirmed: Arc::new(true.into()),
             leadership: Arc::new(watch::channel(Leadership::default()).0),
             appends: Arc::new(Semaphore::new(MANY)),
@@ -98,6 +103,10 @@ impl MemoryLog {
 
     pub fn set_writable(&self, is_writable: bool) {
         self.is_writable.store(is_writable, Ordering::SeqCst);
+    }
+
+    pub fn set_batch_max_bytes(&self, max_bytes: usize) {
+        self.batch_max_bytes.store(max_bytes, Ordering::SeqCst);
     }
 
     /// Without a majority, the leader does not notice that another one was elected.
@@ -178,6 +187,9 @@ impl MemoryLog {
         if led_epoch(&self.leadership.borrow()) != Some(epoch) {
             return Err(AppendError::NotLeader);
         }
+        if records.len() > self.batch_max_bytes() {
+            return Err(AppendError::Refused("too large".to_owned()));
+        }
         self.check_transaction(&records, confirmation)?;
         let fault = self.records.lock().fault.take();
         match fault {
@@ -214,6 +226,10 @@ impl CoordinatorLog for MemoryLog {
 
     fn is_writable(&self) -> bool {
         self.is_writable.load(Ordering::SeqCst)
+    }
+
+    fn batch_max_bytes(&self) -> usize {
+        self.batch_max_bytes.load(Ordering::SeqCst)
     }
 
     async fn read_committed(

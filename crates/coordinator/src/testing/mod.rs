@@ -7,7 +7,15 @@ pub mod memory_log;
 pub(crate) mod wait;
 
 use bytes::Bytes;
+use chronik_service::memory::{MIB, Pool};
 use chronik_types::record_batch::{HEADER_SIZE, crc32c};
+
+use crate::runtime::Resources;
+
+/// Those of the smallest broker.
+pub fn resources() -> Resources {
+    Resources::new(1, Pool::new(4 * MIB))
+}
 
 /// The bytes with a checksum that is right again, so that the damage reaches the records.
 pub fn sealed(batch: &[u8]) -> Bytes {

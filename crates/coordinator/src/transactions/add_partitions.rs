@@ -9,7 +9,7 @@ use super::transaction::{Partitions, Producer, Status, Transaction};
 use crate::runtime::{CoordinatorError, Decision};
 
 /// Maximum size of a record with partitions in bytes. The records that end the transaction are a little larger, and
-/// have to fit into a batch as well.
+/// have to fit into a batch as well, even with the least `max.message.bytes` that the topic can get.
 const RECORD_MAX_BYTES: usize = 990_000;
 
 #[derive(Debug, Clone)]
@@ -55,8 +55,15 @@ impl TransactionTable {
         next.version = request.version;
         next.image_revision = next.image_revision.max(request.image_revision);
         let record = record(id, Some(&next));
-        if record.size_bytes_max() > RECORD_MAX_BYTES {
-            return refuse(CoordinatorError::TooLarge.into());
+        let (size_bytes, max_bytes) = (record.size_bytes_max(), RECORD_MAX_BYTES);
+        if size_bytes > max_bytes {
+            return refuse(
+                CoordinatorError::TooLarge {
+                    size_bytes,
+                    max_bytes,
+                }
+                .into(),
+            );
         }
         Decision {
             records: vec![record],

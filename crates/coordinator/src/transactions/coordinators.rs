@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chronik_telemetry::log_limit::LogLimit;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::RaftGroupId;
 use chronik_types::topic_name::TRANSACTION_STATE;
+use futures::FutureExt;
+use futures::future::join;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +23,9 @@ use super::table::{Answer, TransactionTable};
 use super::transaction::{Partitions, Transaction};
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
-use crate::runtime::{Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Step};
+use crate::runtime::{
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Resources, Step,
+};
 
 /// How long a request waits for the markers of the previous transaction. Gateways stop asking again after this time.
 const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -30,6 +35,7 @@ const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
 pub struct TransactionCoordinator {
     coordinator: Coordinator<TransactionTable>,
     unmarked: Unmarked,
+    warnings: Arc<LogLimit>,
 }
 
 /// A transactional id as operators see it.
@@ -41,9 +47,9 @@ pub struct Described {
 }
 
 impl TransactionCoordinator {
-    pub async fn ask<T>(
+    pub async fn ask<T: Send + 'static>(
         &self,
-        decide: impl FnOnce(&TransactionTable, i64) -> Answer<T>,
+        decide: impl FnOnce(&TransactionTable, i64) -> Answer<T> + Send + 'static,
     ) -> Result<T, TransactionError> {
         self.coordinator.ask(decide).await?
     }
@@ -58,31 +64,40 @@ impl TransactionCoordinator {
     /// transaction, in the same round of the log.
     pub async fn add_partitions(
         &self,
-        request: &AddPartitions,
+        request: AddPartitions,
         marked: Option<Marked>,
     ) -> Result<Partitions, TransactionError> {
         let decided_at = marked.as_ref().map(|marked| marked.decided_at);
-        let add = |table: &mut TransactionTable, step: &mut Step<'_>| {
+        let transactional_id = request.transactional_id.clone();
+        let add = move |table: &mut TransactionTable, step: &mut Step<'_>| {
             let now_ms = step.now.wall_ms;
             if let Some(decided_at) = decided_at {
                 let complete = table.complete(&request.transactional_id, decided_at, now_ms);
                 step.write(table, complete.records)?;
             }
-            let Decision { records, answer } = table.add_partitions(request, now_ms);
+            let Decision { records, answer } = table.add_partitions(&request, now_ms);
             step.write(table, records)?;
             Ok::<_, CoordinatorError>(answer)
         };
         let answer = self.coordinator.run_confirmed(add).await;
         drop(marked);
-        answer??
+        let answer = answer.flatten().unwrap_or_else(|error| Err(error.into()));
+        if let Err(TransactionError::Coordinator(error @ CoordinatorError::TooLarge { .. })) =
+            answer
+            && self.warnings.is_due()
+        {
+            tracing::warn!(transactional_id, %error, "transaction has too many partitions");
+        }
+        answer
     }
 
     pub async fn describe(&self, transactional_id: &str) -> Result<Described, TransactionError> {
         if transactional_id.is_empty() {
             return Err(TransactionError::InvalidRequest);
         }
-        let known = |table: &TransactionTable, _| {
-            let known = table.get(transactional_id).cloned();
+        let id = transactional_id.to_owned();
+        let known = move |table: &TransactionTable, _| {
+            let known = table.get(&id).cloned();
             Decision::answer(known.ok_or(TransactionError::UnknownId))
         };
         let transaction = self.ask(known).await?;
@@ -102,6 +117,12 @@ impl TransactionCoordinator {
         self.unmarked.get(transactional_id)
     }
 
+    #[cfg(test)]
+    pub fn peek(&self, transactional_id: &str) -> Option<Transaction> {
+        let get = |table: &TransactionTable| table.get(transactional_id).cloned();
+        self.coordinator.read_blocking(get).ok()?
+    }
+
     /// Like `wait_for_markers`, for tests that must not depend on time.
     #[cfg(test)]
     pub fn wait_without_limit(
@@ -112,8 +133,8 @@ impl TransactionCoordinator {
     }
 
     /// All transactional ids, without their partitions.
-    pub fn list(&self) -> Result<Vec<(String, Transaction)>, CoordinatorError> {
-        self.coordinator.peek(|table| {
+    pub async fn list(&self) -> Result<Vec<(String, Transaction)>, CoordinatorError> {
+        let list = |table: &TransactionTable| {
             let without_partitions = |(id, transaction): (&str, &Transaction)| {
                 let transaction = Transaction {
                     partitions: Partitions::new(),
@@ -122,12 +143,13 @@ impl TransactionCoordinator {
                 (id.to_owned(), transaction)
             };
             table.iter().map(without_partitions).collect()
-        })
+        };
+        self.coordinator.read(list).await
     }
 
     /// Whether this broker coordinates the partition's transactional ids now.
     pub fn check_leading(&self) -> Result<(), CoordinatorError> {
-        self.coordinator.peek(|_| ())
+        self.coordinator.check_leading()
     }
 }
 
@@ -146,9 +168,10 @@ impl Transactions {
         config: TransactionConfig,
         image: Arc<ArcSwap<ClusterImage>>,
         transport: Arc<dyn MarkerTransport>,
+        resources: Resources,
         stop: CancellationToken,
     ) -> Transactions {
-        let hosted = Hosted::new(TRANSACTION_STATE, stop.clone());
+        let hosted = Hosted::new(TRANSACTION_STATE, resources, stop.clone());
         let markers = Markers::new(image.clone(), transport, hosted.tasks.clone(), stop);
         Transactions {
             clock: Clock::start(),
@@ -184,24 +207,28 @@ impl Transactions {
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
             clock: self.clock,
+            resources: self.hosted.resources.clone(),
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };
         let config = self.config.clone();
         let new = move || TransactionTable::new(config.clone());
-        self.hosted.start(partition, |tasks, stop| {
-            let coordinator = Coordinator::start(options, log, new, tasks, stop.clone());
+        self.hosted.start(partition, |stop| {
+            let (coordinator, task) = Coordinator::with_task(options, log, new, stop.clone());
             let unmarked = Unmarked::default();
             let endings = Endings {
                 coordinator: coordinator.clone(),
                 markers: self.markers.clone(),
                 unmarked: unmarked.clone(),
             };
-            tasks.spawn(stop.run_until_cancelled_owned(endings.run()));
-            TransactionCoordinator {
+            // In the same task, the endings never wait for the lock of the state.
+            let task = join(task, stop.run_until_cancelled_owned(endings.run()));
+            let coordinator = TransactionCoordinator {
                 coordinator,
                 unmarked,
-            }
+                warnings: Arc::default(),
+            };
+            (coordinator, task.map(|_| ()))
         });
     }
 

@@ -130,7 +130,7 @@ impl Unmarked {
     }
 }
 
-/// Works for one coordinator, until it is dropped.
+/// Works for one coordinator, in its task, until it is dropped.
 pub struct Endings {
     pub coordinator: Coordinator<TransactionTable>,
     pub markers: Arc<Markers>,
@@ -163,7 +163,7 @@ impl Endings {
             while marker_count < MARKERS_MAX {
                 let next = self
                     .coordinator
-                    .peek(|table| table.next_ending(from, committed));
+                    .read_blocking(|table| table.next_ending(from, committed));
                 let Ok(Some(ending)) = next else {
                     break;
                 };
@@ -225,7 +225,7 @@ impl Endings {
         drop(held);
         released.recv().await;
         let left = |table: &TransactionTable| table.next_ending(decided_at, decided_at.plus(1));
-        matches!(self.coordinator.peek(left), Ok(None))
+        matches!(self.coordinator.read_blocking(left), Ok(None))
     }
 
     /// Returns when the partition has the marker, or is deleted.
@@ -279,10 +279,10 @@ impl Endings {
     }
 
     async fn complete(&self, ending: &Ending) {
-        let (id, decided_at) = (&ending.transactional_id, ending.decided_at);
         loop {
+            let (id, decided_at) = (ending.transactional_id.clone(), ending.decided_at);
             let complete =
-                |table: &TransactionTable, now_ms| table.complete(id, decided_at, now_ms);
+                move |table: &TransactionTable, now_ms| table.complete(&id, decided_at, now_ms);
             match self.coordinator.ask(complete).await {
                 Ok(()) | Err(CoordinatorError::NotCoordinator | CoordinatorError::Loading) => {
                     return;
@@ -290,7 +290,7 @@ impl Endings {
                 Err(
                     CoordinatorError::Unavailable
                     | CoordinatorError::Unknown
-                    | CoordinatorError::TooLarge,
+                    | CoordinatorError::TooLarge { .. },
                 ) => sleep(RETRY_MAX).await,
             }
         }

@@ -137,7 +137,13 @@ impl Node {
         let image = Arc::new(ArcSwap::from_pointee(image(1)));
         let config = TransactionConfig::default();
         let stop = CancellationToken::new();
-        let transactions = Transactions::new(config, image.clone(), leaders.clone(), stop);
+        let transactions = Transactions::new(
+            config,
+            image.clone(),
+            leaders.clone(),
+            crate::testing::resources(),
+            stop,
+        );
         transactions.start(COORDINATOR, log.clone());
         log.lead(epoch);
         let node = Node {
@@ -162,7 +168,7 @@ impl Node {
             new_producer_id: FIRST.id,
         };
         let init = self.get();
-        let init = init.ask(|table, now_ms| table.init_producer(&request, now_ms));
+        let init = init.ask(move |table, now_ms| table.init_producer(&request, now_ms));
         assert_eq!(within(init).await, Ok(FIRST));
         assert_eq!(self.add(FIRST).await, Ok(Partitions::new()));
     }
@@ -177,7 +183,7 @@ impl Node {
             image_revision: 1,
         };
         let add = self.get();
-        within(add.ask(|table, now_ms| table.add_partitions(&request, now_ms))).await
+        within(add.ask(move |table, now_ms| table.add_partitions(&request, now_ms))).await
     }
 
     /// Commits the first transaction, and waits for its markers as the next one would.
@@ -233,7 +239,7 @@ async fn commit_by(
         new_producer_id: NO_PRODUCER,
         arrived_ms: i64::MAX,
     };
-    within(coordinator.ask(|table, now_ms| table.end(&request, now_ms))).await
+    within(coordinator.ask(move |table, now_ms| table.end(&request, now_ms))).await
 }
 
 fn second() -> Producer {
@@ -292,7 +298,7 @@ async fn the_next_transaction_completes_the_one_before_it() {
         version: 2,
         image_revision: 1,
     };
-    let added = within(node.get().add_partitions(&request, Some(marked))).await;
+    let added = within(node.get().add_partitions(request.clone(), Some(marked))).await;
     assert_eq!(added, Ok(Partitions::new()));
     let next = node.fail_over(2, &leaders).await;
     let described = within(next.get().describe(ID)).await.unwrap();
@@ -330,7 +336,7 @@ async fn a_failover_at_any_step_leaves_the_transaction_whole() {
     node.begin().await;
     node.log.hold_appends();
     let ending = tokio::spawn(commit(node.get()));
-    let is_deciding = || node.get().list().unwrap()[0].1.status == Status::PrepareCommit;
+    let is_deciding = || node.get().peek(ID).unwrap().status == Status::PrepareCommit;
     until("the transaction is decided", is_deciding).await;
     let next = node.fail_over(2, &leaders).await;
     let unknown = Err(CoordinatorError::Unknown.into());
@@ -425,7 +431,7 @@ async fn a_topic_that_restored_controllers_forgot_gets_its_markers_when_it_is_ba
         version: 2,
         image_revision: 9,
     };
-    let add = |table: &TransactionTable, now_ms| table.add_partitions(&after_restore, now_ms);
+    let add = move |table: &TransactionTable, now_ms| table.add_partitions(&after_restore, now_ms);
     within(node.get().ask(add)).await.unwrap();
     assert_eq!(node.commit().await, Ok(second()));
     let waits = || node.get().unmarked(ID).is_some_and(|left| !left.is_empty());

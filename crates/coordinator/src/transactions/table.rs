@@ -221,6 +221,8 @@ impl StateMachine for TransactionTable {
 
     fn loaded(&mut self, now: Now) {
         self.set_time(now);
+        // The log may have held far more ids than are left.
+        self.by_id.shrink_to_fit();
         // The records may be from before a forward step of the wall clock.
         let earlier = Now {
             wall_ms: now.wall_ms.min(now.moment_ms()),

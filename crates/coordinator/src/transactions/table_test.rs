@@ -571,7 +571,7 @@ fn invalid_requests_are_refused() {
         script.decide(|table, now| table.add_partitions(&request, now), show)
     };
     assert_eq!(many(0, 200_000), "ok");
-    assert_eq!(many(200_000, 100_000), "Coordinator(TooLarge)");
+    assert!(many(200_000, 100_000).starts_with("Coordinator(TooLarge"));
     assert_eq!(script.step("commit2 a 1/0"), "1/1");
 }
 

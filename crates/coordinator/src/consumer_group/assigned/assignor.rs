@@ -1,7 +1,7 @@
 //! Computes which member should get which partitions. Pure.
 //!
 //! Invariant: every partition of a subscribed topic goes to a member that subscribes to the topic. Only `Simple` gives
-//! one partition to several members.
+//! one partition to several members. With one subscription, the cost follows the sum of members and partitions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
@@ -22,7 +22,8 @@ pub enum Assignor {
 
 /// A member, as an assignor sees it.
 pub struct Subscriber<'a> {
-    pub topics: BTreeSet<TopicId>,
+    /// An index into the list of subscriptions.
+    pub subscription: usize,
     /// The previous result.
     pub target: &'a Partitions,
 }
@@ -52,27 +53,25 @@ impl Assignor {
         }
     }
 
-    /// Returns each member's partitions, in the order of the members.
+    /// Returns each member's partitions, in the order of the members. Each of the `subscriptions` has a member.
     pub fn assign(
         self,
+        subscriptions: &[BTreeSet<TopicId>],
         members: &[Subscriber<'_>],
         partition_count: &dyn Fn(TopicId) -> i32,
     ) -> Vec<Partitions> {
-        let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
-        for (index, member) in members.iter().enumerate() {
-            for topic in &member.topics {
-                subscribers.entry(*topic).or_default().push(index);
-            }
-        }
+        let pools = pools(subscriptions, members, partition_count);
         let mut targets = vec![Partitions::new(); members.len()];
         if self == Assignor::Range {
-            for (topic, subscribers) in &subscribers {
-                split_into_ranges(*topic, partition_count(*topic), subscribers, &mut targets);
+            for pool in &pools {
+                for topic in &pool.topics {
+                    split_into_ranges(*topic, partition_count(*topic), &pool.members, &mut targets);
+                }
             }
             return targets;
         }
         let (mut shared, mut exclusive): (Vec<Pool>, Vec<Pool>) =
-            pools(subscribers, partition_count).partition(|pool| {
+            pools.into_iter().partition(|pool| {
                 self == Assignor::Simple && pool.members.len() > pool.partitions.len()
             });
         let mut loads = vec![0; members.len()];
@@ -112,36 +111,56 @@ fn split_into_ranges(
         partitions.len() / subscribers.len(),
         partitions.len() % subscribers.len(),
     );
-    for (place, member) in subscribers.iter().enumerate() {
+    for (place, member) in subscribers.iter().enumerate().take(partitions.len()) {
         let range = partitions.by_ref().take(each + usize::from(place < extra));
         targets[*member].extend(range.map(|partition| (topic, partition)));
     }
 }
 
 fn pools(
-    subscribers: BTreeMap<TopicId, Vec<usize>>,
+    subscriptions: &[BTreeSet<TopicId>],
+    members: &[Subscriber<'_>],
     partition_count: &dyn Fn(TopicId) -> i32,
-) -> impl Iterator<Item = Pool> {
+) -> Vec<Pool> {
+    let mut members_of = vec![Vec::new(); subscriptions.len()];
+    for (index, member) in members.iter().enumerate() {
+        members_of[member.subscription].push(index);
+    }
+    let mut subscriptions_of: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+    for (index, topics) in subscriptions.iter().enumerate() {
+        for topic in topics {
+            subscriptions_of.entry(*topic).or_default().push(index);
+        }
+    }
     let mut pools: BTreeMap<Vec<usize>, Vec<TopicPartition>> = BTreeMap::new();
-    for (topic, members) in subscribers {
+    for (topic, subscriptions) in subscriptions_of {
         let partitions = (0..partition_count(topic)).map(|partition| (topic, partition));
-        pools.entry(members).or_default().extend(partitions);
+        pools.entry(subscriptions).or_default().extend(partitions);
     }
     pools.retain(|_, partitions| !partitions.is_empty());
-    pools.into_iter().map(|(members, partitions)| Pool {
-        owned: vec![Vec::new(); members.len()],
-        members,
-        topics: partitions.iter().map(|(topic, _)| *topic).collect(),
-        partitions,
-    })
+    let pool = |(subscriptions, partitions): (Vec<usize>, Vec<TopicPartition>)| {
+        let members = subscriptions.iter().flat_map(|index| &members_of[*index]);
+        let mut members: Vec<usize> = members.copied().collect();
+        members.sort_unstable();
+        Pool {
+            owned: vec![Vec::new(); members.len()],
+            members,
+            topics: partitions.iter().map(|(topic, _)| *topic).collect(),
+            partitions,
+        }
+    };
+    pools.into_iter().map(pool).collect()
 }
 
 impl Subscriber<'_> {
-    /// Does not look at the rest of the target: a member may be in thousands of pools.
-    fn target_in(&self, topics: &BTreeSet<TopicId>) -> impl Iterator<Item = &TopicPartition> {
-        topics
-            .iter()
-            .flat_map(|topic| self.target.range((*topic, 0)..=(*topic, i32::MAX)))
+    /// Goes through the smaller of the two: a member may be in thousands of pools, or a pool have thousands of topics.
+    fn target_in(&self, topics: &BTreeSet<TopicId>) -> Vec<TopicPartition> {
+        if self.target.len() < topics.len() {
+            let target = self.target.iter().copied();
+            return target.filter(|(topic, _)| topics.contains(topic)).collect();
+        }
+        let of = |topic: &TopicId| self.target.range((*topic, 0)..=(*topic, i32::MAX));
+        topics.iter().flat_map(of).copied().collect()
     }
 }
 
@@ -153,6 +172,7 @@ impl Pool {
             owned.extend(
                 members[*member]
                     .target_in(&self.topics)
+                    .into_iter()
                     .filter(|partition| free.remove(partition)),
             );
             // Moves take from the end, so that they take from all topics alike.
@@ -214,12 +234,12 @@ impl Pool {
         for (member, owned) in self.members.iter().zip(&mut self.owned) {
             loads[*member] += 1;
             for partition in members[*member].target_in(&self.topics) {
-                if let Some(count) = counts.get_mut(partition)
+                if let Some(count) = counts.get_mut(&partition)
                     && *count < each + usize::from(extra > 0)
                 {
                     extra -= usize::from(*count == each);
                     *count += 1;
-                    owned.push(*partition);
+                    owned.push(partition);
                     break;
                 }
             }
@@ -256,18 +276,19 @@ mod tests {
         before: &[Partitions],
     ) -> Vec<Partitions> {
         let none = Partitions::new();
-        let members = topics
-            .iter()
-            .enumerate()
-            .map(|(member, topics)| Subscriber {
-                topics: topics
-                    .iter()
-                    .filter(|n| **n < counts.len())
-                    .map(|n| topic(*n))
-                    .collect(),
+        let (mut subscriptions, mut members) = (Vec::new(), Vec::new());
+        for (member, topics) in topics.iter().enumerate() {
+            let existing = topics.iter().filter(|n| **n < counts.len());
+            let topics: BTreeSet<_> = existing.map(|n| topic(*n)).collect();
+            if !subscriptions.contains(&topics) {
+                subscriptions.push(topics.clone());
+            }
+            members.push(Subscriber {
+                subscription: subscriptions.iter().position(|one| *one == topics).unwrap(),
                 target: before.get(member).unwrap_or(&none),
             });
-        assignor.assign(&members.collect::<Vec<_>>(), &|id| {
+        }
+        assignor.assign(&subscriptions, &members, &|id| {
             counts[id.0.as_u128() as usize]
         })
     }

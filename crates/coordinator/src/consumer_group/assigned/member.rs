@@ -84,8 +84,8 @@ pub enum MemberState {
 pub struct Surroundings<'a> {
     pub target: &'a Partitions,
     pub assignment_epoch: i32,
-    /// The topics that the member subscribes to. They may be fewer than the target was computed for.
-    pub topics: &'a BTreeSet<TopicId>,
+    /// Whether the member subscribes to the topic. The target may have been computed for more topics.
+    pub is_subscribed: &'a dyn Fn(TopicId) -> bool,
     /// None: the client has not reported its partitions, so it may own any.
     pub owned: Option<&'a Partitions>,
     /// Whether any member holds the partition.
@@ -148,7 +148,7 @@ impl Holding {
         // While a revocation is under way, newer targets wait.
         let is_revoking = owns_any(&self.revoking);
         let is_wanted = |partition: &TopicPartition| {
-            around.topics.contains(&partition.0)
+            (around.is_subscribed)(partition.0)
                 && (is_revoking || around.target.contains(partition))
         };
         let held = self

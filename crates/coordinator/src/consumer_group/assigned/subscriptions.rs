@@ -45,8 +45,8 @@ struct Pattern {
 struct Subscribers {
     count: usize,
     members_hash: u64,
-    /// The matches that they may describe. None: not looked up yet.
-    topics: Option<Vec<TopicId>>,
+    /// The matches that they may describe. None: not looked up yet. Equal sets of one pattern are shared.
+    topics: Option<Arc<BTreeSet<TopicId>>>,
     topics_hash: u64,
 }
 
@@ -140,16 +140,45 @@ impl Subscriptions {
         named.chain(self.matched())
     }
 
-    /// The topics of one member, as of the last `hash`.
-    pub fn topics_of(&self, profile: &Profile, view: &ClusterView) -> BTreeSet<TopicId> {
-        let named = profile.topics.iter().filter_map(|name| view.topic_id(name));
-        let matched = profile.regex.as_ref().and_then(|regex| {
-            let subscribers = self.regexes.get(regex)?.by_caller.get(&profile.caller)?;
-            subscribers.topics.as_ref()
-        });
-        named
-            .chain(matched.into_iter().flatten().copied())
-            .collect()
+    /// Returns the topics of each subscription, and the index of each profile's. The members of a group mostly have the
+    /// same subscription, which is then looked up once. As of the last `hash`.
+    pub fn distinct<'a>(
+        &self,
+        profiles: impl Iterator<Item = &'a Profile>,
+        view: &ClusterView,
+    ) -> (Vec<BTreeSet<TopicId>>, Vec<usize>) {
+        let (mut subscriptions, mut known) = (Vec::new(), HashMap::new());
+        let index = |profile: &'a Profile| {
+            let matched = self.matched_by(profile);
+            let key = (&profile.topics, matched.map(std::ptr::from_ref));
+            *known.entry(key).or_insert_with(|| {
+                let named = profile.topics.iter().filter_map(|name| view.topic_id(name));
+                subscriptions.push(
+                    named
+                        .chain(matched.into_iter().flatten().copied())
+                        .collect(),
+                );
+                subscriptions.len() - 1
+            })
+        };
+        let indexes = profiles.map(index).collect();
+        (subscriptions, indexes)
+    }
+
+    /// A test for the topics of one member, as of the last `hash`.
+    pub fn has_topic(&self, profile: &Profile, view: &ClusterView) -> impl Fn(TopicId) -> bool {
+        let matched = self.matched_by(profile);
+        move |topic| {
+            matched.is_some_and(|matched| matched.contains(&topic))
+                || view
+                    .topic_name(topic)
+                    .is_some_and(|name| profile.topics.contains(name))
+        }
+    }
+
+    fn matched_by(&self, profile: &Profile) -> Option<&BTreeSet<TopicId>> {
+        let pattern = self.regexes.get(profile.regex.as_ref()?)?;
+        pattern.by_caller.get(&profile.caller)?.topics.as_deref()
     }
 
     fn matched(&self) -> impl Iterator<Item = TopicId> {
@@ -157,7 +186,7 @@ impl Subscriptions {
             .regexes
             .values()
             .flat_map(|pattern| pattern.by_caller.values());
-        all.flat_map(|subscribers| subscribers.topics.iter().flatten().copied())
+        all.flat_map(|subscribers| subscribers.topics.as_deref().into_iter().flatten().copied())
     }
 }
 
@@ -189,16 +218,37 @@ impl Pattern {
         }
     }
 
+    /// Members on different hosts are different callers, but mostly have the same rights.
+    fn look_up_topics(&mut self, view: &ClusterView) {
+        let all = self.by_caller.values();
+        let mut known: HashMap<_, _> = all
+            .filter_map(|one| Some((one.topics_hash, one.topics.clone()?)))
+            .collect();
+        for (caller, subscribers) in &mut self.by_caller {
+            if subscribers.topics.is_some() {
+                continue;
+            }
+            let topics = Arc::new(describable(&self.matches, caller.as_deref(), view));
+            subscribers.topics_hash = hash_topics(topics.iter().copied(), view);
+            let same = known
+                .entry(subscribers.topics_hash)
+                .or_insert_with(|| topics.clone());
+            subscribers.topics = Some(if *same == topics {
+                same.clone()
+            } else {
+                topics
+            });
+        }
+    }
+
     /// Looks up the topics that are not known, and returns a hash of who gets which.
     fn hash(&mut self, regex: &str, view: &ClusterView) -> u64 {
-        self.update_matches(regex, view);
+        if self.by_caller.values().any(|one| one.topics.is_none()) {
+            self.update_matches(regex, view);
+            self.look_up_topics(view);
+        }
         let mut sum = 0u64;
-        for (caller, subscribers) in &mut self.by_caller {
-            if subscribers.topics.is_none() {
-                let topics = describable(&self.matches, caller.as_deref(), view);
-                subscribers.topics_hash = hash_topics(topics.iter().copied(), view);
-                subscribers.topics = Some(topics);
-            }
+        for (caller, subscribers) in &self.by_caller {
             // With this factor, the sum changes when two members swap their rights, but not when one moves to another
             // host. Without ACLs, it is the sum that earlier releases stored.
             let factor = caller.as_ref().map_or(1, |_| subscribers.members_hash);
@@ -212,9 +262,9 @@ fn describable(
     topics: &[TopicId],
     caller: Option<&v1::MemberCaller>,
     view: &ClusterView,
-) -> Vec<TopicId> {
+) -> BTreeSet<TopicId> {
     let Some(caller) = caller else {
-        return topics.to_vec();
+        return topics.iter().copied().collect();
     };
     // Only the gateway has the credentials that decide whether the user's role applies.
     let source = if caller.is_namesake {

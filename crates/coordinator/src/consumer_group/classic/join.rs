@@ -9,20 +9,29 @@ use super::{
     ClassicGroup, Effect, GroupError, GroupState, Join, Joined, JoinedMember,
     NEW_MEMBER_JOIN_TIMEOUT, Now, Out, Purpose, Reply,
 };
+use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::{Excess, Limit};
 
 impl<W> ClassicGroup<W> {
-    /// The answer is an effect of this call or of a later one.
-    pub fn join(&mut self, now: Now, request: Join, waiter: W, out: &mut Out<W>) {
+    /// The answer is an effect of this call or of a later one. The group's record has to fit into `batch_max_bytes`.
+    pub fn join(
+        &mut self,
+        now: Now,
+        request: Join,
+        batch_max_bytes: usize,
+        waiter: W,
+        out: &mut Out<W>,
+    ) {
         let refuse = |waiter: W, error| Effect::refuse_join(waiter, error, &request.member_id);
-        if !self.has_room_for(&request.member_id) {
+        if let Err(excess) = self.check_size(request.size_bytes(), batch_max_bytes) {
+            return out.push(refuse(waiter, GroupError::TooLarge(excess)));
+        }
+        if let Err(excess) = self.check_room(&request, batch_max_bytes) {
             self.remove_and_rebalance(now, &request.member_id.clone(), out);
-            return out.push(refuse(waiter, GroupError::GroupFull));
+            return out.push(refuse(waiter, GroupError::GroupFull(excess)));
         }
         if !self.supports(&request) {
             return out.push(refuse(waiter, GroupError::InconsistentProtocol));
-        }
-        if !self.fits(&request) {
-            return out.push(refuse(waiter, GroupError::MetadataTooLarge));
         }
         if request.member_id.is_empty() {
             return self.join_new(now, request, waiter, out);
@@ -40,24 +49,35 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn has_room_for(&self, member_id: &str) -> bool {
-        let member = self.members.get(member_id);
-        let max = self.config.members_max;
-        match self.state {
-            GroupState::Empty => self.pending_members.len() <= max,
-            GroupState::PreparingRebalance => {
-                let waits = member.is_some_and(|member| member.awaiting_join.is_some());
-                let waiting = self
-                    .members
-                    .values()
-                    .filter(|m| m.awaiting_join.is_some())
-                    .count();
-                waits || waiting < max && self.pending_members.len() <= max
-            }
-            GroupState::CompletingRebalance | GroupState::Stable => {
-                member.is_some() || self.members.len() < max && self.pending_members.len() <= max
-            }
+    /// Checks that the next generation can have this member too.
+    fn check_room(&self, request: &Join, batch_max_bytes: usize) -> Result<(), Excess> {
+        let is_rebalancing = self.state == GroupState::PreparingRebalance;
+        // Members that have not joined again may be dead, with the others in their place.
+        let counts = |member: &Member<W>| !is_rebalancing || member.awaiting_join.is_some();
+        if !self.members.get(&request.member_id).is_some_and(counts) {
+            let count = self
+                .members
+                .values()
+                .filter(|member| counts(member))
+                .count();
+            let count = self.pending_members.len().max(count + 1);
+            self.config.check_member_count(Kind::Consumer, count)?;
         }
+        let instance = request.group_instance_id.as_ref();
+        let replaced = instance.and_then(|instance| self.static_members.get(instance));
+        let others = self.members.iter().filter(|(id, member)| {
+            // A static member is stored even if it misses the rebalance.
+            **id != request.member_id
+                && Some(*id) != replaced
+                && (counts(member) || member.is_static())
+        });
+        let sizes = others.map(|(id, member)| id.len() + member.size_bytes());
+        self.check_size(request.size_bytes() + sizes.sum::<usize>(), batch_max_bytes)
+    }
+
+    fn check_size(&self, size_bytes: usize, batch_max_bytes: usize) -> Result<(), Excess> {
+        Limit::BatchBytes.check(size_bytes, batch_max_bytes)?;
+        self.config.check_group_size(size_bytes)
     }
 
     /// Whether the member has a protocol that all members support.
@@ -70,18 +90,6 @@ impl<W> ClassicGroup<W> {
                 .protocols
                 .iter()
                 .any(|(name, _)| self.members.values().all(|member| member.supports(name)))
-    }
-
-    /// Whether all members together fit into one record.
-    pub(super) fn fits(&self, request: &Join) -> bool {
-        let others = self
-            .members
-            .iter()
-            .filter(|(id, _)| **id != request.member_id);
-        let size: usize = others
-            .map(|(id, member)| id.len() + member.size_bytes())
-            .sum();
-        size.saturating_add(request.size_bytes()) <= self.config.group_size_max_bytes
     }
 
     pub(super) fn check_member(

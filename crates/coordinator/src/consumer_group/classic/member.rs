@@ -14,7 +14,7 @@ use crate::consumer_group::records::MemberValue;
 use crate::runtime::Moment;
 
 /// Size of a member's numbers and length fields in the group's record.
-const MEMBER_OVERHEAD_BYTES: usize = 32;
+const MEMBER_OVERHEAD_BYTES: usize = 24;
 
 /// Owned by its group. `W` stands for a waiting call.
 #[derive(Debug)]
@@ -122,11 +122,14 @@ impl Join {
     }
 }
 
+/// Only the subscription for one protocol is stored, and any may be chosen. A name is not stored with the member, and
+/// counts only so that long ones cannot fill the memory.
 fn protocols_size_bytes(protocols: &[(String, Bytes)]) -> usize {
     protocols
         .iter()
-        .map(|(name, metadata)| name.len() + metadata.len())
-        .sum()
+        .map(|(name, metadata)| name.len().max(metadata.len()))
+        .max()
+        .unwrap_or(0)
 }
 
 /// Chooses the protocol that all members support and most of them prefer. A tie is decided by the order in the list of

@@ -66,17 +66,8 @@ impl<W> ClassicGroup<W> {
             .iter()
             .map(|(_, bytes)| bytes.len())
             .sum();
-        if size > self.config.group_size_max_bytes {
-            let waiter = self
-                .members
-                .get_mut(&request.member_id)
-                .and_then(|m| m.awaiting_sync.take());
-            self.refresh(now, &request.member_id);
-            if let Some(waiter) = waiter {
-                let error = GroupError::MetadataTooLarge;
-                out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
-            }
-            return;
+        if let Err(excess) = self.config.check_group_size(size) {
+            return self.refuse_assignments(now, GroupError::TooLarge(excess), out);
         }
         // A member without an assignment from the leader gets an empty one. Assignments for unknown member ids are
         // ignored.
@@ -88,6 +79,16 @@ impl<W> ClassicGroup<W> {
         let mut value = self.to_value(|id, _| assignments.get(id).cloned().unwrap_or_default());
         value.current_state_timestamp_ms = now.wall_ms;
         out.push(Effect::Store(Purpose::Assignments(assignments), value));
+    }
+
+    /// Only the leader gets the error, which ends most clients. The others rebalance without it, and may then fit.
+    fn refuse_assignments(&mut self, now: Now, error: GroupError, out: &mut Out<W>) {
+        let leader = self.leader.clone().unwrap_or_default();
+        self.refresh(now, &leader);
+        let member = self.members.get_mut(&leader);
+        if let Some(waiter) = member.and_then(|member| member.awaiting_sync.take()) {
+            out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
+        }
     }
 
     /// Handles the outcome of an `Effect::Store`.
@@ -102,6 +103,7 @@ impl<W> ClassicGroup<W> {
             Purpose::Empty => {}
             Purpose::Assignments(assignments) => match outcome {
                 Ok(()) => self.become_stable(now, assignments, out),
+                Err(error @ GroupError::TooLarge(_)) => self.refuse_assignments(now, error, out),
                 Err(error) => {
                     self.answer_syncs(error, out);
                     self.prepare_rebalance(now, out);

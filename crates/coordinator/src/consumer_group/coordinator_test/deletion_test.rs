@@ -33,7 +33,7 @@ async fn a_deletion_includes_commits_that_are_waiting_for_the_log() {
         within(coordinator.commit("g", &who, late, None)),
         within(coordinator.delete_group("g")),
         async {
-            tokio::task::yield_now().await;
+            until("both are decided", || coordinator.describe("g").is_err()).await;
             broker.log.release_appends();
         }
     );

@@ -302,11 +302,13 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
     let coordinator = broker.get();
     let mut epochs = [0i16; 4];
     for (offset, event) in (0..).zip(events) {
-        // The first poll decides a request. A marker may overtake it, and then the log refuses it.
+        // The first poll queues a request. A marker may overtake it, and then the log refuses it.
         match event {
             Event::Commit => _ = commit_one(&coordinator, offset).now_or_never(),
             Event::DeleteGroup => _ = coordinator.delete_group("g").now_or_never(),
-            Event::Append => within(coordinator.run(|_, _| Ok(()))).await.unwrap(),
+            Event::Append => within(coordinator.run("g", |_, _, _| Ok(())))
+                .await
+                .unwrap(),
             Event::WithTransaction { producer_id } => {
                 let epoch = epochs[producer_id as usize];
                 let transaction = transaction(producer_id, epoch);

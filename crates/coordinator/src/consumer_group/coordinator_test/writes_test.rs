@@ -57,7 +57,10 @@ async fn commits_wait_while_the_queue_is_full() {
             coordinator.commit("g", &outside(), commits, None).await
         });
     }
-    tokio::task::yield_now().await;
+    until("records wait for the log", || {
+        committed(&coordinator, "g").len() > 5
+    })
+    .await;
     broker.log.release_appends();
     let outcomes = within(clients.join_all()).await;
     assert!(outcomes.iter().all(|outcome| *outcome == Ok(vec![Ok(())])));

@@ -33,7 +33,13 @@ impl GroupTable {
         let is_new = self.get(id).is_none();
         let mut effects = Vec::new();
         if let Group::Classic(group) = &mut self.entry(id.to_owned()).group {
-            group.join(step.now, request, waiter, &mut effects);
+            group.join(
+                step.now,
+                request,
+                step.batch_max_bytes(),
+                waiter,
+                &mut effects,
+            );
             if is_new && group.is_unused() {
                 self.groups.remove(id);
             }

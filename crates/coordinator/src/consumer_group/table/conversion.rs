@@ -49,9 +49,7 @@ impl GroupTable {
         let mut all = vec![group_record(id, None)];
         all.extend(records(id, kind, &changes));
         step.check(&all).map_err(|error| match error.into() {
-            GroupError::MetadataTooLarge => {
-                GroupError::WrongType("the group is classic, and too large to upgrade")
-            }
+            GroupError::TooLarge(excess) => GroupError::TooLargeToUpgrade(excess),
             other => other,
         })?;
         let mut effects = Vec::new();

@@ -138,10 +138,11 @@ impl GroupTable {
         member_id: &str,
     ) -> Result<(), GroupError> {
         let members = &self.assigned(id, kind)?.members;
-        match members.len() < self.config.members_max_of(kind) || members.contains_key(member_id) {
-            true => Ok(()),
-            false => Err(GroupError::GroupFull),
+        if members.contains_key(member_id) {
+            return Ok(());
         }
+        let checked = self.config.check_member_count(kind, members.len() + 1);
+        checked.map_err(GroupError::GroupFull)
     }
 
     fn check_epoch(&self, id: &str, kind: Kind, request: &Heartbeat) -> Result<(), GroupError> {
@@ -176,9 +177,10 @@ impl GroupTable {
         }
         let own = || member_id.to_owned();
         let profile = Change::Profile(own(), Some(profile));
-        if profile.record(kind, id).size_bytes_max() > self.config.group_size_max_bytes {
-            return Err(GroupError::MetadataTooLarge);
-        }
+        let size_bytes = profile.record(kind, id).size_bytes_max();
+        self.config
+            .check_group_size(size_bytes)
+            .map_err(GroupError::TooLarge)?;
         let mut changes = Vec::new();
         if let Some(old_id) = replaced {
             let old = group.member(&old_id, None)?;
@@ -252,7 +254,7 @@ impl GroupTable {
         self.write(step, id, kind, &[Change::Epoch(Some((epoch, hash)))])
     }
 
-    /// Computes the target for a new epoch, unless the last one is very recent: more members may be about to join.
+    /// Computes the target for a new epoch, unless the last one has just ended: more members may be about to join.
     pub(super) fn update_target(
         &mut self,
         step: &mut Step<'_>,
@@ -279,9 +281,12 @@ impl GroupTable {
         }
         let targets = group.next_targets(view).into_iter();
         changes.extend(targets.map(|(member_id, target)| Change::Target(member_id, Some(target))));
-        // Last, so that a target that a failover has cut off is computed again.
-        changes.push(Change::Assignment(Some((group.epoch, step.now.wall_ms))));
-        Ok(step.write_each(self, records(id, kind, &changes))?)
+        let epoch = group.epoch;
+        step.write_each(self, records(id, kind, &changes))?;
+        // Last, so that a target that a failover has cut off is computed again. The interval counts from here, or each
+        // heartbeat would repeat an assignment that takes longer.
+        let ended = Change::Assignment(Some((epoch, step.current_time().wall_ms)));
+        self.write(step, id, kind, &[ended])
     }
 
     fn member_leaves(

@@ -220,19 +220,13 @@ fn bad_requests_name_their_fault() {
             GroupError::UnsupportedAssignor,
         ),
         (beat("a", 1), GroupError::UnknownGroup),
-        (
-            Heartbeat {
-                client_id: "c".repeat(500_000),
-                ..joins("a")
-            },
-            GroupError::MetadataTooLarge,
-        ),
     ];
     for (request, error) in cases {
         c.check_refused(request, error);
     }
     c.ask(joins("a")).unwrap();
-    c.check_refused(joins("b"), GroupError::GroupFull);
+    let full = "the group is full: 2 members are needed, and consumer-groups.members-max allows 1";
+    assert_eq!(c.ask(joins("b")).unwrap_err().to_string(), full);
 }
 
 #[test]

@@ -1,0 +1,57 @@
+//! The threads and the memory that all coordinators of a broker share.
+//!
+//! Invariant: no shard touches a coordinator's state or waits for its lock. A coordinator takes one thread at a time,
+//! so a slow one leaves the others their threads, and loads take none of those.
+
+use chronik_service::lane::Lane;
+use chronik_service::memory::Pool;
+use tokio_util::task::TaskTracker;
+
+/// Kafka's default of `group.coordinator.threads`.
+const SERVING_THREADS_MIN: usize = 4;
+const LOADING_THREADS_MAX: usize = 4;
+
+/// One for each broker, and clones share it. A thread exists only while there is work for it.
+#[derive(Debug, Clone)]
+pub struct Resources {
+    serving: Lane,
+    loading: Lane,
+    /// What loads have read, until it is replayed.
+    pub(super) load_memory: Pool,
+}
+
+impl Resources {
+    pub fn new(shard_count: usize, load_memory: Pool) -> Resources {
+        let lane = |thread_count| Lane::new(u16::try_from(thread_count).unwrap_or(u16::MAX));
+        Resources {
+            serving: lane(shard_count.max(SERVING_THREADS_MIN)),
+            // Loads follow a failure, when the shards need their cores most.
+            loading: lane(shard_count.div_ceil(2).min(LOADING_THREADS_MAX)),
+            load_memory,
+        }
+    }
+
+    /// Waits for the work that has a thread, and starts no more. Call this before the runtime ends.
+    pub async fn close(&self) {
+        // A load needs the task of its coordinator to give up its turn.
+        self.loading.close().await;
+        self.serving.close().await;
+    }
+
+    /// Starts the task of a coordinator. Its timers, and the tasks that it spawns, stay with the current runtime.
+    pub(super) fn spawn(
+        &self,
+        tasks: &TaskTracker,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let (lane, task) = (self.serving.clone(), Box::pin(task));
+        tasks.spawn(async move { lane.run(|| true, task).await });
+    }
+
+    pub(super) async fn load<T: Send + 'static>(
+        &self,
+        load: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        self.loading.run(|| true, Box::pin(load)).await
+    }
+}

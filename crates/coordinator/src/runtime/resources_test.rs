@@ -1,0 +1,178 @@
+//! Tests that a coordinator's work holds up neither the shard nor other coordinators. The test's thread is the shard.
+
+use std::sync::{Arc, mpsc};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_service::memory::{MIB, Pool};
+use chronik_types::offset::Offset;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::batch::{self, Record};
+use super::{
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Moment, Now, Resources, StateMachine,
+    Step,
+};
+use crate::testing::memory_log::MemoryLog;
+use crate::testing::resources;
+use crate::testing::wait::{until, within};
+
+const PATIENT: Duration = Duration::from_secs(30);
+
+type Calls = Arc<Mutex<Vec<(&'static str, ThreadId)>>>;
+
+/// A state that notes which thread calls it.
+struct Witness {
+    calls: Calls,
+    is_due: bool,
+}
+
+impl Witness {
+    fn note(&self, call: &'static str) {
+        self.calls.lock().push((call, thread::current().id()));
+    }
+}
+
+impl StateMachine for Witness {
+    fn replay(&mut self, _: &Record, _: Offset) {
+        self.note("replay");
+    }
+
+    fn loaded(&mut self, _: Now) {
+        self.note("loaded");
+    }
+
+    fn next_deadline(&self, now: Now) -> Option<Moment> {
+        self.is_due.then_some(now.moment)
+    }
+
+    fn on_time(&mut self, _: &mut Step<'_>) {
+        self.is_due = false;
+        self.note("timers");
+    }
+}
+
+impl Drop for Witness {
+    fn drop(&mut self) {
+        self.note("drop");
+    }
+}
+
+/// Starts a coordinator that is elected at once.
+fn start(
+    log: &MemoryLog,
+    resources: &Resources,
+    calls: &Calls,
+    write_timeout: Duration,
+) -> Coordinator<Witness> {
+    let options = CoordinatorOptions {
+        clock: Clock::start(),
+        resources: resources.clone(),
+        write_timeout,
+        waiting_max_bytes: MIB,
+    };
+    let calls = calls.clone();
+    let new = move || Witness {
+        calls: calls.clone(),
+        is_due: true,
+    };
+    log.lead(1);
+    let (coordinator, task) =
+        Coordinator::with_task(options, log.clone(), new, CancellationToken::new());
+    resources.spawn(&TaskTracker::new(), task);
+    coordinator
+}
+
+async fn until_leading(coordinator: &Coordinator<Witness>) {
+    until("it leads", || coordinator.check_leading().is_ok()).await;
+}
+
+/// A log that takes so many reads.
+fn log_of(read_count: usize) -> MemoryLog {
+    let record = Record {
+        key: Bytes::from(vec![0; MIB * 3 / 4]),
+        value: None,
+    };
+    let (log, batch) = (MemoryLog::new(), batch::encode(&[record], 0));
+    for _ in 0..read_count {
+        log.push(batch.clone(), 0);
+    }
+    log
+}
+
+fn count(calls: &Calls, name: &str) -> usize {
+    calls
+        .lock()
+        .iter()
+        .filter(|(call, _)| *call == name)
+        .count()
+}
+
+#[tokio::test]
+async fn the_shard_never_touches_the_state() {
+    let (log, calls) = (log_of(1), Calls::default());
+    let coordinator = start(&log, &resources(), &calls, PATIENT);
+    until("the timers have run", || count(&calls, "timers") > 0).await;
+    within(coordinator.run(|state, _| state.note("step")))
+        .await
+        .unwrap();
+    within(coordinator.read(|state| state.note("read")))
+        .await
+        .unwrap();
+    log.follow();
+    until("the state is dropped", || count(&calls, "drop") > 0).await;
+    let (names, threads): (Vec<_>, Vec<_>) = calls.lock().iter().copied().unzip();
+    assert_eq!(
+        names,
+        ["replay", "loaded", "timers", "step", "read", "drop"]
+    );
+    assert!(!threads.contains(&thread::current().id()));
+}
+
+#[tokio::test]
+async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_never_runs() {
+    let (resources, calls) = (resources(), Calls::default());
+    let slow = start(
+        &MemoryLog::new(),
+        &resources,
+        &calls,
+        Duration::from_secs(1),
+    );
+    until_leading(&slow).await;
+    let (release, released) = mpsc::channel::<()>();
+    let stuck = slow.run(move |_, _| released.recv().unwrap_err());
+    assert_eq!(within(stuck).await, Err(CoordinatorError::Unknown));
+
+    let other = start(&log_of(1), &resources, &calls, PATIENT);
+    until_leading(&other).await;
+    assert_eq!(within(other.run(|_, _| ())).await, Ok(()));
+    let behind = slow.run(|state, _| state.note("late"));
+    assert_eq!(within(behind).await, Err(CoordinatorError::Unavailable));
+
+    drop(release);
+    within(async { while slow.read(|_| ()).await.is_err() {} }).await;
+    assert_eq!(count(&calls, "late"), 0);
+}
+
+#[tokio::test]
+async fn loads_wait_for_their_pool_and_a_short_one_passes_a_long_one() {
+    let pool = Pool::new(MIB);
+    let (resources, calls) = (Resources::new(1, pool.clone()), Calls::default());
+    let (long_log, short_log) = (log_of(20), log_of(1));
+    long_log.hold_reads();
+    let long = start(&long_log, &resources, &calls, PATIENT);
+    until("the first read is counted", || pool.used_bytes() == MIB).await;
+    let short = start(&short_log, &resources, &calls, PATIENT);
+    until("the second load waits", || pool.has_waiters()).await;
+    assert_eq!(short.check_leading(), Err(CoordinatorError::Loading));
+
+    long_log.release_reads();
+    until_leading(&short).await;
+    until_leading(&long).await;
+    let first_loaded = calls.lock().iter().position(|(call, _)| *call == "loaded");
+    assert_eq!((first_loaded, count(&calls, "replay")), (Some(2), 21));
+    assert_eq!(pool.used_bytes(), 0);
+}
