@@ -9,7 +9,7 @@ use chronik_coordinator::consumer_group::assigned::member::{
 use chronik_coordinator::consumer_group::assigned::{AssignedGroup, Kind};
 use chronik_coordinator::consumer_group::table::{GroupTable, Heartbeat};
 use chronik_coordinator::consumer_group::{ConsumerGroups, GroupCoordinator, GroupError};
-use chronik_coordinator::runtime::Step;
+use chronik_coordinator::runtime::{Cost, Step};
 use chronik_proto::v1::assigned_groups_server::AssignedGroups;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_telemetry::rpc::server_span;
@@ -33,6 +33,7 @@ impl AssignedGroupsService {
     async fn decide<T: Send + 'static>(
         &self,
         group: Option<v1::GroupRef>,
+        cost: Cost<GroupTable>,
         decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
         + Send
         + 'static,
@@ -40,7 +41,7 @@ impl AssignedGroupsService {
         let group = group.unwrap_or_default();
         let coordinator = self.coordinator(group.raft_group_id)?;
         coordinator
-            .run_confirmed(&group.consumer_group, decide)
+            .run_confirmed(&group.consumer_group, cost, decide)
             .await
     }
 }
@@ -60,9 +61,7 @@ impl AssignedGroups for AssignedGroupsService {
         let answer = async {
             let coordinator = self.coordinator(request.raft_group_id)?;
             coordinator
-                .run(&group, move |table, step, id| {
-                    table.member_heartbeat(step, id, kind, &to_heartbeat(request))
-                })
+                .member_heartbeat(&group, kind, to_heartbeat(request))
                 .await
         };
         Ok(Response::new(match answer.await {
@@ -111,7 +110,9 @@ impl AssignedGroups for AssignedGroupsService {
                 .flat_map(|group| &group.shares);
             Ok(shares.map(from_share).collect())
         };
-        let offsets = self.decide(Some(request.into_inner()), describe).await;
+        let offsets = self
+            .decide(Some(request.into_inner()), Cost::Heavy, describe)
+            .await;
         Ok(Response::new(v1::DescribeShareOffsetsResponse {
             error: code(offsets.as_ref().map(|_| ()).map_err(|error| *error)),
             offsets: offsets.unwrap_or_default(),
@@ -128,7 +129,7 @@ impl AssignedGroups for AssignedGroupsService {
         let offsets: Vec<_> = offsets
             .map(|one| ((to_topic(&one.topic_id), one.partition), one.start_offset))
             .collect();
-        let altered = self.decide(request.group, move |table, step, id| {
+        let altered = self.decide(request.group, Cost::Heavy, move |table, step, id| {
             table.alter_share_offsets(step, id, &offsets)
         });
         Ok(Response::new(from_outcomes(
@@ -143,7 +144,7 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.delete_share_offsets");
         let request = request.into_inner();
         let topics: Vec<TopicId> = request.topic_ids.iter().map(|id| to_topic(id)).collect();
-        let deleted = self.decide(request.group, move |table, step, id| {
+        let deleted = self.decide(request.group, Cost::Heavy, move |table, step, id| {
             table.delete_share_offsets(step, id, &topics)
         });
         Ok(Response::new(from_outcomes(deleted.await)))
@@ -160,7 +161,7 @@ impl AssignedGroups for AssignedGroupsService {
         );
         let owner = (state.owner, state.leader_epoch);
         let loaded = self
-            .decide(request.group, move |table, step, id| {
+            .decide(request.group, Cost::Heavy, move |table, step, id| {
                 table.load_share(step, id, partition, owner)
             })
             .await;
@@ -179,7 +180,12 @@ impl AssignedGroups for AssignedGroupsService {
             (to_topic(&request.topic_id), request.partition),
             request.state.unwrap_or_default(),
         );
-        let stored = self.decide(request.group, move |table, step, id| {
+        let ranges = state
+            .progress
+            .as_ref()
+            .map(|progress| progress.ranges.len());
+        let cost = Cost::of_items(ranges.unwrap_or(0));
+        let stored = self.decide(request.group, cost, move |table, step, id| {
             table.store_share(step, id, partition, state)
         });
         Ok(Response::new(v1::ShareStateResponse {

@@ -301,7 +301,7 @@ impl Groups for GroupsService {
         let mut response = v1::ListGroupsResponse::default();
         let coordinators = self.coordinators.all();
         let list = |table: &GroupTable| Vec::from_iter(table.iter().map(listed));
-        for groups in join_all(coordinators.iter().map(|one| one.read(list))).await {
+        for groups in join_all(coordinators.iter().map(|(_, one)| one.read(list))).await {
             match groups {
                 Ok(groups) => response.groups.extend(groups),
                 // A partition that another broker leads is listed there.

@@ -3,13 +3,17 @@
 //! Invariant: a request wakes no resting replica, and keeps none from resting.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_client::ProcessSampler;
-use chronik_coordinator::consumer_group::ConsumerGroups;
+use chronik_coordinator::consumer_group::table::GroupTable;
+use chronik_coordinator::consumer_group::{ConsumerGroups, GroupCoordinator};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_storage::Storage;
 use chronik_types::clock::now_ms;
 use chronik_types::id::RaftGroupId;
+use futures::future::join_all;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
@@ -20,6 +24,9 @@ use crate::replica::raft::engine::EngineStatus;
 use crate::replica::{Replica, recovery};
 use crate::replicas::Replicas;
 use crate::upkeep::tier::total_bytes;
+
+/// A coordinator that is busy for longer is left out, like one that loads its state.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct SamplesService {
@@ -38,7 +45,8 @@ impl v1::broker_samples_server::BrokerSamples for SamplesService {
         &self,
         _: Request<v1::TakeSampleRequest>,
     ) -> Result<Response<v1::BrokerSample>, Status> {
-        self.aside(Self::sample).await
+        let coordinators = self.sample_coordinators().await;
+        self.aside(|own| own.sample(coordinators)).await
     }
 
     async fn describe_replicas(
@@ -71,17 +79,22 @@ impl SamplesService {
             .map_err(|error| Status::internal(error.to_string()))
     }
 
-    fn sample(&self) -> v1::BrokerSample {
+    async fn sample_coordinators(&self) -> Vec<v1::SampledCoordinator> {
+        let sample = |(id, coordinator): (RaftGroupId, GroupCoordinator)| async move {
+            let groups = timeout(COORDINATOR_TIMEOUT, coordinator.read(GroupTable::sample));
+            Some(v1::SampledCoordinator {
+                raft_group_id: id.0,
+                groups: groups.await.ok()?.ok()?,
+            })
+        };
+        let sampled = join_all(self.groups.all().into_iter().map(sample)).await;
+        sampled.into_iter().flatten().collect()
+    }
+
+    fn sample(&self, coordinators: Vec<v1::SampledCoordinator>) -> v1::BrokerSample {
         let begun_ms = now_ms();
         let stats = self.storage.stats();
         let replicas = self.replicas.all();
-        let coordinators = replicas.iter().filter_map(|(id, _)| {
-            let groups = self.groups.get(*id)?.sample_blocking().ok()?;
-            Some(v1::SampledCoordinator {
-                raft_group_id: id.0,
-                groups,
-            })
-        });
         let topics = self.metrics.traffic.by_topic().into_iter();
         let topics =
             topics.filter(|(_, counted)| counted.produced_bytes > 0 || counted.fetched_bytes > 0);
@@ -106,7 +119,7 @@ impl SamplesService {
                 .iter()
                 .map(|(_, replica)| sampled(replica))
                 .collect(),
-            coordinators: coordinators.collect(),
+            coordinators,
             process: Some(self.process.current()),
             clock_ms: begun_ms.midpoint(now_ms()),
         }

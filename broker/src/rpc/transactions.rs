@@ -83,13 +83,15 @@ impl TransactionsService {
             (id, epoch) => Some(producer(id, epoch)?),
         };
         let request = InitProducer {
-            transactional_id: asked.transactional_id,
+            transactional_id: asked.transactional_id.clone(),
             timeout_ms: asked.timeout_ms,
             current,
             new_producer_id: ProducerId(asked.new_producer_id),
         };
         self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?
-            .ask(move |table, now_ms| table.init_producer(&request, now_ms))
+            .ask(&asked.transactional_id, move |table, now_ms| {
+                table.init_producer(&request, now_ms)
+            })
             .await
     }
 
@@ -126,7 +128,7 @@ impl TransactionsService {
         asked: v1::EndTransactionRequest,
     ) -> Result<Producer, TransactionError> {
         let request = EndTransaction {
-            transactional_id: asked.transactional_id,
+            transactional_id: asked.transactional_id.clone(),
             producer: producer(asked.producer_id, asked.producer_epoch)?,
             is_commit: asked.commit,
             version: asked.transaction_version,
@@ -134,7 +136,9 @@ impl TransactionsService {
             arrived_ms: asked.arrived_ms,
         };
         self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?
-            .ask(move |table, now_ms| table.end(&request, now_ms))
+            .ask(&asked.transactional_id, move |table, now_ms| {
+                table.end(&request, now_ms)
+            })
             .await
     }
 
@@ -231,7 +235,7 @@ impl Service for TransactionsService {
         let _span = server_span(&mut request, "broker.list_transactions");
         let mut response = v1::ListTransactionsResponse::default();
         let coordinators = self.transactions.all();
-        for listed in join_all(coordinators.iter().map(TransactionCoordinator::list)).await {
+        for listed in join_all(coordinators.iter().map(|(_, one)| one.list())).await {
             match listed {
                 Ok(listed) => {
                     let listed = listed.into_iter();

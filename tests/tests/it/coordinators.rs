@@ -213,7 +213,7 @@ fn a_refused_group_is_logged_and_passes_every_hop_once_the_offsets_topic_allows_
     rest.create_topic(CONSUMER_OFFSETS, 1, 3, json!({}));
     rest.wait_until_healthy(CONSUMER_OFFSETS, DEADLINE);
     let mut member = LoneMember {
-        bootstrap: cluster.bootstrap(),
+        bootstrap: cluster.kafka()[0].clone(),
         id: Vec::new(),
         generation: Vec::new(),
     };

@@ -4,16 +4,18 @@
 
 use std::sync::Arc;
 
-use chronik_proto::v1;
 use chronik_telemetry::log_limit::LogLimit;
 use tokio::sync::oneshot;
 
 use super::GroupError;
+use super::assigned::Kind;
 use super::classic::{Join, JoinRefused, Joined, Reply, Sync, Synced};
 use super::config::GroupConfig;
-use super::table::{CallerMembership, Commit, FetchedOffset, GroupTable, Outcomes};
+use super::table::{
+    CallerMembership, Commit, FetchedOffset, GroupTable, Heartbeat, HeartbeatAnswer, Outcomes,
+};
 use crate::runtime::fields::STRING_MAX_BYTES;
-use crate::runtime::{Coordinator, InTransaction, Step};
+use crate::runtime::{Coordinator, Cost, InTransaction, Step};
 
 /// Most assignors of one member. Each is compared with those of all other members; clients have a few.
 const PROTOCOLS_MAX: usize = 32;
@@ -28,37 +30,33 @@ pub struct GroupCoordinator {
 
 impl GroupCoordinator {
     /// Decides a request about a group, and returns the answer once the log has all that it rests on.
-    pub async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
         group: &str,
+        cost: Cost<GroupTable>,
         decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
         + Send
         + 'static,
     ) -> Result<T, GroupError> {
         let id = group.to_owned();
-        let decided = self
-            .coordinator
-            .run(move |table, step| decide(table, step, &id));
-        decided
-            .await?
-            .inspect_err(|error| self.log_refusal(group, error))
+        let step = move |table: &mut _, step: &mut Step<'_>| decide(table, step, &id);
+        let decided = self.coordinator.run(cost, step).await?;
+        decided.inspect_err(|error| self.log_refusal(group, error))
     }
 
     /// Like `run`, where an old answer would do harm: another broker may coordinate the group without this one knowing.
     pub async fn run_confirmed<T: Send + 'static>(
         &self,
         group: &str,
+        cost: Cost<GroupTable>,
         decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
         + Send
         + 'static,
     ) -> Result<T, GroupError> {
         let id = group.to_owned();
-        let decided = self
-            .coordinator
-            .run_confirmed(move |table, step| decide(table, step, &id));
-        decided
-            .await?
-            .inspect_err(|error| self.log_refusal(group, error))
+        let step = move |table: &mut _, step: &mut Step<'_>| decide(table, step, &id);
+        let decided = self.coordinator.run_confirmed(cost, step).await?;
+        decided.inspect_err(|error| self.log_refusal(group, error))
     }
 
     /// Reads the groups as they are now, for operators.
@@ -69,15 +67,10 @@ impl GroupCoordinator {
         Ok(self.coordinator.read(read).await?)
     }
 
-    /// All groups with their positions. It blocks its thread, so a shard must not call it.
-    pub fn sample_blocking(&self) -> Result<Vec<v1::SampledGroup>, GroupError> {
-        Ok(self.coordinator.read_blocking(GroupTable::sample)?)
-    }
-
     /// Reads the groups in place, for tests.
     #[cfg(any(test, feature = "testing"))]
     pub fn peek<T>(&self, read: impl FnOnce(&GroupTable) -> T) -> Result<T, GroupError> {
-        Ok(self.coordinator.read_blocking(read)?)
+        Ok(self.coordinator.peek(read)?)
     }
 
     /// Waits until the group's rebalance has ended.
@@ -94,7 +87,7 @@ impl GroupCoordinator {
             return Err(JoinRefused::without_id(GroupError::InvalidSessionTimeout));
         }
         let (waiter, reply) = oneshot::channel();
-        let begun = self.run(group, |table, step, id| {
+        let begun = self.run(group, Cost::Heavy, |table, step, id| {
             table.join(step, id, request, waiter);
             Ok(())
         });
@@ -111,7 +104,7 @@ impl GroupCoordinator {
     pub async fn sync(&self, group: &str, request: Sync) -> Result<Synced, GroupError> {
         check_group_id(group)?;
         let (waiter, reply) = oneshot::channel();
-        let begun = self.run(group, |table, step, id| {
+        let begun = self.run(group, Cost::Heavy, |table, step, id| {
             table.sync(step, id, request, waiter);
             Ok(())
         });
@@ -125,8 +118,26 @@ impl GroupCoordinator {
     pub async fn heartbeat(&self, group: &str, who: &CallerMembership) -> Result<(), GroupError> {
         check_group_id(group)?;
         let who = who.clone();
-        self.run(group, move |table, step, id| {
+        let id = group.to_owned();
+        let cost = Cost::light_if(move |table: &GroupTable| table.is_classic(&id));
+        self.run(group, cost, move |table, step, id| {
             table.heartbeat(step, id, &who)
+        })
+        .await
+    }
+
+    /// The heartbeat of a member of a consumer or share group.
+    pub async fn member_heartbeat(
+        &self,
+        group: &str,
+        kind: Kind,
+        request: Heartbeat,
+    ) -> Result<HeartbeatAnswer, GroupError> {
+        let request = Arc::new(request);
+        let (id, asked) = (group.to_owned(), request.clone());
+        let cost = Cost::light_if(move |table: &GroupTable| table.only_renews(&id, kind, &asked));
+        self.run(group, cost, move |table, step, id| {
+            table.member_heartbeat(step, id, kind, &request)
         })
         .await
     }
@@ -138,7 +149,7 @@ impl GroupCoordinator {
     ) -> Result<Outcomes, GroupError> {
         check_group_id(group)?;
         let members = members.to_vec();
-        self.run(group, move |table, step, id| {
+        self.run(group, Cost::Heavy, move |table, step, id| {
             table.leave(step, id, &members)
         })
         .await
@@ -153,7 +164,8 @@ impl GroupCoordinator {
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
         let who = who.clone();
-        self.run(group, move |table, step, id| {
+        let cost = Cost::of_items(offsets.len());
+        self.run(group, cost, move |table, step, id| {
             table.commit(step, id, &who, offsets, retention_ms)
         })
         .await
@@ -169,9 +181,12 @@ impl GroupCoordinator {
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
         let (id, who) = (group.to_owned(), who.clone());
+        let cost = Cost::of_items(offsets.len());
         let decide =
             move |table: &GroupTable, now| table.commit_in_transaction(now, &id, &who, offsets);
-        let written = self.coordinator.run_in_transaction(transaction, decide);
+        let written = self
+            .coordinator
+            .run_in_transaction(cost, transaction, decide);
         let written = written.await.map_err(GroupError::from);
         written.inspect_err(|error| self.log_refusal(group, error))??
     }
@@ -190,13 +205,13 @@ impl GroupCoordinator {
             table.fetch_offsets(id, &who, topics.as_deref())
         };
         match require_stable {
-            true => self.run_confirmed(group, fetch).await,
-            false => self.run(group, fetch).await,
+            true => self.run_confirmed(group, Cost::Heavy, fetch).await,
+            false => self.run(group, Cost::Heavy, fetch).await,
         }
     }
 
     pub async fn delete_group(&self, group: &str) -> Result<(), GroupError> {
-        self.run(group, GroupTable::delete_group).await
+        self.run(group, Cost::Heavy, GroupTable::delete_group).await
     }
 
     pub async fn delete_offsets(
@@ -205,7 +220,7 @@ impl GroupCoordinator {
         topics: &[(String, Vec<i32>)],
     ) -> Result<Outcomes, GroupError> {
         let topics = topics.to_vec();
-        self.run(group, move |table, step, id| {
+        self.run(group, Cost::Heavy, move |table, step, id| {
             table.delete_offsets(step, id, &topics)
         })
         .await

@@ -22,6 +22,7 @@ use crate::runtime::{Clock, Coordinator, CoordinatorOptions, Resources};
 pub struct ConsumerGroups {
     config: Arc<GroupConfig>,
     clock: Clock,
+    resources: Resources,
     view: Arc<ArcSwap<ClusterView>>,
     hosted: Hosted<GroupCoordinator>,
 }
@@ -36,8 +37,9 @@ impl ConsumerGroups {
         ConsumerGroups {
             config: Arc::new(config),
             clock: Clock::start(),
+            resources,
             view: Arc::default(),
-            hosted: Hosted::new(CONSUMER_OFFSETS, resources, stop),
+            hosted: Hosted::new(CONSUMER_OFFSETS, stop),
         }
     }
 
@@ -45,7 +47,7 @@ impl ConsumerGroups {
         self.hosted.get(partition)
     }
 
-    pub fn all(&self) -> Vec<GroupCoordinator> {
+    pub fn all(&self) -> Vec<(RaftGroupId, GroupCoordinator)> {
         self.hosted.all()
     }
 
@@ -68,7 +70,9 @@ impl ConsumerGroups {
         let has_deletions = view.deleted.version != before.deleted.version;
         self.view.store(Arc::new(view));
         if has_deletions {
-            self.all().iter().for_each(|one| one.coordinator.wake());
+            self.all()
+                .iter()
+                .for_each(|(_, one)| one.coordinator.wake());
         }
     }
 
@@ -76,20 +80,20 @@ impl ConsumerGroups {
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
             clock: self.clock,
-            resources: self.hosted.resources.clone(),
+            resources: self.resources.clone(),
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };
         let (config, view) = (self.config.clone(), self.view.clone());
         let new = move || GroupTable::new(config.clone(), view.clone());
-        self.hosted.start(partition, |stop| {
+        self.hosted.start(partition, |tasks, stop| {
             let (coordinator, task) = Coordinator::with_task(options, log, new, stop);
-            let coordinator = GroupCoordinator {
+            coordinator.spawn(tasks, task);
+            GroupCoordinator {
                 coordinator,
                 config: self.config.clone(),
                 warnings: Arc::default(),
-            };
-            (coordinator, task)
+            }
         });
     }
 

@@ -91,6 +91,10 @@ impl GroupTable {
             .map(|(id, entry)| (id.as_str(), &entry.group))
     }
 
+    pub fn is_classic(&self, id: &str) -> bool {
+        matches!(self.get(id), Some(Group::Classic(_)))
+    }
+
     /// The group, if it is of this kind.
     pub fn assigned(&self, id: &str, kind: Kind) -> Result<&AssignedGroup, GroupError> {
         match self.get(id).ok_or(GroupError::UnknownGroup)? {

@@ -14,14 +14,18 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::clock::{Clock, Now};
 use super::log::{AppendError, CoordinatorLog};
-use super::resources::Resources;
+use super::resources::{Place, Resources};
 use super::state_machine::{Decision, StateMachine};
 use super::step::{Environment, Step};
 use super::task::Task;
 use super::writes::{InTransaction, TransactionRefusal, Writes, Written};
+
+/// A step that goes through no more partitions or topics than this is light.
+pub const LIGHT_ITEMS_MAX: usize = 1_000;
 
 /// Why a request has no answer. After `Unknown`, it may have been carried out; after every other error it was not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -46,6 +50,16 @@ pub struct CoordinatorOptions {
     pub write_timeout: Duration,
     /// Maximum size of the records that wait for the log. Above it, requests wait.
     pub waiting_max_bytes: usize,
+}
+
+/// Decides where a step runs. Waking a thread costs more than a heartbeat, so frequent requests avoid it if they can.
+pub enum Cost<M> {
+    /// The step is short, however large the state is. It runs on the shard.
+    Light,
+    /// Light if this holds right before the step. The check itself has to be light.
+    LightIf(Box<dyn Fn(&M) -> bool + Send>),
+    /// The step runs on a thread of `Resources`.
+    Heavy,
 }
 
 /// One leadership of a coordinator.
@@ -83,14 +97,20 @@ pub(super) struct Shared<M> {
     pub options: CoordinatorOptions,
     /// The queue of the task, or why there is none.
     pub requests: Mutex<Result<mpsc::Sender<Request<M>>, CoordinatorError>>,
-    /// Locked for as long as a step takes, so never by a shard.
+    pub place: Arc<Place>,
+    /// Locked only within the task, and by tests.
     pub leading: Mutex<Option<Leading<M>>>,
     /// Notified when a deadline may have changed outside of a step.
     pub wake: Notify,
     pub progress: watch::Sender<Progress>,
 }
 
-pub(super) type Request<M> = Box<dyn FnOnce(&mut Leading<M>, &dyn Environment) + Send>;
+pub(super) struct Request<M> {
+    pub cost: Cost<M>,
+    pub work: Work<M>,
+}
+
+type Work<M> = Box<dyn FnOnce(&mut Leading<M>, &dyn Environment) + Send>;
 
 pub(super) struct Leading<M> {
     pub machine: M,
@@ -117,7 +137,7 @@ enum Certainty {
 }
 
 impl<M: StateMachine> Coordinator<M> {
-    /// A coordinator over `log`, and its task for `Resources::spawn`. `new` creates the state of an empty log.
+    /// A coordinator over `log`, and its task for `spawn`. `new` creates the state of an empty log.
     pub fn with_task<L: CoordinatorLog>(
         options: CoordinatorOptions,
         log: L,
@@ -127,6 +147,7 @@ impl<M: StateMachine> Coordinator<M> {
         let shared = Arc::new(Shared {
             options,
             requests: Mutex::new(Err(CoordinatorError::NotCoordinator)),
+            place: Arc::default(),
             leading: Mutex::new(None),
             wake: Notify::new(),
             progress: watch::Sender::new(Progress::default()),
@@ -140,38 +161,48 @@ impl<M: StateMachine> Coordinator<M> {
         (Coordinator { shared }, task.run())
     }
 
+    /// Starts the coordinator's task, or a future that contains it.
+    pub fn spawn(&self, tasks: &TaskTracker, task: impl Future<Output = ()> + Send + 'static) {
+        let place = self.shared.place.clone();
+        self.shared.options.resources.spawn(tasks, place, task);
+    }
+
     /// Like `run_confirmed`, for a request that is decided by a function of the state and the time.
     pub async fn ask<A: Send + 'static>(
         &self,
+        cost: Cost<M>,
         decide: impl FnOnce(&M, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         let step = |machine: &mut M, step: &mut Step<'_>| {
             let Decision { records, answer } = decide(machine, step.now.wall_ms);
             step.write(machine, records).map(|()| answer)
         };
-        self.run_confirmed(step).await?
+        self.run_confirmed(cost, step).await?
     }
 
     /// Runs a step. Returns its answer once everything that it says is committed. A leader that was replaced unnoticed
     /// may still give answers that write nothing.
     pub async fn run<A: Send + 'static>(
         &self,
+        cost: Cost<M>,
         step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        self.run_with(Certainty::Committed, step).await
+        self.run_with(cost, Certainty::Committed, step).await
     }
 
     /// Like `run`, but the answer is certainly that of the current leader.
     pub async fn run_confirmed<A: Send + 'static>(
         &self,
+        cost: Cost<M>,
         step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        self.run_with(Certainty::Confirmed, step).await
+        self.run_with(cost, Certainty::Confirmed, step).await
     }
 
     /// Writes records as part of a producer's transaction. The partition may refuse them.
     pub async fn run_in_transaction<A: Send + 'static>(
         &self,
+        cost: Cost<M>,
         transaction: InTransaction,
         decide: impl FnOnce(&M, Now) -> Decision<A> + Send + 'static,
     ) -> Result<Result<A, TransactionRefusal>, CoordinatorError> {
@@ -181,7 +212,7 @@ impl<M: StateMachine> Coordinator<M> {
             step.write_in_transaction(machine, records, transaction, refused)
                 .map(|()| answer)
         };
-        let answer = self.run(step).await??;
+        let answer = self.run(cost, step).await??;
         match refusal.try_recv() {
             Ok(AppendError::Transaction(refusal)) => Ok(Err(refusal)),
             Ok(_) => Err(CoordinatorError::Unavailable),
@@ -194,12 +225,14 @@ impl<M: StateMachine> Coordinator<M> {
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
     ) -> Result<T, CoordinatorError> {
-        self.call(self.deadline(), |leading, _| read(&leading.machine))
-            .await
+        self.call(Cost::Heavy, self.deadline(), |leading, _| {
+            read(&leading.machine)
+        })
+        .await
     }
 
-    /// Like `read`, on the caller's thread. It blocks while a step runs, so a shard must not call it.
-    pub fn read_blocking<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, CoordinatorError> {
+    /// Like `read`, in place. Only for futures within the task, and for tests: others would block while a step runs.
+    pub fn peek<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, CoordinatorError> {
         self.check_leading()?;
         let leading = self.shared.leading.lock();
         let leading = leading.as_ref().ok_or(CoordinatorError::Loading)?;
@@ -224,11 +257,12 @@ impl<M: StateMachine> Coordinator<M> {
 
     async fn run_with<A: Send + 'static>(
         &self,
+        cost: Cost<M>,
         certainty: Certainty,
         step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         let deadline = self.deadline();
-        let decided = self.call(deadline, move |leading, environment| {
+        let decided = self.call(cost, deadline, move |leading, environment| {
             let from = leading.writes.next();
             let mut running = Step::new(&mut leading.writes, environment);
             let answer = step(&mut leading.machine, &mut running);
@@ -240,6 +274,7 @@ impl<M: StateMachine> Coordinator<M> {
     /// Has the task run `work`, unless its turn comes after the deadline. It also runs if this future is dropped.
     async fn call<T: Send + 'static>(
         &self,
+        cost: Cost<M>,
         deadline: Instant,
         work: impl FnOnce(&mut Leading<M>, &dyn Environment) -> T + Send + 'static,
     ) -> Result<T, CoordinatorError> {
@@ -248,7 +283,7 @@ impl<M: StateMachine> Coordinator<M> {
         // Set by the task to begin the work, or here to prevent that, whichever comes first.
         let is_claimed = Arc::new(AtomicBool::new(false));
         let claim = is_claimed.clone();
-        let request: Request<M> = Box::new(move |leading, environment| {
+        let work: Work<M> = Box::new(move |leading, environment| {
             if Instant::now() < deadline && !claim.swap(true, Ordering::SeqCst) {
                 // Sending fails if the caller has stopped waiting.
                 let _ = finish.send(work(leading, environment));
@@ -256,7 +291,9 @@ impl<M: StateMachine> Coordinator<M> {
         });
         let outcome = async {
             // While the queue has room, requests are decided in the order of their first polls.
-            unconstrained(requests.send(request)).await.ok()?;
+            unconstrained(requests.send(Request { cost, work }))
+                .await
+                .ok()?;
             finished.await.ok()
         };
         if let Ok(Some(outcome)) = timeout_at(deadline, outcome).await {
@@ -270,6 +307,28 @@ impl<M: StateMachine> Coordinator<M> {
 
     fn deadline(&self) -> Instant {
         Instant::now() + self.shared.options.write_timeout
+    }
+}
+
+impl<M> Cost<M> {
+    pub fn light_if(is_light: impl Fn(&M) -> bool + Send + 'static) -> Cost<M> {
+        Cost::LightIf(Box::new(is_light))
+    }
+
+    /// For a step that goes only through the items of its request.
+    pub fn of_items(count: usize) -> Cost<M> {
+        match count <= LIGHT_ITEMS_MAX {
+            true => Cost::Light,
+            false => Cost::Heavy,
+        }
+    }
+
+    pub(super) fn is_light(&self, machine: &M) -> bool {
+        match self {
+            Cost::Light => true,
+            Cost::LightIf(is_light) => is_light(machine),
+            Cost::Heavy => false,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Record};
 use super::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Moment, Now, Resources,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Cost, Decision, Moment, Now,
     StateMachine, Step,
 };
 use crate::testing::memory_log::{Fault, MemoryLog};
@@ -80,20 +80,16 @@ struct Broker {
 
 impl Broker {
     fn start(log: MemoryLog, write_timeout: Duration) -> Broker {
-        Broker::start_with(log, write_timeout, &resources())
-    }
-
-    fn start_with(log: MemoryLog, write_timeout: Duration, resources: &Resources) -> Broker {
         let options = CoordinatorOptions {
             clock: Clock::start(),
-            resources: resources.clone(),
+            resources: resources(),
             write_timeout,
             waiting_max_bytes: 1_000,
         };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let new = Numbers::default;
         let (coordinator, task) = Coordinator::with_task(options, log.clone(), new, stop.clone());
-        resources.spawn(&tasks, task);
+        coordinator.spawn(&tasks, task);
         Broker {
             coordinator,
             log,
@@ -121,18 +117,19 @@ impl Broker {
         &self,
         decide: impl FnOnce(&Numbers, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        within(self.coordinator.ask(decide)).await
+        within(self.coordinator.ask(Cost::Light, decide)).await
     }
 
     fn state(&self) -> Numbers {
-        self.coordinator.read_blocking(Numbers::clone).unwrap()
+        self.coordinator.peek(Numbers::clone).unwrap()
     }
 
     /// Starts a request and waits until it has changed the state.
     async fn begin(&self, count: i64) -> tokio::task::JoinHandle<Result<i64, CoordinatorError>> {
         let before = self.state();
         let coordinator = self.coordinator.clone();
-        let asked = tokio::spawn(async move { coordinator.ask(add("a", count)).await });
+        let asked =
+            tokio::spawn(async move { coordinator.ask(Cost::Heavy, add("a", count)).await });
         until("the request is decided", || self.state() != before).await;
         asked
     }
@@ -183,7 +180,7 @@ async fn what_the_log_refuses_has_not_happened() {
     let unavailable = Err(CoordinatorError::Unavailable);
     assert_eq!(broker.ask(add("a", 1)).await, unavailable);
     until("the state is loaded again", || {
-        broker.coordinator.read_blocking(|_| ()).is_ok()
+        broker.coordinator.peek(|_| ()).is_ok()
     })
     .await;
     assert_eq!(broker.ask(get("a")).await, Ok(Some(1)));
@@ -228,7 +225,10 @@ async fn a_leader_that_was_replaced_unnoticed_answers_nothing() {
     let gone = Err(CoordinatorError::NotCoordinator);
     assert_eq!(broker.ask(get("a")).await, gone);
     // Unless the caller does not need that certainty.
-    assert_eq!(within(broker.coordinator.run(|_, _| ())).await, Ok(()));
+    assert_eq!(
+        within(broker.coordinator.run(Cost::Light, |_, _| ())).await,
+        Ok(())
+    );
     broker.log.set_confirmed(true);
     assert_eq!(broker.ask(get("a")).await, Ok(None));
 }
@@ -241,7 +241,7 @@ async fn records_of_another_writer_are_loaded() {
         .log
         .push(batch::encode(&[record("a", Some(7))], 0), 1);
     until("the state is loaded again", || {
-        let state = broker.coordinator.read_blocking(Numbers::clone);
+        let state = broker.coordinator.peek(Numbers::clone);
         state.is_ok_and(|numbers| numbers.0.get("a") == Some(&7))
     })
     .await;

@@ -12,7 +12,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::log::CoordinatorLog;
-use super::resources::Resources;
 
 /// The replicas that run on this broker. A replica that was opened again is another `Arc`, and gets a new coordinator.
 pub trait LocalReplicas {
@@ -28,7 +27,6 @@ pub trait LocalReplicas {
 pub struct Hosted<C> {
     topic: &'static str,
     partitions: Mutex<Partitions<C>>,
-    pub resources: Resources,
     pub tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -40,14 +38,13 @@ struct Partitions<C> {
 }
 
 impl<C: Clone> Hosted<C> {
-    pub fn new(topic: &'static str, resources: Resources, stop: CancellationToken) -> Hosted<C> {
+    pub fn new(topic: &'static str, stop: CancellationToken) -> Hosted<C> {
         Hosted {
             topic,
             partitions: Mutex::new(Partitions {
                 running: HashMap::new(),
                 seen: HashMap::new(),
             }),
-            resources,
             tasks: TaskTracker::new(),
             stop,
         }
@@ -59,10 +56,10 @@ impl<C: Clone> Hosted<C> {
         Some(coordinator.clone())
     }
 
-    pub fn all(&self) -> Vec<C> {
+    pub fn all(&self) -> Vec<(RaftGroupId, C)> {
         let partitions = self.lock();
-        let running = partitions.running.values();
-        running.map(|(one, _)| one.clone()).collect()
+        let running = partitions.running.iter();
+        running.map(|(id, (one, _))| (*id, one.clone())).collect()
     }
 
     /// Stops the coordinators whose replica is gone. Returns the replicas of the topic that need a new one.
@@ -88,16 +85,14 @@ impl<C: Clone> Hosted<C> {
         new
     }
 
-    /// Starts a partition's coordinator, and stops the previous one. Its task has to end with the token.
-    pub fn start<T: Future<Output = ()> + Send + 'static>(
+    /// Starts a partition's coordinator, and stops the previous one. Its tasks have to end with the token.
+    pub fn start(
         &self,
         partition: RaftGroupId,
-        with_task: impl FnOnce(CancellationToken) -> (C, T),
+        start: impl FnOnce(&TaskTracker, CancellationToken) -> C,
     ) {
         let stop = self.stop.child_token();
-        let (coordinator, task) = with_task(stop.clone());
-        self.resources.spawn(&self.tasks, task);
-        let running = (coordinator, stop.drop_guard());
+        let running = (start(&self.tasks, stop.clone()), stop.drop_guard());
         self.lock().running.insert(partition, running);
     }
 

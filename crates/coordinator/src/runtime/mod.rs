@@ -37,8 +37,8 @@ mod coordinator_test;
 mod resources_test;
 
 pub(crate) use clock::{Clock, ClockSteps, Moment, Now};
-pub use coordinator::CoordinatorError;
-pub(crate) use coordinator::{Coordinator, CoordinatorOptions};
+pub(crate) use coordinator::{Coordinator, CoordinatorOptions, LIGHT_ITEMS_MAX};
+pub use coordinator::{CoordinatorError, Cost};
 pub use fields::STRING_MAX_BYTES;
 pub use hosted::LocalReplicas;
 pub use resources::Resources;

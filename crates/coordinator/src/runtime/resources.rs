@@ -1,7 +1,13 @@
 //! The threads and the memory that all coordinators of a broker share.
 //!
-//! Invariant: no shard touches a coordinator's state or waits for its lock. A coordinator takes one thread at a time,
-//! so a slow one leaves the others their threads, and loads take none of those.
+//! Invariant: a coordinator takes one thread at a time, so a slow one leaves the others their threads, and loads take
+//! none of those.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::task::Poll;
 
 use chronik_service::lane::Lane;
 use chronik_service::memory::Pool;
@@ -18,6 +24,13 @@ pub struct Resources {
     loading: Lane,
     /// What loads have read, until it is replayed.
     pub(super) load_memory: Pool,
+}
+
+/// Where the task of one coordinator runs: on the shard, except from a call of `leave_shard` until it next waits.
+#[derive(Debug, Default)]
+pub(super) struct Place {
+    wants_thread: AtomicBool,
+    has_thread: AtomicBool,
 }
 
 impl Resources {
@@ -42,10 +55,11 @@ impl Resources {
     pub(super) fn spawn(
         &self,
         tasks: &TaskTracker,
+        place: Arc<Place>,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
         let (lane, task) = (self.serving.clone(), Box::pin(task));
-        tasks.spawn(async move { lane.run(|| true, task).await });
+        tasks.spawn(async move { lane.run(|| place.begin_poll(), task).await });
     }
 
     pub(super) async fn load<T: Send + 'static>(
@@ -53,5 +67,30 @@ impl Resources {
         load: impl Future<Output = T> + Send + 'static,
     ) -> T {
         self.loading.run(|| true, Box::pin(load)).await
+    }
+}
+
+impl Place {
+    pub fn is_on_shard(&self) -> bool {
+        !self.has_thread.load(SeqCst)
+    }
+
+    pub async fn leave_shard(&self) {
+        let left = poll_fn(|context| {
+            if !self.is_on_shard() {
+                return Poll::Ready(());
+            }
+            self.wants_thread.store(true, SeqCst);
+            context.waker().wake_by_ref();
+            Poll::Pending
+        });
+        left.await;
+    }
+
+    /// Returns whether the poll gets a thread.
+    fn begin_poll(&self) -> bool {
+        let has_thread = self.wants_thread.swap(false, SeqCst);
+        self.has_thread.store(has_thread, SeqCst);
+        has_thread
     }
 }

@@ -13,8 +13,8 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Record};
 use super::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Moment, Now, Resources, StateMachine,
-    Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Cost, Moment, Now, Resources,
+    StateMachine, Step,
 };
 use crate::testing::memory_log::MemoryLog;
 use crate::testing::resources;
@@ -82,7 +82,7 @@ fn start(
     log.lead(1);
     let (coordinator, task) =
         Coordinator::with_task(options, log.clone(), new, CancellationToken::new());
-    resources.spawn(&TaskTracker::new(), task);
+    coordinator.spawn(&TaskTracker::new(), task);
     coordinator
 }
 
@@ -112,16 +112,23 @@ fn count(calls: &Calls, name: &str) -> usize {
 }
 
 #[tokio::test]
-async fn the_shard_never_touches_the_state() {
+async fn the_shard_runs_only_light_steps() {
     let (log, calls) = (log_of(1), Calls::default());
     let coordinator = start(&log, &resources(), &calls, PATIENT);
     until("the timers have run", || count(&calls, "timers") > 0).await;
-    within(coordinator.run(|state, _| state.note("step")))
+    within(coordinator.run(Cost::Heavy, |state, _| state.note("step")))
         .await
         .unwrap();
     within(coordinator.read(|state| state.note("read")))
         .await
         .unwrap();
+    let is_on_shard = async |cost| {
+        let ran_on = coordinator.run(cost, |_, _| thread::current().id());
+        within(ran_on).await == Ok(thread::current().id())
+    };
+    assert!(!is_on_shard(Cost::light_if(|_| false)).await);
+    // A thread that is awake takes light steps too.
+    within(async { while !is_on_shard(Cost::light_if(|_| true)).await {} }).await;
     log.follow();
     until("the state is dropped", || count(&calls, "drop") > 0).await;
     let (names, threads): (Vec<_>, Vec<_>) = calls.lock().iter().copied().unzip();
@@ -130,6 +137,17 @@ async fn the_shard_never_touches_the_state() {
         ["replay", "loaded", "timers", "step", "read", "drop"]
     );
     assert!(!threads.contains(&thread::current().id()));
+}
+
+#[tokio::test]
+async fn a_load_that_is_cut_off_is_not_dropped_on_the_shard() {
+    let (log, calls, pool) = (log_of(1), Calls::default(), Pool::new(MIB));
+    log.hold_reads();
+    start(&log, &Resources::new(1, pool.clone()), &calls, PATIENT);
+    until("the load has begun", || pool.used_bytes() > 0).await;
+    log.follow();
+    until("the state is dropped", || count(&calls, "drop") > 0).await;
+    assert_ne!(calls.lock()[0].1, thread::current().id());
 }
 
 #[tokio::test]
@@ -143,13 +161,13 @@ async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_neve
     );
     until_leading(&slow).await;
     let (release, released) = mpsc::channel::<()>();
-    let stuck = slow.run(move |_, _| released.recv().unwrap_err());
+    let stuck = slow.run(Cost::Heavy, move |_, _| released.recv().unwrap_err());
     assert_eq!(within(stuck).await, Err(CoordinatorError::Unknown));
 
     let other = start(&log_of(1), &resources, &calls, PATIENT);
     until_leading(&other).await;
-    assert_eq!(within(other.run(|_, _| ())).await, Ok(()));
-    let behind = slow.run(|state, _| state.note("late"));
+    assert_eq!(within(other.run(Cost::Heavy, |_, _| ())).await, Ok(()));
+    let behind = slow.run(Cost::Heavy, |state, _| state.note("late"));
     assert_eq!(within(behind).await, Err(CoordinatorError::Unavailable));
 
     drop(release);

@@ -1,8 +1,9 @@
 //! The task of a coordinator: loads the state when the replica leads, runs requests and timers, appends batches, and
-//! applies the transaction markers that other coordinators write into its partition. It runs on `Resources`.
+//! applies the transaction markers that other coordinators write into its partition.
 //!
 //! Invariant: the state is dropped whenever it may differ from the log: leadership ends, the log refuses a batch that
 //! is not of a transaction, or another writer appends anything but markers. One round is appended at a time.
+//! The task leaves its shard for heavy steps, timers and large batches, and to load or drop the state.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -36,8 +37,11 @@ use super::writes::{Batch, Outcome, Writes};
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum sleep while nothing is due.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// After this much work, the task gives up its thread, and looks whether it still leads.
-const TURN_MAX: Duration = Duration::from_millis(10);
+/// After this much work, the task lets others run, and looks whether it still leads.
+const SHARD_TURN_MAX: Duration = Duration::from_millis(1);
+const THREAD_TURN_MAX: Duration = Duration::from_millis(10);
+/// A larger round is encoded off the shard.
+const LIGHT_ROUND_MAX_BYTES: usize = 256 * 1024;
 /// Queued requests. Further callers wait, each with its own.
 const REQUESTS_MAX: usize = 1_024;
 
@@ -99,6 +103,8 @@ where
                 // An error means that the replica is gone, which ends its leadership as well.
                 _ = leadership.wait_for(|now| led_epoch(now) != Some(epoch)) => {}
             }
+            // A load that is cut off is dropped, with its part of the state.
+            self.shared.place.leave_shard().await;
         };
         tokio::pin!(lost);
         loop {
@@ -109,6 +115,7 @@ where
                 () = &mut lost => End::LeadershipLost,
                 end = self.load_and_lead(epoch, queue, &mut requests) => end,
             };
+            self.shared.place.leave_shard().await;
             self.drop_state(end);
             // Their callers now find the reason.
             drop(requests);
@@ -184,12 +191,7 @@ where
             let began = Instant::now();
             let (idle, has_room) = {
                 let leading = &mut *self.leading();
-                while self.has_room(leading)
-                    && began.elapsed() < TURN_MAX
-                    && let Some(request) = received.take().or_else(|| requests.try_recv().ok())
-                {
-                    request(leading, self);
-                }
+                let needs_thread = self.run_requests(leading, &mut received, requests);
                 let idle = self.run_timers(leading);
                 if let Some(batches) = leading.writes.take(self.batch_max_bytes()) {
                     append = Some(Box::pin(self.append(epoch, batches)));
@@ -198,9 +200,13 @@ where
                     let answers = std::mem::take(&mut leading.unconfirmed);
                     confirm = Some(Box::pin(self.confirm(epoch, answers)));
                 }
-                (idle, self.has_room(leading))
+                (idle.filter(|_| !needs_thread), self.has_room(leading))
             };
             worked += began.elapsed();
+            let Some(idle) = idle else {
+                self.shared.place.leave_shard().await;
+                continue;
+            };
             let is_appending = append.is_some();
             let went_on = tokio::select! {
                 biased;
@@ -217,7 +223,7 @@ where
             if let Err(end) = went_on {
                 return end;
             }
-            if worked >= TURN_MAX {
+            if worked >= self.turn_max() {
                 worked = Duration::ZERO;
                 yield_now().await;
             }
@@ -235,8 +241,38 @@ where
         leading.writes.waiting_bytes() <= self.shared.options.waiting_max_bytes
     }
 
-    /// Runs the timers that are due. Returns how long the task may sleep.
-    fn run_timers(&self, leading: &mut Leading<M>) -> Duration {
+    fn turn_max(&self) -> Duration {
+        match self.shared.place.is_on_shard() {
+            true => SHARD_TURN_MAX,
+            false => THREAD_TURN_MAX,
+        }
+    }
+
+    /// Runs requests for one turn, `received` first. Returns whether the next one, left there, needs a thread.
+    fn run_requests(
+        &self,
+        leading: &mut Leading<M>,
+        received: &mut Option<Request<M>>,
+        requests: &mut mpsc::Receiver<Request<M>>,
+    ) -> bool {
+        let until = Instant::now() + self.turn_max();
+        while self.has_room(leading)
+            && let Some(request) = received.take().or_else(|| requests.try_recv().ok())
+        {
+            if self.shared.place.is_on_shard() && !request.cost.is_light(&leading.machine) {
+                *received = Some(request);
+                return true;
+            }
+            (request.work)(leading, self);
+            if Instant::now() >= until {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Runs the timers that are due. Returns how long the task may sleep, or None if the timers need a thread.
+    fn run_timers(&self, leading: &mut Leading<M>) -> Option<Duration> {
         let now = self.now();
         let left = |machine: &M| {
             let due = machine.next_deadline(now);
@@ -248,6 +284,9 @@ where
         if idle.is_zero() {
             idle = RETRY_INTERVAL;
             if self.has_room(leading) {
+                if self.shared.place.is_on_shard() {
+                    return None;
+                }
                 let mut step = Step::new(&mut leading.writes, self);
                 leading.machine.on_time(&mut step);
                 let left = left(&leading.machine);
@@ -257,7 +296,7 @@ where
                 }
             }
         }
-        idle
+        Some(idle)
     }
 
     /// Releases the answers if a majority confirms the leadership.
@@ -271,6 +310,9 @@ where
     }
 
     async fn append(&self, epoch: LeaderEpoch, batches: Vec<Batch>) -> Round {
+        if batches.iter().map(Batch::size_bytes).sum::<usize>() > LIGHT_ROUND_MAX_BYTES {
+            self.shared.place.leave_shard().await;
+        }
         let encode = |batch: &Batch| {
             let transaction = batch.transactional.as_ref().map(|one| one.transaction);
             let producer = transaction.map(|one| (one.producer_id, one.producer_epoch));

@@ -51,6 +51,13 @@ pub struct Batch {
     size_bytes: usize,
 }
 
+impl Batch {
+    /// An upper bound.
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+}
+
 /// What a batch of a transaction has besides its records.
 pub struct Transactional {
     pub transaction: InTransaction,

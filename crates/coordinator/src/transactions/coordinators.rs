@@ -19,7 +19,7 @@ use super::config::TransactionConfig;
 use super::endings::{Endings, Marked, Unmarked};
 use super::error::TransactionError;
 use super::markers::{MarkerTransport, Markers};
-use super::table::{Answer, TransactionTable};
+use super::table::{Answer, TransactionTable, cost_of};
 use super::transaction::{Partitions, Transaction};
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
@@ -47,11 +47,15 @@ pub struct Described {
 }
 
 impl TransactionCoordinator {
+    /// Decides a request about one transactional id.
     pub async fn ask<T: Send + 'static>(
         &self,
+        transactional_id: &str,
         decide: impl FnOnce(&TransactionTable, i64) -> Answer<T> + Send + 'static,
     ) -> Result<T, TransactionError> {
-        self.coordinator.ask(decide).await?
+        self.coordinator
+            .ask(cost_of(transactional_id), decide)
+            .await?
     }
 
     /// Waits a short time for the markers of the id's previous transaction. None: none was missing, or one still is.
@@ -79,7 +83,10 @@ impl TransactionCoordinator {
             step.write(table, records)?;
             Ok::<_, CoordinatorError>(answer)
         };
-        let answer = self.coordinator.run_confirmed(add).await;
+        let answer = self
+            .coordinator
+            .run_confirmed(cost_of(&transactional_id), add)
+            .await;
         drop(marked);
         let answer = answer.flatten().unwrap_or_else(|error| Err(error.into()));
         if let Err(TransactionError::Coordinator(error @ CoordinatorError::TooLarge { .. })) =
@@ -100,7 +107,7 @@ impl TransactionCoordinator {
             let known = table.get(&id).cloned();
             Decision::answer(known.ok_or(TransactionError::UnknownId))
         };
-        let transaction = self.ask(known).await?;
+        let transaction = self.ask(transactional_id, known).await?;
         let unmarked = match transaction.status.is_ending() {
             true => self.unmarked.get(transactional_id),
             false => None,
@@ -120,7 +127,7 @@ impl TransactionCoordinator {
     #[cfg(test)]
     pub fn peek(&self, transactional_id: &str) -> Option<Transaction> {
         let get = |table: &TransactionTable| table.get(transactional_id).cloned();
-        self.coordinator.read_blocking(get).ok()?
+        self.coordinator.peek(get).ok()?
     }
 
     /// Like `wait_for_markers`, for tests that must not depend on time.
@@ -156,6 +163,7 @@ impl TransactionCoordinator {
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct Transactions {
     clock: Clock,
+    resources: Resources,
     config: Arc<TransactionConfig>,
     image: Arc<ArcSwap<ClusterImage>>,
     markers: Arc<Markers>,
@@ -171,10 +179,11 @@ impl Transactions {
         resources: Resources,
         stop: CancellationToken,
     ) -> Transactions {
-        let hosted = Hosted::new(TRANSACTION_STATE, resources, stop.clone());
+        let hosted = Hosted::new(TRANSACTION_STATE, stop.clone());
         let markers = Markers::new(image.clone(), transport, hosted.tasks.clone(), stop);
         Transactions {
             clock: Clock::start(),
+            resources,
             config: Arc::new(config),
             image,
             markers: Arc::new(markers),
@@ -191,7 +200,7 @@ impl Transactions {
         self.hosted.get(partition)
     }
 
-    pub fn all(&self) -> Vec<TransactionCoordinator> {
+    pub fn all(&self) -> Vec<(RaftGroupId, TransactionCoordinator)> {
         self.hosted.all()
     }
 
@@ -207,13 +216,13 @@ impl Transactions {
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
             clock: self.clock,
-            resources: self.hosted.resources.clone(),
+            resources: self.resources.clone(),
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };
         let config = self.config.clone();
         let new = move || TransactionTable::new(config.clone());
-        self.hosted.start(partition, |stop| {
+        self.hosted.start(partition, |tasks, stop| {
             let (coordinator, task) = Coordinator::with_task(options, log, new, stop.clone());
             let unmarked = Unmarked::default();
             let endings = Endings {
@@ -223,12 +232,12 @@ impl Transactions {
             };
             // In the same task, the endings never wait for the lock of the state.
             let task = join(task, stop.run_until_cancelled_owned(endings.run()));
-            let coordinator = TransactionCoordinator {
+            coordinator.spawn(tasks, task.map(|_| ()));
+            TransactionCoordinator {
                 coordinator,
                 unmarked,
                 warnings: Arc::default(),
-            };
-            (coordinator, task.map(|_| ()))
+            }
         });
     }
 

@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::markers::{CALL_TIMEOUT, Markers};
-use super::table::{Ending, TransactionTable};
+use super::table::{Ending, TransactionTable, cost_of};
 use super::transaction::Partitions;
 use crate::runtime::{Coordinator, CoordinatorError};
 
@@ -163,7 +163,7 @@ impl Endings {
             while marker_count < MARKERS_MAX {
                 let next = self
                     .coordinator
-                    .read_blocking(|table| table.next_ending(from, committed));
+                    .peek(|table| table.next_ending(from, committed));
                 let Ok(Some(ending)) = next else {
                     break;
                 };
@@ -225,7 +225,7 @@ impl Endings {
         drop(held);
         released.recv().await;
         let left = |table: &TransactionTable| table.next_ending(decided_at, decided_at.plus(1));
-        matches!(self.coordinator.read_blocking(left), Ok(None))
+        matches!(self.coordinator.peek(left), Ok(None))
     }
 
     /// Returns when the partition has the marker, or is deleted.
@@ -283,7 +283,11 @@ impl Endings {
             let (id, decided_at) = (ending.transactional_id.clone(), ending.decided_at);
             let complete =
                 move |table: &TransactionTable, now_ms| table.complete(&id, decided_at, now_ms);
-            match self.coordinator.ask(complete).await {
+            match self
+                .coordinator
+                .ask(cost_of(&ending.transactional_id), complete)
+                .await
+            {
                 Ok(()) | Err(CoordinatorError::NotCoordinator | CoordinatorError::Loading) => {
                     return;
                 }

@@ -168,7 +168,9 @@ impl Node {
             new_producer_id: FIRST.id,
         };
         let init = self.get();
-        let init = init.ask(move |table, now_ms| table.init_producer(&request, now_ms));
+        let init = init.ask(ID, move |table, now_ms| {
+            table.init_producer(&request, now_ms)
+        });
         assert_eq!(within(init).await, Ok(FIRST));
         assert_eq!(self.add(FIRST).await, Ok(Partitions::new()));
     }
@@ -183,7 +185,10 @@ impl Node {
             image_revision: 1,
         };
         let add = self.get();
-        within(add.ask(move |table, now_ms| table.add_partitions(&request, now_ms))).await
+        within(add.ask(ID, move |table, now_ms| {
+            table.add_partitions(&request, now_ms)
+        }))
+        .await
     }
 
     /// Commits the first transaction, and waits for its markers as the next one would.
@@ -239,7 +244,7 @@ async fn commit_by(
         new_producer_id: NO_PRODUCER,
         arrived_ms: i64::MAX,
     };
-    within(coordinator.ask(move |table, now_ms| table.end(&request, now_ms))).await
+    within(coordinator.ask(ID, move |table, now_ms| table.end(&request, now_ms))).await
 }
 
 fn second() -> Producer {
@@ -432,7 +437,7 @@ async fn a_topic_that_restored_controllers_forgot_gets_its_markers_when_it_is_ba
         image_revision: 9,
     };
     let add = move |table: &TransactionTable, now_ms| table.add_partitions(&after_restore, now_ms);
-    within(node.get().ask(add)).await.unwrap();
+    within(node.get().ask(ID, add)).await.unwrap();
     assert_eq!(node.commit().await, Ok(second()));
     let waits = || node.get().unmarked(ID).is_some_and(|left| !left.is_empty());
     until("the transaction waits for its partitions", waits).await;

@@ -16,7 +16,7 @@ use super::error::TransactionError;
 use super::record::{parse_key, parse_value, record};
 use super::transaction::{Partitions, Producer, Status, Transaction};
 use crate::runtime::batch::Record;
-use crate::runtime::{Decision, Moment, Now, StateMachine, Step};
+use crate::runtime::{Cost, Decision, LIGHT_ITEMS_MAX, Moment, Now, StateMachine, Step};
 
 /// Timed-out transactions and expired ids written at once.
 const DUE_MAX: usize = 1_000;
@@ -254,6 +254,18 @@ fn deadline(config: &TransactionConfig, transaction: &Transaction, now: Now) -> 
     let age_ms = now.wall_ms.saturating_sub(since_ms).max(0);
     let left_ms = u64::try_from(lifetime_ms.saturating_sub(age_ms)).unwrap_or(0);
     Some(now.moment + Duration::from_millis(left_ms))
+}
+
+/// The cost of a step about one transactional id. Each of its records has all partitions of the transaction.
+pub(super) fn cost_of(transactional_id: &str) -> Cost<TransactionTable> {
+    let id = transactional_id.to_owned();
+    Cost::light_if(move |table: &TransactionTable| {
+        let topics = table
+            .get(&id)
+            .into_iter()
+            .flat_map(|known| known.partitions.values());
+        topics.flatten().nth(LIGHT_ITEMS_MAX).is_none()
+    })
 }
 
 /// Writes the next state of a transactional id.

@@ -107,6 +107,14 @@ impl Subscriptions {
         self.regexes.contains_key(regex)
     }
 
+    /// What `hash` returns, if that has to look nothing up.
+    pub fn known_hash(&self, view: &ClusterView) -> Option<u64> {
+        let topics_hash = self
+            .topics_hash
+            .filter(|_| self.topics_version == view.topics_version)?;
+        Some(self.members_hash.wrapping_add(topics_hash))
+    }
+
     /// A hash of the members' subscriptions and of their topics. Looks the topics up again if anything has changed.
     pub fn hash(&mut self, view: &ClusterView) -> u64 {
         if self.topics_version != view.topics_version {

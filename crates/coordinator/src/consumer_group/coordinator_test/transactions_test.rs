@@ -306,9 +306,11 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
         match event {
             Event::Commit => _ = commit_one(&coordinator, offset).now_or_never(),
             Event::DeleteGroup => _ = coordinator.delete_group("g").now_or_never(),
-            Event::Append => within(coordinator.run("g", |_, _, _| Ok(())))
-                .await
-                .unwrap(),
+            Event::Append => {
+                within(coordinator.run("g", crate::runtime::Cost::Light, |_, _, _| Ok(())))
+                    .await
+                    .unwrap()
+            }
             Event::WithTransaction { producer_id } => {
                 let epoch = epochs[producer_id as usize];
                 let transaction = transaction(producer_id, epoch);

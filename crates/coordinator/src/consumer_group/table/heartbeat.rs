@@ -12,14 +12,15 @@ use super::{GroupTable, records};
 use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::assignor::Assignor;
 use crate::consumer_group::assigned::member::{
-    Held, Holding, JOIN_EPOCH, LEAVE_EPOCH, MemberState, Partitions, Profile, STATIC_LEAVE_EPOCH,
+    Held, Holding, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberState, Partitions, Profile,
+    STATIC_LEAVE_EPOCH,
 };
 use crate::consumer_group::assigned::records::Change;
 use crate::consumer_group::assigned::subscriptions::compile;
 use crate::consumer_group::assigned::{FIRST_EPOCH, Kind};
 use crate::consumer_group::cluster_view::ClusterView;
-use crate::runtime::Step;
 use crate::runtime::fields::STRING_MAX_BYTES;
+use crate::runtime::{LIGHT_ITEMS_MAX, Step};
 
 /// How soon the first member of a share group asks for its partitions again.
 const FIRST_SHARE_INTERVAL_MS: u32 = 500;
@@ -104,6 +105,26 @@ impl GroupTable {
             interval_ms,
             assignment: is_sent.then(|| holding.assigned.keys().copied().collect()),
         })
+    }
+
+    /// Whether the heartbeat will only renew the session of a small member. Any other may look up topics, or assign.
+    pub fn only_renews(&self, id: &str, kind: Kind, request: &Heartbeat) -> bool {
+        let Ok(group) = self.assigned(id, kind) else {
+            return false;
+        };
+        let is_settled = group.epoch == group.assignment_epoch
+            && group.subscriptions.known_hash(&self.view.load()) == Some(group.hash);
+        let is_unchanged = |member: &Member| {
+            member.profile.topics.len() + member.target.len() <= LIGHT_ITEMS_MAX
+                && group.is_reconciled(member)
+                && request.update(Some(&member.profile)) == member.profile
+        };
+        is_settled
+            && request.member_epoch > JOIN_EPOCH
+            && group
+                .members
+                .get(&request.member_id)
+                .is_some_and(is_unchanged)
     }
 
     /// Prepares the group for a member that joins. Returns the static member whose place it takes.

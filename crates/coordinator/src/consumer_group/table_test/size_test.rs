@@ -215,3 +215,26 @@ fn an_assignment_costs_the_sum_of_members_and_topics() {
         );
     }
 }
+
+#[test]
+fn a_heartbeat_that_may_look_up_topics_or_assign_is_not_light() {
+    let is_light = |c: &Coordinator, request| c.table.only_renews("g", Kind::Consumer, &request);
+    let mut c = Coordinator::with(|_| {});
+    assert!(!is_light(&c, joins("a")));
+    c.check(joins("a"), "2: t0 t1 t2 t3");
+    assert!(is_light(&c, beat("a", 2)));
+    let by_pattern = Heartbeat {
+        regex: Some("u".to_owned()),
+        ..beat("a", 2)
+    };
+    for request in [joins("a"), joins("b"), beat("a", -1), by_pattern] {
+        assert!(!is_light(&c, request));
+    }
+    c.set_topics(&[("t", 4), ("u", 1)]);
+    assert!(!is_light(&c, beat("a", 2)));
+    c.check(beat("a", 2), "2");
+    assert!(is_light(&c, beat("a", 2)));
+    // The assignment for this member waits for the interval.
+    c.check(joins("b"), "2:");
+    assert!(!is_light(&c, beat("a", 2)));
+}
