@@ -126,6 +126,20 @@ def metric(cluster: Cluster, role: str, name: str, **labels: str) -> float:
     return total
 
 
+def peak_mib(pid: int) -> float:
+    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+
+
+def fencings(cluster: Cluster, but: int | None = None) -> int:
+    """How often brokers were fenced, without the broker whose id is `but`."""
+    logs = list(cluster.folder.rglob("controller-*.log"))
+    if not logs:
+        raise SystemExit(f"no log of a controller in {cluster.folder}")
+    lines = (line for log in logs for line in log.read_text().splitlines())
+    return sum("broker missed its heartbeats" in line and f"broker_id={but} " not in line for line in lines)
+
+
 def proc_io(pids: Iterable[int], counter: str) -> int:
     """The sum of a counter in /proc/PID/io, such as `rchar`."""
     lines = (line for pid in pids for line in Path(f"/proc/{pid}/io").read_text().splitlines())

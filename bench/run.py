@@ -11,6 +11,7 @@ CHRONIK_BIN_DIR names the folder of the program `chronik`. The exit code is 1 if
 
 import argparse
 import importlib
+import inspect
 import os
 import pkgutil
 import platform
@@ -195,12 +196,15 @@ def compare(suite: str, words: list[str]) -> bool:
 
 
 def count(words: list[str]) -> bool:
-    """Each module in bench/counts is a subject, and has a function `measure`."""
+    """Each module in bench/counts is a subject, and has a function `measure`, which may take a `scale`."""
     known = [module.name for module in pkgutil.iter_modules([str(ROOT / "bench" / "counts")])]
     parser = argparse.ArgumentParser(prog="run.py counts", description="Figures that hardly depend on the machine.")
     parser.add_argument("subjects", nargs="*", help=f"default: {' '.join(known)}")
     parser.add_argument("--output", type=Path, default=OUTPUT, help="folder of counts.md")
+    parser.add_argument("--scale", type=float, default=1, help="multiplies the groups and commits of `coordinators`")
     args = parser.parse_args(words)
+    if args.scale <= 0:
+        parser.error("--scale must be above 0")
     if unknown := [name for name in args.subjects if name not in known]:
         parser.error(f"no subject {unknown[0]}: choose from {', '.join(known)}")
     program_version(BIN)
@@ -217,7 +221,8 @@ def count(words: list[str]) -> bool:
         for name in args.subjects or known:
             began = time.monotonic()
             try:
-                for one in importlib.import_module(f"counts.{name}").measure():
+                measure = importlib.import_module(f"counts.{name}").measure
+                for one in measure(args.scale) if inspect.signature(measure).parameters else measure():
                     add(table_line([name, one.what, rounded(one.value), one.goal()]))
                     all_met &= one.is_met()
             except (Exception, SystemExit):

@@ -7,12 +7,11 @@ times the clients and records in flight. The clients are killed with all that th
 import subprocess
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 import driver
 from clusters import Cluster
-from counting import Count, chronik, load, metric
+from counting import Count, chronik, fencings, load, metric, peak_mib
 
 FACTORS = (2, 5, 10)
 BUDGETS_MIB = {"broker": 768, "gateway": 384}
@@ -59,18 +58,6 @@ def committed_per_second(cluster: Cluster, seconds: float, flags: dict[str, obje
         finally:
             clients.kill()
     return (after - before) / (ended - began)
-
-
-def peak_mib(pid: int) -> float:
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
-
-
-def fencings(cluster: Cluster) -> int:
-    logs = list(cluster.folder.rglob("controller-*.log"))
-    if not logs:
-        raise SystemExit(f"no log of a controller in {cluster.folder}")
-    return sum(log.read_text().count("broker missed its heartbeats") for log in logs)
 
 
 def run(kind: Kind, factor: int, rate: int) -> tuple[float, list[Count]]:
