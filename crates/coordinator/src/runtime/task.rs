@@ -5,33 +5,30 @@
 //! is not of a transaction, or another writer appends anything but markers. One round is appended at a time.
 //! The task leaves its shard for heavy steps, timers and large batches, and to load or drop the state.
 
+mod rounds;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use chronik_records::marker;
-use chronik_types::clock::now_ms;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::BatchHeader;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::batch;
+use self::rounds::Round;
 use super::clock::Now;
 use super::coordinator::{CoordinatorError, Lead, Leading, Request, Shared};
 use super::load::load;
-use super::log::{AppendError, CoordinatorLog, led_epoch};
-use super::reader::for_each_batch;
+use super::log::{CoordinatorLog, led_epoch};
 use super::state_machine::StateMachine;
 use super::step::{Environment, Step};
-use super::writes::{Batch, Outcome, Writes};
+use super::writes::Writes;
 
 /// Delay before the log is read again, and before what is due is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,8 +37,6 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// After this much work, the task lets others run, and looks whether it still leads.
 const SHARD_TURN_MAX: Duration = Duration::from_millis(1);
 const THREAD_TURN_MAX: Duration = Duration::from_millis(10);
-/// A larger round is encoded off the shard.
-const LIGHT_ROUND_MAX_BYTES: usize = 256 * 1024;
 /// Queued requests. Further callers wait, each with its own.
 const REQUESTS_MAX: usize = 1_024;
 
@@ -53,9 +48,6 @@ pub(super) struct Task<M, L, N> {
 }
 
 type Running<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
-
-/// The batches of a round, each with the answer of the log.
-type Round = Vec<(Batch, Result<Offset, AppendError>)>;
 
 /// Why the state has to be dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -307,126 +299,6 @@ where
                 let _ = answer.send(());
             }
         }
-    }
-
-    async fn append(&self, epoch: LeaderEpoch, batches: Vec<Batch>) -> Round {
-        if batches.iter().map(Batch::size_bytes).sum::<usize>() > LIGHT_ROUND_MAX_BYTES {
-            self.shared.place.leave_shard().await;
-        }
-        let encode = |batch: &Batch| {
-            let transaction = batch.transactional.as_ref().map(|one| one.transaction);
-            let producer = transaction.map(|one| (one.producer_id, one.producer_epoch));
-            let bytes = batch::encode_from(producer, &batch.records, now_ms());
-            (bytes, transaction.and_then(|one| one.confirmation))
-        };
-        let encoded = batches.iter().map(encode).collect();
-        let outcomes = self.log.append(epoch, encoded).await;
-        batches.into_iter().zip(outcomes).collect()
-    }
-
-    /// Checks that the state can go on after a round. It can without a batch of a transaction.
-    fn check_round(&self, round: &Round) -> Result<(), End> {
-        let (mut has_appended, mut end) = (false, None);
-        for (batch, appended) in round {
-            match appended {
-                Ok(_) | Err(AppendError::UnderReplicated) => has_appended = true,
-                Err(AppendError::Unknown) => return Err(End::OutcomeUnknown),
-                Err(AppendError::NotLeader) => end = Some(End::NotLeader),
-                Err(_) if batch.transactional.is_some() => {}
-                Err(error) => {
-                    tracing::warn!(partition = %self.log.name(), %error, "log rejected the coordinator's records");
-                    end = Some(End::Refused);
-                }
-            }
-        }
-        match end {
-            Some(_) if has_appended => Err(End::Diverged),
-            Some(end) => Err(end),
-            None => Ok(()),
-        }
-    }
-
-    /// Follows the log to the end of the round, and releases the answers that waited for it.
-    async fn appended(&self, round: Round, log_end: &mut Offset) -> Result<(), End> {
-        self.check_round(&round)?;
-        let mut outcome = Outcome::Committed;
-        for (batch, appended) in round {
-            let mut refusal = None;
-            match appended {
-                Ok(base) => self.read_only_markers(log_end, base).await?,
-                Err(AppendError::UnderReplicated) => {
-                    // The offset is not reported: the batch is the first that is no marker.
-                    if self
-                        .read_markers(log_end, self.log.high_watermark())
-                        .await?
-                    {
-                        return Err(End::Diverged);
-                    }
-                    outcome = Outcome::UnderReplicated;
-                }
-                Err(error) => refusal = Some(error),
-            }
-            if refusal.is_none() {
-                *log_end = log_end.plus(batch.records.len() as i64);
-            }
-            if let Some(transactional) = batch.transactional {
-                let producer = refusal
-                    .is_none()
-                    .then_some(transactional.transaction.producer_id);
-                self.leading().machine.settle(transactional.from, producer);
-                if let Some(refusal) = refusal {
-                    // Sending fails if the caller has stopped waiting.
-                    let _ = transactional.refused.send(refusal);
-                }
-            }
-        }
-        let mut leading = self.leading();
-        leading.writes.appended(outcome);
-        let committed = leading.writes.committed();
-        drop(leading);
-        self.shared
-            .progress
-            .send_modify(|progress| progress.committed = committed);
-        Ok(())
-    }
-
-    /// Like `read_markers`, where nothing else is expected.
-    async fn read_only_markers(&self, log_end: &mut Offset, until: Offset) -> Result<(), End> {
-        if self.read_markers(log_end, until).await? {
-            return Ok(());
-        }
-        tracing::warn!(
-            partition = %self.log.name(),
-            offset = %log_end,
-            "coordinator reloads its state: its partition has records of another writer"
-        );
-        Err(End::Diverged)
-    }
-
-    /// Applies the transaction markers from `log_end` on, and moves it along. Returns whether `until` was reached;
-    /// otherwise `log_end` is at a batch that is no marker.
-    async fn read_markers(&self, log_end: &mut Offset, until: Offset) -> Result<bool, End> {
-        let mut other = None;
-        let apply = |bytes: &Bytes| {
-            let header = BatchHeader::parse(bytes)?;
-            header.verify_crc(bytes)?;
-            if !header.is_control() {
-                other = other.or(Some(header.base_offset));
-            } else if other.is_none()
-                && let Some(end) = marker::transaction_end(&header, bytes)
-            {
-                self.leading().machine.end_transaction(&end);
-            }
-            Ok(header.next_offset())
-        };
-        let read = for_each_batch(&*self.log, *log_end..until, None, apply).await;
-        let reached = read.map_err(|error| {
-            let partition = self.log.name();
-            tracing::error!(%partition, %error, "coordinator cannot read transaction markers");
-            End::Diverged
-        })?;
-        *log_end = other.unwrap_or(reached);
-        Ok(other.is_none())
     }
 
     /// Answers all waiting calls, and stops the tasks that work on the state.
