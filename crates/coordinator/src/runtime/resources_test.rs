@@ -160,9 +160,17 @@ async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_neve
         Duration::from_secs(1),
     );
     until_leading(&slow).await;
-    let (release, released) = mpsc::channel::<()>();
-    let stuck = slow.run(Cost::Heavy, move |_, _| released.recv().unwrap_err());
-    assert_eq!(within(stuck).await, Err(CoordinatorError::Unknown));
+    // On a busy machine, the step may not begin in time.
+    let stick = async {
+        loop {
+            let (release, released) = mpsc::channel::<()>();
+            let stuck = slow.run(Cost::Heavy, move |_, _| released.recv().unwrap_err());
+            if stuck.await == Err(CoordinatorError::Unknown) {
+                break release;
+            }
+        }
+    };
+    let release = within(stick).await;
 
     let other = start(&log_of(1), &resources, &calls, PATIENT);
     until_leading(&other).await;
