@@ -9,7 +9,7 @@ use chronik_coordinator::consumer_group::assigned::member::{
 use chronik_coordinator::consumer_group::assigned::{AssignedGroup, Kind};
 use chronik_coordinator::consumer_group::table::{GroupTable, Heartbeat};
 use chronik_coordinator::consumer_group::{ConsumerGroups, GroupCoordinator, GroupError};
-use chronik_coordinator::runtime::Step;
+use chronik_coordinator::runtime::{Cost, Step};
 use chronik_proto::v1::assigned_groups_server::AssignedGroups;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_telemetry::rpc::server_span;
@@ -30,15 +30,18 @@ impl AssignedGroupsService {
     }
 
     /// Decides a request about a share group. Even a refusal is certainly that of the current coordinator.
-    async fn decide<T>(
+    async fn decide<T: Send + 'static>(
         &self,
         group: Option<v1::GroupRef>,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>,
+        cost: Cost<GroupTable>,
+        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        + Send
+        + 'static,
     ) -> Result<T, GroupError> {
         let group = group.unwrap_or_default();
         let coordinator = self.coordinator(group.raft_group_id)?;
         coordinator
-            .run_confirmed(|table, step| decide(table, step, &group.consumer_group))
+            .run_confirmed(&group.consumer_group, cost, decide)
             .await
     }
 }
@@ -57,9 +60,8 @@ impl AssignedGroups for AssignedGroupsService {
         );
         let answer = async {
             let coordinator = self.coordinator(request.raft_group_id)?;
-            let heartbeat = to_heartbeat(request);
             coordinator
-                .run(|table, step| table.member_heartbeat(step, &group, kind, &heartbeat))
+                .member_heartbeat(&group, kind, to_heartbeat(request))
                 .await
         };
         Ok(Response::new(match answer.await {
@@ -84,12 +86,10 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.describe_assigned_group");
         let request = request.into_inner();
         let (kind, group) = (to_kind(request.kind()), request.group.unwrap_or_default());
-        let describe =
-            |table: &GroupTable| table.assigned(&group.consumer_group, kind).map(from_group);
-        let described = self
-            .coordinator(group.raft_group_id)
-            .and_then(|one| one.peek(describe)?);
-        Ok(Response::new(described.unwrap_or_else(|error| {
+        let (raft_group_id, id) = (group.raft_group_id, group.consumer_group);
+        let describe = move |table: &GroupTable| table.assigned(&id, kind).map(from_group);
+        let described = async { self.coordinator(raft_group_id)?.read(describe).await? };
+        Ok(Response::new(described.await.unwrap_or_else(|error| {
             v1::DescribeAssignedGroupResponse {
                 error: to_wire(error).into(),
                 error_message: error.to_string(),
@@ -110,7 +110,9 @@ impl AssignedGroups for AssignedGroupsService {
                 .flat_map(|group| &group.shares);
             Ok(shares.map(from_share).collect())
         };
-        let offsets = self.decide(Some(request.into_inner()), describe).await;
+        let offsets = self
+            .decide(Some(request.into_inner()), Cost::Heavy, describe)
+            .await;
         Ok(Response::new(v1::DescribeShareOffsetsResponse {
             error: code(offsets.as_ref().map(|_| ()).map_err(|error| *error)),
             offsets: offsets.unwrap_or_default(),
@@ -127,7 +129,7 @@ impl AssignedGroups for AssignedGroupsService {
         let mut offsets: Vec<_> = offsets
             .map(|one| ((to_topic(&one.topic_id), one.partition), one.start_offset))
             .collect();
-        let altered = self.decide(request.group, |table, step, id| {
+        let altered = self.decide(request.group, Cost::Heavy, move |table, step, id| {
             if request.keeps_present
                 && let Ok(group) = table.assigned(id, Kind::Share)
             {
@@ -147,7 +149,7 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.delete_share_offsets");
         let request = request.into_inner();
         let topics: Vec<TopicId> = request.topic_ids.iter().map(|id| to_topic(id)).collect();
-        let deleted = self.decide(request.group, |table, step, id| {
+        let deleted = self.decide(request.group, Cost::Heavy, move |table, step, id| {
             table.delete_share_offsets(step, id, &topics)
         });
         Ok(Response::new(from_outcomes(deleted.await)))
@@ -164,7 +166,7 @@ impl AssignedGroups for AssignedGroupsService {
         );
         let owner = (state.owner, state.leader_epoch);
         let loaded = self
-            .decide(request.group, |table, step, id| {
+            .decide(request.group, Cost::Heavy, move |table, step, id| {
                 table.load_share(step, id, partition, owner)
             })
             .await;
@@ -183,7 +185,12 @@ impl AssignedGroups for AssignedGroupsService {
             (to_topic(&request.topic_id), request.partition),
             request.state.unwrap_or_default(),
         );
-        let stored = self.decide(request.group, |table, step, id| {
+        let ranges = state
+            .progress
+            .as_ref()
+            .map(|progress| progress.ranges.len());
+        let cost = Cost::of_items(ranges.unwrap_or(0));
+        let stored = self.decide(request.group, cost, move |table, step, id| {
             table.store_share(step, id, partition, state)
         });
         Ok(Response::new(v1::ShareStateResponse {

@@ -16,22 +16,28 @@ use super::config::GroupConfig;
 use super::table::GroupTable;
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
-use crate::runtime::{Clock, Coordinator, CoordinatorOptions};
+use crate::runtime::{Clock, Coordinator, CoordinatorOptions, Resources};
 
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct ConsumerGroups {
     config: Arc<GroupConfig>,
     clock: Clock,
+    resources: Resources,
     view: Arc<ArcSwap<ClusterView>>,
     hosted: Hosted<GroupCoordinator>,
 }
 
 impl ConsumerGroups {
     /// No coordinator runs before the first `refresh`.
-    pub fn new(config: GroupConfig, stop: CancellationToken) -> ConsumerGroups {
+    pub fn new(
+        config: GroupConfig,
+        resources: Resources,
+        stop: CancellationToken,
+    ) -> ConsumerGroups {
         ConsumerGroups {
             config: Arc::new(config),
             clock: Clock::start(),
+            resources,
             view: Arc::default(),
             hosted: Hosted::new(CONSUMER_OFFSETS, stop),
         }
@@ -41,7 +47,7 @@ impl ConsumerGroups {
         self.hosted.get(partition)
     }
 
-    pub fn all(&self) -> Vec<GroupCoordinator> {
+    pub fn all(&self) -> Vec<(RaftGroupId, GroupCoordinator)> {
         self.hosted.all()
     }
 
@@ -64,7 +70,9 @@ impl ConsumerGroups {
         let has_deletions = view.deleted.version != before.deleted.version;
         self.view.store(Arc::new(view));
         if has_deletions {
-            self.all().iter().for_each(|one| one.coordinator.wake());
+            self.all()
+                .iter()
+                .for_each(|(_, one)| one.coordinator.wake());
         }
     }
 
@@ -72,16 +80,21 @@ impl ConsumerGroups {
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
             clock: self.clock,
+            resources: self.resources.clone(),
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };
         let (config, view) = (self.config.clone(), self.view.clone());
         let new = move || GroupTable::new(config.clone(), view.clone());
-        self.hosted
-            .start(partition, |tasks, stop| GroupCoordinator {
-                coordinator: Coordinator::start(options, log, new, tasks, stop),
+        self.hosted.start(partition, |tasks, stop| {
+            let (coordinator, task) = Coordinator::with_task(options, log, new, stop);
+            coordinator.spawn(tasks, task);
+            GroupCoordinator {
+                coordinator,
                 config: self.config.clone(),
-            });
+                warnings: Arc::default(),
+            }
+        });
     }
 
     /// Stops all coordinators, and waits for their tasks.

@@ -91,6 +91,10 @@ impl GroupTable {
             .map(|(id, entry)| (id.as_str(), &entry.group))
     }
 
+    pub fn is_classic(&self, id: &str) -> bool {
+        matches!(self.get(id), Some(Group::Classic(_)))
+    }
+
     /// The group, if it is of this kind.
     pub fn assigned(&self, id: &str, kind: Kind) -> Result<&AssignedGroup, GroupError> {
         match self.get(id).ok_or(GroupError::UnknownGroup)? {
@@ -268,6 +272,8 @@ impl StateMachine for GroupTable {
     }
 
     fn loaded(&mut self, now: Now) {
+        // The log may have held far more groups than are left.
+        self.groups.shrink_to_fit();
         self.next_expiry_check = now.moment + self.config.offsets_retention_check_interval();
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.start_sessions(now, &id);

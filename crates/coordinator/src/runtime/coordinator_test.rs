@@ -11,10 +11,11 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Record};
 use super::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Moment, Now, StateMachine,
-    Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Cost, Decision, Moment, Now,
+    StateMachine, Step,
 };
 use crate::testing::memory_log::{Fault, MemoryLog};
+use crate::testing::resources;
 use crate::testing::wait::{until, within};
 
 /// A negative number is removed as soon as it is seen.
@@ -55,17 +56,18 @@ impl StateMachine for Numbers {
 }
 
 /// Adds to a number. The answer is the sum.
-fn add(name: &str, count: i64) -> impl FnOnce(&Numbers, i64) -> Decision<i64> {
+fn add(name: &str, count: i64) -> impl FnOnce(&Numbers, i64) -> Decision<i64> + use<> {
+    let name = name.to_owned();
     move |numbers, _| {
-        let sum = numbers.0.get(name).unwrap_or(&0) + count;
+        let sum = numbers.0.get(&name).unwrap_or(&0) + count;
         Decision {
-            records: vec![record(name, Some(sum))],
+            records: vec![record(&name, Some(sum))],
             answer: sum,
         }
     }
 }
 
-fn get(name: &str) -> impl FnOnce(&Numbers, i64) -> Decision<Option<i64>> {
+fn get(name: &'static str) -> impl FnOnce(&Numbers, i64) -> Decision<Option<i64>> {
     move |numbers, _| Decision::answer(numbers.0.get(name).copied())
 }
 
@@ -80,12 +82,14 @@ impl Broker {
     fn start(log: MemoryLog, write_timeout: Duration) -> Broker {
         let options = CoordinatorOptions {
             clock: Clock::start(),
+            resources: resources(),
             write_timeout,
             waiting_max_bytes: 1_000,
         };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let new = Numbers::default;
-        let coordinator = Coordinator::start(options, log.clone(), new, &tasks, stop.clone());
+        let (coordinator, task) = Coordinator::with_task(options, log.clone(), new, stop.clone());
+        coordinator.spawn(&tasks, task);
         Broker {
             coordinator,
             log,
@@ -109,11 +113,11 @@ impl Broker {
         .await;
     }
 
-    async fn ask<A>(
+    async fn ask<A: Send + 'static>(
         &self,
-        decide: impl FnOnce(&Numbers, i64) -> Decision<A>,
+        decide: impl FnOnce(&Numbers, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        within(self.coordinator.ask(decide)).await
+        within(self.coordinator.ask(Cost::Light, decide)).await
     }
 
     fn state(&self) -> Numbers {
@@ -124,7 +128,8 @@ impl Broker {
     async fn begin(&self, count: i64) -> tokio::task::JoinHandle<Result<i64, CoordinatorError>> {
         let before = self.state();
         let coordinator = self.coordinator.clone();
-        let asked = tokio::spawn(async move { coordinator.ask(add("a", count)).await });
+        let asked =
+            tokio::spawn(async move { coordinator.ask(Cost::Heavy, add("a", count)).await });
         until("the request is decided", || self.state() != before).await;
         asked
     }
@@ -220,7 +225,10 @@ async fn a_leader_that_was_replaced_unnoticed_answers_nothing() {
     let gone = Err(CoordinatorError::NotCoordinator);
     assert_eq!(broker.ask(get("a")).await, gone);
     // Unless the caller does not need that certainty.
-    assert_eq!(within(broker.coordinator.run(|_, _| ())).await, Ok(()));
+    assert_eq!(
+        within(broker.coordinator.run(Cost::Light, |_, _| ())).await,
+        Ok(())
+    );
     broker.log.set_confirmed(true);
     assert_eq!(broker.ask(get("a")).await, Ok(None));
 }

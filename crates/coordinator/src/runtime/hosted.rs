@@ -56,10 +56,10 @@ impl<C: Clone> Hosted<C> {
         Some(coordinator.clone())
     }
 
-    pub fn all(&self) -> Vec<C> {
+    pub fn all(&self) -> Vec<(RaftGroupId, C)> {
         let partitions = self.lock();
-        let running = partitions.running.values();
-        running.map(|(one, _)| one.clone()).collect()
+        let running = partitions.running.iter();
+        running.map(|(id, (one, _))| (*id, one.clone())).collect()
     }
 
     /// Stops the coordinators whose replica is gone. Returns the replicas of the topic that need a new one.

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chronik_telemetry::log_limit::LogLimit;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::RaftGroupId;
 use chronik_types::topic_name::TRANSACTION_STATE;
+use futures::FutureExt;
+use futures::future::join;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -16,11 +19,13 @@ use super::config::TransactionConfig;
 use super::endings::{Endings, Marked, Unmarked};
 use super::error::TransactionError;
 use super::markers::{MarkerTransport, Markers};
-use super::table::{Answer, TransactionTable};
+use super::table::{Answer, TransactionTable, cost_of};
 use super::transaction::{Partitions, Transaction};
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
-use crate::runtime::{Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Step};
+use crate::runtime::{
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Resources, Step,
+};
 
 /// How long a request waits for the markers of the previous transaction. Gateways stop asking again after this time.
 const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -30,6 +35,7 @@ const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
 pub struct TransactionCoordinator {
     coordinator: Coordinator<TransactionTable>,
     unmarked: Unmarked,
+    warnings: Arc<LogLimit>,
 }
 
 /// A transactional id as operators see it.
@@ -41,11 +47,15 @@ pub struct Described {
 }
 
 impl TransactionCoordinator {
-    pub async fn ask<T>(
+    /// Decides a request about one transactional id.
+    pub async fn ask<T: Send + 'static>(
         &self,
-        decide: impl FnOnce(&TransactionTable, i64) -> Answer<T>,
+        transactional_id: &str,
+        decide: impl FnOnce(&TransactionTable, i64) -> Answer<T> + Send + 'static,
     ) -> Result<T, TransactionError> {
-        self.coordinator.ask(decide).await?
+        self.coordinator
+            .ask(cost_of(transactional_id), decide)
+            .await?
     }
 
     /// Waits a short time for the markers of the id's previous transaction. None: none was missing, or one still is.
@@ -58,34 +68,46 @@ impl TransactionCoordinator {
     /// transaction, in the same round of the log.
     pub async fn add_partitions(
         &self,
-        request: &AddPartitions,
+        request: AddPartitions,
         marked: Option<Marked>,
     ) -> Result<Partitions, TransactionError> {
         let decided_at = marked.as_ref().map(|marked| marked.decided_at);
-        let add = |table: &mut TransactionTable, step: &mut Step<'_>| {
+        let transactional_id = request.transactional_id.clone();
+        let add = move |table: &mut TransactionTable, step: &mut Step<'_>| {
             let now_ms = step.now.wall_ms;
             if let Some(decided_at) = decided_at {
                 let complete = table.complete(&request.transactional_id, decided_at, now_ms);
                 step.write(table, complete.records)?;
             }
-            let Decision { records, answer } = table.add_partitions(request, now_ms);
+            let Decision { records, answer } = table.add_partitions(&request, now_ms);
             step.write(table, records)?;
             Ok::<_, CoordinatorError>(answer)
         };
-        let answer = self.coordinator.run_confirmed(add).await;
+        let answer = self
+            .coordinator
+            .run_confirmed(cost_of(&transactional_id), add)
+            .await;
         drop(marked);
-        answer??
+        let answer = answer.flatten().unwrap_or_else(|error| Err(error.into()));
+        if let Err(TransactionError::Coordinator(error @ CoordinatorError::TooLarge { .. })) =
+            answer
+            && self.warnings.is_due()
+        {
+            tracing::warn!(transactional_id, %error, "transaction has too many partitions");
+        }
+        answer
     }
 
     pub async fn describe(&self, transactional_id: &str) -> Result<Described, TransactionError> {
         if transactional_id.is_empty() {
             return Err(TransactionError::InvalidRequest);
         }
-        let known = |table: &TransactionTable, _| {
-            let known = table.get(transactional_id).cloned();
+        let id = transactional_id.to_owned();
+        let known = move |table: &TransactionTable, _| {
+            let known = table.get(&id).cloned();
             Decision::answer(known.ok_or(TransactionError::UnknownId))
         };
-        let transaction = self.ask(known).await?;
+        let transaction = self.ask(transactional_id, known).await?;
         let unmarked = match transaction.status.is_ending() {
             true => self.unmarked.get(transactional_id),
             false => None,
@@ -102,6 +124,12 @@ impl TransactionCoordinator {
         self.unmarked.get(transactional_id)
     }
 
+    #[cfg(test)]
+    pub fn peek(&self, transactional_id: &str) -> Option<Transaction> {
+        let get = |table: &TransactionTable| table.get(transactional_id).cloned();
+        self.coordinator.peek(get).ok()?
+    }
+
     /// Like `wait_for_markers`, for tests that must not depend on time.
     #[cfg(test)]
     pub fn wait_without_limit(
@@ -112,8 +140,8 @@ impl TransactionCoordinator {
     }
 
     /// All transactional ids, without their partitions.
-    pub fn list(&self) -> Result<Vec<(String, Transaction)>, CoordinatorError> {
-        self.coordinator.peek(|table| {
+    pub async fn list(&self) -> Result<Vec<(String, Transaction)>, CoordinatorError> {
+        let list = |table: &TransactionTable| {
             let without_partitions = |(id, transaction): (&str, &Transaction)| {
                 let transaction = Transaction {
                     partitions: Partitions::new(),
@@ -122,18 +150,20 @@ impl TransactionCoordinator {
                 (id.to_owned(), transaction)
             };
             table.iter().map(without_partitions).collect()
-        })
+        };
+        self.coordinator.read(list).await
     }
 
     /// Whether this broker coordinates the partition's transactional ids now.
     pub fn check_leading(&self) -> Result<(), CoordinatorError> {
-        self.coordinator.peek(|_| ())
+        self.coordinator.check_leading()
     }
 }
 
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct Transactions {
     clock: Clock,
+    resources: Resources,
     config: Arc<TransactionConfig>,
     image: Arc<ArcSwap<ClusterImage>>,
     markers: Arc<Markers>,
@@ -146,12 +176,14 @@ impl Transactions {
         config: TransactionConfig,
         image: Arc<ArcSwap<ClusterImage>>,
         transport: Arc<dyn MarkerTransport>,
+        resources: Resources,
         stop: CancellationToken,
     ) -> Transactions {
         let hosted = Hosted::new(TRANSACTION_STATE, stop.clone());
         let markers = Markers::new(image.clone(), transport, hosted.tasks.clone(), stop);
         Transactions {
             clock: Clock::start(),
+            resources,
             config: Arc::new(config),
             image,
             markers: Arc::new(markers),
@@ -168,7 +200,7 @@ impl Transactions {
         self.hosted.get(partition)
     }
 
-    pub fn all(&self) -> Vec<TransactionCoordinator> {
+    pub fn all(&self) -> Vec<(RaftGroupId, TransactionCoordinator)> {
         self.hosted.all()
     }
 
@@ -184,23 +216,27 @@ impl Transactions {
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
             clock: self.clock,
+            resources: self.resources.clone(),
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };
         let config = self.config.clone();
         let new = move || TransactionTable::new(config.clone());
         self.hosted.start(partition, |tasks, stop| {
-            let coordinator = Coordinator::start(options, log, new, tasks, stop.clone());
+            let (coordinator, task) = Coordinator::with_task(options, log, new, stop.clone());
             let unmarked = Unmarked::default();
             let endings = Endings {
                 coordinator: coordinator.clone(),
                 markers: self.markers.clone(),
                 unmarked: unmarked.clone(),
             };
-            tasks.spawn(stop.run_until_cancelled_owned(endings.run()));
+            // In the same task, the endings never wait for the lock of the state.
+            let task = join(task, stop.run_until_cancelled_owned(endings.run()));
+            coordinator.spawn(tasks, task.map(|_| ()));
             TransactionCoordinator {
                 coordinator,
                 unmarked,
+                warnings: Arc::default(),
             }
         });
     }

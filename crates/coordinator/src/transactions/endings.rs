@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::markers::{CALL_TIMEOUT, Markers};
-use super::table::{Ending, TransactionTable};
+use super::table::{Ending, TransactionTable, cost_of};
 use super::transaction::Partitions;
 use crate::runtime::{Coordinator, CoordinatorError};
 
@@ -130,7 +130,7 @@ impl Unmarked {
     }
 }
 
-/// Works for one coordinator, until it is dropped.
+/// Works for one coordinator, in its task, until it is dropped.
 pub struct Endings {
     pub coordinator: Coordinator<TransactionTable>,
     pub markers: Arc<Markers>,
@@ -279,18 +279,22 @@ impl Endings {
     }
 
     async fn complete(&self, ending: &Ending) {
-        let (id, decided_at) = (&ending.transactional_id, ending.decided_at);
         loop {
+            let (id, decided_at) = (ending.transactional_id.clone(), ending.decided_at);
             let complete =
-                |table: &TransactionTable, now_ms| table.complete(id, decided_at, now_ms);
-            match self.coordinator.ask(complete).await {
+                move |table: &TransactionTable, now_ms| table.complete(&id, decided_at, now_ms);
+            match self
+                .coordinator
+                .ask(cost_of(&ending.transactional_id), complete)
+                .await
+            {
                 Ok(()) | Err(CoordinatorError::NotCoordinator | CoordinatorError::Loading) => {
                     return;
                 }
                 Err(
                     CoordinatorError::Unavailable
                     | CoordinatorError::Unknown
-                    | CoordinatorError::TooLarge,
+                    | CoordinatorError::TooLarge { .. },
                 ) => sleep(RETRY_MAX).await,
             }
         }

@@ -12,14 +12,15 @@ use super::{GroupTable, records};
 use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::assignor::Assignor;
 use crate::consumer_group::assigned::member::{
-    Held, Holding, JOIN_EPOCH, LEAVE_EPOCH, MemberState, Partitions, Profile, STATIC_LEAVE_EPOCH,
+    Held, Holding, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberState, Partitions, Profile,
+    STATIC_LEAVE_EPOCH,
 };
 use crate::consumer_group::assigned::records::Change;
 use crate::consumer_group::assigned::subscriptions::compile;
 use crate::consumer_group::assigned::{FIRST_EPOCH, Kind};
 use crate::consumer_group::cluster_view::ClusterView;
-use crate::runtime::Step;
 use crate::runtime::fields::STRING_MAX_BYTES;
+use crate::runtime::{LIGHT_ITEMS_MAX, Step};
 
 /// How soon the first member of a share group asks for its partitions again.
 const FIRST_SHARE_INTERVAL_MS: u32 = 500;
@@ -106,6 +107,26 @@ impl GroupTable {
         })
     }
 
+    /// Whether the heartbeat will only renew the session of a small member. Any other may look up topics, or assign.
+    pub fn only_renews(&self, id: &str, kind: Kind, request: &Heartbeat) -> bool {
+        let Ok(group) = self.assigned(id, kind) else {
+            return false;
+        };
+        let is_settled = group.epoch == group.assignment_epoch
+            && group.subscriptions.known_hash(&self.view.load()) == Some(group.hash);
+        let is_unchanged = |member: &Member| {
+            member.profile.topics.len() + member.target.len() <= LIGHT_ITEMS_MAX
+                && group.is_reconciled(member)
+                && request.update(Some(&member.profile)) == member.profile
+        };
+        is_settled
+            && request.member_epoch > JOIN_EPOCH
+            && group
+                .members
+                .get(&request.member_id)
+                .is_some_and(is_unchanged)
+    }
+
     /// Prepares the group for a member that joins. Returns the static member whose place it takes.
     fn admit(
         &mut self,
@@ -138,10 +159,11 @@ impl GroupTable {
         member_id: &str,
     ) -> Result<(), GroupError> {
         let members = &self.assigned(id, kind)?.members;
-        match members.len() < self.config.members_max_of(kind) || members.contains_key(member_id) {
-            true => Ok(()),
-            false => Err(GroupError::GroupFull),
+        if members.contains_key(member_id) {
+            return Ok(());
         }
+        let checked = self.config.check_member_count(kind, members.len() + 1);
+        checked.map_err(GroupError::GroupFull)
     }
 
     fn check_epoch(&self, id: &str, kind: Kind, request: &Heartbeat) -> Result<(), GroupError> {
@@ -176,9 +198,10 @@ impl GroupTable {
         }
         let own = || member_id.to_owned();
         let profile = Change::Profile(own(), Some(profile));
-        if profile.record(kind, id).size_bytes_max() > self.config.group_size_max_bytes {
-            return Err(GroupError::MetadataTooLarge);
-        }
+        let size_bytes = profile.record(kind, id).size_bytes_max();
+        self.config
+            .check_group_size(size_bytes)
+            .map_err(GroupError::TooLarge)?;
         let mut changes = Vec::new();
         if let Some(old_id) = replaced {
             let old = group.member(&old_id, None)?;
@@ -252,7 +275,7 @@ impl GroupTable {
         self.write(step, id, kind, &[Change::Epoch(Some((epoch, hash)))])
     }
 
-    /// Computes the target for a new epoch, unless the last one is very recent: more members may be about to join.
+    /// Computes the target for a new epoch, unless the last one has just ended: more members may be about to join.
     pub(super) fn update_target(
         &mut self,
         step: &mut Step<'_>,
@@ -279,9 +302,12 @@ impl GroupTable {
         }
         let targets = group.next_targets(view).into_iter();
         changes.extend(targets.map(|(member_id, target)| Change::Target(member_id, Some(target))));
-        // Last, so that a target that a failover has cut off is computed again.
-        changes.push(Change::Assignment(Some((group.epoch, step.now.wall_ms))));
-        Ok(step.write_each(self, records(id, kind, &changes))?)
+        let epoch = group.epoch;
+        step.write_each(self, records(id, kind, &changes))?;
+        // Last, so that a target that a failover has cut off is computed again. The interval counts from here, or each
+        // heartbeat would repeat an assignment that takes longer.
+        let ended = Change::Assignment(Some((epoch, step.current_time().wall_ms)));
+        self.write(step, id, kind, &[ended])
     }
 
     fn member_leaves(
