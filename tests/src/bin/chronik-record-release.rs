@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use chronik_tests::cluster::Cluster;
 use chronik_tests::released::folders::{self, Outside};
-use chronik_tests::released::{content, features, level_2, programs, services, text_of};
+use chronik_tests::released::{content, features, level_2, level_3, programs, services, text_of};
 use chronik_tests::rest::Rest;
 use clap::Parser;
 
@@ -30,6 +30,7 @@ fn main() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with("record-release", options);
     let mut source = cluster.start_another("record-source", content::options_of_maker());
     level_2::fill(&mut cluster, &outside.wal(), &source);
+    level_3::fill(&mut cluster, &source);
     let producer = content::fill(&mut cluster);
     level_2::copy(&cluster, &source, "after the restart\n");
     let apis = services::kafka_apis(&cluster).into_iter();
@@ -47,9 +48,12 @@ fn main() -> anyhow::Result<()> {
     write("rest-answers.txt", text_of(answers))?;
     write("metadata.txt", text_of(level_2::describe(&cluster)))?;
     write("content.txt", content::describe(&cluster) + &producer)?;
+    level_3::assert_served(&cluster);
     folders::kill(&mut cluster);
     source.stop();
     folders::pack(&cluster, &outside, &source, &folder);
-    features::assert_stored(folders::unpack(&folder).path());
+    let data = folders::unpack(&folder);
+    features::assert_stored(data.path());
+    level_3::assert_stored(data.path());
     Ok(())
 }

@@ -147,6 +147,7 @@ pub fn fill(cluster: &mut Cluster) -> String {
         write(cluster, "compressed", 0, &lines, &["-z", codec]);
     }
     fill_segments(cluster);
+    fill_compacted(cluster, "latest");
     create(cluster, "trimmed", 1, json!({}));
     write(cluster, "trimmed", 0, &"k\tgone\n".repeat(7), &[]);
     write(cluster, "trimmed", 0, "k\tkept\nk\talso kept\n", &[]);
@@ -189,7 +190,7 @@ pub(super) fn create(cluster: &Cluster, name: &str, partitions: u32, mut configs
     cluster.rest().create_topic(name, partitions, 1, configs);
 }
 
-/// Writes segments that are sealed by age, and others that are compacted.
+/// Writes segments that are sealed by age.
 fn fill_segments(cluster: &Cluster) {
     let files = |least: usize| {
         wait_for("segments to be sealed", DEADLINE, || {
@@ -209,26 +210,30 @@ fn fill_segments(cluster: &Cluster) {
         );
         files(before + round);
     }
+}
+
+/// Creates a topic whose first segment is compacted.
+pub(super) fn fill_compacted(cluster: &Cluster, name: &str) {
     let compacted = json!({"cleanup.policy": "compact", "segment.ms": "1",
         "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "3000000000000"});
-    create(cluster, "latest", 1, compacted);
+    create(cluster, name, 1, compacted);
     write(
         cluster,
-        "latest",
+        name,
         0,
         "key-1\told\nkey-2\tonly\nkey-1\tolder than newest\n",
         &[],
     );
     wait_for("compaction", DEADLINE, || {
-        write(cluster, "latest", 0, "key-3\tlast\n", &[]);
-        let left = records(cluster, "latest", 0);
+        write(cluster, name, 0, "key-3\tlast\n", &[]);
+        let left = records(cluster, name, 0);
         holds(!left.contains("old\n"), &left)
     });
     // From now on, nothing in this topic is compacted.
     let body = json!({"configs": {"min.compaction.lag.ms": "3000000000000"}});
     let rest = cluster.rest();
-    let path = "/v1/topics/latest/configs";
-    let altered = rest.ask(reqwest::Method::PATCH, path, Some(&body));
+    let path = format!("/v1/topics/{name}/configs");
+    let altered = rest.ask(reqwest::Method::PATCH, &path, Some(&body));
     assert!(
         altered.as_ref().is_some_and(|answer| answer.status < 300),
         "{altered:?}"

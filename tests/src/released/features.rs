@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::content::{SENT_MS, create, in_the_end};
 use super::folders::{files_with, wal_in};
+use super::level_3;
 use super::requests::{committed_offset, transaction};
 use crate::cluster::Cluster;
 use crate::kafka_tools::{CONSOLE_CONSUMER, CONSUMER_GROUPS, KafkaTools};
@@ -64,6 +65,8 @@ pub(super) fn upload(cluster: &Cluster, name: &str, value: &str) {
 pub(super) fn fill_after_restart(cluster: &Cluster) {
     Operator::of(cluster).chronik("topic alter-config transacted --set segment.ms=3000000000000");
     cause_checkpoint(cluster);
+    let last = checkpoint(cluster);
+    level_3::fill_after_checkpoint(cluster);
     let tools = KafkaTools::start(cluster);
     assert_eq!(share_group::consume(&tools, 1, &["--release"]), ["1:c"]);
     transact(cluster, "late");
@@ -72,6 +75,7 @@ pub(super) fn fill_after_restart(cluster: &Cluster) {
     for value in [BEFORE_PREWRITTEN, &prewritten()] {
         topic(cluster, "prewritten").write("", &format!("{value}\n"));
     }
+    assert!(checkpoint(cluster) == last, "a checkpoint has followed");
 }
 
 /// Asserts that records are where only the tier, a prewrite and a kill leave them. No service has run on `data` since.
@@ -127,18 +131,21 @@ pub fn assert_clients_continue(cluster: &Cluster, tools: &KafkaTools) {
 
 /// A broker prewrites only after its first checkpoint since the start. Large appends bring that about.
 fn cause_checkpoint(cluster: &Cluster) {
-    let file = cluster.data_dir().join("broker-1/storage/checkpoint");
-    let checkpoint = || std::fs::read(&file).expect("the broker has a checkpoint");
     create(cluster, "filler", 1, json!({}));
-    let (before, line) = (checkpoint(), "x".repeat(300_000) + "\n");
+    let (before, line) = (checkpoint(cluster), "x".repeat(300_000) + "\n");
     wait_for("a checkpoint", DEADLINE, || {
         topic(cluster, "filler").write("", &line);
-        holds(checkpoint() != before, "it is unchanged")
+        holds(checkpoint(cluster) != before, "it is unchanged")
     });
     let deleted = cluster
         .rest()
         .ask(reqwest::Method::DELETE, "/v1/topics/filler", None);
     assert!(deleted.is_some_and(|answer| answer.status < 300));
+}
+
+fn checkpoint(cluster: &Cluster) -> Vec<u8> {
+    let file = cluster.data_dir().join("broker-1/storage/checkpoint");
+    std::fs::read(file).expect("the broker has a checkpoint")
 }
 
 /// A line that is too long to stay in the WAL at a stop. So its log gets a segment, which prewrites need.

@@ -145,10 +145,13 @@ pub fn point_mirror_at(cluster: &Cluster, source: &Cluster) {
     );
 }
 
-/// The mirror must continue where it was, and its topic can be promoted.
+/// The mirror must continue where it was.
 pub fn assert_mirror_continues(cluster: &Cluster, source: &Cluster) {
     point_mirror_at(cluster, source);
     copy(cluster, source, "after the upgrade\n");
+}
+
+pub fn assert_copy_can_be_promoted(cluster: &Cluster, source: &Cluster) {
     Operator::of(cluster).chronik("mirror promote standby --yes");
     cluster.wait_until_spread();
     topic(cluster, MIRRORED).write("", "promoted\n");

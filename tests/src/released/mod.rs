@@ -8,6 +8,7 @@ pub mod contracts;
 pub mod features;
 pub mod folders;
 pub mod level_2;
+pub mod level_3;
 pub mod programs;
 pub mod requests;
 pub mod services;

@@ -37,6 +37,10 @@ pub const ANSWERED: &[&str] = &[
     "/v1/quotas",
     "/v1/recovery/partitions",
     "/v1/recovery/kept-logs",
+    "/v1/recovery/topics",
+    "/v1/group-roles",
+    "/v1/tier",
+    "/v1/tier/check",
 ];
 const SCHEMA_DEPTH_MAX: usize = 8;
 

@@ -10,7 +10,7 @@ use chronik_tests::operator::Operator;
 use chronik_tests::project_root;
 use chronik_tests::released::folders::{self, Outside};
 use chronik_tests::released::requests::{Refused, Sequence, batch, commit_offset, produce};
-use chronik_tests::released::{content, contracts, features, level_2, programs, services};
+use chronik_tests::released::{content, contracts, features, level_2, level_3, programs, services};
 use chronik_tests::released::{folder, missing, read, text_of};
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
@@ -74,10 +74,11 @@ fn has_features(release: &Path) -> bool {
 
 /// The cluster level of a release's data, once today's programs have opened it.
 fn level(release: &Path) -> u32 {
-    if release.join("metadata.txt").exists() {
-        2
-    } else {
-        1
+    match release.file_name().and_then(|name| name.to_str()) {
+        Some("bf0f52f" | "23a93f5") => 1,
+        Some("2a4ab0a") => 2,
+        Some("66bfa4e3") => 3,
+        _ => panic!("add the level of {}", release.display()),
     }
 }
 
@@ -91,6 +92,9 @@ fn open(release: &Path) -> (Outside, Cluster) {
     }
     if level(release) >= 2 {
         options = outside.with_wal(options);
+    }
+    if level(release) >= 3 {
+        level_3::assert_stored(data.path());
     }
     let mut cluster = Cluster::start_with("released", options);
     folders::restart_on(&mut cluster, Some(&outside), data.path());
@@ -170,6 +174,9 @@ fn transactions_groups_and_the_tier_of_a_release_continue() {
         folders::kill(&mut cluster);
         folders::start(&mut cluster);
         features::assert_served(&cluster, &tools);
+        if level(release) >= 3 {
+            level_3::assert_producers_expire_as_set(&tools);
+        }
         features::assert_clients_continue(&cluster, &tools);
         cluster.assert_sound();
         cluster.stop();
@@ -184,6 +191,9 @@ fn users_rights_quotas_and_the_mirror_of_a_release_continue() {
         let assert_stored = |cluster: &Cluster| {
             assert_kept("metadata", &stored, &text_of(level_2::describe(cluster)));
             level_2::assert_copy_is_read_only(cluster);
+            if level(release) >= 3 {
+                level_3::assert_served(cluster);
+            }
         };
         assert_stored(&cluster);
         level_2::assert_enforced(&mut cluster);
@@ -196,6 +206,10 @@ fn users_rights_quotas_and_the_mirror_of_a_release_continue() {
         let data = folders::unpack(release);
         folders::restart_on(&mut source, None, &data.path().join(folders::SOURCE));
         level_2::assert_mirror_continues(&cluster, &source);
+        if level(release) >= 3 {
+            level_3::copy_offset(&cluster, &source, 2);
+        }
+        level_2::assert_copy_can_be_promoted(&cluster, &source);
         level_2::assert_enforced(&mut cluster);
         cluster.assert_sound();
         cluster.stop();
