@@ -68,7 +68,7 @@ struct Arguments {
     combined: bool,
     /// With --combined, the steps of every episode, comma-separated; the seed chooses by default. They are faults,
     /// outage, reverse, drill, promote, failover, staged, rights, restore, returning, snapshots, damage, behind, clone,
-    /// stale and recovery.
+    /// stale, recovery, reset, tier, policy and groups.
     #[arg(long, value_delimiter = ',', value_parser = step, requires = "combined")]
     steps: Vec<Step>,
     /// Seconds within which all clients must make progress after the faults end, and the cluster must get quiet.

@@ -1,8 +1,10 @@
 //! What was written in an episode, and so must be in both clusters. Each read is turned into a history for the judge.
 //!
-//! Invariant: an acknowledged value leaves the book only by a failover, and only if no command had called it copied.
+//! Invariant: an acknowledged value leaves the book only by a failover, and only if no command had called it copied. It
+//! is given up only if the operator has reset the disks that had it, or has asked for its deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::Finding;
 use crate::checker::history::{CORRUPT, Event, History, KEYS, Keeps, Mode, Timed, WrittenValue};
@@ -20,6 +22,8 @@ pub struct Topic {
     pub keeps: Keeps,
     /// How far in the past the timestamps of its records are.
     pub age_ms: u64,
+    /// The size of a header that only takes room.
+    pub padding_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +31,8 @@ pub enum Fate {
     Acked(Option<u64>),
     Aborted,
     Unknown,
+    /// It may be gone. If it is there, it has the offset at which it was acknowledged.
+    GivenUp(Option<u64>),
 }
 
 #[derive(Debug, Clone)]
@@ -76,6 +82,17 @@ impl Book {
         self.copied = self.entries.len();
     }
 
+    /// From now on, these entries may be missing. An aborted value must still never be read.
+    pub fn give_up(&mut self, entries: Range<usize>) {
+        for entry in &mut self.entries[entries] {
+            entry.fate = match entry.fate {
+                Fate::Acked(offset) => Fate::GivenUp(offset),
+                Fate::Unknown => Fate::GivenUp(None),
+                other => other,
+            };
+        }
+    }
+
     /// Removes the values that a failover to a cluster with these logs may lose, and has lost. Returns those of them
     /// that the old source must still have.
     pub fn fail_over(&mut self, logs: &Logs) -> Vec<Entry> {
@@ -113,7 +130,7 @@ impl Book {
     fn judge_offsets(&self, logs: &Logs) -> Result<(), Finding> {
         for entry in &self.entries {
             let mut log = logs.get(&entry.place).into_iter().flatten();
-            if let Fate::Acked(Some(acked)) = entry.fate
+            if let Fate::Acked(Some(acked)) | Fate::GivenUp(Some(acked)) = entry.fate
                 && let Some((offset, _)) =
                     log.find(|(offset, value)| *value == entry.value && *offset != acked)
             {
@@ -140,13 +157,20 @@ impl Book {
                 });
             }
         }
+        let mut given_up = BTreeSet::new();
         for entry in &self.entries {
             events.extend(entry.events(numbers[&entry.place]));
+            if let Fate::GivenUp(_) = entry.fate {
+                given_up.insert((&entry.place, entry.value));
+            }
         }
         let (reader, what) = (0, "all committed records".to_owned());
         events.push(Event::ReadBack { reader, what });
         for (place, log) in logs {
-            events.extend(log.iter().map(|(offset, value)| Event::Poll {
+            let judged = log
+                .iter()
+                .filter(|(_, value)| !given_up.contains(&(place, *value)));
+            events.extend(judged.map(|(offset, value)| Event::Poll {
                 reader,
                 partition: numbers[place],
                 offset: *offset,
@@ -190,6 +214,7 @@ impl Entry {
                     value,
                     why,
                 },
+                Fate::GivenUp(_) => return Vec::new(),
             },
         ];
         let commits = self.fate != Fate::Aborted;
@@ -244,6 +269,7 @@ mod tests {
                 partitions: 1,
                 keeps,
                 age_ms: 0,
+                padding_bytes: 0,
             }],
             entries: (0..count).map(entry).collect(),
             copied,
@@ -277,6 +303,25 @@ mod tests {
         assert_eq!(kind(&book, "1:0 1:1 2:0"), Some(Kind::Phantom));
         book.entries[1].fate = Fate::Aborted;
         assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::FailedRead));
+    }
+
+    #[test]
+    fn values_that_were_given_up_may_be_gone_but_may_not_move_or_replace_later_ones() {
+        let mut book = book(Keeps::All, 3, 0);
+        book.give_up(1..3);
+        for kept in ["1:0", "1:0 - 1:2", "1:0 1:1 1:2"] {
+            assert_eq!(kind(&book, kept), None);
+        }
+        assert_eq!(kind(&book, "- 1:1 1:2"), Some(Kind::Lost));
+        assert_eq!(kind(&book, "1:0 1:2"), Some(Kind::InconsistentOffset));
+        book.entries.push(Entry {
+            place: place(),
+            value: value_of("2:0"),
+            transaction: None,
+            fate: Fate::Acked(Some(1)),
+        });
+        assert_eq!(kind(&book, "1:0 2:0"), None);
+        assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::Lost));
     }
 
     #[test]

@@ -198,7 +198,7 @@ impl Episode<'_> {
         }
     }
 
-    fn copy_failed_topics_again(&mut self) -> Result<(), String> {
+    pub fn copy_failed_topics_again(&mut self) -> Result<(), String> {
         let standby = &mut self.sites[1 - self.source];
         standby.backups.clear();
         standby.insist(|| {
@@ -208,16 +208,30 @@ impl Episode<'_> {
         })
     }
 
+    /// Kills a broker, and runs `check` while other replicas lead, or after its start if it is the only broker.
+    pub fn check_without(
+        &mut self,
+        at: usize,
+        broker: &str,
+        check: impl FnOnce(&Self) -> Result<(), Finding>,
+    ) -> Result<(), Finding> {
+        self.sites[at].kill(&[broker.to_owned()]);
+        if at != LARGE {
+            self.sites[at].start();
+        }
+        check(self)?;
+        let site = &mut self.sites[at];
+        site.start();
+        site.fleet.wait_until_ready(broker, site.patience)?;
+        Ok(())
+    }
+
     /// Returns a broker and a copy of its folder, when it is in service again.
     fn copy_a_broker(&mut self, at: usize) -> Result<(String, PathBuf), String> {
         let site = &mut self.sites[at];
-        let broker = site.choose("broker", 1, &mut self.random).remove(0);
-        let copy = site.new_path(&broker);
-        site.kill(std::slice::from_ref(&broker));
-        site.fleet.copy_folder(&broker, &copy);
-        site.start();
-        site.fleet.wait_until_ready(&broker, site.patience)?;
-        site.until_healthy().map(|()| (broker, copy))
+        let mut brokers = site.choose("broker", 1, &mut self.random);
+        let mut copies = site.copy_folders(&brokers)?;
+        Ok((brokers.remove(0), copies.remove(0)))
     }
 }
 

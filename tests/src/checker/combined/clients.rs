@@ -1,6 +1,7 @@
 //! The application of an episode (`tests/clients/python/combined.py`). Each round of writes and each read has a new
 //! process, as the manual demands after a switch or a recovery.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::Finding;
 use super::book::{Entry, Fate, Logs, Place, Topic, value_of};
+use super::groups::Offsets;
 use super::site::Site;
 use crate::checker::history::{Keeps, WrittenValue};
 use crate::checker::judge::Kind;
@@ -29,12 +31,12 @@ pub struct Client {
 impl Client {
     /// Writes until `finish_writing`. The producers of the topics get the numbers from `first_client` on.
     pub fn write(site: &Site, topics: &[Topic], first_client: usize, limit: Duration) -> Self {
-        Self::start("write", site, topics, first_client, limit)
+        Self::start("write", site, &described(topics, first_client), limit)
     }
 
     pub fn read(site: &Site, topics: &[Topic], limit: Duration) -> Result<Logs, Finding> {
         let mut logs = Logs::new();
-        for line in Self::start("read", site, topics, 0, limit).finish()? {
+        for line in Self::start("read", site, &described(topics, 0), limit).finish()? {
             let record = (
                 number(&line["offset"]),
                 value_of(line["value"].as_str().unwrap_or_default()),
@@ -45,26 +47,44 @@ impl Client {
     }
 
     pub fn finish_writing(self) -> Result<Vec<Entry>, Finding> {
-        entries(&self.finish()?)
+        served_entries(&self.finish()?)
     }
 
-    fn start(
+    /// Like `finish_writing`, but the cluster may have refused the records, or left them unanswered.
+    pub fn interrupt_writing(self) -> Vec<Entry> {
+        entries(&output(self.process, self.limit))
+    }
+
+    /// Commits offsets for the groups with these numbers, and returns the last ones that were acknowledged.
+    pub fn commit(site: &Site, topic: &Topic, groups: Range<usize>) -> Result<Offsets, Finding> {
+        Self::ask_for_groups("commit", site, topic, groups)
+    }
+
+    pub fn fetch_offsets(
+        site: &Site,
+        topic: &Topic,
+        groups: Range<usize>,
+    ) -> Result<Offsets, Finding> {
+        Self::ask_for_groups("offsets", site, topic, groups)
+    }
+
+    fn ask_for_groups(
         verb: &str,
         site: &Site,
-        topics: &[Topic],
-        first_client: usize,
-        limit: Duration,
-    ) -> Self {
-        let topics = (first_client..).zip(topics).map(|(client, topic)| {
-            json!({
-                "name": topic.name, "partitions": topic.partitions, "client": client, "age_ms": topic.age_ms,
-                "transactional": topic.keeps == Keeps::Committed,
-            })
-        });
-        let (topics, seconds) = (
-            Value::from_iter(topics).to_string(),
-            limit.as_secs().to_string(),
-        );
+        topic: &Topic,
+        groups: Range<usize>,
+    ) -> Result<Offsets, Finding> {
+        let topics = json!([{"name": topic.name, "partitions": topic.partitions, "groups": [groups.start, groups.end]}]);
+        let lines = Self::start(verb, site, &topics, site.patience).finish()?;
+        let of_group = |line: &Value| {
+            let offsets = line["offsets"].as_array().into_iter().flatten();
+            (number(&line["group"]), offsets.map(Value::as_u64).collect())
+        };
+        Ok(lines.iter().map(of_group).collect())
+    }
+
+    fn start(verb: &str, site: &Site, topics: &Value, limit: Duration) -> Self {
+        let (topics, seconds) = (topics.to_string(), limit.as_secs().to_string());
         let mut command = python(
             "combined.py",
             &[verb, &site.fleet.bootstrap(), &seconds, &topics],
@@ -80,9 +100,7 @@ impl Client {
     }
 
     fn finish(self) -> Result<Vec<Value>, Finding> {
-        let lines = self.process.finish(self.limit + MARGIN);
-        let parse = |line: &String| serde_json::from_str(line).expect("the client prints JSON");
-        let lines: Vec<Value> = lines.iter().map(parse).collect();
+        let lines = output(self.process, self.limit);
         let Some(stuck) = lines.iter().find_map(|line| line["stuck"].as_str()) else {
             return Ok(lines);
         };
@@ -90,6 +108,21 @@ impl Client {
         let last = errors.lines().last().unwrap_or_default();
         Err(format!("{stuck} was not served within {:?}: {last}", self.limit).into())
     }
+}
+
+fn output(process: Talking, limit: Duration) -> Vec<Value> {
+    let parse = |line: &String| serde_json::from_str(line).expect("the client prints JSON");
+    process.finish(limit + MARGIN).iter().map(parse).collect()
+}
+
+fn described(topics: &[Topic], first_client: usize) -> Value {
+    let describe = |(client, topic): (usize, &Topic)| {
+        json!({
+            "name": topic.name, "partitions": topic.partitions, "client": client, "age_ms": topic.age_ms,
+            "padding_bytes": topic.padding_bytes, "transactional": topic.keeps == Keeps::Committed,
+        })
+    };
+    (first_client..).zip(topics).map(describe).collect()
 }
 
 fn number<T: TryFrom<u64>>(value: &Value) -> T {
@@ -102,8 +135,24 @@ fn place(line: &Value) -> Place {
     (topic.to_owned(), number(&line["partition"]))
 }
 
-/// The idempotent producer retries without limit, so it must get no error. A value in a transaction has its outcome.
-fn entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
+/// The idempotent producer retries without limit, so it must get no error.
+fn served_entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
+    let is_refused = |entry: &&Entry| entry.transaction.is_none() && entry.fate == Fate::Unknown;
+    let entries = entries(lines);
+    if let Some(entry) = entries.iter().find(is_refused) {
+        let is_its_error =
+            |line: &&Value| line["event"] == "error" && line["client"] == entry.value.client;
+        let error = lines.iter().find(is_its_error).unwrap_or(&Value::Null);
+        return Err(Finding {
+            kind: Kind::Refused,
+            what: format!("a producer got an error: {entry:?}: {error}"),
+        });
+    }
+    Ok(entries)
+}
+
+/// A value in a transaction has its outcome.
+fn entries(lines: &[Value]) -> Vec<Entry> {
     let mut entries = Vec::new();
     for send in lines.iter().filter(|line| line["event"] == "send") {
         let find = |event: &str, fields: &[&str]| {
@@ -118,16 +167,7 @@ fn entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
         let (ok, transaction) = (of_value("ok"), send["transaction"].as_u64());
         let acked = Fate::Acked(ok.and_then(|line| line["offset"].as_u64()));
         let fate = match transaction {
-            None if ok.is_none() => {
-                let what = format!(
-                    "a producer got an error: {}",
-                    of_value("error").unwrap_or(send)
-                );
-                return Err(Finding {
-                    kind: Kind::Refused,
-                    what,
-                });
-            }
+            None if ok.is_none() => Fate::Unknown,
             None => acked,
             Some(_) if of_transaction("ended") == Some(true) => acked,
             Some(_) if of_transaction("ending") == Some(true) => Fate::Unknown,
@@ -141,7 +181,7 @@ fn entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
             fate,
         });
     }
-    Ok(entries)
+    entries
 }
 
 #[cfg(test)]
@@ -155,7 +195,7 @@ mod tests {
                 "transaction": transaction, "commits": true,
             })
         };
-        let entries = entries(&Vec::from_iter(events.iter().map(line)));
+        let entries = served_entries(&Vec::from_iter(events.iter().map(line)));
         entries.map(|all| all[0].fate).map_err(|found| found.kind)
     }
 

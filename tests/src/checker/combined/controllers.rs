@@ -1,18 +1,14 @@
 //! The steps in which controllers lose, damage or regain their past, with the remedies of docs/controllers.md.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use chronik_fuzz::Random;
 
 use super::Finding;
 use super::episode::{Episode, LARGE, MIRROR, RETENTION_MS};
-use super::site::{HELD, Site};
+use super::site::{HELD, Site, UNNOTICED};
 use crate::checker::mistakes::damage::{flip_bit, often_among_last, zero_block};
 use crate::wait::{holds, measure_over, quietly_within};
-
-/// How long a mishap gets to do harm before the operator acts. Less time can only hide an anomaly.
-const UNNOTICED: Duration = Duration::from_secs(12);
 
 impl Episode<'_> {
     /// The controllers' disks are lost, in the large cluster often with that of a broker.
@@ -64,13 +60,7 @@ impl Episode<'_> {
         let at = self.any_site();
         let site = &mut self.sites[at];
         let names = site.fleet.names("controller");
-        let copies = Vec::from_iter(names.iter().map(|name| site.new_path(name)));
-        site.kill(&names);
-        for (name, copy) in names.iter().zip(&copies) {
-            site.fleet.copy_folder(name, copy);
-        }
-        site.start();
-        site.until_healthy()?;
+        let copies = site.copy_folders(&names)?;
         self.add_plain_topic()?;
         self.catch_up()?;
         let site = &mut self.sites[at];

@@ -7,6 +7,7 @@ use chronik_fuzz::Random;
 
 use super::book::{Book, Topic};
 use super::clients::{APPLICATION, Client};
+use super::groups::Offsets;
 use super::site::{Site, shape};
 use super::{Finding, Options, Step};
 use crate::checker::fleet::{Fleet, MIRROR_CREDENTIALS};
@@ -20,8 +21,13 @@ pub const MIRROR: &str = "standby";
 pub const OLD_TOPIC: &str = "checker-b";
 /// The retention of the other topics: ten days.
 pub const RETENTION_MS: &str = "864000000";
-const HOUR_MS: u64 = 3_600_000;
-const TIERED: &str =
+pub const HOUR_MS: u64 = 3_600_000;
+/// The topics whose records leave the disks of both clusters within seconds.
+pub const TIERED_TOPICS: [&str; 2] = ["checker-a", "checker-transacted"];
+pub const COMPACTED_TOPIC: &str = "checker-compacted";
+/// The number of old groups with which an episode begins.
+const FIRST_GROUPS: usize = 50;
+pub const TIERED: &str =
     "--config remote.storage.enable=true --config local.retention.ms=1 --config segment.ms=4000";
 const COMPACTED: &str = "--config cleanup.policy=compact --config min.cleanable.dirty.ratio=0.01 --config segment.ms=4000";
 
@@ -30,6 +36,8 @@ pub struct Episode<'a> {
     /// The site that takes writes.
     pub source: usize,
     pub book: Book,
+    /// What the old groups have committed.
+    pub offsets: Offsets,
     pub random: Random,
     /// How long health may be wrong.
     pub bound: Duration,
@@ -50,6 +58,7 @@ impl<'a> Episode<'a> {
             ],
             source: usize::from(random.below(3) == 0),
             book: Book::default(),
+            offsets: Offsets::default(),
             random,
             bound: options.bound,
             say,
@@ -59,6 +68,7 @@ impl<'a> Episode<'a> {
         episode.set_up()?;
         episode.write()?;
         episode.catch_up()?;
+        episode.add_groups(FIRST_GROUPS)?;
         Ok(episode)
     }
 
@@ -72,10 +82,10 @@ impl<'a> Episode<'a> {
         ))?;
         let tiered = format!("{TIERED} --config retention.ms={RETENTION_MS}");
         let brief = format!("--config retention.ms={HOUR_MS} --config segment.ms=4000");
-        self.add_topic("checker-a", 2, Keeps::All, &tiered)?;
+        self.add_topic(TIERED_TOPICS[0], 2, Keeps::All, &tiered)?;
         self.add_topic(OLD_TOPIC, 4, Keeps::All, &brief)?.age_ms = 30 * HOUR_MS;
-        self.add_topic("checker-compacted", 1, Keeps::LastOfKey, COMPACTED)?;
-        self.add_topic("checker-transacted", 1, Keeps::Committed, &tiered)?;
+        self.add_topic(COMPACTED_TOPIC, 1, Keeps::LastOfKey, COMPACTED)?;
+        self.add_topic(TIERED_TOPICS[1], 1, Keeps::Committed, &tiered)?;
         self.create_mirror(self.standby_index())?;
         self.standby().succeed(&format!("mirror wait {MIRROR}"))?;
         for site in &mut self.sites {
@@ -113,11 +123,16 @@ impl<'a> Episode<'a> {
             Step::Clone => self.clone_broker(),
             Step::Stale => self.stale(),
             Step::Recovery => self.recovery(),
+            Step::Reset => self.reset(),
+            Step::Tier => self.tier(),
+            Step::Policy => self.policy(),
+            Step::Groups => self.groups(),
         }?;
         for site in &self.sites {
             site.succeed("balancer set --mode full")?;
         }
         self.check_both()?;
+        self.audit_groups()?;
         for site in &mut self.sites {
             if let Some(crash) = site.fleet.crashes().first() {
                 return Err(format!("in {}: {crash}", site.name).into());
@@ -151,6 +166,12 @@ impl<'a> Episode<'a> {
         format!("{prefix}-{}", self.numbered)
     }
 
+    /// Reserves numbers for this many producers, and returns the first.
+    pub fn new_clients(&mut self, count: usize) -> usize {
+        self.numbered += count;
+        self.numbered - count + 1
+    }
+
     pub fn create_mirror(&self, at: usize) -> Result<(), String> {
         let (site, source) = (&self.sites[at], self.sites[1 - at].fleet.bootstrap());
         let line = format!(
@@ -180,16 +201,25 @@ impl<'a> Episode<'a> {
             partitions,
             keeps,
             age_ms: 0,
+            padding_bytes: 0,
         });
-        Ok(self.book.topics.last_mut().expect("it was just added"))
+        Ok(self.newest_topic())
+    }
+
+    pub fn newest_topic(&mut self) -> &mut Topic {
+        self.book.topics.last_mut().expect("an episode has topics")
     }
 
     /// A new topic with one round of records, and its name.
     pub fn add_plain_topic(&mut self) -> Result<String, Finding> {
         let name = self.new_name("checker-new");
         self.add_topic(&name, 1, Keeps::All, "")?;
-        self.write_to(self.book.topics.len() - 1, |_| Ok(()))?;
+        self.write_to_newest_topic()?;
         Ok(name)
+    }
+
+    pub fn write_to_newest_topic(&mut self) -> Result<(), Finding> {
+        self.write_to(self.book.topics.len() - 1, |_| Ok(()))
     }
 
     pub fn write(&mut self) -> Result<(), Finding> {
@@ -209,9 +239,9 @@ impl<'a> Episode<'a> {
         first_topic: usize,
         work: impl FnOnce(&mut Self) -> Result<(), Finding>,
     ) -> Result<(), Finding> {
+        let first_client = self.new_clients(self.book.topics.len() - first_topic);
         let (source, topics) = (self.source(), &self.book.topics[first_topic..]);
-        let client = Client::write(source, topics, self.numbered + 1, source.patience);
-        self.numbered += topics.len();
+        let client = Client::write(source, topics, first_client, source.patience);
         work(self)?;
         self.book.entries.extend(client.finish_writing()?);
         Ok(())

@@ -9,9 +9,11 @@ mod brokers;
 mod clients;
 mod controllers;
 mod episode;
+mod groups;
 mod rights;
 mod site;
 mod switches;
+mod tier;
 mod words;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -46,9 +48,13 @@ pub enum Step {
     Clone,
     Stale,
     Recovery,
+    Reset,
+    Tier,
+    Policy,
+    Groups,
 }
 
-pub const ALL_STEPS: [Step; 16] = [
+pub const ALL_STEPS: [Step; 20] = [
     Step::Faults,
     Step::Outage,
     Step::Reverse,
@@ -65,6 +71,10 @@ pub const ALL_STEPS: [Step; 16] = [
     Step::Clone,
     Step::Stale,
     Step::Recovery,
+    Step::Reset,
+    Step::Tier,
+    Step::Policy,
+    Step::Groups,
 ];
 
 impl Step {
@@ -197,10 +207,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_has_the_same_steps_every_time_and_sixteen_seeds_have_all() {
+    fn a_seed_has_the_same_steps_every_time_and_twenty_seeds_have_all() {
         assert_eq!(plan(7), plan(7));
         for first in [0, 5, 1_000_003] {
-            let steps = BTreeSet::from_iter((first..first + 16).flat_map(plan));
+            let steps = BTreeSet::from_iter((first..first + 20).flat_map(plan));
             assert_eq!(steps, ALL_STEPS.into());
         }
         assert_eq!(Step::named("failover"), Some(Step::Failover));

@@ -18,6 +18,8 @@ use crate::wait::{holds, measure_over, quietly_within};
 
 /// The number of the fault that keeps services down until `start`.
 pub const HELD: usize = 0;
+/// How long a mishap gets to do harm before the operator acts. Less time can only hide an anomaly.
+pub const UNNOTICED: Duration = Duration::from_secs(12);
 /// Time between two attempts of a command. Each costs a process, a TLS handshake and a login.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,6 +60,7 @@ pub fn shape(options: &Options, controllers: usize, brokers: usize) -> Shape {
     let of_brokers = [
         ("TIER__CHECK_INTERVAL_MS", 1000),
         ("TIER__UPLOAD_AFTER_MS", 3000),
+        ("TIER__BACKUP_AFTER_MS", 3000),
     ];
     shape
         .controller_environment
@@ -151,6 +154,26 @@ impl Site {
         self.change(&line, "", &format!("/v1/topics/{name}"), true)
     }
 
+    /// `configs` is `NAME=VALUE`, with `--set` before each further one. Returns when all brokers have the change.
+    pub fn alter_config(&self, topic: &str, configs: &str) -> Result<(), String> {
+        self.succeed(&format!("topic alter-config {topic} --set {configs}"))?;
+        self.until_brokers_have_image()
+    }
+
+    fn until_brokers_have_image(&self) -> Result<(), String> {
+        self.fleet.wait_until_spread(self.patience);
+        let wanted = self.get("/v1/cluster")?["revision"].as_f64();
+        self.fleet.names("broker").iter().try_for_each(|broker| {
+            self.insist(|| {
+                let revision = self.fleet.metric(broker, "chronik_broker_image_revision")?;
+                holds(
+                    Some(revision) >= wanted,
+                    format!("{broker} has revision {revision} of {wanted:?}"),
+                )
+            })
+        })
+    }
+
     pub fn delete_topic(&mut self, name: &str) -> Result<(), String> {
         self.backups.clear();
         self.change(
@@ -192,6 +215,20 @@ impl Site {
     pub fn set_aside(&mut self, name: &str) -> Result<PathBuf, String> {
         let to = self.new_path(name);
         self.fleet.set_aside(name, &to).map(|()| to)
+    }
+
+    /// Kills services at once and copies their folders. Returns the copies when the cluster is healthy again.
+    pub fn copy_folders(&mut self, names: &[String]) -> Result<Vec<PathBuf>, String> {
+        let copies = Vec::from_iter(names.iter().map(|name| self.new_path(name)));
+        self.kill(names);
+        for (name, copy) in names.iter().zip(&copies) {
+            self.fleet.copy_folder(name, copy);
+        }
+        self.start();
+        for name in names {
+            self.fleet.wait_until_ready(name, self.patience)?;
+        }
+        self.until_healthy().map(|()| copies)
     }
 
     /// Different services of a role, or of any role if it is empty.

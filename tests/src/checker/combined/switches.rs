@@ -7,10 +7,13 @@ use serde_json::Value;
 use super::Finding;
 use super::book::{Entry, Logs, judge_saved, value_of};
 use super::clients::Client;
-use super::episode::{Episode, MIRROR};
+use super::episode::{Episode, HOUR_MS, MIRROR};
+use super::site::UNNOTICED;
+use super::tier::until_left_disks;
 use super::words::despite;
 use crate::checker::fleet::MIRROR_CREDENTIALS;
 use crate::checker::history::Keeps;
+use crate::wait::measure_over;
 
 impl Episode<'_> {
     pub fn reverse(&mut self) -> Result<(), Finding> {
@@ -38,6 +41,67 @@ impl Episode<'_> {
 
     /// The source is lost with records that the standby lacks, and returns later.
     pub fn failover(&mut self) -> Result<(), Finding> {
+        let tail = self.lose_source()?;
+        self.fail_back(&tail)
+    }
+
+    /// The source stops deleting a topic's records by age, in a way that may not fit the tier of the copy. Then it gets
+    /// records that the former policy would delete, and the standby takes over.
+    pub fn policy(&mut self) -> Result<(), Finding> {
+        let (keeps, of_copy, change) = [
+            (Keeps::LastOfKey, None, "cleanup.policy=compact"),
+            (Keeps::All, None, "retention.ms=-1"),
+            (
+                Keeps::All,
+                Some("local.retention.bytes=2000000000"),
+                "retention.ms=-1 --set retention.bytes=1000000000",
+            ),
+        ][self.random.index(4) % 3];
+        let name = self.new_name("checker-policy");
+        (self.say)(&format!("  {name} gets {change}"));
+        let flags = format!(
+            "--config retention.ms={} --config segment.ms=4000",
+            20 * HOUR_MS
+        );
+        self.add_topic(&name, 1, keeps, &flags)?;
+        self.standby().get(&format!("/v1/topics/{name}"))?;
+        if let Some(config) = of_copy {
+            self.standby().alter_config(&name, config)?;
+        }
+        if self.random.below(2) == 0 {
+            self.write_to_newest_topic()?;
+            self.catch_up()?;
+            until_left_disks(self.standby(), &name)?;
+        }
+        self.source().alter_config(&name, change)?;
+        self.until_configs_are_synced()?;
+        self.newest_topic().age_ms = 30 * HOUR_MS;
+        self.write_to_newest_topic()?;
+        // `mirror wait` may refuse because of the configs, but the records are copied all the same.
+        self.standby()
+            .insist(|| self.audit(self.standby_index()).map_err(|found| found.what))?;
+        self.book.mark_as_copied();
+        let mut tail = Vec::new();
+        let promote = format!("mirror promote {MIRROR} --yes");
+        if self.random.below(2) == 0 && self.standby().run(&promote).success {
+            self.source = self.standby_index();
+        } else {
+            tail = self.lose_source()?;
+        }
+        measure_over(UNNOTICED);
+        self.audit(self.source)?;
+        self.fail_back(&tail)
+    }
+
+    /// Waits for the copy of a new topic. By then, the mirror has read all earlier changes of configs.
+    fn until_configs_are_synced(&mut self) -> Result<(), String> {
+        let name = self.new_name("checker-marker");
+        self.source().create_topic(&name, "--partitions 1")?;
+        self.standby().get(&format!("/v1/topics/{name}")).map(drop)
+    }
+
+    /// Fails over, and starts the old source again. Returns the records that only the old source has.
+    fn lose_source(&mut self) -> Result<Vec<Entry>, Finding> {
         let (old, new) = (self.source, self.standby_index());
         if self.random.below(4) > 0 {
             let brokers = self.sites[new].fleet.names("broker");
@@ -55,7 +119,7 @@ impl Episode<'_> {
         self.book.judge(&logs)?;
         (self.say)(&format!("  only the old source has {} records", tail.len()));
         self.sites[old].start();
-        self.fail_back(&tail)
+        Ok(tail)
     }
 
     /// Runs a planned switch at the standby, often while a topic is not copied. It may refuse, but not lose records.

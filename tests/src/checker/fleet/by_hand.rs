@@ -11,6 +11,8 @@ use crate::s3;
 use crate::tools::{Finished, run, run_ok};
 use crate::wait::{holds, quietly_within};
 
+const BIRTH_FILE: &str = "folder-birth";
+
 impl Fleet {
     /// Starts another cluster in `folder`, on this one's bucket or without any.
     pub fn start_another(&self, folder: &Path, shape: &Shape, shares_bucket: bool) -> Self {
@@ -45,6 +47,27 @@ impl Fleet {
             "",
             READY_DEADLINE,
         );
+    }
+
+    /// Sets the volume of a service that is down back to a copy, which is used up. As after a snapshot of the whole
+    /// disk, the folder and the file by which a broker recognizes copies keep their identity.
+    pub fn roll_back(&self, name: &str, copy: &Path) -> std::io::Result<()> {
+        let folder = self.data_dir(name);
+        for entry in std::fs::read_dir(&folder)? {
+            let path = entry?.path();
+            if path.is_dir() {
+                std::fs::remove_dir_all(path)?;
+            } else if !path.ends_with(BIRTH_FILE) {
+                std::fs::remove_file(path)?;
+            }
+        }
+        for entry in std::fs::read_dir(copy)? {
+            let file = entry?.file_name();
+            if file != BIRTH_FILE {
+                std::fs::rename(copy.join(&file), folder.join(&file))?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts a second process of a broker on this folder, and returns it with its own address. It may exit.
@@ -82,6 +105,12 @@ impl Fleet {
         let http = Rest::new(vec![self.http_address(name)]).as_user(self.admin());
         http.text("/metrics")
             .map_err(|why| format!("{name}: {why}"))
+    }
+
+    /// The value of one metric of a service.
+    pub fn metric(&self, name: &str, metric: &str) -> Result<f64, String> {
+        let http = Rest::new(vec![self.http_address(name)]).as_user(self.admin());
+        http.metric(metric).map_err(|why| format!("{name}: {why}"))
     }
 
     /// Sets the program for all later starts of a service.
