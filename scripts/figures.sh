@@ -13,6 +13,7 @@ stage "test tools" check scripts/install-test-tools.sh
 stage "optimised build" check use_optimised_build
 stage "release 0.1" check scripts/build-release.sh 23a93f5
 stage "release 0.2" check scripts/build-release.sh 2a4ab0a
+stage "release 0.3" check scripts/build-release.sh 66bfa4e3
 export CHRONIK_HOLD_GOALS=true
 stage "figures" cargo_tests linted 3600 test --no-fail-fast --test long -- --test-threads=1 \
     figures:: failover:: scale catch_up replication_lag compaction sites:: tier upgrade::

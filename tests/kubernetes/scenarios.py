@@ -19,8 +19,6 @@ from tools import CHART, PREVIOUS, PROGRAM, WORK, refusal, run, wait_until
 
 # The longest pauses of writes, in seconds.
 PLANNED = 2
-# 0.2 itself pauses writes for over 3 s in a rolling restart.
-WITH_PREVIOUS = 5
 OUTAGE = 120
 # What docs/kubernetes.md recommends against a lost node.
 SHORT_TIMEOUTS = {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 2000}
@@ -224,9 +222,10 @@ def upgrade_from_previous() -> None:
     old = Release(f"previous-{secrets.token_hex(2)}")
     old.create_namespace()
     try:
-        old.install({"image": {"tag": "previous"}}, PREVIOUS / "deploy/helm/chronik")
+        pooled = {"addresses": {"form": "pooled"}}
+        old.install({"image": {"tag": "previous"}, "gateway": pooled}, PREVIOUS / "deploy/helm/chronik")
         old.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
-        with clients("upgrade from the last release, back, and up again", old.bootstrap, WITH_PREVIOUS):
+        with clients("upgrade from the last release, back, and up again", old.bootstrap, PLANNED):
             for step, tag in [
                 (lambda: old.upgrade("image.tag=first"), "first"),
                 (old.roll_back, "previous"),

@@ -14,8 +14,8 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 WORK = TARGET / "kubernetes"
 PROGRAM = Path(os.environ.get("CHRONIK_BIN_DIR") or TARGET / "release").resolve() / "chronik"
 # The last release, and where run.py puts its chart and its image.
-PREVIOUS_COMMIT = "2a4ab0a"
-PREVIOUS = WORK / "previous"
+PREVIOUS_COMMIT = "66bfa4e3"
+PREVIOUS = WORK / f"previous-{PREVIOUS_COMMIT}"
 HELM = CACHE / "helm/bin/helm"
 
 

@@ -8,7 +8,7 @@ use chronik_tests::checker::workload::TOPICS;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_quietly_for};
 
-use super::Release::Current;
+use super::Release::{Current, V0_2};
 use super::{DEADLINE, Release, Upgrade};
 
 pub(super) const TOPIC: &str = TOPICS[0].0;
@@ -91,7 +91,7 @@ impl Upgrade {
             self.metric(&successor, TRANSFERS),
             self.fleet.log(&leader).len(),
         );
-        let campaigns = self.campaigns_of_previous_release(&replicas);
+        let campaigns = self.campaigns_of_0_2(&replicas);
         let after = self.reassign(TOPIC, &replicas);
         self.wait_until_served();
 
@@ -106,7 +106,7 @@ impl Upgrade {
         }
         assert!(self.metric(&successor, TRANSFERS) > transfers);
         let epochs = after.leader_epoch - before.leader_epoch;
-        let is_disturbed = self.campaigns_of_previous_release(&replicas) > campaigns;
+        let is_disturbed = self.campaigns_of_0_2(&replicas) > campaigns;
         if epochs < 1 || (epochs > 1 && !is_disturbed) {
             self.fail(format!("the hand-over of {leader} took {epochs} epochs"));
         }
@@ -114,9 +114,9 @@ impl Upgrade {
     }
 
     /// Campaigns that the drivers have started. The election of a hand-over is not among them.
-    fn campaigns_of_previous_release(&self, brokers: &[i64]) -> f64 {
+    fn campaigns_of_0_2(&self, brokers: &[i64]) -> f64 {
         let names = brokers.iter().map(|id| broker(*id));
-        let old = names.filter(|name| self.releases[name] != Current);
+        let old = names.filter(|name| self.releases[name] == V0_2);
         old.map(|name| self.metric(&name, "campaigns_total")).sum()
     }
 

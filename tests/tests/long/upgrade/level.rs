@@ -1,11 +1,14 @@
 //! The cluster level as an operator sees it: what blocks it, what waits for it, and what it shuts out.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_quietly_for};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Release::{Current, V0_1};
+use super::Release::{Current, V0_1, V0_3};
 use super::{DEADLINE, DOWN, Upgrade};
 
 impl Upgrade {
@@ -77,11 +80,24 @@ impl Upgrade {
             self.stop(&name);
             self.fleet.install(&name, &self.previous.binary());
             if let Some(reason) = self.previous.exit_reason(role) {
+                let before = files(&self.fleet.data_dir(&name));
                 let refusal = self.fleet.refusal_to_start(&name);
                 assert!(
                     matches!(&refusal, Ok(Some(log)) if log.contains(reason)),
                     "{name}: {refusal:?}"
                 );
+                // Earlier releases open the storage before they find out.
+                if self.previous == V0_3 {
+                    let after = files(&self.fleet.data_dir(&name));
+                    let paths = before.keys().chain(after.keys());
+                    let changed = BTreeSet::from_iter(
+                        paths.filter(|path| before.get(*path) != after.get(*path)),
+                    );
+                    assert!(
+                        changed.is_empty(),
+                        "the refused start of {name} has changed {changed:?}"
+                    );
+                }
             } else {
                 let logged = self.fleet.log(&name).len();
                 self.fleet.start_service(&name);
@@ -98,6 +114,21 @@ impl Upgrade {
     fn too_old(&self) -> String {
         format!("supports only level {}", self.previous.level())
     }
+}
+
+/// The content of each file below a folder.
+fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut found = BTreeMap::new();
+    for entry in std::fs::read_dir(folder).expect("a data folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            found.extend(files(&path));
+        } else {
+            let bytes = std::fs::read(&path).expect("no process uses the folder");
+            found.insert(path, bytes);
+        }
+    }
+    found
 }
 
 fn members(status: &Value) -> &[Value] {

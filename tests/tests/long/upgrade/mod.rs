@@ -27,7 +27,7 @@ use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
 use self::phase::Phase;
-use self::release::Release::{self, Current, V0_1, V0_2};
+use self::release::Release::{self, Current, V0_1, V0_2, V0_3};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The number of the one fault by which this test keeps services down.
@@ -48,14 +48,13 @@ struct Upgrade {
 }
 
 #[test]
+fn a_cluster_of_0_3_goes_up_and_back_under_load_until_it_is_finalized() {
+    mix_and_upgrade(V0_3);
+}
+
+#[test]
 fn a_cluster_of_0_2_goes_up_and_back_under_load_until_it_is_finalized() {
-    let _turn = Turn::alone();
-    let mut upgrade = Upgrade::start(V0_2, seed_from_environment());
-    upgrade.step("mixed", |run| run.hand_over_and_move("mixed"));
-    upgrade.step("kills", Upgrade::kill_leaders_of_mixed_groups);
-    upgrade.step("mixed, back", |run| run.go_back_from_mixed("mixed, back"));
-    upgrade.go_up_and_back_until_finalized();
-    upgrade.judge(&["mixed", "mixed, back", "up", "back", "up again", "finalize"]);
+    mix_and_upgrade(V0_2);
 }
 
 #[test]
@@ -64,6 +63,17 @@ fn a_cluster_of_0_1_goes_up_and_back_under_load_until_it_is_finalized() {
     let mut upgrade = Upgrade::start(V0_1, seed_from_environment());
     upgrade.go_up_and_back_until_finalized();
     upgrade.judge(&["up", "back", "up again", "finalize"]);
+}
+
+/// Before the upgrade, leaders and replicas pass between the two releases.
+fn mix_and_upgrade(previous: Release) {
+    let _turn = Turn::alone();
+    let mut upgrade = Upgrade::start(previous, seed_from_environment());
+    upgrade.step("mixed", |run| run.hand_over_and_move("mixed"));
+    upgrade.step("kills", Upgrade::kill_leaders_of_mixed_groups);
+    upgrade.step("mixed, back", |run| run.go_back_from_mixed("mixed, back"));
+    upgrade.go_up_and_back_until_finalized();
+    upgrade.judge(&["mixed", "mixed, back", "up", "back", "up again", "finalize"]);
 }
 
 impl Upgrade {

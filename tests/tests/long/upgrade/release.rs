@@ -9,6 +9,7 @@ use chronik_tests::tools::cache_dir;
 pub enum Release {
     V0_1,
     V0_2,
+    V0_3,
     Current,
 }
 
@@ -17,6 +18,7 @@ impl Release {
         let commit = match self {
             Self::V0_1 => "23a93f5",
             Self::V0_2 => "2a4ab0a",
+            Self::V0_3 => "66bfa4e3",
             Self::Current => return bin_dir().join("chronik"),
         };
         let binary = cache_dir().join(format!("releases/{commit}/chronik"));
@@ -28,6 +30,7 @@ impl Release {
         match self {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
+            Self::V0_3 => "0.3.0",
             Self::Current => env!("CARGO_PKG_VERSION"),
         }
     }
@@ -37,7 +40,8 @@ impl Release {
         match self {
             Self::V0_1 => 1,
             Self::V0_2 => 2,
-            Self::Current => 3,
+            Self::V0_3 => 3,
+            Self::Current => 4,
         }
     }
 
@@ -46,9 +50,11 @@ impl Release {
         match (self, role) {
             (_, "gateway") => None,
             (Self::V0_1, "controller") => Some("unreadable resource"),
-            (_, "controller") => Some("needs a later release"),
-            // A broker opens its storage before it reads the level, and an orderly stop writes a checkpoint.
-            _ => Some("the checkpoint was written by another version"),
+            // These brokers open their storage before they read the level, and an orderly stop writes a checkpoint.
+            (Self::V0_1 | Self::V0_2, "broker") => {
+                Some("the checkpoint was written by another version")
+            }
+            _ => Some("cluster level 4, which needs a later release"),
         }
     }
 }

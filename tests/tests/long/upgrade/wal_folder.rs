@@ -102,7 +102,7 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
     assert_eq!(fs::read_dir(&wal).unwrap().count(), 0);
 }
 
-/// Release 0.1 founds this cluster: at level 3, it would refuse the checkpoint before it looks for the WAL.
+/// Release 0.1 founds this cluster: from level 3 on, it would refuse the checkpoint before it looks for the WAL.
 #[test]
 fn at_level_1_release_0_1_misses_a_wal_that_has_moved() {
     let _turn = Turn::shared();
