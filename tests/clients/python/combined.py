@@ -1,9 +1,7 @@
 """The clients of the checker's combined mode. A value is `CLIENT:SEQUENCE`.
 
-combined.py write BOOTSTRAP SECONDS TOPICS    writes until its input ends, and then has SECONDS to get all outcomes
-combined.py read BOOTSTRAP SECONDS TOPICS     reads all committed records within SECONDS
-combined.py commit BOOTSTRAP SECONDS TOPICS   commits offsets of the one topic, for its range of `groups`
-combined.py offsets BOOTSTRAP SECONDS TOPICS  reads the offsets of those groups
+combined.py write BOOTSTRAP SECONDS TOPICS  writes until its input ends, and then has SECONDS to get all outcomes
+combined.py read BOOTSTRAP SECONDS TOPICS   reads all committed records within SECONDS
 
 TOPICS is a JSON list. Each line of output is a JSON object. If the work was not completed, one has the field `stuck`.
 """
@@ -14,23 +12,12 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
 from functools import partial
 from itertools import count
 from typing import Any
 
 import login
-from confluent_kafka import (
-    OFFSET_BEGINNING,
-    Consumer,
-    ConsumerGroupTopicPartitions,
-    KafkaError,
-    KafkaException,
-    Message,
-    Producer,
-    TopicPartition,
-)
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 # As in tests/src/checker/history.rs.
 KEYS = 8
@@ -38,10 +25,6 @@ KEYS = 8
 VALUES_MIN = KEYS + 4
 PAUSE_SECONDS = 0.3
 ATTEMPT_SECONDS = 20
-COMMITS_PER_GROUP = 3
-GROUPS_IN_FLIGHT = 50
-# The first groups of each range have had a member, with one of these protocols each.
-PROTOCOLS = ["classic", "consumer"]
 SETTINGS = {
     "bootstrap.servers": sys.argv[2],
     "reconnect.backoff.max.ms": 500,
@@ -156,88 +139,16 @@ def listed(consumer: Consumer) -> set[tuple[str, int]]:
     return {(name, partition) for name, topic in topics.items() for partition in topic.partitions}
 
 
-def group_id(group: int) -> str:
-    return f"checker-old-{group}"
-
-
-def join_and_leave(group: int, protocol: str) -> None:
-    settings = {"group.id": group_id(group), "group.protocol": protocol, "enable.auto.commit": False}
-    consumer = Consumer({**SETTINGS, **settings})
-    consumer.subscribe([TOPICS[0]["name"]])
-    while not consumer.assignment():
-        consumer.poll(PAUSE_SECONDS)
-    consumer.close()
-
-
-def ask_each(
-    groups: list[int], ask: Callable[[int], dict[str, Future[ConsumerGroupTopicPartitions]]]
-) -> tuple[dict[int, list[int]], set[int]]:
-    """Repeats each request until it succeeds. Returns the groups' offsets, and the groups that had an error."""
-    offsets: dict[int, list[int]] = {}
-    failed: set[int] = set()
-    while left := [group for group in groups if group not in offsets][:GROUPS_IN_FLIGHT]:
-        for group, future in [(group, ask(group)[group_id(group)]) for group in left]:
-            try:
-                partitions = sorted(future.result().topic_partitions, key=lambda one: one.partition)
-                if errors := [one.error for one in partitions if one.error]:
-                    raise KafkaException(errors[0])
-                offsets[group] = [one.offset for one in partitions]
-            except KafkaException as error:
-                print(f"{group_id(group)}: {error}", file=sys.stderr)
-                failed.add(group)
-        if failed.intersection(left):
-            time.sleep(PAUSE_SECONDS)
-    return offsets, failed
-
-
-def alter_offsets(admin: AdminClient, turn: int, group: int) -> dict[str, Future[ConsumerGroupTopicPartitions]]:
-    """The offsets rise with each turn, and stay within the first round of records."""
-    partitions = [
-        TopicPartition(TOPICS[0]["name"], partition, (group + partition) % (VALUES_MIN - COMMITS_PER_GROUP) + turn + 1)
-        for partition in range(TOPICS[0]["partitions"])
-    ]
-    request = ConsumerGroupTopicPartitions(group_id(group), partitions)
-    return admin.alter_consumer_group_offsets([request], request_timeout=ATTEMPT_SECONDS)
-
-
-def list_offsets(admin: AdminClient, group: int) -> dict[str, Future[ConsumerGroupTopicPartitions]]:
-    partitions = [TopicPartition(TOPICS[0]["name"], partition) for partition in range(TOPICS[0]["partitions"])]
-    request = ConsumerGroupTopicPartitions(group_id(group), partitions)
-    return admin.list_consumer_group_offsets([request], request_timeout=ATTEMPT_SECONDS)
-
-
-def commit() -> None:
-    admin, groups = AdminClient(SETTINGS), list(range(*TOPICS[0]["groups"]))
-    for group, protocol in zip(groups, PROTOCOLS, strict=False):
-        join_and_leave(group, protocol)
-    for turn in range(COMMITS_PER_GROUP):
-        committed, failed = ask_each(groups, partial(alter_offsets, admin, turn))
-        for group, offsets in committed.items():
-            say(group=group, offsets=offsets)
-        # An attempt that has timed out could still arrive, and replace the next commit.
-        groups = [group for group in groups if group not in failed]
-
-
-def read_offsets() -> None:
-    found, _ = ask_each(list(range(*TOPICS[0]["groups"])), partial(list_offsets, AdminClient(SETTINGS)))
-    for group, offsets in found.items():
-        say(group=group, offsets=offsets)
-
-
 def complete(work: Callable[[], None], done: threading.Event) -> None:
     work()
     done.set()
 
 
 def main() -> None:
-    works: dict[str, Callable[[], None]]
+    works: dict[str, Callable[[], None]] = {"the reader": read}
     if sys.argv[1] == "write":
         works = {topic["name"]: partial(write_transactions, topic) for topic in TOPICS if topic["transactional"]}
         works["the idempotent producer"] = write_plain
-    elif sys.argv[1] == "read":
-        works = {"the reader": read}
-    else:
-        works = {"the client of the old groups": commit if sys.argv[1] == "commit" else read_offsets}
     done = {name: threading.Event() for name in works}
     for name, work in works.items():
         threading.Thread(target=complete, args=(work, done[name]), daemon=True).start()

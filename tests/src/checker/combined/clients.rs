@@ -1,5 +1,5 @@
-//! The application of an episode (`tests/clients/python/combined.py`). Each round of writes and each read has a new
-//! process, as the manual demands after a switch or a recovery.
+//! The application of an episode (`combined.py` and `old_groups.py` in `tests/clients/python`). Each round of writes
+//! and each read has a new process, as the manual demands after a switch or a recovery.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub const APPLICATION: &str = "app";
 /// Time for a process to start and to exit.
 const MARGIN: Duration = Duration::from_secs(120);
 
-/// A running producer or reader.
+/// A running client.
 pub struct Client {
     process: Talking,
     limit: Duration,
@@ -31,12 +31,20 @@ pub struct Client {
 impl Client {
     /// Writes until `finish_writing`. The producers of the topics get the numbers from `first_client` on.
     pub fn write(site: &Site, topics: &[Topic], first_client: usize, limit: Duration) -> Self {
-        Self::start("write", site, &described(topics, first_client), limit)
+        Self::start(
+            "combined.py",
+            "write",
+            site,
+            &[&described(topics, first_client)],
+            limit,
+        )
     }
 
     pub fn read(site: &Site, topics: &[Topic], limit: Duration) -> Result<Logs, Finding> {
         let mut logs = Logs::new();
-        for line in Self::start("read", site, &described(topics, 0), limit).finish()? {
+        for line in
+            Self::start("combined.py", "read", site, &[&described(topics, 0)], limit).finish()?
+        {
             let record = (
                 number(&line["offset"]),
                 value_of(line["value"].as_str().unwrap_or_default()),
@@ -74,8 +82,9 @@ impl Client {
         topic: &Topic,
         groups: Range<usize>,
     ) -> Result<Offsets, Finding> {
-        let topics = json!([{"name": topic.name, "partitions": topic.partitions, "groups": [groups.start, groups.end]}]);
-        let lines = Self::start(verb, site, &topics, site.patience).finish()?;
+        let numbers = [topic.partitions, groups.start, groups.end].map(|it| it.to_string());
+        let arguments = [&*topic.name, &numbers[0], &numbers[1], &numbers[2]];
+        let lines = Self::start("old_groups.py", verb, site, &arguments, site.patience).finish()?;
         let of_group = |line: &Value| {
             let offsets = line["offsets"].as_array().into_iter().flatten();
             (number(&line["group"]), offsets.map(Value::as_u64).collect())
@@ -83,12 +92,10 @@ impl Client {
         Ok(lines.iter().map(of_group).collect())
     }
 
-    fn start(verb: &str, site: &Site, topics: &Value, limit: Duration) -> Self {
-        let (topics, seconds) = (topics.to_string(), limit.as_secs().to_string());
-        let mut command = python(
-            "combined.py",
-            &[verb, &site.fleet.bootstrap(), &seconds, &topics],
-        );
+    fn start(script: &str, verb: &str, site: &Site, arguments: &[&str], limit: Duration) -> Self {
+        let seconds = limit.as_secs().to_string();
+        let mut command = python(script, &[verb, &site.fleet.bootstrap(), &seconds]);
+        command.args(arguments);
         command.envs(site.login(APPLICATION).environment());
         let errors = site.fleet.folder().join(format!("{verb}.log"));
         let _ = std::fs::remove_file(&errors);
@@ -115,14 +122,14 @@ fn output(process: Talking, limit: Duration) -> Vec<Value> {
     process.finish(limit + MARGIN).iter().map(parse).collect()
 }
 
-fn described(topics: &[Topic], first_client: usize) -> Value {
+fn described(topics: &[Topic], first_client: usize) -> String {
     let describe = |(client, topic): (usize, &Topic)| {
         json!({
             "name": topic.name, "partitions": topic.partitions, "client": client, "age_ms": topic.age_ms,
             "padding_bytes": topic.padding_bytes, "transactional": topic.keeps == Keeps::Committed,
         })
     };
-    (first_client..).zip(topics).map(describe).collect()
+    Value::from_iter((first_client..).zip(topics).map(describe)).to_string()
 }
 
 fn number<T: TryFrom<u64>>(value: &Value) -> T {

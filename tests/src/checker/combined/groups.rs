@@ -12,6 +12,8 @@ use crate::checker::judge::Kind;
 pub type Offsets = BTreeMap<usize, Vec<Option<u64>>>;
 
 const MANY_GROUPS: usize = 1000;
+/// A client has its time limit for this many groups, so that their number does not decide a verdict.
+const GROUPS_PER_CLIENT: usize = 250;
 
 impl Episode<'_> {
     /// Many more groups commit. While the application writes, their coordinators move and are then all restarted.
@@ -31,9 +33,12 @@ impl Episode<'_> {
 
     /// Returns when the standby has the offsets too.
     pub fn add_groups(&mut self, count: usize) -> Result<(), Finding> {
-        let first = self.offsets.len();
-        let committed = Client::commit(self.source(), self.old_topic(), first..first + count)?;
-        self.offsets.extend(committed);
+        let end = self.offsets.len() + count;
+        for first in (self.offsets.len()..end).step_by(GROUPS_PER_CLIENT) {
+            let groups = first..end.min(first + GROUPS_PER_CLIENT);
+            let committed = Client::commit(self.source(), self.old_topic(), groups)?;
+            self.offsets.extend(committed);
+        }
         self.audit_groups()
     }
 
