@@ -3,14 +3,14 @@
 old_groups.py commit BOOTSTRAP SECONDS TOPIC PARTITIONS FIRST END   commits their offsets, and prints the last ones
 old_groups.py offsets BOOTSTRAP SECONDS TOPIC PARTITIONS FIRST END  prints the offsets that they have
 
-Each line of output is a JSON object. If the work was not completed within SECONDS, one has the field `stuck`.
+Each line of output is a JSON object. If SECONDS pass without a line, the last one has the field `stuck`.
 This uses kafka-python, since librdkafka's admin client has crashed when it asked for offsets while a broker was down.
 """
 
 import json
 import os
+import signal
 import sys
-import threading
 import time
 from collections.abc import Callable
 from functools import partial
@@ -21,7 +21,7 @@ from confluent_kafka import Consumer
 from kafka import KafkaAdminClient, OffsetAndMetadata, TopicPartition  # type: ignore[import-untyped]
 from kafka.errors import KafkaError  # type: ignore[import-untyped]
 
-BOOTSTRAP, SECONDS, TOPIC = sys.argv[2], float(sys.argv[3]), sys.argv[4]
+BOOTSTRAP, SECONDS, TOPIC = sys.argv[2], int(sys.argv[3]), sys.argv[4]
 PARTITIONS = [TopicPartition(TOPIC, index) for index in range(int(sys.argv[5]))]
 GROUPS = range(int(sys.argv[6]), int(sys.argv[7]))
 # No offset is past the first round of combined.py, so a mirror can copy it.
@@ -61,8 +61,8 @@ class Admin:
 
 
 def say(**fields: object) -> None:
-    sys.stdout.write(json.dumps(fields) + "\n")
-    sys.stdout.flush()
+    signal.alarm(SECONDS)
+    print(json.dumps(fields), flush=True)
 
 
 def group_id(group: int) -> str:
@@ -112,12 +112,11 @@ def read(admin: Admin) -> None:
             say(group=group, offsets=offsets)
 
 
-def give_up() -> None:
+def give_up(*_: object) -> None:
     say(stuck="the client of the old groups")
     os._exit(0)
 
 
-limit = threading.Timer(SECONDS, give_up)
-limit.daemon = True
-limit.start()
+signal.signal(signal.SIGALRM, give_up)
+signal.alarm(SECONDS)
 {"commit": commit, "offsets": read}[sys.argv[1]](Admin())

@@ -25,6 +25,8 @@ const MARGIN: Duration = Duration::from_secs(120);
 pub struct Client {
     process: Talking,
     limit: Duration,
+    /// Only a client that ignores its limit takes longer.
+    ends_within: Duration,
     errors: PathBuf,
 }
 
@@ -60,7 +62,7 @@ impl Client {
 
     /// Like `finish_writing`, but the cluster may have refused the records, or left them unanswered.
     pub fn interrupt_writing(self) -> Vec<Entry> {
-        entries(&output(self.process, self.limit))
+        entries(&output(self.process, self.ends_within))
     }
 
     /// Commits offsets for the groups with these numbers, and returns the last ones that were acknowledged.
@@ -84,7 +86,10 @@ impl Client {
     ) -> Result<Offsets, Finding> {
         let numbers = [topic.partitions, groups.start, groups.end].map(|it| it.to_string());
         let arguments = [&*topic.name, &numbers[0], &numbers[1], &numbers[2]];
-        let lines = Self::start("old_groups.py", verb, site, &arguments, site.patience).finish()?;
+        let mut client = Self::start("old_groups.py", verb, site, &arguments, site.patience);
+        // The limit is for each request, so that the number of groups decides no verdict.
+        client.ends_within *= u32::try_from(groups.len()).expect("a few groups");
+        let lines = client.finish()?;
         let of_group = |line: &Value| {
             let offsets = line["offsets"].as_array().into_iter().flatten();
             (number(&line["group"]), offsets.map(Value::as_u64).collect())
@@ -102,12 +107,13 @@ impl Client {
         Self {
             process: Talking::spawn(verb, &mut command, &errors),
             limit,
+            ends_within: limit + MARGIN,
             errors,
         }
     }
 
     fn finish(self) -> Result<Vec<Value>, Finding> {
-        let lines = output(self.process, self.limit);
+        let lines = output(self.process, self.ends_within);
         let Some(stuck) = lines.iter().find_map(|line| line["stuck"].as_str()) else {
             return Ok(lines);
         };
@@ -117,9 +123,9 @@ impl Client {
     }
 }
 
-fn output(process: Talking, limit: Duration) -> Vec<Value> {
+fn output(process: Talking, deadline: Duration) -> Vec<Value> {
     let parse = |line: &String| serde_json::from_str(line).expect("the client prints JSON");
-    process.finish(limit + MARGIN).iter().map(parse).collect()
+    process.finish(deadline).iter().map(parse).collect()
 }
 
 fn described(topics: &[Topic], first_client: usize) -> String {

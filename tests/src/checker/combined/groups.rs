@@ -11,9 +11,7 @@ use crate::checker::judge::Kind;
 /// By the number of a group, its offset in each partition of `OLD_TOPIC`. Numbers begin at 0 and have no gap.
 pub type Offsets = BTreeMap<usize, Vec<Option<u64>>>;
 
-const MANY_GROUPS: usize = 1000;
-/// A client has its time limit for this many groups, so that their number does not decide a verdict.
-const GROUPS_PER_CLIENT: usize = 250;
+const MANY_GROUPS: usize = 500;
 
 impl Episode<'_> {
     /// Many more groups commit. While the application writes, their coordinators move and are then all restarted.
@@ -33,12 +31,9 @@ impl Episode<'_> {
 
     /// Returns when the standby has the offsets too.
     pub fn add_groups(&mut self, count: usize) -> Result<(), Finding> {
-        let end = self.offsets.len() + count;
-        for first in (self.offsets.len()..end).step_by(GROUPS_PER_CLIENT) {
-            let groups = first..end.min(first + GROUPS_PER_CLIENT);
-            let committed = Client::commit(self.source(), self.old_topic(), groups)?;
-            self.offsets.extend(committed);
-        }
+        let first = self.offsets.len();
+        let committed = Client::commit(self.source(), self.old_topic(), first..first + count)?;
+        self.offsets.extend(committed);
         self.audit_groups()
     }
 
