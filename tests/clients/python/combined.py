@@ -51,6 +51,7 @@ def send(producer: Producer, topic: dict[str, Any], partition: int, sequence: in
         f"{topic['client']}:{sequence % KEYS}",
         partition=partition,
         timestamp=int(time.time() * 1000) - topic["age_ms"],
+        headers={"padding": bytes(topic["padding_bytes"])} if topic["padding_bytes"] else None,
         on_delivery=partial(delivered, place),
     )
 
