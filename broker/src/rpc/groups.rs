@@ -5,7 +5,6 @@
 
 mod deletion;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,7 +95,9 @@ impl GroupsService {
         let offsets = request.offsets.into_iter().map(to_commit).collect();
         let coordinator = self.coordinator(request.raft_group_id)?;
         if request.keeps_present {
-            return commit_missing(&coordinator, &request.consumer_group, offsets).await;
+            return coordinator
+                .commit_missing(&request.consumer_group, offsets)
+                .await;
         }
         coordinator
             .commit(&request.consumer_group, &who, offsets, retention_ms)
@@ -124,24 +125,6 @@ impl GroupsService {
             .fetch_offsets(group, &who, topics, require_stable)
             .await
     }
-}
-
-/// Looks and commits in one step, so a request that arrives late replaces nothing.
-async fn commit_missing(
-    coordinator: &GroupCoordinator,
-    group: &str,
-    offsets: Vec<Commit>,
-) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-    let (who, count) = (CallerMembership::outside(), offsets.len());
-    let committed = coordinator.run(|table, step| {
-        let present = table.fetch_offsets(group, &who, None)?.into_iter();
-        let present = HashSet::<_>::from_iter(present.map(|one| (one.topic, one.partition)));
-        let mut missing = offsets;
-        missing.retain(|one| !present.contains(&(one.topic.clone(), one.partition)));
-        table.commit(step, group, &who, missing, None)
-    });
-    let outcome = committed.await?.into_iter().collect();
-    Ok(vec![outcome; count])
 }
 
 #[tonic::async_trait]

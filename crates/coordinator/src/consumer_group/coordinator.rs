@@ -2,6 +2,7 @@
 //!
 //! Invariant: a change is committed to the log before it is acknowledged. A refusal for a group's size is logged here.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use chronik_telemetry::log_limit::LogLimit;
@@ -169,6 +170,25 @@ impl GroupCoordinator {
             table.commit(step, id, &who, offsets, retention_ms)
         })
         .await
+    }
+
+    /// Commits the offsets that the group lacks, and gives all the same outcome. It looks and commits in one step, so a
+    /// request that arrives late replaces nothing.
+    pub async fn commit_missing(
+        &self,
+        group: &str,
+        mut offsets: Vec<Commit>,
+    ) -> Result<Outcomes, GroupError> {
+        check_length(group)?;
+        let (who, count) = (CallerMembership::outside(), offsets.len());
+        let committed = self.run(group, Cost::Heavy, move |table, step, id| {
+            let present = table.fetch_offsets(id, &who, None)?.into_iter();
+            let present = HashSet::<_>::from_iter(present.map(|one| (one.topic, one.partition)));
+            offsets.retain(|one| !present.contains(&(one.topic.clone(), one.partition)));
+            table.commit(step, id, &who, offsets, None)
+        });
+        let outcome = committed.await?.into_iter().collect();
+        Ok(vec![outcome; count])
     }
 
     /// Like `commit`, but the offsets take effect when the producer's transaction is committed.
