@@ -116,7 +116,8 @@ impl Upgrade {
     }
 }
 
-/// The content of each file below a folder.
+/// The content of each file below a folder. Leaves out what SQLite creates even for reading: its index of the WAL, and
+/// an empty WAL.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(folder).expect("a data folder") {
@@ -125,7 +126,11 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             found.extend(files(&path));
         } else {
             let bytes = std::fs::read(&path).expect("no process uses the folder");
-            found.insert(path, bytes);
+            let is_scratch = path.ends_with("controller.db-shm")
+                || (path.ends_with("controller.db-wal") && bytes.is_empty());
+            if !is_scratch {
+                found.insert(path, bytes);
+            }
         }
     }
     found
