@@ -1,4 +1,5 @@
-//! The public handle of a coordinator. Requests are queued for its task (`task`), which alone changes the state.
+//! The public handle of a coordinator. A light request runs at once if no other is before it. All others are queued for
+//! the coordinator's task (`task`).
 //!
 //! Invariant: an answer is sent only after the records it depends on are committed. With `ask` and `run_confirmed`, one
 //! that writes nothing also waits for a majority to confirm that this replica leads.
@@ -16,11 +17,11 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::clock::{Clock, Now};
+use super::clock::{Clock, Moment, Now};
 use super::log::{AppendError, CoordinatorLog};
 use super::resources::{Place, Resources};
 use super::state_machine::{Decision, StateMachine};
-use super::step::{Environment, Step};
+use super::step::{Environment, LogEnvironment, Step};
 use super::task::Task;
 use super::writes::{InTransaction, TransactionRefusal, Writes, Written};
 
@@ -54,7 +55,7 @@ pub struct CoordinatorOptions {
 
 /// Decides where a step runs. Waking a thread costs more than a heartbeat, so frequent requests avoid it if they can.
 pub enum Cost<M> {
-    /// The step is short, however large the state is. It runs on the shard.
+    /// The step is short, however large the state is. It may run on the shard.
     Light,
     /// Light if this holds right before the step. The check itself has to be light.
     LightIf(Box<dyn Fn(&M) -> bool + Send>),
@@ -97,10 +98,13 @@ pub(super) struct Shared<M> {
     pub options: CoordinatorOptions,
     /// The queue of the task, or why there is none.
     pub requests: Mutex<Result<mpsc::Sender<Request<M>>, CoordinatorError>>,
+    /// Each request that waits for the task has a clone.
+    queued: Arc<()>,
     pub place: Arc<Place>,
-    /// Locked only within the task, and by tests.
+    pub environment: Box<dyn Environment + Send + Sync>,
+    /// Only the task and tests wait for this lock.
     pub leading: Mutex<Option<Leading<M>>>,
-    /// Notified when a deadline may have changed outside of a step.
+    /// Notified when there may be work for the task other than a request.
     pub wake: Notify,
     pub progress: watch::Sender<Progress>,
 }
@@ -108,6 +112,7 @@ pub(super) struct Shared<M> {
 pub(super) struct Request<M> {
     pub cost: Cost<M>,
     pub work: Work<M>,
+    _queued: Arc<()>,
 }
 
 type Work<M> = Box<dyn FnOnce(&mut Leading<M>, &dyn Environment) + Send>;
@@ -144,17 +149,24 @@ impl<M: StateMachine> Coordinator<M> {
         new: impl Fn() -> M + Send + Sync + 'static,
         stop: CancellationToken,
     ) -> (Coordinator<M>, impl Future<Output = ()> + Send + 'static) {
+        let log = Arc::new(log);
+        let environment = LogEnvironment {
+            clock: options.clock,
+            log: log.clone(),
+        };
         let shared = Arc::new(Shared {
             options,
             requests: Mutex::new(Err(CoordinatorError::NotCoordinator)),
+            queued: Arc::default(),
             place: Arc::default(),
+            environment: Box::new(environment),
             leading: Mutex::new(None),
             wake: Notify::new(),
             progress: watch::Sender::new(Progress::default()),
         });
         let task = Task {
             shared: shared.clone(),
-            log: Arc::new(log),
+            log,
             new,
             stop,
         };
@@ -271,13 +283,17 @@ impl<M: StateMachine> Coordinator<M> {
         decided.await?.released(deadline).await
     }
 
-    /// Has the task run `work`, unless its turn comes after the deadline. It also runs if this future is dropped.
+    /// Runs `work`, unless its turn comes after the deadline. It also runs if this future is dropped.
     async fn call<T: Send + 'static>(
         &self,
         cost: Cost<M>,
         deadline: Instant,
         work: impl FnOnce(&mut Leading<M>, &dyn Environment) -> T + Send + 'static,
     ) -> Result<T, CoordinatorError> {
+        let work = match self.try_at_once(&cost, work) {
+            Ok(outcome) => return Ok(outcome),
+            Err(work) => work,
+        };
         let requests = self.shared.requests.lock().clone()?;
         let (finish, finished) = oneshot::channel();
         // Set by the task to begin the work, or here to prevent that, whichever comes first.
@@ -289,11 +305,14 @@ impl<M: StateMachine> Coordinator<M> {
                 let _ = finish.send(work(leading, environment));
             }
         });
+        let request = Request {
+            cost,
+            work,
+            _queued: self.shared.queued.clone(),
+        };
         let outcome = async {
             // While the queue has room, requests are decided in the order of their first polls.
-            unconstrained(requests.send(Request { cost, work }))
-                .await
-                .ok()?;
+            unconstrained(requests.send(request)).await.ok()?;
             finished.await.ok()
         };
         if let Ok(Some(outcome)) = timeout_at(deadline, outcome).await {
@@ -305,8 +324,44 @@ impl<M: StateMachine> Coordinator<M> {
         self.check_leading().and(Err(CoordinatorError::Unavailable))
     }
 
+    /// Runs `work` in place if it is light and passes no other request, and otherwise returns it. A turn of the task
+    /// would cost more than a heartbeat.
+    fn try_at_once<T, W>(&self, cost: &Cost<M>, work: W) -> Result<T, W>
+    where
+        W: FnOnce(&mut Leading<M>, &dyn Environment) -> T,
+    {
+        let shared = &*self.shared;
+        let mut locked = shared.leading.try_lock();
+        let Some(Some(leading)) = locked.as_deref_mut() else {
+            return Err(work);
+        };
+        let is_next = Arc::strong_count(&shared.queued) == 1;
+        if !(is_next && shared.has_room(leading) && cost.is_light(&leading.machine)) {
+            return Err(work);
+        }
+        let now = shared.environment.now();
+        let due = |machine: &M| machine.next_deadline(now).unwrap_or(Moment::MAX);
+        let was_due = due(&leading.machine);
+        let outcome = work(leading, &*shared.environment);
+        // Most heartbeats leave nothing to do.
+        if leading.writes.has_round()
+            || !leading.unconfirmed.is_empty()
+            || due(&leading.machine) < was_due
+        {
+            self.wake();
+        }
+        Ok(outcome)
+    }
+
     fn deadline(&self) -> Instant {
         Instant::now() + self.shared.options.write_timeout
+    }
+}
+
+impl<M> Shared<M> {
+    /// Whether steps may run. Otherwise too many records wait for the log.
+    pub fn has_room(&self, leading: &Leading<M>) -> bool {
+        leading.writes.waiting_bytes() <= self.options.waiting_max_bytes
     }
 }
 

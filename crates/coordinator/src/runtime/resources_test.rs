@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_service::memory::{MIB, Pool};
 use chronik_types::offset::Offset;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -137,6 +138,29 @@ async fn the_shard_runs_only_light_steps() {
         ["replay", "loaded", "timers", "step", "read", "drop"]
     );
     assert!(!threads.contains(&thread::current().id()));
+}
+
+#[tokio::test]
+async fn a_light_step_needs_no_turn_of_the_task_and_passes_no_request() {
+    let calls = Calls::default();
+    let coordinator = start(&MemoryLog::new(), &resources(), &calls, PATIENT);
+    until("the timers have run", || count(&calls, "timers") > 0).await;
+    let answer_at_once = || coordinator.run(Cost::Light, |_, _| ()).now_or_never();
+    until("the task is idle", || answer_at_once() == Some(Ok(()))).await;
+
+    // A request keeps its place even if its caller has stopped waiting.
+    let heavy = coordinator.run(Cost::Heavy, |state, _| state.note("heavy"));
+    let _ = heavy.now_or_never();
+    let light = coordinator.run(Cost::Light, |state, _| state.note("light"));
+    assert_eq!(within(light).await, Ok(()));
+    let names = Vec::from_iter(calls.lock().iter().map(|(name, _)| *name));
+    assert_eq!(names, ["loaded", "timers", "heavy", "light"]);
+
+    // The task would sleep for longer than this test waits.
+    until("the task is idle", || answer_at_once() == Some(Ok(()))).await;
+    let make_due = coordinator.run(Cost::Light, |state, _| state.is_due = true);
+    assert_eq!(within(make_due).await, Ok(()));
+    until("the timers run again", || count(&calls, "timers") > 1).await;
 }
 
 #[tokio::test]

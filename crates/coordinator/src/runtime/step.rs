@@ -3,13 +3,15 @@
 //! Invariant: a write that fails has changed nothing. A successful one is lost only if all in-memory state is too,
 //! unless it is part of a transaction.
 
+use std::sync::Arc;
+
 use chronik_types::offset::Offset;
 use tokio::sync::oneshot;
 
 use super::batch::{Record, encoded_size_bytes};
-use super::clock::Now;
+use super::clock::{Clock, Now};
 use super::coordinator::CoordinatorError;
-use super::log::AppendError;
+use super::log::{AppendError, CoordinatorLog};
 use super::state_machine::{Pending, StateMachine};
 use super::writes::{InTransaction, Transactional, Writes, Written, round_max_bytes};
 
@@ -18,6 +20,25 @@ pub(super) trait Environment {
     fn now(&self) -> Now;
     fn is_writable(&self) -> bool;
     fn batch_max_bytes(&self) -> usize;
+}
+
+pub(super) struct LogEnvironment<L> {
+    pub clock: Clock,
+    pub log: Arc<L>,
+}
+
+impl<L: CoordinatorLog> Environment for LogEnvironment<L> {
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn is_writable(&self) -> bool {
+        self.log.is_writable()
+    }
+
+    fn batch_max_bytes(&self) -> usize {
+        self.log.batch_max_bytes()
+    }
 }
 
 /// Lives while the coordinator is locked.

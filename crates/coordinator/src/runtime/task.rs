@@ -22,12 +22,11 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::rounds::Round;
-use super::clock::Now;
 use super::coordinator::{CoordinatorError, Lead, Leading, Request, Shared};
 use super::load::load;
 use super::log::{CoordinatorLog, led_epoch};
 use super::state_machine::StateMachine;
-use super::step::{Environment, Step};
+use super::step::Step;
 use super::writes::Writes;
 
 /// Delay before the log is read again, and before what is due is tried again.
@@ -185,14 +184,17 @@ where
                 let leading = &mut *self.leading();
                 let needs_thread = self.run_requests(leading, &mut received, requests);
                 let idle = self.run_timers(leading);
-                if let Some(batches) = leading.writes.take(self.batch_max_bytes()) {
+                if let Some(batches) = leading.writes.take(self.log.batch_max_bytes()) {
                     append = Some(Box::pin(self.append(epoch, batches)));
                 }
                 if confirm.is_none() && !leading.unconfirmed.is_empty() {
                     let answers = std::mem::take(&mut leading.unconfirmed);
                     confirm = Some(Box::pin(self.confirm(epoch, answers)));
                 }
-                (idle.filter(|_| !needs_thread), self.has_room(leading))
+                (
+                    idle.filter(|_| !needs_thread),
+                    self.shared.has_room(leading),
+                )
             };
             worked += began.elapsed();
             let Some(idle) = idle else {
@@ -228,11 +230,6 @@ where
         })
     }
 
-    /// Whether steps may run. Otherwise too many records wait for the log.
-    fn has_room(&self, leading: &Leading<M>) -> bool {
-        leading.writes.waiting_bytes() <= self.shared.options.waiting_max_bytes
-    }
-
     fn turn_max(&self) -> Duration {
         match self.shared.place.is_on_shard() {
             true => SHARD_TURN_MAX,
@@ -248,14 +245,14 @@ where
         requests: &mut mpsc::Receiver<Request<M>>,
     ) -> bool {
         let until = Instant::now() + self.turn_max();
-        while self.has_room(leading)
+        while self.shared.has_room(leading)
             && let Some(request) = received.take().or_else(|| requests.try_recv().ok())
         {
             if self.shared.place.is_on_shard() && !request.cost.is_light(&leading.machine) {
                 *received = Some(request);
                 return true;
             }
-            (request.work)(leading, self);
+            (request.work)(leading, &*self.shared.environment);
             if Instant::now() >= until {
                 break;
             }
@@ -265,7 +262,7 @@ where
 
     /// Runs the timers that are due. Returns how long the task may sleep, or None if the timers need a thread.
     fn run_timers(&self, leading: &mut Leading<M>) -> Option<Duration> {
-        let now = self.now();
+        let now = self.shared.environment.now();
         let left = |machine: &M| {
             let due = machine.next_deadline(now);
             due.map_or(SLEEP_MAX, |due| {
@@ -275,11 +272,11 @@ where
         let mut idle = left(&leading.machine);
         if idle.is_zero() {
             idle = RETRY_INTERVAL;
-            if self.has_room(leading) {
+            if self.shared.has_room(leading) {
                 if self.shared.place.is_on_shard() {
                     return None;
                 }
-                let mut step = Step::new(&mut leading.writes, self);
+                let mut step = Step::new(&mut leading.writes, &*self.shared.environment);
                 leading.machine.on_time(&mut step);
                 let left = left(&leading.machine);
                 // If something is still due and nothing was written, the log takes nothing at the moment.
@@ -326,20 +323,6 @@ where
         leading.writes.fail(in_flight, others);
         let partition = self.log.name();
         tracing::info!(%partition, reason = ?end, "coordinator is no longer active");
-    }
-}
-
-impl<M, L: CoordinatorLog, N> Environment for Task<M, L, N> {
-    fn now(&self) -> Now {
-        self.shared.options.clock.now()
-    }
-
-    fn is_writable(&self) -> bool {
-        self.log.is_writable()
-    }
-
-    fn batch_max_bytes(&self) -> usize {
-        self.log.batch_max_bytes()
     }
 }
 

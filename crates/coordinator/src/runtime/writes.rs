@@ -154,10 +154,15 @@ impl Writes {
         }
     }
 
+    /// Whether `take` would return a round.
+    pub fn has_round(&self) -> bool {
+        self.in_flight.is_none() && !self.batches.is_empty()
+    }
+
     /// Takes the batches of the next round, unless one is being appended: those of transactions, then one with all
     /// other records. If these were in two, the log could refuse the first and take the second, which builds on it.
     pub fn take(&mut self, batch_max_bytes: usize) -> Option<Vec<Batch>> {
-        if self.in_flight.is_some() || self.batches.is_empty() {
+        if !self.has_round() {
             return None;
         }
         let (mut round, mut plain) = (Vec::new(), Batch::default());
