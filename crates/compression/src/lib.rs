@@ -20,7 +20,8 @@ const ZSTD_LEVEL: i32 = 3;
 pub enum Strictness {
     /// For new batches: only what Java's client, librdkafka and franz-go can all read.
     Strict,
-    /// For batches that an earlier release or another cluster may have stored. This must never accept less.
+    /// For batches that an earlier release or another cluster may have stored. This must never accept less. Accepting
+    /// more is a risk too: if compaction has passed a batch as unreadable, the log is not clean of its keys.
     Lenient,
 }
 

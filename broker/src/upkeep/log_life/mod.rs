@@ -219,7 +219,7 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> Option<DueLog> {
     let log = replica.log();
     log.set_segment_bytes(config.segment_bytes);
     let segments = log.segments();
-    let frees_room = rules::may_roll_free_room(&segments, &config) && log.is_disk_full();
+    let frees_room = rules::is_roll_due_on_full_disk(&segments, &config) && log.is_disk_full();
     if frees_room || rules::is_roll_due(&segments, &config, now_ms()) {
         let rolling = log.clone();
         match tokio::task::spawn_blocking(move || rolling.roll()).await {

@@ -5,6 +5,10 @@ use chronik_types::offset::Offset;
 
 use crate::replica::LogConfig;
 
+/// A full disk seals an active segment that is more than this part of its log. Followers still take records there, and
+/// each sealed segment costs a compaction of the whole log.
+const FULL_DISK_PARTS: u64 = 100;
+
 /// Whether the active segment is old enough to be sealed: by `segment.ms`, and for compacted topics also by
 /// `max.compaction.lag.ms`, since only sealed segments are compacted.
 pub fn is_roll_due(segments: &[SegmentSummary], config: &LogConfig, now_ms: i64) -> bool {
@@ -19,11 +23,13 @@ pub fn is_roll_due(segments: &[SegmentSummary], config: &LogConfig, now_ms: i64)
     growing.is_some_and(|segment| now_ms.saturating_sub(segment.created_ms) > limit)
 }
 
-/// Whether compaction could free room on a full disk if the active segment were sealed.
-pub fn may_roll_free_room(segments: &[SegmentSummary], config: &LogConfig) -> bool {
-    let is_active =
-        |segment: &SegmentSummary| segment.state == SegmentState::Active && segment.size_bytes > 0;
-    config.compacts && segments.iter().any(is_active)
+/// Whether the active segment is to be sealed if the disk is full, so that compaction can free room.
+pub fn is_roll_due_on_full_disk(segments: &[SegmentSummary], config: &LogConfig) -> bool {
+    let log_bytes: u64 = segments.iter().map(|segment| segment.size_bytes).sum();
+    let is_worth_sealing = |segment: &SegmentSummary| {
+        segment.state == SegmentState::Active && segment.size_bytes > log_bytes / FULL_DISK_PARTS
+    };
+    config.compacts && segments.iter().any(is_worth_sealing)
 }
 
 /// How far the Raft log must be purged, so that segments below the log start offset can be deleted and sealed segments
@@ -80,6 +86,23 @@ mod tests {
         assert!(!is_roll_due(&empty, &config(), 9 * DAY));
         let unflushed = segments(&[(Active, 0, 0), (SegmentState::Unflushed, 10, 0)]);
         assert!(is_roll_due(&unflushed, &config(), 9 * DAY));
+    }
+
+    #[test]
+    fn a_full_disk_seals_only_a_segment_that_is_worth_a_compaction() {
+        let compacted = LogConfig {
+            compacts: true,
+            ..config()
+        };
+        let due = |config, sealed_bytes, active_bytes| {
+            let log = segments(&[(Sealed, sealed_bytes, 0), (Active, active_bytes, 0)]);
+            is_roll_due_on_full_disk(&log, &config)
+        };
+        assert!(due(compacted, 0, 1));
+        assert!(due(compacted, 9900, 101));
+        assert!(!due(compacted, 9900, 100));
+        assert!(!due(compacted, 0, 0));
+        assert!(!due(config(), 0, 1));
     }
 
     #[test]

@@ -15,6 +15,9 @@ use crate::segment::sidecar::Slot;
 use crate::segment::{FileKind, Segment, SegmentId};
 use crate::space::SpaceWatch;
 
+/// Segments are small if together they take at most this part of the compaction's room.
+const SMALL_SEGMENT_PARTS: u64 = 16;
+
 /// Why a step of a compaction has ended early.
 #[derive(Debug)]
 pub enum Halt {
@@ -96,9 +99,11 @@ impl<'a> Job<'a> {
         self.least_available.get().min(self.space.available_now())
     }
 
-    /// Whether so many more bytes would leave the disk's whole reserve.
-    pub fn is_above_reserve(&self, bytes: u64) -> bool {
-        self.space.available_now().saturating_sub(bytes) >= self.space.found().reserve_bytes
+    /// Joining segments frees next to nothing, and delays the deletion of the old ones. So it uses the disk's reserve
+    /// only for small segments, of which a full disk would otherwise collect any number.
+    pub fn has_room_to_join(&self, bytes: u64) -> bool {
+        bytes <= self.room_at_start / SMALL_SEGMENT_PARTS
+            || self.space.available_now().saturating_sub(bytes) >= self.space.found().reserve_bytes
     }
 
     /// Checks the segment, and passes its batches to `visit` until that breaks.

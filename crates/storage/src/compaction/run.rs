@@ -246,13 +246,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Joining frees nothing, and delays the deletion of the old segments. So it does not use the disk's reserve.
     fn may_join(&self, group: &Segment, next: Option<&Segment>) -> bool {
         let segment_bytes = self.log.lock().segment_bytes;
         next.is_some_and(|next| {
             let bytes = group.log_bytes.saturating_add(next.log_bytes);
             group.may_grow_to(bytes, next.next_offset, segment_bytes)
-                && self.job.is_above_reserve(bytes)
+                && self.job.has_room_to_join(bytes)
         })
     }
 

@@ -157,6 +157,23 @@ fn a_compaction_whose_room_others_have_taken_for_a_while_is_tried_again() {
 }
 
 #[test]
+fn small_segments_do_not_pile_up_on_a_full_disk() {
+    let full = Full::new();
+    for round in 0..20 {
+        write_keys(&full.log, [0, 1 + round].into_iter(), round);
+        full.leave(RESERVE_BYTES - 1);
+        let (report, least) = full.compact(0);
+        assert!(
+            report.is_complete && least >= RESERVE_BYTES / 2,
+            "{report:?}, {least}"
+        );
+    }
+    let segments = full.log.segments().into_iter();
+    let sealed = segments.filter(|segment| segment.state == SegmentState::Sealed);
+    assert_eq!((sealed.count(), shown(&full.log).len()), (1, 21));
+}
+
+#[test]
 fn a_disk_without_any_room_is_left_alone() {
     let full = Full::new();
     write(&full.log, &[("a", "1"), ("a", "2")]);
