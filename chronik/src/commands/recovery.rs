@@ -2,6 +2,8 @@
 //!
 //! Invariant: a command shows its plan first, and then asks only for what the plan has shown.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
     AcceptedLoss, ChosenTopic, ForgottenGroup, ForgottenGroups, ForgottenTopic, ForgottenTopics,
@@ -41,7 +43,7 @@ pub struct RecoverPartitions {
     /// Start partitions of which no copy is found again at offset 0.
     #[arg(long)]
     allow_empty: bool,
-    /// Do not take the offsets of groups from the bucket. Groups whose partition starts empty then have none.
+    /// Do not take the offsets of groups from the bucket. Also ends the wait for them after an earlier recovery.
     #[arg(long)]
     skip_offsets: bool,
     #[command(flatten)]
@@ -179,7 +181,8 @@ impl Steps {
 pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
     let (named, steps) = (named(command.all, &command.partitions)?, &command.steps);
     // A partition that only waits for its election is recovered only if it is named by its number.
-    let is_lost = |row: &PlannedRecovery| !row.has_majority || row.behind_bucket;
+    let is_lost =
+        |row: &PlannedRecovery| !row.has_majority || row.behind_bucket || row.waits_for_offsets;
     let names = |(topic, index): &(String, Option<i32>), row: &PlannedRecovery| {
         row.topic == *topic && index.map_or(is_lost(row), |index| row.partition == index)
     };
@@ -380,31 +383,57 @@ impl Plan for PartitionRecoveries {
             &self.unreachable_brokers,
             columns,
             "no partition has lost its majority, or is behind the bucket",
-        ) + &offsets_note(&self.partitions).unwrap_or_default()
+        ) + &offsets_notes(&self.partitions)
     }
 }
 
-/// What becomes of the groups whose partition of `__consumer_offsets` starts empty, if there is one.
-fn offsets_note(rows: &[PlannedRecovery]) -> Option<String> {
-    let is_emptied = |row: &&PlannedRecovery| {
-        row.topic == CONSUMER_OFFSETS && row.source == "empty" && row.obstacle.is_none()
+/// A line for each thing that happens to the groups of the partitions of `__consumer_offsets`.
+fn offsets_notes(rows: &[PlannedRecovery]) -> String {
+    let of_groups = || {
+        rows.iter()
+            .filter(|row| row.topic == CONSUMER_OFFSETS && row.obstacle.is_none())
     };
-    let emptied = Vec::from_iter(rows.iter().filter(is_emptied));
-    let Some(first) = &emptied.first()?.saved_offsets else {
-        return Some(format!(
-            "the groups in the empty partitions of {CONSUMER_OFFSETS} lose their offsets\n"
-        ));
+    let emptied = || of_groups().filter(|row| row.source == "empty" && !row.waits_for_offsets);
+    let mut notes = String::new();
+    if of_groups().any(|row| row.waits_for_offsets) {
+        notes += "the groups that wait for offsets from the bucket go on without them\n";
+    }
+    let saved = || of_groups().flat_map(|row| &row.saved_offsets);
+    let Some(first) = saved().next() else {
+        if emptied().next().is_some() {
+            notes += &format!(
+                "the groups in the empty partitions of {CONSUMER_OFFSETS} lose their offsets\n"
+            );
+        }
+        return notes;
     };
-    let saved = emptied.iter().flat_map(|row| &row.saved_offsets);
-    let groups = counted(saved.map(|one| one.group_count).sum(), "group");
+    let counts = emptied()
+        .flat_map(|row| &row.saved_offsets)
+        .map(|one| one.group_count);
+    let groups = counted(counts.sum(), "group");
     let backup = format!("the backup of {}", time(first.backup_ms));
-    Some(match first.needs_finalize {
-        true => format!(
+    if first.needs_finalize {
+        return format!(
             "the offsets of {groups} in {backup} are given up, unless you run \
              `chronik cluster upgrade finalize` first\n"
-        ),
-        false => format!("the offsets of {groups} come from {backup}; later commits are lost\n"),
-    })
+        );
+    }
+    if emptied().next().is_some() {
+        notes += &format!("the offsets of {groups} come from {backup}; later commits are lost\n");
+    }
+    if of_groups().any(|row| row.source != "empty") {
+        notes += &format!("offsets that a surviving replica lacks come from {backup}\n");
+    }
+    let mut needed = BTreeSet::from_iter(saved().flat_map(|one| &one.needed_partitions));
+    for row in rows {
+        needed.remove(&format!("{}-{}", row.topic, row.partition));
+    }
+    if let Some(one) = needed.first() {
+        notes += &format!(
+            "groups may wait for their offsets until the partitions that they read are recovered too, such as {one}\n"
+        );
+    }
+    notes
 }
 
 impl Plan for ForgottenTopics {

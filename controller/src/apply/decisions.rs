@@ -204,19 +204,14 @@ fn recover_partitions(
     Ok(())
 }
 
-/// Begins the restore of a partition's group offsets, or decides about the one that an earlier recovery has begun.
+/// Begins the restore of a partition's group offsets, or gives up the one that an earlier recovery has begun.
 fn offset_restore(image: &ClusterImage, plan: &PartitionRecovery, revision: u64) -> Option<Fact> {
     if *image.topic(plan.at.topic_id)?.name != *CONSUMER_OFFSETS {
         return None;
     }
-    let was_restoring = image
-        .facts
-        .restoring_offsets
-        .contains_key(&plan.at.partition);
-    // The survivor may lack offsets that the restore has committed.
-    let restores = plan.restores_offsets || was_restoring && plan.source == RecoverySource::Replica;
-    (restores || was_restoring)
-        .then(|| Fact::RestoringOffsets(plan.at.partition, restores.then_some(revision)))
+    let (index, restores) = (plan.at.partition, plan.restores_offsets);
+    (restores || image.facts.restoring_offsets.contains_key(&index))
+        .then(|| Fact::RestoringOffsets(index, restores.then_some(revision)))
 }
 
 fn recover_topics(

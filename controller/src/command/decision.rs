@@ -25,8 +25,8 @@ pub enum Decision {
     RaiseLevel(ClusterLevel),
     ChangeBalancer(PolicyChange),
     RecoverPartitions(Vec<PartitionRecovery>),
-    /// The groups of these partitions of `__consumer_offsets` have their offsets. Each comes with the revision of its
-    /// recovery, because a later one needs another restore.
+    /// The groups of these partitions of `__consumer_offsets` have their offsets, or go without. Each comes with the
+    /// revision of its recovery, because a later one needs another restore.
     FinishOffsetRestores(Vec<(PartitionIndex, u64)>),
     RecoverTopics(Vec<TopicRecovery>),
     /// These topics stay as the restored backup has them.

@@ -151,6 +151,16 @@ pub async fn read_marked(
     if image.is_restoring_offsets(id) {
         return None;
     }
+    read_present(controller, image, id, is_share_group).await
+}
+
+/// Like `read_marked`, but also while the group may lack offsets. Only their restore may use it.
+pub(super) async fn read_present(
+    controller: &Controller,
+    image: &ClusterImage,
+    id: &str,
+    is_share_group: bool,
+) -> Option<Vec<(SavedOffset, bool)>> {
     let (channel, group) = coordinator(controller, image, id)?;
     if is_share_group {
         let answer = within(rpc::assigned_groups(channel).describe_share_offsets(group)).await?;

@@ -1,5 +1,5 @@
 //! Gives groups the offsets of this cluster's newest backup, after their partition of `__consumer_offsets` was
-//! recovered without a survivor.
+//! recovered. A survivor's offsets stay, since an older one may be a rewind.
 //!
 //! ```text
 //!  1. the recovery marks the partition   its groups have no coordinator, and backups carry their offsets over
@@ -10,7 +10,7 @@
 //! Invariant: the mark is in the image, so any leading controller completes the restore, and no client sees a group
 //! without the offsets that the bucket has for it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use chronik_types::id::{PartitionIndex, RaftGroupId};
 use futures::{StreamExt, stream};
 
 use super::backup;
-use super::groups::{Commit, Offsets, write_once};
+use super::groups::{Commit, Offsets, read_present, write_once};
 use super::status;
 use crate::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
 use crate::command::Command;
@@ -109,21 +109,20 @@ async fn restore(controller: &Controller, bucket: &Bucket) -> anyhow::Result<()>
         anyhow::bail!("the bucket has no backup of this cluster: check bucket.url");
     };
     let restoring = &image.facts.restoring_offsets;
-    let groups = Vec::from_iter(
-        restoring
-            .keys()
-            .flat_map(|index| saved.of(*index).iter().map(move |group| (*index, group))),
-    );
-    let bounds = bounds(
-        controller,
-        &image,
-        &Vec::from_iter(groups.iter().map(|(_, (_, group))| group)),
-    )
-    .await;
+    let mut reads = Vec::new();
+    for index in restoring.keys() {
+        for (id, group) in saved.of(*index) {
+            let read = missing(controller, &image, id, group);
+            reads.push(async move { (*index, id, read.await) });
+        }
+    }
+    let reads: Vec<_> = stream::iter(reads).buffered(PARALLEL_MAX).collect().await;
+    let groups = Vec::from_iter(reads.iter().filter_map(|(_, _, group)| group.as_ref()));
+    let bounds = bounds(controller, &image, &groups).await;
     let mut commits = Vec::new();
-    for (index, (id, group)) in groups {
-        let committed = commit(controller, &image, &bounds, id, group);
-        commits.push(async move { committed.await.err().map(|why| (index, why)) });
+    for (index, id, group) in &reads {
+        let committed = commit(controller, &image, &bounds, id, group.as_ref());
+        commits.push(async move { committed.await.err().map(|why| (*index, why)) });
     }
     let failures = stream::iter(commits).buffer_unordered(PARALLEL_MAX);
     let failures: BTreeMap<_, _> = failures.filter_map(std::future::ready).collect().await;
@@ -146,6 +145,23 @@ async fn restore(controller: &Controller, bucket: &Bucket) -> anyhow::Result<()>
         );
     }
     failures.into_values().next().map_or(Ok(()), Err)
+}
+
+/// The saved offsets that the group lacks. `None`: its coordinator does not answer.
+async fn missing(
+    controller: &Controller,
+    image: &ClusterImage,
+    id: &str,
+    saved: &Offsets,
+) -> Option<Offsets> {
+    let present = read_present(controller, image, id, saved.is_share_group).await?;
+    let present =
+        HashSet::<_>::from_iter(present.iter().map(|(one, _)| (one.topic_id, one.partition)));
+    let mut missing = saved.clone();
+    missing
+        .offsets
+        .retain(|one| !present.contains(&(one.topic_id, one.partition)));
+    Some(missing)
 }
 
 /// Of the partitions in which these groups have offsets.
@@ -173,8 +189,13 @@ async fn commit(
     image: &ClusterImage,
     bounds: &Bounds,
     id: &str,
-    group: &Offsets,
+    missing: Option<&Offsets>,
 ) -> anyhow::Result<()> {
+    let no_answer = || anyhow::anyhow!("the coordinator of group '{id}' does not answer");
+    let group = missing.ok_or_else(no_answer)?;
+    if group.offsets.is_empty() {
+        return Ok(());
+    }
     let mut offsets = Vec::new();
     for saved in &group.offsets {
         let Some((topic, partition)) = image.topic(saved.topic_id).zip(saved.partition_in(image))
@@ -202,13 +223,14 @@ async fn commit(
     )
     .await
     {
-        Some(GroupError::None) => Ok(()),
-        // Members can only have joined after a restore that was finished, and that restored controllers have forgotten.
+        // The second means that a group of another type has taken the name since the backup.
+        Some(GroupError::None | GroupError::UnknownGroup) => Ok(()),
+        // These members cannot reach their coordinator.
         Some(
             GroupError::UnknownMember | GroupError::NonEmptyGroup | GroupError::RebalanceInProgress,
-        ) => Ok(()),
+        ) => anyhow::bail!("the sessions of the former members of group '{id}' have yet to end"),
         None | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
-            anyhow::bail!("the coordinator of group '{id}' does not answer")
+            Err(no_answer())
         }
         Some(error) => {
             anyhow::bail!("the coordinator refuses the offsets of group '{id}': {error:?}")

@@ -39,7 +39,11 @@ pub struct PlannedRecovery {
     pub behind_bucket: bool,
     /// Why the partition cannot be recovered now.
     pub obstacle: Option<String>,
-    /// For a partition of `__consumer_offsets` that starts empty: what the newest backup has for its groups.
+    /// The partition is online, but its groups wait for their offsets. Only a plan with `skip_offsets` lists it. Its
+    /// recovery ends the wait, and changes nothing else.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_offsets: bool,
+    /// For a partition of `__consumer_offsets`: what the newest backup has for its groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_offsets: Option<SavedOffsets>,
 }
@@ -49,7 +53,7 @@ pub struct SavedOffsets {
     /// When the backup was written. Later commits are lost.
     pub backup_ms: i64,
     pub group_count: usize,
-    /// Partitions that the groups read, and that have lost their majority too. The request must include them.
+    /// Partitions that the groups read, and that have lost their majority too. The groups may wait for them.
     pub needed_partitions: Vec<String>,
     /// The groups get these offsets only if the upgrade is finalized before the recovery.
     pub needs_finalize: bool,
@@ -60,7 +64,7 @@ pub struct SavedOffsets {
 pub struct NewPartitionRecoveries {
     #[serde(deserialize_with = "crate::request::objects")]
     pub partitions: Vec<AcceptedLoss>,
-    /// Groups whose partition of `__consumer_offsets` starts empty get no offsets from the bucket.
+    /// The groups of the named partitions of `__consumer_offsets` get no offsets from the bucket.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_offsets: bool,
 }

@@ -78,7 +78,7 @@ fn advice(kind: ProblemKind) -> &'static str {
         TopicsForgotten => "See `chronik topic recover --all --dry-run`.",
         GroupsForgotten => "See `chronik group recover --all --dry-run`.",
         OffsetsRestoring => {
-            "Remove the cause that is named, if any. The restore continues by itself."
+            "Remove the cause that is named, if any, and the restore continues. Otherwise see docs/recover.md."
         }
         LogsKept => "See `chronik broker kept-logs`, and docs/recover.md before you delete any.",
         DisksFull => limits::DISK_ADVICE,

@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use chronik_controller::mirror_configs::COPIED;
-use chronik_rest_types::{Cluster, MirrorTopic, NewMirrorReversal, Topic, TopicIdQuery};
+use chronik_rest_types::{
+    Cluster, MirrorTopic, NewMirrorReversal, Topic, TopicConfigList, TopicIdQuery,
+};
 use clap::Args;
 use reqwest::Method;
 use serde_json::Value;
@@ -57,7 +59,15 @@ impl Failback {
         }
         let part = others_stay.then(|| topics.iter().map(|topic| topic.name.clone()).collect());
         for original in &originals {
+            let path = format!("{}/configs", topic_path(&original.name)?);
+            let (old, new) = tokio::try_join!(source.get(&path), here.get(&path))?;
             output::note(&uncopied_settings(original));
+            if let Some(replaced) = replaced_configs(&old.body, &new.body) {
+                output::note(&format!(
+                    "{} loses these configs of the old source, unless you set them in this cluster: {replaced}",
+                    original.name
+                ));
+            }
         }
         // A topic may have been excluded only because it was failed over.
         let is_chosen = |name: &String| topics.iter().any(|topic| topic.name == *name);
@@ -240,6 +250,25 @@ fn uncopied_settings(original: &Topic) -> String {
     )
 }
 
+/// The original's values of the configs that its copy has otherwise, as when the copy's deletions were paused.
+fn replaced_configs(original: &TopicConfigList, copy: &TopicConfigList) -> Option<String> {
+    let mut replaced = Vec::new();
+    for old in original
+        .configs
+        .iter()
+        .filter(|one| COPIED.contains(&one.name.as_str()))
+    {
+        if !copy
+            .configs
+            .iter()
+            .any(|new| new.name == old.name && new.value == old.value)
+        {
+            replaced.push(format!("{}={}", old.name, old.value));
+        }
+    }
+    (!replaced.is_empty()).then(|| replaced.join(", "))
+}
+
 /// After a failover, the name that a gateway advertises may lead to the other cluster, which has the same topics.
 async fn check_cluster(gateways: &RestClient, expected: &str) -> anyhow::Result<()> {
     let found = gateways
@@ -281,7 +310,7 @@ fn starts(copy: &MirrorTopic, original: &MirrorTopic) -> anyhow::Result<Vec<(i32
 
 #[cfg(test)]
 mod tests {
-    use chronik_rest_types::MirrorPartition;
+    use chronik_rest_types::{MirrorPartition, TopicConfig};
 
     use super::*;
 
@@ -309,6 +338,33 @@ mod tests {
             [(0, 5), (1, 5), (2, 0), (3, 0)]
         );
         assert!(starts(&copy, &topic(&[None])).is_err());
+    }
+
+    #[test]
+    fn the_policy_that_a_paused_copy_replaces_is_named() {
+        let list = |policy: &str, segment_ms: &str| {
+            let values = [
+                ("cleanup.policy", policy),
+                ("retention.ms", "5"),
+                ("segment.ms", segment_ms),
+            ];
+            let configs = values.map(|(name, value)| TopicConfig {
+                name: name.to_owned(),
+                value: value.to_owned(),
+                source: String::new(),
+                has_effect: true,
+                documentation: String::new(),
+            });
+            TopicConfigList {
+                configs: configs.into(),
+            }
+        };
+        let original = list("compact", "1");
+        assert_eq!(
+            replaced_configs(&original, &list("", "2")).as_deref(),
+            Some("cleanup.policy=compact")
+        );
+        assert_eq!(replaced_configs(&original, &list("compact", "2")), None);
     }
 
     #[test]

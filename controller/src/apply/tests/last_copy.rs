@@ -138,13 +138,13 @@ fn groups_wait_until_the_restore_of_their_last_recovery_has_finished() {
         Decision::FinishOffsetRestores(vec![(index, state.image.revision)])
     };
     let first = recover(&mut state, RecoverySource::Empty, true);
-    let second = recover(&mut state, RecoverySource::Replica, false);
+    let second = recover(&mut state, RecoverySource::Replica, true);
     decide(&mut state, first);
     assert!(state.image.is_restoring_offsets("g"));
     decide(&mut state, second);
     assert!(!state.image.is_restoring_offsets("g"));
 
     recover(&mut state, RecoverySource::Empty, true);
-    recover(&mut state, RecoverySource::Empty, false);
+    recover(&mut state, RecoverySource::Replica, false);
     assert!(!state.image.is_restoring_offsets("g"));
 }

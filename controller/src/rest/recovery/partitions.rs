@@ -15,6 +15,7 @@ use chronik_tier::writer::read_manifest;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::PartitionIndex;
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::{StreamExt, stream};
 
 use super::{PLAN_TIMEOUT, conflict, numbers, offsets};
@@ -75,14 +76,19 @@ pub async fn recover_partitions(
                 plan.end_offset, asked.end_offset
             )));
         }
+        if !plan.waits_for_offsets {
+            recoveries.push(recovery);
+        }
         answer.partitions.push(plan);
-        recoveries.push(recovery);
     }
-    offsets::check_needed(&answer.partitions)?;
     DecisionsRpc(api.controller.clone())
         .submit(&Decision::RecoverPartitions(recoveries.clone()))
         .await?;
-    for plan in &answer.partitions {
+    for plan in answer
+        .partitions
+        .iter()
+        .filter(|plan| !plan.waits_for_offsets)
+    {
         let partition = format!("{}-{}", plan.topic, plan.partition);
         tracing::warn!(
             partition,
@@ -91,13 +97,16 @@ pub async fn recover_partitions(
             "partition recovered by an operator: later records are given up"
         );
     }
-    wait_until_serving(&api.controller, &recoveries).await?;
+    offsets::end_waits(&api.controller, &answer.partitions).await?;
+    let restores = offsets::unblocked_restores(&answer.partitions);
+    wait_until_serving(&api.controller, &recoveries, &restores).await?;
     Ok(Json(answer))
 }
 
 async fn wait_until_serving(
     controller: &Controller,
     recoveries: &[PartitionRecovery],
+    restores: &[PartitionIndex],
 ) -> Result<(), ApiError> {
     let is_led = |image: &ClusterImage, recovery: &PartitionRecovery| {
         let partition = image
@@ -105,18 +114,11 @@ async fn wait_until_serving(
             .and_then(|topic| topic.partition(recovery.at.partition));
         partition.is_none_or(|partition| partition.leader_epoch > recovery.leader_epoch)
     };
-    let has_offsets = |image: &ClusterImage, recovery: &PartitionRecovery| {
-        !recovery.restores_offsets
-            || !image
-                .facts
-                .restoring_offsets
-                .contains_key(&recovery.at.partition)
-    };
     let mut images = controller.feed().subscribe();
     let serving = images.wait_for(|image| {
-        recoveries
-            .iter()
-            .all(|one| is_led(image, one) && has_offsets(image, one))
+        let restoring = &image.facts.restoring_offsets;
+        recoveries.iter().all(|one| is_led(image, one))
+            && !restores.iter().any(|index| restoring.contains_key(index))
     });
     if matches!(
         tokio::time::timeout(LEADER_TIMEOUT, serving).await,
@@ -143,13 +145,18 @@ async fn plan_all(
     let (survey, behind) =
         tokio::join!(Survey::take(controller), status::behind_bucket(controller));
     let image = survey.image.clone();
-    let (mut offline, mut groups, mut reads) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut listed, mut groups, mut reads) = (Vec::new(), Vec::new(), Vec::new());
     for topic in image.topics.values() {
         for partition in &topic.partitions {
-            if survey.is_in(topic, partition, PartitionState::Offline)
-                || behind.contains(&partition.raft_group_id)
-            {
-                offline.push((topic, partition));
+            let is_lost = survey.is_in(topic, partition, PartitionState::Offline)
+                || behind.contains(&partition.raft_group_id);
+            let is_restoring = *topic.name == *CONSUMER_OFFSETS
+                && image
+                    .facts
+                    .restoring_offsets
+                    .contains_key(&partition.partition);
+            if is_lost || is_restoring && skips_offsets {
+                listed.push((topic, partition, !is_lost));
                 groups.push(partition.raft_group_id.0);
                 reads.push(uploaded(controller, &image, topic, partition.partition));
             }
@@ -157,8 +164,8 @@ async fn plan_all(
     }
     let manifests: Vec<_> = stream::iter(reads).buffered(PARALLEL_MAX).collect().await;
     let holdings = Holdings::ask(controller, &image, groups, PLAN_TIMEOUT).await;
-    let mut partitions = Vec::with_capacity(offline.len());
-    for ((topic, partition), uploaded) in offline.into_iter().zip(manifests) {
+    let mut partitions = Vec::with_capacity(listed.len());
+    for ((topic, partition, waits_for_offsets), uploaded) in listed.into_iter().zip(manifests) {
         let obstacle = uploaded.clone().err();
         let plan = plan(
             &image,
@@ -178,6 +185,7 @@ async fn plan_all(
             has_majority: has_majority(partition, &holdings),
             behind_bucket: behind.contains(&partition.raft_group_id),
             obstacle,
+            waits_for_offsets,
             saved_offsets: None,
         };
         partitions.push((shown, plan.recovery));

@@ -12,12 +12,12 @@ use reqwest::Method;
 
 use super::*;
 
+const ONE_PARTITION: (&str, &str) = ("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", "1");
 const RECOVER_OFFSETS: &str = "partition recover __consumer_offsets --allow-empty";
 
 /// Only the bucket is left of `archive`, with 100 of its 150 records. The groups are in the backup.
 fn without_disks(name: &str) -> Tiered {
-    let one_partition = ("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", "1");
-    let mut tiered = Tiered::start_with(name, |relay| small(relay, &[one_partition]));
+    let mut tiered = Tiered::start_with(name, |relay| small(relay, &[ONE_PARTITION]));
     let cluster = &tiered.cluster;
     cluster
         .rest()
@@ -31,29 +31,44 @@ fn without_disks(name: &str) -> Tiered {
         ("ahead", "consumer", 150),
         ("queue", "share", 30),
     ] {
-        let reset = json!({"to_offset": offset, "create": kind, "topics": [{"topic": "archive"}]});
-        send(
-            cluster,
-            &format!("POST /v1/groups/{group}/reset"),
-            reset,
-            200,
-            "",
-        );
+        commit(&tiered, group, kind, offset);
     }
     wait_for_backup(&tiered, r#""queue""#);
-    tiered.cluster.kill_9("broker-1");
-    std::fs::remove_dir_all(tiered.cluster.data_dir().join("broker-1"))
-        .expect("the folder can be removed");
-    tiered.cluster.start_service("broker-1");
+    replace_disks(&mut tiered, &["broker-1"]);
+    wait_for_plan(&tiered, "empty");
+    tiered
+}
+
+fn commit(tiered: &Tiered, group: &str, kind: &str, offset: i64) {
+    let reset = json!({"to_offset": offset, "create": kind, "topics": [{"topic": "archive"}]});
+    send(
+        &tiered.cluster,
+        &format!("POST /v1/groups/{group}/reset"),
+        reset,
+        200,
+        "",
+    );
+}
+
+fn replace_disks(tiered: &mut Tiered, brokers: &[&str]) {
+    for broker in brokers {
+        tiered.cluster.kill_9(broker);
+        std::fs::remove_dir_all(tiered.cluster.data_dir().join(broker))
+            .expect("the folder can be removed");
+    }
+    for broker in brokers {
+        tiered.cluster.start_service(broker);
+    }
+}
+
+/// Waits until both partitions have lost their majority, and that of the offsets would continue from `source`.
+fn wait_for_plan(tiered: &Tiered, source: &str) {
     wait_for("the plan", DEADLINE, || {
         let plan = tiered.cluster.rest().get("/v1/recovery/partitions")?;
         let rows = plan["partitions"].as_array().into_iter().flatten();
-        holds(
-            rows.filter(|row| row["has_majority"] == false).count() == 2,
-            &plan,
-        )
+        let are_lost = rows.filter(|row| row["has_majority"] == false).count() == 2;
+        holds(are_lost && plan["partitions"][0]["source"] == source, &plan)
     });
-    tiered
 }
 
 /// Returns once a backup has been written that began after now.
@@ -94,14 +109,71 @@ fn a_recovery_gives_groups_the_offsets_of_the_newest_backup() {
     tiered.stop();
 }
 
+/// Recovers `__consumer_offsets` alone, so its groups wait for `archive`.
+fn recover_offsets_first(tiered: &Tiered) {
+    let line = format!("{RECOVER_OFFSETS} --yes");
+    let shown = tiered.operator().run(&line).output_of_success(&line);
+    assert!(
+        shown.contains("recovered too, such as archive-0"),
+        "{shown}"
+    );
+    wait_for_health(&tiered.cluster, "reads archive-0, which serves no clients");
+}
+
+#[test]
+fn topics_can_be_recovered_after_the_offsets() {
+    let tiered = without_disks("recover-offsets-first");
+    recover_offsets_first(&tiered);
+    tiered.operator().chronik("partition recover archive --yes");
+    wait_for_health(&tiered.cluster, r#""healthy":true"#);
+    assert_offsets(&tiered, &[("billing", 40), ("ahead", 100), ("queue", 30)]);
+    tiered.stop();
+}
+
+#[test]
+fn an_operator_can_end_the_wait_for_offsets() {
+    let tiered = without_disks("recover-offsets-ended");
+    recover_offsets_first(&tiered);
+    let line = "partition recover __consumer_offsets --skip-offsets --yes";
+    let shown = tiered.operator().run(line).output_of_success(line);
+    assert!(shown.contains("go on without them"), "{shown}");
+    send(
+        &tiered.cluster,
+        "GET /v1/groups/billing",
+        json!({}),
+        404,
+        "",
+    );
+    tiered.stop();
+}
+
+#[test]
+fn the_bucket_supplies_the_offsets_that_a_survivor_lacks() {
+    let mut tiered = Tiered::start("recover-offsets-survivor", &[ONE_PARTITION]);
+    tiered
+        .cluster
+        .rest()
+        .create_topic("archive", 1, 3, json!({}));
+    write(&tiered.cluster, "archive", 0, 100);
+    commit(&tiered, "early", "consumer", 10);
+    wait_for_backup(&tiered, r#""early""#);
+    wait_for_health(&tiered.cluster, r#""healthy":true"#);
+    tiered.cluster.kill_9("broker-3");
+    commit(&tiered, "early", "consumer", 20);
+    commit(&tiered, "late", "consumer", 55);
+    wait_for_backup(&tiered, r#""late""#);
+    replace_disks(&mut tiered, &["broker-1", "broker-2"]);
+    tiered.cluster.start_service("broker-3");
+    wait_for_plan(&tiered, "replica");
+    tiered.operator().chronik("partition recover --all --yes");
+    assert_offsets(&tiered, &[("early", 10), ("late", 55)]);
+    tiered.stop();
+}
+
 #[test]
 fn groups_wait_for_their_offsets_through_later_backups_and_a_killed_controller() {
     let mut tiered = without_disks("recover-offsets-crash");
     let operator = tiered.operator();
-    operator.assert_fails(
-        &format!("{RECOVER_OFFSETS} --yes"),
-        "read archive-0, which is offline",
-    );
     // The offsets from 100 on get other records, which `ahead` has not read.
     operator.chronik("partition recover archive --yes");
     write(&tiered.cluster, "archive", 1000, 100);
