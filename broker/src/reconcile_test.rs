@@ -281,8 +281,8 @@ fn a_forgotten_replica_that_was_adopted_is_deleted_after_a_move() {
 }
 
 #[test]
-fn a_forgotten_replica_is_deleted_once_its_group_has_completed_a_move_since_the_restore() {
-    let deleted = |moved_at, recovery| {
+fn a_forgotten_replica_is_deleted_after_a_decision_about_its_topic_and_a_later_move() {
+    let deleted = |decided_at: Option<u64>, moved_at, recovery| {
         let mut image = image(&[(7, &[replica(2, 130)])]);
         image.restores.push(Restore {
             backup_revision: 10,
@@ -291,6 +291,9 @@ fn a_forgotten_replica_is_deleted_once_its_group_has_completed_a_move_since_the_
         image.revision = 140;
         elect(&mut image, 1);
         image.set_fact(Fact::ChangedAt(Changed::Voters(RaftGroupId(7)), moved_at));
+        if let Some(revision) = decided_at {
+            image.set_fact(Fact::DecidedTopic(TopicId(Uuid::from_u128(1)), revision));
+        }
         let mut index = GroupIndex::default();
         index.follow(&image);
         let opened = Opened {
@@ -303,16 +306,24 @@ fn a_forgotten_replica_is_deleted_once_its_group_has_completed_a_move_since_the_
         let (wanted, running) = (BTreeMap::new(), HashMap::new());
         plan(&index, &wanted, &running, &logs, Trust::Full).delete
     };
-    assert_eq!(deleted(Some(135), None), [(RaftGroupId(7), MOVED)]);
-    assert_eq!(deleted(None, None), []);
-    // That move followed an earlier restore.
-    assert_eq!(deleted(Some(5), None), []);
+    // While a broker is down, a decision has the revision after the newest image that its plan has seen.
+    for decided_at in [Some(26), Some(110)] {
+        let moved = [(RaftGroupId(7), MOVED)];
+        assert_eq!(deleted(decided_at, Some(135), None), moved);
+        assert_eq!(deleted(decided_at, None, None), []);
+        // That move followed an earlier restore.
+        assert_eq!(deleted(decided_at, Some(5), None), []);
+    }
+    // No decision has covered this replica before the move.
+    for decided_at in [None, Some(25), Some(138)] {
+        assert_eq!(deleted(decided_at, Some(135), None), []);
+    }
     let forgotten = Recovery {
         source: RecoverySource::Replica,
         first_voter: replica(1, 20),
         leader_epoch: LeaderEpoch(1000),
     };
-    assert_eq!(deleted(Some(135), Some(forgotten)), []);
+    assert_eq!(deleted(Some(110), Some(135), Some(forgotten)), []);
 }
 
 #[test]

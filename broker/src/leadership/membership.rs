@@ -120,11 +120,6 @@ async fn carry_out(replica: &Replica, change: &Change) -> Result<(), MembershipE
             .leading_raft()
             .await
             .ok_or(MembershipError::NotLeader)?;
-        // openraft logs a refusal as an error, so do not wait for one. An only voter needs no lease.
-        if Members::of(replica).is_some_and(|members| members.all_voters().len() > 1) {
-            let renewed = replica.renew_lease(deadline).await;
-            renewed.map_err(|error| MembershipError::Raft(error.to_string()))?;
-        }
         let changed = async {
             match change {
                 Change::AddLearner(learner) => raft.add_learner(*learner, (), false).await,
@@ -146,7 +141,11 @@ async fn carry_out(replica: &Replica, change: &Change) -> Result<(), MembershipE
         };
         match refused {
             RaftError::APIError(ClientWriteError::ForwardToLeader(forward))
-                if forward.reason == ForwardReason::LeaseExpired => {}
+                if forward.reason == ForwardReason::LeaseExpired =>
+            {
+                let renewed = replica.renew_lease(deadline).await;
+                renewed.map_err(|error| MembershipError::Raft(error.to_string()))?;
+            }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::UncommittedLeaderLog(first),
             )) => {

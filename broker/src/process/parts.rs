@@ -323,6 +323,11 @@ impl Parts {
     }
 
     pub(super) fn readiness(&self, health: Health, draining: watch::Receiver<bool>) -> Readiness {
+        let replicas = self.replicas.downgrade();
+        let is_voter = move |group| {
+            let replica = replicas.get(group);
+            replica.is_some_and(|one| one.applied_voters().contains(&one.replica_id()))
+        };
         Readiness {
             broker_id: self.broker_id,
             incarnation: self.incarnation,
@@ -330,6 +335,7 @@ impl Parts {
             view: self.client.view(),
             links: self.peers.links(),
             missing: self.missing.subscribe(),
+            is_voter: Box::new(is_voter),
             draining,
             folders: self.storage.folders().all().cloned().collect(),
             health,

@@ -12,7 +12,7 @@ use chronik_service::http::Health;
 use chronik_service::lane::Lane;
 use chronik_storage::Folder;
 use chronik_types::cluster_image::{ClusterImage, Partition};
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +37,8 @@ pub(super) struct Readiness {
     pub(super) links: watch::Receiver<LinkTable>,
     /// Assigned replicas that are not open.
     pub(super) missing: watch::Receiver<usize>,
+    /// Whether this broker's replica of a group is a voter, by its own log.
+    pub(super) is_voter: Box<dyn Fn(RaftGroupId) -> bool + Send + Sync>,
     pub(super) draining: watch::Receiver<bool>,
     pub(super) folders: Vec<Arc<Folder>>,
     pub(super) health: Health,
@@ -131,13 +133,14 @@ impl Readiness {
     }
 
     fn is_behind(&self, image: &ClusterImage, partition: &Partition, waited: Duration) -> bool {
-        let is_new = partition.adding().contains(&self.broker_id);
-        // A replica whose place a new one has taken never returns to the ISR.
+        let is_learning = partition.adding().contains(&self.broker_id)
+            && !(self.is_voter)(partition.raft_group_id);
+        // A replica whose place a new one has taken stays out of the ISR.
         let is_replaced =
             partition.removing().contains(&self.broker_id) && !partition.is_under_replicated();
         let live = partition.brokers().filter(|id| image.is_live(*id));
-        // Nothing depends on a replica that a move adds, and none can catch up without a majority.
-        if is_new || live.count() <= partition.replicas.len() / 2 {
+        // Nothing depends on a new replica until it votes, and none can catch up without a majority.
+        if is_learning || live.count() <= partition.replicas.len() / 2 {
             return false;
         }
         match partition.leader {

@@ -11,6 +11,7 @@ use crate::testing::values::{broker, links, replica_on};
 
 struct Case {
     partition: Partition,
+    is_voter: bool,
     fenced: Vec<i32>,
     links: LinkTable,
     incarnation: Uuid,
@@ -25,6 +26,7 @@ fn readiness(change: impl FnOnce(&mut Case)) -> (Readiness, Duration) {
             leader: Some(BrokerId(2)),
             ..Partition::default()
         },
+        is_voter: true,
         fenced: Vec::new(),
         links: links(&[(2, Up), (3, Up)]),
         incarnation: Uuid::nil(),
@@ -60,6 +62,7 @@ fn readiness(change: impl FnOnce(&mut Case)) -> (Readiness, Duration) {
         view: watch::channel(view).1,
         links: watch::channel(case.links).1,
         missing: watch::channel(0).1,
+        is_voter: Box::new(move |_| case.is_voter),
         draining: watch::channel(false).1,
         folders: Vec::new(),
         health: Health::new(),
@@ -96,6 +99,23 @@ fn a_replica_that_moves_away_counts_until_a_new_one_has_taken_its_place() {
             case.partition.reassignment = Some(Box::new(Reassignment {
                 target: [2, 4, 5].map(BrokerId).into(),
                 original: [1, 2, 3].map(BrokerId).into(),
+                active: true,
+                cause: Default::default(),
+            }));
+        });
+    }
+}
+
+#[test]
+fn a_replica_that_a_move_adds_counts_once_it_votes() {
+    for (is_voter, expected) in [(false, None), (true, BEHIND)] {
+        check(expected, |case| {
+            case.is_voter = is_voter;
+            case.partition.replicas = [2, 1, 5, 3, 4].map(replica_on).into();
+            case.partition.isr = [2, 3].map(BrokerId).into();
+            case.partition.reassignment = Some(Box::new(Reassignment {
+                target: [2, 1, 5].map(BrokerId).into(),
+                original: [2, 3, 4].map(BrokerId).into(),
                 active: true,
                 cause: Default::default(),
             }));

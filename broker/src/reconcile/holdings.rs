@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use chronik_proto::{uuid_bytes, v1};
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{RaftGroupId, ReplicaId};
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -36,14 +36,21 @@ impl Reconciler {
             .filter(|group| self.logs.contains_key(group));
         let logs = on_disk.filter_map(|group| {
             let log = self.options.storage.open_log(*group).ok()?;
+            let replica = self.options.replicas.get(*group);
+            let voters = replica.as_deref().map(voter_sets).unwrap_or_default();
+            let is_voter = replica.is_some_and(|replica| {
+                let own_id = replica.replica_id();
+                voters.iter().any(|set| set.contains(&own_id)) && !log.is_incomplete()
+            });
+            let to_proto = |set: BTreeSet<ReplicaId>| v1::VoterSet {
+                replicas: set.into_iter().map(Into::into).collect(),
+            };
             Some(v1::HeldLog {
                 raft_group_id: group.0,
                 is_kept: self.kept.contains(group),
-                is_voter: self
-                    .options
-                    .replicas
-                    .get(*group)
-                    .is_some_and(|replica| is_voter(&replica)),
+                is_voter,
+                voters: voters.into_iter().map(to_proto).collect(),
+                last_index: log.last_entry_id().map_or(0, |(index, _)| index),
                 log_end_offset: log.log_end_offset().0,
                 size_bytes: log.size_bytes(),
                 last_term: recovery::last_term(&log),
@@ -121,11 +128,6 @@ impl Reconciler {
     }
 }
 
-fn is_voter(replica: &Replica) -> bool {
-    let own_id = replica.replica_id();
-    let is_member = match Members::of(replica) {
-        Some(members) => members.all_voters().contains(&own_id),
-        None => replica.applied_voters().contains(&own_id),
-    };
-    is_member && !replica.log().is_incomplete()
+fn voter_sets(replica: &Replica) -> Vec<BTreeSet<ReplicaId>> {
+    Members::of(replica).map_or_else(|| vec![replica.applied_voters()], |members| members.voters)
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::Changed;
 use chronik_types::group_index::GroupIndex;
@@ -147,9 +147,7 @@ fn plan_unassigned(
 ) {
     let unassigned = logs.keys().filter(|group| !wanted.contains_key(group));
     for group in unassigned.copied() {
-        if let Some(reason) =
-            reason_to_delete(groups.image(), group, groups.partition(group), logs[&group])
-        {
+        if let Some(reason) = reason_to_delete(groups, group, logs[&group]) {
             plan.delete.push((group, reason));
         } else {
             plan.kept.insert(group);
@@ -158,14 +156,14 @@ fn plan_unassigned(
 }
 
 fn reason_to_delete(
-    image: &ClusterImage,
+    groups: &GroupIndex,
     group: RaftGroupId,
-    partition: Option<&Partition>,
     opened: Option<Opened>,
 ) -> Option<&'static str> {
-    let was_removed = opened.is_some_and(|opened| was_removed(image, group, opened));
+    let image = groups.image();
+    let was_removed = opened.is_some_and(|opened| was_removed(groups, group, opened));
     let incarnation = opened.map(|opened| opened.incarnation);
-    let Some(partition) = partition else {
+    let Some(partition) = groups.partition(group) else {
         // Below that level, deletions are not recorded, but no other command removes a Raft group.
         let was_seen = was_removed && image.level() < ClusterLevel::V0_2;
         return (image.is_deleted(group) || was_seen).then_some(TOPIC_DELETED);
@@ -179,13 +177,20 @@ fn reason_to_delete(
 }
 
 /// Whether a recorded decision has removed the replica, which the image does not assign. A restore alone has not.
-fn was_removed(image: &ClusterImage, group: RaftGroupId, opened: Opened) -> bool {
+fn was_removed(groups: &GroupIndex, group: RaftGroupId, opened: Opened) -> bool {
+    let image = groups.image();
     // It was assigned in the history that led to this image, so a command has removed it since.
     let is_remembered =
         !image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision);
-    // Or its own Raft group has completed a move since the restore, and so has committed voters without it. After a
-    // recovery that only one side has seen, these would be two groups under one id.
-    let has_moved_on = image.has_changed(&Changed::Voters(group), image.restored_at())
-        && image.recovery(group) == opened.recovery;
+    // Or an operator has decided about what the controllers forgot of its topic, and the partition has completed a move
+    // since. A move alone proves nothing, because it may continue an older copy of the log. After a recovery that only
+    // one side has seen, there are two groups under one id.
+    let topic_id = groups.topic_id(group);
+    let decided_at = topic_id.and_then(|id| image.facts.decided_topics.get(&id).copied());
+    let has_moved_on = decided_at.is_some_and(|decided_at| {
+        decided_at > opened.revision
+            && image.has_changed(&Changed::Voters(group), decided_at.max(image.restored_at()))
+            && image.recovery(group) == opened.recovery
+    });
     !image.has_diverged_from(opened.revision, opened.leadership) && (is_remembered || has_moved_on)
 }

@@ -3,10 +3,11 @@
 //! Invariant: the source is the most complete copy that can be reached, so that no offset in the bucket or in the most
 //! recent log is used again.
 
+use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::id::{BrokerId, ReplicaId, TopicId};
 use chronik_types::recovery::RecoverySource;
 
 use super::Holdings;
@@ -30,16 +31,26 @@ pub struct Plan {
     pub end_offset: i64,
 }
 
-/// Whether enough voters run to elect a leader without a recovery.
+/// Whether one of the running voters can win an election without a recovery. It is not enough to count them: a replica
+/// that was replaced while it was down still takes itself for a voter.
 pub fn has_majority(partition: &Partition, holdings: &Holdings) -> bool {
-    let voters = holdings
-        .logs_of(partition.raft_group_id)
-        .filter(|(_, log)| log.is_voter);
-    let count = partition
-        .reassignment
-        .as_ref()
-        .map_or(partition.replicas.len(), |moving| moving.original.len());
-    voters.count() > count / 2
+    let logs = holdings.logs_of(partition.raft_group_id);
+    let running = Vec::from_iter(logs.filter(|(_, log)| log.is_voter));
+    // Brokers before 0.4 name no voters, so those from before any move are assumed.
+    if running.iter().any(|(_, log)| log.voters.is_empty()) {
+        let moving = partition.reassignment.as_ref();
+        let count = moving.map_or(partition.replicas.len(), |moving| moving.original.len());
+        return running.len() > count / 2;
+    }
+    let end = |log: &v1::HeldLog| (log.last_term, log.last_index);
+    running.iter().any(|(_, candidate)| {
+        let granting = running.iter().filter(|(_, log)| end(log) <= end(candidate));
+        let granting = Vec::from_iter(granting.filter_map(|(id, _)| partition.replica_on(*id)));
+        candidate.voters.iter().all(|set| {
+            let voters = set.replicas.iter().cloned().map(ReplicaId::from);
+            voters.filter(|voter| granting.contains(voter)).count() > set.replicas.len() / 2
+        })
+    })
 }
 
 /// `None`: no broker can take the partition.
@@ -110,11 +121,11 @@ pub fn plan(
 
 #[cfg(test)]
 mod tests {
-    use chronik_proto::v1;
+    use chronik_types::cluster_image::Reassignment;
 
     use super::RecoverySource::{Bucket, Empty, Replica};
     use super::*;
-    use crate::testing::{image, topic_id};
+    use crate::testing::{broker_ids, image, partition_mut, topic_id};
 
     /// A log with this end is kept.
     const KEPT_END: i64 = 77;
@@ -150,6 +161,50 @@ mod tests {
             end_offset,
             recovery.brokers.iter().map(|id| id.0).collect(),
         )
+    }
+
+    /// `logs`: broker, last index and voter sets of each replica that takes itself for a voter. The partition moves from
+    /// brokers 1, 2 and 3 to 1, 4 and 5.
+    fn can_elect(logs: &[(i32, u64, &[[i32; 3]])]) -> bool {
+        let mut image = image(5, &[&[1, 4, 5, 2, 3]]);
+        let partition = partition_mut(&mut image, 0);
+        partition.reassignment = Some(Box::new(Reassignment {
+            target: broker_ids(&[1, 4, 5]),
+            original: broker_ids(&[1, 2, 3]),
+            active: true,
+            cause: Default::default(),
+        }));
+        let replica = |id| partition.replica_on(BrokerId(id)).unwrap().into();
+        let set = |ids: &[i32; 3]| v1::VoterSet {
+            replicas: ids.map(replica).into(),
+        };
+        let mut holdings = Holdings::default();
+        for &(broker, last_index, voters) in logs {
+            let log = v1::HeldLog {
+                is_voter: true,
+                last_index,
+                voters: voters.iter().map(set).collect(),
+                ..Default::default()
+            };
+            let logs = [(partition.raft_group_id, log)].into();
+            holdings.logs.insert(BrokerId(broker), logs);
+        }
+        has_majority(partition, &holdings)
+    }
+
+    #[test]
+    fn a_majority_needs_a_candidate_that_its_own_voters_would_elect() {
+        let (old, new) = ([1, 2, 3], [1, 3, 4]);
+        assert!(can_elect(&[(2, 5, &[old]), (3, 6, &[old])]));
+        assert!(can_elect(&[(3, 9, &[new]), (4, 9, &[new])]));
+        assert!(!can_elect(&[(2, 5, &[old]), (3, 9, &[new])]));
+        assert!(!can_elect(&[(2, 5, &[old]), (3, 8, &[old, new])]));
+        // The joint change has reached only broker 4, so the old voters still elect among themselves.
+        let joint: &[_] = &[old, [1, 4, 5]];
+        assert!(can_elect(&[(2, 5, &[old]), (3, 5, &[old]), (4, 8, joint)]));
+        // Brokers of 0.3.
+        assert!(can_elect(&[(2, 0, &[]), (3, 9, &[old])]));
+        assert!(!can_elect(&[(2, 0, &[])]) && !can_elect(&[]));
     }
 
     #[test]

@@ -34,6 +34,10 @@ impl GroupIndex {
         &self.image
     }
 
+    pub fn topic_id(&self, group: RaftGroupId) -> Option<TopicId> {
+        self.places.get(&group).map(|(topic_id, _)| *topic_id)
+    }
+
     pub fn partition(&self, group: RaftGroupId) -> Option<&Partition> {
         let (topic_id, index) = self.places.get(&group)?;
         self.image.topic(*topic_id)?.partition(*index)

@@ -8,6 +8,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::ledger::Production;
 use chronik_tests::numbered::{read, write};
+use chronik_tests::operator::Operator;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
@@ -356,15 +357,19 @@ fn wait_for_isr(rest: &Rest, topic: &str, isr: &[i64]) {
     });
 }
 
-#[test]
-fn new_replicas_vote_while_a_move_waits_for_another_broker() {
+/// Five brokers that keep their sessions after a kill, because moves start only to brokers that have one.
+fn cluster_with_long_sessions(name: &str) -> Cluster {
     let options = Options {
         brokers: 5,
         ..Options::one_controller()
     };
-    // Moves start only to brokers that have a session, so broker 5 keeps its own after the kill.
     let options = options.with_setting("CHRONIK_CONTROLLER_SESSION_TIMEOUT_MS", 60_000);
-    let mut cluster = Cluster::start_with("refill-during-move", options);
+    Cluster::start_with(name, options)
+}
+
+#[test]
+fn new_replicas_vote_while_a_move_waits_for_another_broker() {
+    let mut cluster = cluster_with_long_sessions("refill-during-move");
     let rest = cluster.rest();
     // Broker 1 keeps the first topic and gives up the second. The third one moves to two brokers.
     let moves = [
@@ -404,6 +409,64 @@ fn new_replicas_vote_while_a_move_waits_for_another_broker() {
         wait_until_at(&rest, topic, &[target.to_vec()]);
         assert_eq!(read(&cluster, topic), Vec::from_iter(0..110));
     }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// Has 100 records in "orders", which moves from brokers 1, 2 and 3 to 1, 4 and 5. Broker 5 is down. Broker 4 has
+/// taken the place of broker 2, which is down too.
+fn cluster_with_half_a_move(name: &str) -> Cluster {
+    let mut cluster = cluster_with_long_sessions(name);
+    let rest = cluster.rest();
+    create_on(&rest, "orders", &[vec![1, 2, 3]]);
+    write(&cluster, "orders", 0, 100);
+    rest.wait_until_healthy("orders", DEADLINE);
+    cluster.stop_service("broker-2");
+    cluster.kill_9("broker-5");
+    ask_to_move(&rest, "orders", &[vec![1, 4, 5]]);
+    wait_for_isr(&rest, "orders", &[1, 3, 4]);
+    cluster
+}
+
+#[test]
+fn a_replaced_replica_votes_again_when_the_new_one_fails() {
+    let mut cluster = cluster_with_half_a_move("replaced-votes-again");
+    let rest = cluster.rest();
+    cluster.start_service("broker-2");
+    cluster.kill_9("broker-4");
+    wait_for_isr(&rest, "orders", &[1, 2, 3]);
+    cluster.kill_9("broker-3");
+    write(&cluster, "orders", 100, 10);
+
+    cluster.start_service("broker-4");
+    cluster.start_service("broker-5");
+    wait_until_at(&rest, "orders", &[vec![1, 4, 5]]);
+    assert_eq!(read(&cluster, "orders"), Vec::from_iter(0..110));
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_recovery_counts_no_replica_that_was_replaced_while_it_was_down() {
+    let mut cluster = cluster_with_half_a_move("replaced-is-no-majority");
+    write(&cluster, "orders", 100, 10);
+    // Each stop ends a session, so that an empty folder may register.
+    for broker in ["broker-4", "broker-1", "broker-3"] {
+        cluster.stop_service(broker);
+    }
+    for broker in ["broker-1", "broker-4"] {
+        std::fs::remove_dir_all(cluster.data_dir().join(broker)).expect("its data is there");
+    }
+    for broker in ["broker-1", "broker-2", "broker-3", "broker-4"] {
+        cluster.start_service(broker);
+    }
+    let plan = wait_for("the brokers to answer for the plan", DEADLINE, || {
+        let plan = cluster.rest().get("/v1/recovery/partitions")?;
+        holds(plan["unreachable_brokers"] == json!([5]), &plan).map(|()| plan)
+    });
+    assert_eq!(plan["partitions"][0]["has_majority"], false, "{plan}");
+    Operator::of(&cluster).chronik("partition recover --all --yes");
+    assert_eq!(read(&cluster, "orders"), Vec::from_iter(0..110));
     cluster.assert_no_panic();
     cluster.stop();
 }

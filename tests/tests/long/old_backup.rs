@@ -1,6 +1,7 @@
 //! Controllers that are restored from an old backup lose no records, if the operator follows docs/controllers.md.
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
@@ -118,6 +119,45 @@ fn a_broker_that_missed_a_restore_deletes_a_recovered_replica_that_has_moved_sin
     });
     wait_until_cluster_is_healthy(&cluster);
     assert_has_all(&cluster, "newer", 300);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_move_of_an_older_copy_does_not_delete_the_only_log_with_the_later_records() {
+    let mut cluster = Cluster::start_with("backup-with-a-broker", Options::one_controller());
+    let (operator, rest) = (Operator::of(&cluster), cluster.rest());
+    let move_to = |broker: i64| {
+        operator.chronik(&format!("partition reassign single:0={broker}"));
+        wait_for("the move to end", DEADLINE, || {
+            let partition = rest.partition("single", 0)?;
+            holds(partition.replicas == [broker], format!("{partition:?}"))
+        });
+    };
+    rest.create_topic_in_the_end(&json!({"name": "single", "assignments": [[1]]}), DEADLINE);
+    write(&cluster, "single", 0, 100);
+    // The controller and broker 1 share a machine, which is backed up and later restored.
+    let backup = back_up(&cluster);
+    let (folder, copy) = (cluster.data_dir().join("broker-1"), cluster.file("copy"));
+    cluster.stop_service("broker-1");
+    let copied = Command::new("cp").arg("-a").args([&folder, &copy]).status();
+    assert!(copied.expect("cp runs").success());
+    cluster.start_service("broker-1");
+    move_to(2);
+    write(&cluster, "single", 100, 100);
+    cluster.kill_9("broker-1");
+    std::fs::remove_dir_all(&folder).expect("the folder exists");
+    std::fs::rename(&copy, &folder).expect("the copy exists");
+    cluster.restore_controller(&backup);
+    cluster.start_service("broker-1");
+    wait_for_plan(&cluster, Deletions::Paused, &[]);
+
+    rest.wait_for_leader("single", 0);
+    move_to(3);
+    // Broker 2 has acted on the end of the move when it answers.
+    wait_for_plan(&cluster, Deletions::Paused, &[]);
+    assert!(!cluster.log("broker-2").contains("deleting a replica log"));
+    assert!(log_files::size(&cluster, "broker-2") > 0);
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -143,6 +143,14 @@ impl Goal {
                 voters = next;
             }
         }
+        // A replica that was replaced stays a learner. It votes again if a voter fails before the move has ended.
+        for old in &(&(ready - &voters) - &last) {
+            let gone = (voters.difference(reached)).filter(|voter| **voter != self.leader);
+            let options = Vec::from_iter(gone.map(|gone| replaced(&voters, *gone, *old)));
+            if let Some(next) = (options.into_iter()).find(|next| self.keeps_racks(&voters, next)) {
+                voters = next;
+            }
+        }
         (!members.have_voters(&voters)).then_some(Change::ReplaceVoters(voters))
     }
 

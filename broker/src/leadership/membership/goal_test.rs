@@ -106,6 +106,21 @@ fn each_new_replica_takes_the_place_of_the_old_one_that_is_worth_least() {
 }
 
 #[test]
+fn a_replaced_replica_votes_again_while_a_voter_is_gone() {
+    let mut group = Group::moving("123", "245", "13", "");
+    group.check(["134", ""], Next::Blocked, ["234", "1"]);
+    group.check(["3", "1"], Next::CatchUp, ["234", "1"]);
+    group.check(["13", ""], Next::Blocked, ["123", "4"]);
+    group.check(["134", ""], Next::Blocked, ["234", "1"]);
+    group.check(["14", ""], Next::Blocked, ["124", "3"]);
+    group.check(["45", ""], Next::Done, ["245", ""]);
+    // The new voter has lost its disk, and its refill takes as long as the move.
+    let mut group = Group::moving("234", "2d5", "13", "");
+    group.members.nodes.insert(replica_on(1));
+    group.check(["13", "d5"], Next::CatchUp, ["123", "d5"]);
+}
+
+#[test]
 fn two_refilled_replicas_do_not_wait_for_each_other() {
     let mut group = Group::moving("12345", "a2c45", "", "");
     group.check(["c45", "a"], Next::CatchUp, ["12c45", "a"]);
@@ -151,7 +166,7 @@ fn a_cancelled_move_takes_its_old_voters_back() {
 #[test]
 fn a_joint_change_of_an_earlier_leader_is_completed_unless_it_removes_this_one() {
     let mut group = Group::moving("123 234", "245", "13", "");
-    group.check(["13", ""], Next::Blocked, ["234", "1"]);
+    group.check(["134", ""], Next::Blocked, ["234", "1"]);
     let mut group = Group::moving("123 134", "145", "23", "");
     group.check(["134", ""], Next::Blocked, ["124", "3"]);
 }

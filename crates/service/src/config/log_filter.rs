@@ -63,9 +63,10 @@ const LIBRARIES: &[&str] = &[
 ];
 
 /// Modules of openraft that log an error when a call meets a Raft instance that was stopped on purpose, as when a topic
-/// is deleted. The caller gets that error too, and a failed instance logs its own cause.
+/// is deleted, or when a change of members meets an expired lease or another leader. The caller gets that error too, and
+/// a failed instance logs its own cause.
 const SILENCED: &str = "openraft::raft::stream_append=off,openraft::raft::raft_inner=off,\
-                        openraft::core::heartbeat=off,";
+                        openraft::core::heartbeat=off,openraft::raft::api::management=off,";
 
 /// Returns the filter for this text, or what is wrong with it.
 pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
@@ -196,9 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn a_call_to_a_stopped_raft_instance_is_logged_only_on_request() {
+    fn an_error_that_raft_returns_to_its_caller_is_logged_only_on_request() {
         let parsed = |filter| parse(filter).unwrap().to_string();
         assert!(parsed("info,openraft=warn").contains("stream_append=off"));
+        assert!(parsed("info,openraft=error").contains("api::management=off"));
         assert!(parsed("info,openraft::raft::stream_append=warn").contains("stream_append=warn"));
     }
 
