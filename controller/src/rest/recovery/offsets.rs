@@ -57,7 +57,8 @@ pub async fn add_restores(
                 });
                 recovery.restores_offsets = can_restore;
             }
-            Err(error) if can_restore => {
+            // A survivor has offsets of its own, so its recovery does not depend on the bucket.
+            Err(error) if can_restore && recovery.source == RecoverySource::Empty => {
                 let why = format!(
                     "the bucket may have the groups' offsets, which --skip-offsets gives up: {error}"
                 );
