@@ -38,6 +38,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use futures::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
+use rand::seq::SliceRandom;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -194,6 +195,8 @@ impl Tier {
             due.retain(|(_, replica)| {
                 replica.needs_manifest(interval * FOLLOW_CHECKS) && manifests.uses_bucket(replica)
             });
+            // A failure ends the round, so a manifest that always fails must not always come first.
+            due.shuffle(&mut rand::rng());
             let read =
                 |(_, replica): (_, Arc<Replica>)| async move { manifests.read(&replica).await };
             // The first read goes alone, so a bucket that fails gets only that one.

@@ -1,7 +1,7 @@
 //! A bucket that fails: the cause is reported, consumers wait, and nothing is lost.
 
 use chronik_tests::ledger::produce;
-use chronik_tests::log_files::available;
+use chronik_tests::log_files::{available, size};
 use chronik_tests::process::Talking;
 use chronik_tests::s3::relay::Request;
 use chronik_tests::tools::{kcat, words};
@@ -131,5 +131,29 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
     produced.verify(&tiered.cluster);
     tiered.create("next", json!({}));
     write(&tiered.cluster, "next", 0, STEP);
+    tiered.stop();
+}
+
+#[test]
+fn a_manifest_that_is_refused_keeps_no_other_partition_on_the_disks() {
+    let mut tiered = Tiered::start("tier-one-refused", &[AT_ONCE]);
+    tiered.create("refused", json!({}));
+    tiered.create(TOPIC, json!({"segment.ms": "100"}));
+    let refused = tiered.prefix("refused");
+    tiered
+        .relay
+        .set(move |request| match request.is("GET", &refused) {
+            true => s3::relay::error(403, "AccessDenied", ""),
+            false => request.forward(),
+        });
+    tiered.restart_brokers(&[]);
+    tiered.wait_for_preferred_leader(TOPIC);
+    tiered.fill(TOPIC, 0, STEP);
+    for broker in BROKERS {
+        wait_for(&format!("{broker} to delete"), DEADLINE, || {
+            let bytes = size(&tiered.cluster, broker);
+            holds(bytes == 0, format!("{bytes} bytes"))
+        });
+    }
     tiered.stop();
 }
