@@ -2,7 +2,7 @@
 //!
 //! Invariant: a partition whose leader does not answer is left out, never shown with old figures.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,9 +70,9 @@ pub fn uploading(image: &ClusterImage) -> Vec<Arc<Topic>> {
 }
 
 /// The partitions that take no writes because the bucket has later records, and whose logs do not contradict it.
-pub async fn behind_bucket(controller: &Controller) -> HashSet<RaftGroupId> {
+pub async fn behind_bucket(controller: &Controller) -> Partitions {
     if controller.bucket().is_none() {
-        return HashSet::new();
+        return Partitions::new();
     }
     let mut known = of(controller, &tiered(&controller.image())).await;
     known.retain(|_, leader| {
@@ -80,7 +80,7 @@ pub async fn behind_bucket(controller: &Controller) -> HashSet<RaftGroupId> {
             .conflict
             .is_some_and(|conflict| conflict.refuses_writes && conflict.different_offset.is_none())
     });
-    known.into_keys().collect()
+    known
 }
 
 pub async fn of(controller: &Controller, topics: &[Arc<Topic>]) -> Partitions {

@@ -149,7 +149,7 @@ async fn plan_all(
     for topic in image.topics.values() {
         for partition in &topic.partitions {
             let is_lost = survey.is_in(topic, partition, PartitionState::Offline)
-                || behind.contains(&partition.raft_group_id);
+                || behind.contains_key(&partition.raft_group_id);
             let is_restoring = *topic.name == *CONSUMER_OFFSETS
                 && image
                     .facts
@@ -166,6 +166,13 @@ async fn plan_all(
     let holdings = Holdings::ask(controller, &image, groups, PLAN_TIMEOUT).await;
     let mut partitions = Vec::with_capacity(listed.len());
     for ((topic, partition, waits_for_offsets), uploaded) in listed.into_iter().zip(manifests) {
+        let leader = behind.get(&partition.raft_group_id);
+        // After `tier take-back`, the leader reports its conflict until it reads the manifest again.
+        if let (Some(leader), Ok(uploaded)) = (leader, &uploaded)
+            && uploaded.end_offset <= leader.high_watermark
+        {
+            continue;
+        }
         let obstacle = uploaded.clone().err();
         let plan = plan(
             &image,
@@ -183,7 +190,7 @@ async fn plan_all(
             end_offset: plan.end_offset,
             replicas: numbers(&plan.recovery.brokers),
             has_majority: has_majority(partition, &holdings),
-            behind_bucket: behind.contains(&partition.raft_group_id),
+            behind_bucket: leader.is_some(),
             obstacle,
             waits_for_offsets,
             saved_offsets: None,

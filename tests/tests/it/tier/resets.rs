@@ -50,6 +50,8 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
     let take_back = format!("tier take-back {TAKEN_BACK} --yes");
     operator.assert_fails(&take_back, "the last copy of offsets 100 to 299");
     operator.chronik(&format!("{take_back} --force"));
+    let recover = format!("partition recover {TAKEN_BACK} --yes");
+    operator.assert_fails(&recover, "names no partition");
     write(&tiered.cluster, TAKEN_BACK, 1_000, 250);
     tiered.wait_until_only_in_bucket(TAKEN_BACK, 350);
     let expected = Vec::from_iter((0..100).chain(1_000..1_250));
