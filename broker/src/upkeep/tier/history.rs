@@ -8,6 +8,7 @@ use chronik_proto::v1;
 use chronik_tier::layout::SEGMENT;
 use chronik_tier::manifest::Manifest;
 use chronik_tier::writer::segments_above;
+use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 
 use super::Tier;
@@ -61,6 +62,10 @@ pub async fn check(
         Some(last) if last.compared == compared => last.comparison,
         _ => compare_unlisted(tier, replica, found, compared).await?,
     };
+    let comparison = match (comparison, first_later_offset(pass, found)) {
+        (Comparison::LogIsShorter, Some(first)) => Comparison::DiffersAt(first),
+        _ => comparison,
+    };
     let Some(explanation) = explain(found, own, comparison, replica.high_watermark()) else {
         return Ok(());
     };
@@ -113,6 +118,20 @@ async fn compare_unlisted(
         Comparison::Same if is_longer => Comparison::LogIsShorter,
         other => other,
     })
+}
+
+/// The first record from a later epoch than the manifest's last write. A longer manifest has had another record there,
+/// even if compaction or retention has left nothing to compare. A mirror copies the same records again.
+fn first_later_offset(pass: &Pass, found: &Manifest) -> Option<Offset> {
+    let replica = &pass.replica;
+    // A manifest that a controller has written has no epoch.
+    if found.leader_epoch == 0 || replica.log_config().mirror.is_some() {
+        return None;
+    }
+    let written_in = LeaderEpoch(found.leader_epoch);
+    let end = replica.epoch_end_offset(pass.leadership.leader_epoch, written_in);
+    let first = end.ok()??.end_offset;
+    (first < replica.high_watermark()).then_some(first)
 }
 
 /// What the operator has to know. None: there is no conflict.

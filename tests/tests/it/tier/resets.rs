@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use chronik_tests::tiered::wait_for_upload;
+use chronik_tests::tiered::{delete_records, wait_for_upload};
 use chronik_tests::tools::run_ok;
 
 use super::*;
@@ -69,14 +69,28 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     let mut tiered = Tiered::start("tier-reset-outage", &[AT_ONCE]);
     tiered.create("forked", json!({}));
     tiered.fill("forked", 0, 100);
+    // The bucket will have nothing to compare with this topic's new records.
+    tiered.create("overtaken", json!({}));
+    tiered.fill("overtaken", 0, 100);
     take_snapshots(&mut tiered);
+    tiered.fill("overtaken", 100, 300);
+    let oldest = tiered.segments("overtaken").remove(0);
+    delete_records(&tiered, "overtaken", 250);
+    wait_for("the manifest to follow the log start", DEADLINE, || {
+        let keys = tiered.segments("overtaken");
+        holds(!keys.contains(&oldest), keys.join(", "))
+    });
     tiered.fill("forked", 100, 300);
     let old_history = tiered.segments("forked");
     tiered
         .relay
         .set(|_| s3::relay::error(403, "AccessDenied", ""));
     reset_disks(&mut tiered);
+    // The first election after a reset may repeat the epoch of the manifest, and the second cannot.
+    tiered.wait_for_preferred_leader("overtaken");
+    with_brokers_down(&mut tiered, |_| {});
     write(&tiered.cluster, "forked", 1_000, 250);
+    write(&tiered.cluster, "overtaken", 1_000, 20);
     tiered.relay.heal();
 
     let state = tiered.wait_for_failure("forked", "other records than the log from offset 100 on");
@@ -86,6 +100,8 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     assert_eq!(tiered.segments("forked"), old_history);
     let operator = tiered.operator();
     operator.assert_fails("partition recover forked --yes", "names no partition");
+    tiered.wait_for_failure("overtaken", "other records than the log from offset 100 on");
+    operator.assert_fails("partition recover overtaken --yes", "names no partition");
 
     operator.assert_fails(
         "tier take-back --yes",
