@@ -215,10 +215,13 @@ impl Replica {
         timestamp: i64,
     ) -> Result<Option<Vec<Bytes>>, ReadError> {
         let (reads, source) = self.tier_source()?;
-        reads.noted(
-            self,
-            reads.reader.find_time(source, from.0, timestamp).await,
-        )
+        let found = reads.reader.find_time(source, from.0, timestamp).await;
+        // What the Raft log does not list as uploaded may be of another history.
+        let is_listed = |batch: &Bytes| {
+            BatchHeader::parse(batch).is_ok_and(|header| header.base_offset.0 < source.end_offset)
+        };
+        let found = reads.noted(self, found)?;
+        Ok(found.filter(|batches| batches.first().is_some_and(is_listed)))
     }
 
     pub(in crate::replica) async fn cold_max_timestamp(&self) -> Result<i64, ReadError> {

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use chronik_tests::tiered::{delete_records, wait_for_upload};
 use chronik_tests::tools::run_ok;
+use chronik_types::clock::now_ms;
 
 use super::*;
 
@@ -30,7 +31,9 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
     };
     grow(&tiered, 0, 100);
     take_snapshots(&mut tiered);
-    grow(&tiered, 100, 300);
+    grow(&tiered, 100, 200);
+    let lost_ms = now_ms();
+    grow(&tiered, 200, 300);
     reset_disks(&mut tiered);
 
     let operator = tiered.operator();
@@ -41,6 +44,7 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
         let state = tiered.wait_for_failure(topic, "the bucket has offsets 100 to 299");
         assert_eq!(state["high_watermark"], 100);
     }
+    assert_eq!(tiered.kcat(RECOVERED).offset_at(lost_ms), Ok(-1));
     for line in ["cluster health", "tier check"] {
         let found = operator.run(line);
         let has_advice = found.stdout.contains("chronik partition recover");
