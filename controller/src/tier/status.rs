@@ -35,8 +35,8 @@ pub fn tiered(image: &ClusterImage) -> Vec<Arc<Topic>> {
     topics
 }
 
-/// The topics to show to operators, with their partitions. Restored controllers may have forgotten that a topic uses
-/// the tier, so its leaders are asked too.
+/// The topics to show to operators, with their partitions. A topic's configs may no longer show that it has objects,
+/// after they were deleted or the controllers were restored. So all leaders are asked.
 pub async fn of_all(controller: &Controller, limit: Duration) -> (Vec<Arc<Topic>>, Partitions) {
     let image = controller.image();
     let is_tiered = |topic: &Topic| {
@@ -44,7 +44,8 @@ pub async fn of_all(controller: &Controller, limit: Duration) -> (Vec<Arc<Topic>
             || controller.bucket().is_some() && is_backed_up(&image, topic)
     };
     let mut topics: Vec<Arc<Topic>> = image.topics.values().cloned().collect();
-    topics.retain(|topic| is_tiered(topic) || !image.restores.is_empty());
+    let asks_all = controller.bucket().is_some() || !image.restores.is_empty();
+    topics.retain(|topic| asks_all || is_tiered(topic));
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     let known = of_within(controller, &topics, limit).await;
     topics.retain(|topic| {
@@ -52,7 +53,10 @@ pub async fn of_all(controller: &Controller, limit: Duration) -> (Vec<Arc<Topic>
             .partitions
             .iter()
             .filter_map(|one| known.get(&one.raft_group_id));
-        is_tiered(topic) || states.any(|state| state.log_id != 0 && !state.failure.is_empty())
+        let is_notable = |state: &v1::TierPartition| {
+            state.log_id != 0 && (state.bucket_bytes > 0 || !state.failure.is_empty())
+        };
+        is_tiered(topic) || states.any(is_notable)
     });
     (topics, known)
 }

@@ -67,6 +67,16 @@ fn records_stay_that_a_new_replica_has_never_copied() {
     });
     assert_eq!(read(&tiered.cluster, "kept"), Vec::from_iter(0..4_010));
 
+    // No config shows any more that the topic needs the bucket.
+    tiered.alter("kept", "--delete remote.log.delete.on.disable");
+    wait_for("the status to show the objects", DEADLINE, || {
+        let status = tiered.cluster.rest().get("/v1/tier")?;
+        holds(
+            status["topics"][0]["bucket_bytes"].as_u64() > Some(0),
+            &status,
+        )
+    });
+
     delete_records(&tiered, "kept", 4_010);
     wait_for("all segments to be deleted", DEADLINE, || {
         let keys = tiered.segments("kept");
