@@ -3,8 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use chronik_tests::tiered::wait_for_upload;
+use chronik_tests::tiered::{delete_records, wait_for_upload};
 use chronik_tests::tools::run_ok;
+use chronik_types::clock::now_ms;
 
 use super::*;
 
@@ -30,7 +31,9 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
     };
     grow(&tiered, 0, 100);
     take_snapshots(&mut tiered);
-    grow(&tiered, 100, 300);
+    grow(&tiered, 100, 200);
+    let lost_ms = now_ms();
+    grow(&tiered, 200, 300);
     reset_disks(&mut tiered);
 
     let operator = tiered.operator();
@@ -41,6 +44,7 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
         let state = tiered.wait_for_failure(topic, "the bucket has offsets 100 to 299");
         assert_eq!(state["high_watermark"], 100);
     }
+    assert_eq!(tiered.kcat(RECOVERED).offset_at(lost_ms), Ok(-1));
     for line in ["cluster health", "tier check"] {
         let found = operator.run(line);
         let has_advice = found.stdout.contains("chronik partition recover");
@@ -50,6 +54,8 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
     let take_back = format!("tier take-back {TAKEN_BACK} --yes");
     operator.assert_fails(&take_back, "the last copy of offsets 100 to 299");
     operator.chronik(&format!("{take_back} --force"));
+    let recover = format!("partition recover {TAKEN_BACK} --yes");
+    operator.assert_fails(&recover, "names no partition");
     write(&tiered.cluster, TAKEN_BACK, 1_000, 250);
     tiered.wait_until_only_in_bucket(TAKEN_BACK, 350);
     let expected = Vec::from_iter((0..100).chain(1_000..1_250));
@@ -67,14 +73,28 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     let mut tiered = Tiered::start("tier-reset-outage", &[AT_ONCE]);
     tiered.create("forked", json!({}));
     tiered.fill("forked", 0, 100);
+    // The bucket will have nothing to compare with this topic's new records.
+    tiered.create("overtaken", json!({}));
+    tiered.fill("overtaken", 0, 100);
     take_snapshots(&mut tiered);
+    tiered.fill("overtaken", 100, 300);
+    let oldest = tiered.segments("overtaken").remove(0);
+    delete_records(&tiered, "overtaken", 250);
+    wait_for("the manifest to follow the log start", DEADLINE, || {
+        let keys = tiered.segments("overtaken");
+        holds(!keys.contains(&oldest), keys.join(", "))
+    });
     tiered.fill("forked", 100, 300);
     let old_history = tiered.segments("forked");
     tiered
         .relay
         .set(|_| s3::relay::error(403, "AccessDenied", ""));
     reset_disks(&mut tiered);
+    // The first election after a reset may repeat the epoch of the manifest, and the second cannot.
+    tiered.wait_for_preferred_leader("overtaken");
+    with_brokers_down(&mut tiered, |_| {});
     write(&tiered.cluster, "forked", 1_000, 250);
+    write(&tiered.cluster, "overtaken", 1_000, 20);
     tiered.relay.heal();
 
     let state = tiered.wait_for_failure("forked", "other records than the log from offset 100 on");
@@ -84,6 +104,8 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     assert_eq!(tiered.segments("forked"), old_history);
     let operator = tiered.operator();
     operator.assert_fails("partition recover forked --yes", "names no partition");
+    tiered.wait_for_failure("overtaken", "other records than the log from offset 100 on");
+    operator.assert_fails("partition recover overtaken --yes", "names no partition");
 
     operator.assert_fails(
         "tier take-back --yes",
