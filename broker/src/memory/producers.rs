@@ -38,7 +38,7 @@ struct Shares {
     /// Only topics that hold something.
     held: HashMap<TopicId, usize>,
     /// What all hold, without what one holds beyond the largest share. A topic gets there as a follower, or when its
-    /// tables grow in one step, and that must not lock the other topics out.
+    /// tables are saved, and that must not lock the other topics out.
     counted_bytes: usize,
     /// The first refusal of each topic since it last had room.
     refused_since: HashMap<TopicId, Instant>,

@@ -400,9 +400,13 @@ impl ProducerTable {
     }
 
     /// An estimate that takes constant time. It assumes that each producer has all its batches.
+    ///
+    /// It grows evenly, so that one more producer never takes much memory that no check has seen.
     pub fn memory_bytes(&self) -> usize {
+        // A full map doubles, and the maps of a topic's partitions are full at the same time.
+        let capacity = self.producers.capacity().max(2 * self.len());
         // The map keeps an eighth of its slots free, and has one control byte for each.
-        let slots = self.producers.capacity() * 8 / 7;
+        let slots = capacity * 8 / 7;
         slots * (size_of::<(ProducerId, Producer)>() + 1)
             + self.len() * BATCHES_MAX * size_of::<Batch>()
     }

@@ -110,6 +110,17 @@ fn batches_of_one_entry_build_on_each_other() {
 }
 
 #[test]
+fn the_memory_does_not_leap_when_the_table_doubles() {
+    let mut table = ProducerTable::default();
+    for n in 0..4_000 {
+        let before = table.memory_bytes();
+        commit(&mut table, idempotent(n, 0, 0, 1), n, n);
+        let after = table.memory_bytes();
+        assert!(after < before + 1024, "{n}: from {before} to {after}");
+    }
+}
+
+#[test]
 fn the_table_is_bounded_and_forgets_idle_producers() {
     let mut table = ProducerTable::default();
     for n in 0..PRODUCERS_MAX as i64 + 1 {
