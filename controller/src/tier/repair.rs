@@ -115,12 +115,12 @@ impl Plan {
                 continue;
             };
             let is_own = theirs.belongs_to(&Owner::of(&image));
-            let conflict = leader.as_ref().ok().and_then(|leader| leader.conflict);
+            let (leader, other) = (leader?, &theirs.cluster_id);
+            let conflict = leader.conflict;
             // The manifest may have been mended since the leader compared it.
             if is_own && conflict.is_none_or(|conflict| conflict.sequence != theirs.sequence) {
                 continue;
             }
-            let (leader, other) = (leader?, &theirs.cluster_id);
             if theirs.is_deleted {
                 return Err(invalid(format!(
                     "cluster {other} is deleting topic '{}'",

@@ -20,6 +20,7 @@ mod upload;
 use std::collections::{HashMap, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -68,12 +69,17 @@ const RETRY_MAX: Duration = Duration::from_secs(24);
 const FIRST_CLEANING_MAX: Duration = Duration::from_secs(3_600);
 /// A replica that is read-only, or that its manifest contradicts, reads the manifest with every so many checks.
 const FOLLOW_CHECKS: u32 = 6;
+/// The controllers write their first heartbeat when the first topic is created. So a broker reads the heartbeat this
+/// many times, with this pause, before it reports a wrong bucket.
+const FIRST_HEARTBEAT_READS: u32 = 12;
+const FIRST_HEARTBEAT_PAUSE: Duration = Duration::from_millis(250);
 
 /// One per broker that has a bucket.
 pub struct Tier {
     bucket: Bucket,
     /// Set once the bucket is known to be this cluster's.
     has_heartbeat: OnceCell<()>,
+    has_waited_for_heartbeat: AtomicBool,
     pub reads: Arc<TierReads>,
     settings: TierSettings,
     retention_interval: Duration,
@@ -132,6 +138,7 @@ impl Tier {
         Ok(Some(Arc::new(Tier {
             bucket,
             has_heartbeat: OnceCell::new(),
+            has_waited_for_heartbeat: AtomicBool::new(false),
             reads: Arc::new(TierReads::new(
                 reader,
                 manifests,
@@ -216,13 +223,24 @@ impl Tier {
         if image.level() < ClusterLevel::V0_2 {
             return Ok(());
         }
-        let check = async || match self.bucket.get(&heartbeat_key(&Owner::of(&image))).await {
-            Ok(_) => Ok(()),
-            Err(TierError::Missing(_)) => Err(PassError::NoHeartbeat {
+        let key = heartbeat_key(&Owner::of(&image));
+        let check = async || {
+            let has_waited = self.has_waited_for_heartbeat.load(Ordering::Relaxed);
+            let reads = if has_waited { 1 } else { FIRST_HEARTBEAT_READS };
+            for attempt in 0..reads {
+                if attempt > 0 {
+                    sleep(FIRST_HEARTBEAT_PAUSE).await;
+                }
+                match self.bucket.get(&key).await {
+                    Err(TierError::Missing(_)) => {}
+                    found => return Ok(found.map(drop)?),
+                }
+            }
+            self.has_waited_for_heartbeat.store(true, Ordering::Relaxed);
+            Err(PassError::NoHeartbeat {
                 url: self.bucket.config().url.clone().unwrap_or_default(),
                 broker_id: self.registration.broker_id,
-            }),
-            Err(error) => Err(error.into()),
+            })
         };
         self.has_heartbeat.get_or_try_init(check).await.copied()
     }

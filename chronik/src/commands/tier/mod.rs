@@ -10,6 +10,7 @@ use chronik_rest_types::{
     TierTopic,
 };
 use clap::Subcommand;
+use reqwest::StatusCode;
 
 use self::changes::{Mount, Repair, Restore};
 use super::{Column, cell, client, client_with_timeout, read, show, table};
@@ -122,10 +123,16 @@ pub(super) async fn note_cold_records(access: &Access, topic: &str) {
             .iter()
             .flat_map(cold_records)
             .for_each(|line| output::note(&line)),
+        // The topic is not tiered.
+        Err(error) if is_bad_request(&error) => {}
         Err(error) => output::note(&format!(
             "warning: cannot list the records that only the bucket has: {error:#}"
         )),
     }
+}
+
+fn is_bad_request(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(RestError::Refused { status, .. }) if *status == StatusCode::BAD_REQUEST)
 }
 
 fn cold_records(topic: &TierTopic) -> Vec<String> {
