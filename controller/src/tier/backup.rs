@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_tier::layout::{BACKUPS, folder_of};
+use chronik_tier::layout::BACKUPS;
 use chronik_tier::manifest::{Owner, decode};
 use chronik_tier::{Bucket, TierError};
 use chronik_types::clock::now_ms;
@@ -76,7 +76,7 @@ impl Backup {
 
     /// Also the name under which operators choose the cluster.
     pub fn folder(&self) -> String {
-        folder_of(&self.owner())
+        self.owner().folder()
     }
 
     /// The topic, unless the cluster has it read-only.
@@ -144,7 +144,7 @@ async fn write_if_changed(
         return Ok(());
     };
     let owner = Owner::of(&controller.image());
-    let folder = folder_of(&owner);
+    let folder = owner.folder();
     let last = match last {
         Some(last) => last,
         none => none.insert(match newest(bucket, &folder).await {
@@ -348,7 +348,10 @@ mod tests {
 
     #[test]
     fn a_cluster_id_stays_one_folder() {
-        assert_eq!(folder_of(&"prod-1/../é".into()), "prod-1=2f=2e=2e=2f=c3=a9");
+        assert_eq!(
+            Owner::from("prod-1/../é").folder(),
+            "prod-1=2f=2e=2e=2f=c3=a9"
+        );
     }
 
     #[tokio::test]

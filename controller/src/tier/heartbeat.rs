@@ -52,7 +52,7 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
 /// A cluster without topics writes no heartbeat: it is about to be restored, or its restore was abandoned.
 fn key(image: &ClusterImage) -> Option<String> {
     let has_topics = image.topics.values().any(|topic| !topic.is_internal());
-    has_topics.then(|| heartbeat_key(&Owner::of(image)))
+    has_topics.then(|| heartbeat_key(&Owner::of(image).folder()))
 }
 
 pub async fn write(controller: &Controller, bucket: &Bucket) {

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use chronik_proto::v1::GroupError;
 use chronik_tier::inventory::PARALLEL_MAX;
-use chronik_tier::layout::folder_of;
 use chronik_tier::manifest::Owner;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::backoff::Backoff;
@@ -46,7 +45,7 @@ pub struct SavedGroups {
 impl SavedGroups {
     /// `None`: the bucket has no backup of this cluster.
     pub async fn read(bucket: &Bucket, image: &ClusterImage) -> Result<Option<Self>, TierError> {
-        let found = backup::newest_readable(bucket, &folder_of(&Owner::of(image))).await?;
+        let found = backup::newest_readable(bucket, &Owner::of(image).folder()).await?;
         Ok(found.map(|backup| {
             let mut by_partition = BTreeMap::<_, Vec<_>>::new();
             for (id, group) in backup.groups {

@@ -10,7 +10,6 @@ use chronik_proto::v1;
 use chronik_tier::Bucket;
 use chronik_tier::inventory::{self, Survey};
 use chronik_tier::layout::Place;
-use chronik_tier::layout::folder_of;
 use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::repair::list_segments;
 use chronik_types::cluster_image::ClusterImage;
@@ -475,7 +474,7 @@ impl Restore<'_> {
     }
 
     fn own_folder(&self) -> String {
-        folder_of(&Owner::of(&self.image))
+        Owner::of(&self.image).folder()
     }
 
     fn warn(&mut self, subject: &str, what: &str) {

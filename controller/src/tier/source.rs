@@ -2,7 +2,6 @@
 //!
 //! Invariant: a restore never chooses between two clusters that have records of their own in the bucket.
 
-use chronik_tier::layout::folder_of;
 use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::{Bucket, TierError};
 use chronik_types::id::TopicId;
@@ -66,7 +65,7 @@ fn is_bystander(backup: &Backup) -> bool {
 }
 
 pub fn folder_of_owner(manifest: &Manifest) -> String {
-    folder_of(&manifest.owner())
+    manifest.owner().folder()
 }
 
 /// The folders of the other clusters whose newest backup has the topic, and not read-only.
@@ -75,7 +74,7 @@ pub fn other_holders(
     backups: &[Backup],
     topic_id: TopicId,
 ) -> Vec<String> {
-    let own = folder_of(&Owner::of(&controller.image()));
+    let own = Owner::of(&controller.image()).folder();
     let holders = backups
         .iter()
         .filter(|backup| backup.writable(topic_id).is_some());

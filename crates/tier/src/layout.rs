@@ -15,8 +15,6 @@
 
 use chronik_types::id::{PartitionIndex, TopicId};
 
-use crate::manifest::Owner;
-
 pub const TOPICS: &str = "topics/";
 pub const BACKUPS: &str = "backups/";
 pub const HEARTBEATS: &str = "heartbeats/";
@@ -63,22 +61,9 @@ pub fn topic_prefix(topic_id: TopicId) -> String {
     format!("{TOPICS}{}/", topic_id.0)
 }
 
-/// `CLUSTER-ID.FOUNDING-ID`. A cluster's id may be any text.
-pub fn folder_of(owner: &Owner) -> String {
-    let escape = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("={byte:02x}")
-        }
-    };
-    let ids = std::iter::once(&owner.cluster_id).chain(&owner.founding_id);
-    let ids: Vec<String> = ids.map(|id| id.bytes().map(escape).collect()).collect();
-    ids.join(".")
-}
-
-pub fn heartbeat_key(owner: &Owner) -> String {
-    format!("{HEARTBEATS}{}", folder_of(owner))
+/// `folder` is that of the cluster's `Owner`.
+pub fn heartbeat_key(folder: &str) -> String {
+    format!("{HEARTBEATS}{folder}")
 }
 
 /// A new name, whose random part begins with the writer's tag. Names sort by their offset.

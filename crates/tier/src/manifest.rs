@@ -114,6 +114,20 @@ impl Owner {
             founding_id: image.founding_id().map(|id| id.to_string()),
         }
     }
+
+    /// `CLUSTER-ID.FOUNDING-ID`. A cluster's id may be any text.
+    pub fn folder(&self) -> String {
+        let escape = |byte: u8| {
+            if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+                char::from(byte).to_string()
+            } else {
+                format!("={byte:02x}")
+            }
+        };
+        let ids = std::iter::once(&self.cluster_id).chain(&self.founding_id);
+        let ids: Vec<String> = ids.map(|id| id.bytes().map(escape).collect()).collect();
+        ids.join(".")
+    }
 }
 
 /// A cluster without a founding id.

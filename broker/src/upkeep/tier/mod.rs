@@ -223,7 +223,7 @@ impl Tier {
         if image.level() < ClusterLevel::V0_2 {
             return Ok(());
         }
-        let key = heartbeat_key(&Owner::of(&image));
+        let key = heartbeat_key(&Owner::of(&image).folder());
         let check = async || {
             let has_waited = self.has_waited_for_heartbeat.load(Ordering::Relaxed);
             let reads = if has_waited { 1 } else { FIRST_HEARTBEAT_READS };
