@@ -322,6 +322,7 @@ fn a_forgotten_replica_is_deleted_after_a_decision_about_its_topic_and_a_later_m
         source: RecoverySource::Replica,
         first_voter: replica(1, 20),
         leader_epoch: LeaderEpoch(1000),
+        end_offset: None,
     };
     assert_eq!(deleted(Some(110), Some(135), Some(forgotten)), []);
 }

@@ -126,6 +126,7 @@ pub fn segments(of: &[(chronik_storage::SegmentState, u64, i64)]) -> Vec<Segment
 #[cfg(test)]
 mod tests {
     use chronik_storage::SegmentState::{Active, Sealed, Unflushed};
+    use chronik_types::mirror::MirrorState;
 
     use super::*;
 
