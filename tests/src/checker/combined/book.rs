@@ -157,11 +157,13 @@ impl Book {
                 });
             }
         }
-        let mut given_up = BTreeSet::new();
+        // Any part of a transaction that was given up may remain, which the judge would call torn.
+        let mut unjudged = BTreeSet::new();
         for entry in &self.entries {
-            events.extend(entry.events(numbers[&entry.place]));
-            if let Fate::GivenUp(_) = entry.fate {
-                given_up.insert((&entry.place, entry.value));
+            if matches!(entry.fate, Fate::GivenUp(_)) && entry.transaction.is_some() {
+                unjudged.insert((&entry.place, entry.value));
+            } else {
+                events.extend(entry.events(numbers[&entry.place]));
             }
         }
         let (reader, what) = (0, "all committed records".to_owned());
@@ -169,7 +171,7 @@ impl Book {
         for (place, log) in logs {
             let judged = log
                 .iter()
-                .filter(|(_, value)| !given_up.contains(&(place, *value)));
+                .filter(|(_, value)| !unjudged.contains(&(place, *value)));
             events.extend(judged.map(|(offset, value)| Event::Poll {
                 reader,
                 partition: numbers[place],
@@ -209,12 +211,11 @@ impl Entry {
                     value,
                     why,
                 },
-                Fate::Unknown => Event::Unknown {
+                Fate::Unknown | Fate::GivenUp(_) => Event::Unknown {
                     partition,
                     value,
                     why,
                 },
-                Fate::GivenUp(_) => return Vec::new(),
             },
         ];
         let commits = self.fate != Fate::Aborted;
@@ -309,7 +310,7 @@ mod tests {
     fn values_that_were_given_up_may_be_gone_but_may_not_move_or_replace_later_ones() {
         let mut book = book(Keeps::All, 3, 0);
         book.give_up(1..3);
-        for kept in ["1:0", "1:0 - 1:2", "1:0 1:1 1:2"] {
+        for kept in ["1:0", "1:0 1:1", "1:0 1:1 1:2"] {
             assert_eq!(kind(&book, kept), None);
         }
         assert_eq!(kind(&book, "- 1:1 1:2"), Some(Kind::Lost));
@@ -322,6 +323,10 @@ mod tests {
         });
         assert_eq!(kind(&book, "1:0 2:0"), None);
         assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::Lost));
+        // The bucket has brought them back, and the next value follows them.
+        book.entries[3].fate = Fate::Acked(Some(3));
+        assert_eq!(kind(&book, "1:0 1:1 1:2 2:0"), None);
+        assert_eq!(kind(&book, "1:0 - 1:2 2:0"), Some(Kind::Skipped));
     }
 
     #[test]
