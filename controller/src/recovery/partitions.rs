@@ -163,8 +163,8 @@ mod tests {
         )
     }
 
-    /// `logs`: broker, last index and voter sets of each replica that takes itself for a voter. The partition moves from
-    /// brokers 1, 2 and 3 to 1, 4 and 5.
+    /// `logs`: broker, last index and voter sets of each replica that takes itself for a voter. The partition moves
+    /// from brokers 1, 2 and 3 to 1, 4 and 5.
     fn can_elect(logs: &[(i32, u64, &[[i32; 3]])]) -> bool {
         let mut image = image(5, &[&[1, 4, 5, 2, 3]]);
         let partition = partition_mut(&mut image, 0);

@@ -157,7 +157,14 @@ fn a_move_of_an_older_copy_does_not_delete_the_only_log_with_the_later_records()
     // Broker 2 has acted on the end of the move when it answers.
     wait_for_plan(&cluster, Deletions::Paused, &[]);
     assert!(!cluster.log("broker-2").contains("deleting a replica log"));
-    assert!(log_files::size(&cluster, "broker-2") > 0);
+    let kept = rest
+        .get("/v1/recovery/kept-logs")
+        .expect("the kept logs are listed");
+    let log = &kept["logs"][0];
+    assert!(
+        log["broker_id"] == 2 && log["log_end_offset"] == 200,
+        "{kept}"
+    );
     cluster.assert_no_panic();
     cluster.stop();
 }

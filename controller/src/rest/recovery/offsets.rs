@@ -17,8 +17,8 @@ use crate::rest::error::ApiError;
 use crate::rpc::decisions::DecisionsRpc;
 use crate::tier::offset_restore::SavedGroups;
 
-/// Lets the partitions of `__consumer_offsets` get the offsets that they lack from the newest backup. That includes those
-/// with a survivor, which may have been far behind.
+/// Lets the partitions of `__consumer_offsets` get the offsets that they lack from the newest backup. That includes
+/// those with a survivor, which may have been far behind.
 pub async fn add_restores(
     controller: &Controller,
     image: &ClusterImage,

@@ -45,7 +45,8 @@ pub async fn plan_partition_recoveries(
     Ok(Json(plan_all(&api.controller, skips_offsets).await?.0))
 }
 
-/// Continues such partitions from their most complete copy, and waits for their leaders.
+/// Continues partitions that are offline or behind the bucket from their most complete copy, and waits for their
+/// leaders.
 #[utoipa::path(post, path = "/v1/recovery/partitions", tag = "recovery", request_body = NewPartitionRecoveries,
     responses((status = 200, body = PartitionRecoveries),
         (status = 409, body = Problem, content_type = "application/problem+json"),
