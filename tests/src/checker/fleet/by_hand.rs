@@ -131,17 +131,30 @@ impl Fleet {
         self.start_service(name);
         let http = self.quick_http(name);
         quietly_within(READY_DEADLINE, || {
-            let child = &mut self.service(name).child;
-            if child
-                .take_if(|child| matches!(child.0.try_wait(), Ok(Some(_))))
-                .is_some()
-            {
+            if self.reap(name) {
                 return Ok(Some(self.log(name).split_off(logged)));
             }
             let answer = http.ask(reqwest::Method::GET, "/readyz", None);
             let is_ready = answer.is_some_and(|answer| answer.status == 200);
             holds(is_ready, format!("{name} neither got ready nor exited")).map(|()| None)
         })
+    }
+
+    /// Starts a service that must exit by itself, even if it gets ready first. Returns what it has logged.
+    pub fn run_until_exit(&mut self, name: &str) -> Result<String, String> {
+        let logged = self.log(name).len();
+        self.start_service(name);
+        quietly_within(READY_DEADLINE, || {
+            holds(self.reap(name), format!("{name} has not exited"))
+        })?;
+        Ok(self.log(name).split_off(logged))
+    }
+
+    /// Whether the service has exited, which then does not count as a crash.
+    fn reap(&mut self, name: &str) -> bool {
+        let child = &mut self.service(name).child;
+        let exited = child.take_if(|child| matches!(child.0.try_wait(), Ok(Some(_))));
+        exited.is_some()
     }
 
     /// Makes the data folder of a controller from a backup.

@@ -98,6 +98,13 @@ impl Upgrade {
                         "the refused start of {name} has changed {changed:?}"
                     );
                 }
+            } else if self.previous == V0_3 {
+                // This gateway may serve from its saved image until a controller sends it the level.
+                let log = self.fleet.run_until_exit(&name);
+                assert!(
+                    matches!(&log, Ok(log) if log.contains("level 4, which needs a later release")),
+                    "{name}: {log:?}"
+                );
             } else {
                 let logged = self.fleet.log(&name).len();
                 self.fleet.start_service(&name);

@@ -45,7 +45,7 @@ impl Release {
         }
     }
 
-    /// What it logs when it exits on a folder of a higher level. A gateway has no data to protect, and keeps running.
+    /// What it logs when it exits on a folder of a higher level. A gateway has no data to protect, and starts.
     pub fn exit_reason(self, role: &str) -> Option<&'static str> {
         match (self, role) {
             (_, "gateway") => None,
