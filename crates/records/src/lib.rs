@@ -88,7 +88,7 @@ pub fn walk(
     walk_batch::<false>(header, batch, limit, visit)
 }
 
-/// Like `walk`, for a batch from a producer: it must be one that Java's client, librdkafka and franz-go can all read.
+/// Like `walk`, for a batch from a producer: it must be one that the common clients can all read.
 pub fn walk_new(
     header: &BatchHeader,
     batch: &[u8],
@@ -160,8 +160,10 @@ fn record<const IS_STRICT: bool>(
         return Err(malformed("a record's number of headers is negative"));
     }
     for _ in 0..header_count {
-        if !skip_sized::<IS_STRICT>(source)? {
-            return Err(malformed("a record's header has no key"));
+        match u64::try_from(source.varint::<IS_STRICT>(VARINT_BYTES_MAX)?) {
+            Ok(length) if IS_STRICT => source.skip_header_name(length)?,
+            Ok(length) => source.skip(length)?,
+            Err(_) => return Err(malformed("a record's header has no key")),
         }
         skip_sized::<IS_STRICT>(source)?;
     }

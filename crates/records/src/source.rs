@@ -14,6 +14,8 @@ pub trait Source {
     /// Reads a zigzag varint of at most `bytes_max` bytes.
     fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable>;
     fn skip(&mut self, count: u64) -> Result<(), Unreadable>;
+    /// Skips a header's name, which has to be UTF-8. Python's clients fail at any other.
+    fn skip_header_name(&mut self, count: u64) -> Result<(), Unreadable>;
     /// Number of bytes that were read or skipped.
     fn position(&self) -> u64;
     fn is_at_end(&mut self) -> Result<bool, Unreadable>;
@@ -50,6 +52,17 @@ impl Source for Slice<'_> {
     }
 
     #[inline]
+    fn skip_header_name(&mut self, count: u64) -> Result<(), Unreadable> {
+        let before = self.left;
+        self.skip(count)?;
+        let name = &before[..before.len() - self.left.len()];
+        match name.is_ascii() || str::from_utf8(name).is_ok() {
+            true => Ok(()),
+            false => Err(name_is_not_utf8()),
+        }
+    }
+
+    #[inline]
     fn position(&self) -> u64 {
         (self.all_bytes - self.left.len()) as u64
     }
@@ -61,6 +74,10 @@ impl Source for Slice<'_> {
 
 fn ends_early() -> Unreadable {
     malformed("its records end early")
+}
+
+fn name_is_not_utf8() -> Unreadable {
+    malformed("the name of a record's header is not UTF-8")
 }
 
 /// Reads a varint from the front. If `IS_STRICT`, it must fit into 64 bits, or franz-go would skip the records.
@@ -149,6 +166,28 @@ impl<R: Read> Source for Stream<R> {
             }
             count -= buffered;
             self.at = self.end;
+            if !self.read_on()? {
+                return Err(ends_early());
+            }
+        }
+    }
+
+    fn skip_header_name(&mut self, mut count: u64) -> Result<(), Unreadable> {
+        loop {
+            let buffered = count.min((self.end - self.at) as u64) as usize;
+            let valid = match str::from_utf8(&self.buffer[self.at..][..buffered]) {
+                Ok(_) => buffered,
+                // The buffer ends within a character, whose first bytes stay for the next round.
+                Err(error) if error.error_len().is_none() && (buffered as u64) < count => {
+                    error.valid_up_to()
+                }
+                Err(_) => return Err(name_is_not_utf8()),
+            };
+            self.at += valid;
+            count -= valid as u64;
+            if count == 0 {
+                return Ok(());
+            }
             if !self.read_on()? {
                 return Err(ends_early());
             }

@@ -69,13 +69,16 @@ fn records_are_read_in_every_compression() {
 }
 
 #[test]
-fn numbers_that_only_some_clients_read_are_refused_when_new_and_read_when_stored() {
+fn fields_that_only_some_clients_read_are_refused_when_new_and_read_when_stored() {
     let too_wide = [&[0][..], &[0x80; 9], &[2, 0, 1, 1, 0]].concat();
     let cases = [
         (&[0, 0, 0, 3, 1, 0][..], "below -1"),
         (&[0, 0, 0, 1, 3, 0], "below -1"),
         (&[0, 0, 0, 1, 1, 2, 0, 3], "below -1"),
         (&too_wide, "more than 64 bits"),
+        (&[0, 0, 0, 1, 1, 2, 2, 0xFF, 1], "not UTF-8"),
+        // The name ends within a character.
+        (&[0, 0, 0, 1, 1, 2, 4, b'a', 0xC3, 1], "not UTF-8"),
     ];
     for (fields, cause) in cases {
         for (attributes, body) in compressed(&[&[fields.len() as u8 * 2], fields].concat()) {
@@ -84,6 +87,27 @@ fn numbers_that_only_some_clients_read_are_refused_when_new_and_read_when_stored
             let header = BatchHeader::parse(&batch).unwrap();
             let new = walk_new(&header, &batch, Limit::USUAL, |_| ControlFlow::Continue(()));
             assert!(new.unwrap_err().to_string().contains(cause), "{fields:?}");
+        }
+    }
+}
+
+#[test]
+fn a_header_name_is_checked_across_the_buffers_of_a_decompressor() {
+    let sized = |bytes: &[u8]| {
+        let mut sized = Vec::new();
+        chronik_types::varint::put_varint(&mut sized, bytes.len() as i64);
+        [&sized, bytes].concat()
+    };
+    // The shifts move the end of a buffer through each byte of a character.
+    for (shift, end) in (0..4).flat_map(|shift| [(shift, &b"."[..]), (shift, b"\xFF")]) {
+        let text = "a".repeat(shift) + &"\u{1F600}".repeat(20_000);
+        let name = sized(&[text.as_bytes(), end].concat());
+        let record = sized(&[&[0, 0, 0, 1, 1, 2][..], &name, &[1]].concat());
+        for (attributes, body) in compressed(&record) {
+            let batch = batch(attributes, 1, &body);
+            let header = BatchHeader::parse(&batch).unwrap();
+            let new = walk_new(&header, &batch, Limit::USUAL, |_| ControlFlow::Continue(()));
+            assert_eq!(new.is_ok(), end == b".", "{shift}, {attributes}: {new:?}");
         }
     }
 }

@@ -150,6 +150,8 @@ def record_forms() -> None:
 
     one("padded numbers", record(0, "v", key=padded(2, 5) + b"k", time=padded(0, 10)))
     one("a header without a name or value", record(0, "v", headers=b"\2\0\1"))
+    one("a header's name that is not ASCII", record(0, "v", headers=b"\2\4\xc3\xa4\1"))
+    one("a header's name that is not UTF-8", record(0, "v", headers=b"\2\2\xff\1"), "confluent-kafka")
     one("a key of length -2", record(0, "v", key=varint(-2)), "librdkafka")
     one("a length of 35 bits", record(0, "v", key=padded(2**34 + 1, 5)), "franz-go")
     one("a time of 66 bits", record(0, "v", time=padded(2**65, 10)), "franz-go")
