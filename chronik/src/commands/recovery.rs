@@ -398,6 +398,12 @@ fn offsets_notes(rows: &[PlannedRecovery]) -> String {
     if of_groups().any(|row| row.waits_for_offsets) {
         notes += "the groups that wait for offsets from the bucket go on without them\n";
     }
+    if let Some(error) = of_groups().find_map(|row| row.backup_error.as_ref()) {
+        notes += &format!(
+            "offsets that only the bucket has are given up, because its backups cannot be read: {}\n",
+            cell(error)
+        );
+    }
     let saved = || of_groups().flat_map(|row| &row.saved_offsets);
     let Some(first) = saved().next() else {
         if emptied().next().is_some() {

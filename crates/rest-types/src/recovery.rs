@@ -46,6 +46,9 @@ pub struct PlannedRecovery {
     /// For a partition of `__consumer_offsets`: what the newest backup has for its groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_offsets: Option<SavedOffsets>,
+    /// For a partition of `__consumer_offsets`: why the backups cannot be read. It is recovered without their offsets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_error: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -1,6 +1,6 @@
 //! The part of a recovery's plan that concerns the offsets of groups.
 //!
-//! Invariant: a bucket that cannot be read is an obstacle, and is never taken for one without a backup.
+//! Invariant: a bucket that cannot be read is reported, and is never taken for one without a backup.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -57,14 +57,15 @@ pub async fn add_restores(
                 });
                 recovery.restores_offsets = can_restore;
             }
-            // A survivor has offsets of its own, so its recovery does not depend on the bucket.
             Err(error) if can_restore && recovery.source == RecoverySource::Empty => {
                 let why = format!(
                     "the bucket may have the groups' offsets, which --skip-offsets gives up: {error}"
                 );
                 shown.obstacle = Some(why);
             }
-            Ok(None) | Err(_) => {}
+            // A survivor has offsets of its own, so its recovery does not wait for the bucket.
+            Err(error) => shown.backup_error = Some(error.to_string()),
+            Ok(None) => {}
         }
     }
 }

@@ -195,6 +195,7 @@ async fn plan_all(
             obstacle,
             waits_for_offsets,
             saved_offsets: None,
+            backup_error: None,
         };
         partitions.push((shown, plan.recovery));
     }

@@ -165,6 +165,11 @@ fn the_bucket_supplies_the_offsets_that_a_survivor_lacks() {
     replace_disks(&mut tiered, &["broker-1", "broker-2"]);
     tiered.cluster.start_service("broker-3");
     wait_for_plan(&tiered, "replica");
+    tiered.relay.set(|_| error(403, "AccessDenied", ""));
+    let plan = tiered.operator().run("partition recover --all --dry-run");
+    let says_why = plan.stdout.contains("its backups cannot be read");
+    assert!(plan.success && says_why, "{plan:?}");
+    tiered.relay.heal();
     tiered.operator().chronik("partition recover --all --yes");
     assert_offsets(&tiered, &[("early", 10), ("late", 55)]);
     tiered.stop();
