@@ -24,6 +24,7 @@ const WAIT: Duration = Duration::from_secs(8);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// In place of a time in `offsets_at`.
 pub const LOG_START: i64 = -2;
+pub const LOCAL_START: i64 = -4;
 pub const HIGH_WATERMARK: i64 = -1;
 
 pub type Offsets = HashMap<RaftGroupId, i64>;

@@ -69,26 +69,15 @@ async fn alter(
         let Some(topic) = image.topic_by_name(&changes.name) else {
             return Ok(Err(TopicRefusal::Unknown.into()));
         };
-        let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(
-            |configs| {
-                crate::mirror_configs::check_change(&image, topic, &configs)?;
-                super::tier_configs::check_configs(
-                    controller.config(),
-                    &image,
-                    &topic.name,
-                    &topic.configs,
-                    &configs,
-                )
-                .map(|()| configs)
-            },
-        );
-        let checked = checked.and_then(|next| super::internal_topics::checked_configs(topic, next));
-        let checked = checked.and_then(|next| {
-            LeaderRacks::check_level(&image, &next)
-                .map(|()| next)
-                .map_err(invalid)
-        });
-        let configs = match checked {
+        let checked = async {
+            let next = altered(&image.resource_configs, &topic.configs, &changes.changes)?;
+            crate::mirror_configs::check_change(&image, topic, &next)?;
+            super::tier_configs::check_change(controller, &image, topic, &next).await?;
+            let next = super::internal_topics::checked_configs(topic, next)?;
+            LeaderRacks::check_level(&image, &next).map_err(invalid)?;
+            Ok::<_, Refused>(next)
+        };
+        let configs = match checked.await {
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),
         };

@@ -1,16 +1,21 @@
 //! Checks the configs of the S3 tier against what the cluster has.
 
 use chronik_proto::v1::AdminError;
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::tier::{self, TierConfig};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
+use crate::broker_calls::{LOCAL_START, LOG_START, offsets_at};
 use crate::config::Config;
+use crate::controller::Controller;
 use crate::refused::Refused;
 
 pub const NO_BUCKET: &str =
     "the cluster has no bucket: set bucket.url for all controllers and brokers";
+
+/// A refusal names the offsets of at most this many partitions.
+const NAMED_PARTITIONS_MAX: usize = 10;
 
 /// Checks a topic's new configs against the cluster. `before` is empty for a new topic.
 pub fn check_configs(
@@ -33,4 +38,53 @@ pub fn check_configs(
         }
         _ => tier::check_change(&before, &after).or_else(|why| refuse(&why.to_string())),
     }
+}
+
+/// Like `check_configs`, for a topic that exists. A refusal to turn the tier off names the offsets that it could delete.
+pub async fn check_change(
+    controller: &Controller,
+    image: &ClusterImage,
+    topic: &Topic,
+    next: &Configs,
+) -> Result<(), Refused> {
+    let config = controller.config();
+    let Err(mut refused) = check_configs(config, image, &topic.name, &topic.configs, next) else {
+        return Ok(());
+    };
+    if TierConfig::new(&topic.configs).is_enabled {
+        refused.message += &format!("; {}", cold_offsets(controller, image, topic).await);
+    }
+    Err(refused)
+}
+
+/// Describes the records that the leaders' disks do not have. Turning the tier off deletes no others.
+async fn cold_offsets(controller: &Controller, image: &ClusterImage, topic: &Topic) -> String {
+    let partitions = Vec::from_iter(&topic.partitions);
+    let (starts, local_starts) = tokio::join!(
+        offsets_at(controller, image, &partitions, LOG_START),
+        offsets_at(controller, image, &partitions, LOCAL_START),
+    );
+    let mut ranges = Vec::from_iter(partitions.iter().filter_map(|one| {
+        let (group, index) = (&one.raft_group_id, one.partition);
+        match starts.get(group).zip(local_starts.get(group)) {
+            Some((first, end)) if end <= first => None,
+            Some((first, end)) => Some(format!(
+                "offsets {first} to {} of partition {index}",
+                end - 1
+            )),
+            None => Some(format!(
+                "unknown offsets of partition {index}, whose leader does not respond"
+            )),
+        }
+    }));
+    if ranges.is_empty() {
+        return "the leaders' disks have all records now".to_owned();
+    }
+    if ranges.len() > NAMED_PARTITIONS_MAX {
+        let more = ranges.split_off(NAMED_PARTITIONS_MAX).len();
+        ranges.push(format!(
+            "offsets of {more} more partitions (see `chronik tier status`)"
+        ));
+    }
+    format!("the leaders' disks lack {}", ranges.join(", "))
 }

@@ -88,6 +88,7 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
     tiered.fill("kept", 400, 500);
     let off = "topic alter-config kept --set remote.storage.enable=false";
     operator.assert_fails(off, "remote.log.delete.on.disable=true");
+    operator.assert_fails(off, "disks lack offsets 400 to 499 of partition 0");
     operator.chronik(&format!("{off} --set remote.log.delete.on.disable=true"));
     write(&tiered.cluster, "kept", 500, 100);
     begins_at(500, 600);

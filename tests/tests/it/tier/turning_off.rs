@@ -36,6 +36,12 @@ fn records_stay_that_a_new_replica_has_never_copied() {
         assert_eq!(read(&tiered.cluster, "kept"), Vec::from_iter(0..4_000));
     };
 
+    tiered.cluster.rest().create_topic("plain", 1, 1, json!({}));
+    let done = tiered
+        .operator()
+        .run(&format!("topic alter-config plain {OFF}"));
+    assert!(done.success && !done.stderr.contains("warning"), "{done:?}");
+
     // The records are past the local retention, but the other replicas have them. One of those is down.
     let other = BROKERS.into_iter().find(|broker| *broker != preferred);
     let other = other.expect("three brokers");
