@@ -3,6 +3,7 @@
 //! Invariant: all partitions are planned before one is written, and a repair that gives up records has to be forced.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_proto::v1::repair_bucket_request::Action;
 use chronik_proto::v1::{self, AdminError};
@@ -13,12 +14,19 @@ use chronik_tier::{Bucket, inventory};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up, is_compacted};
+use tokio::time::{Instant, sleep};
 
 use super::backup::{self, Backup};
 use super::contents::name_of;
 use super::{bucket_of, invalid, purge, source, status, strays};
 use crate::controller::Controller;
 use crate::refused::Refused;
+
+/// How long a take-back waits for leaders to compare their manifests. After a failure, they try again within this time.
+const COMPARISON_WAIT: Duration = Duration::from_secs(30);
+const COMPARISON_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+type Leaders = Vec<(Place, Result<v1::TierPartition, Refused>)>;
 
 /// The manifests to write, and what the operator is shown.
 #[derive(Default)]
@@ -109,8 +117,16 @@ impl Plan {
         topic: Arc<Topic>,
     ) -> Result<(), Refused> {
         let image = controller.image();
-        for (place, leader) in leaders(controller, &topic).await {
-            let present = Present::read(bucket, place).await?;
+        let mut found = Vec::new();
+        for partition in &topic.partitions {
+            let place = Place {
+                topic_id: topic.topic_id,
+                partition: partition.partition,
+            };
+            found.push(Present::read(bucket, place).await?);
+        }
+        let leaders = leaders_after_comparison(controller, &topic, &found).await?;
+        for (present, (place, leader)) in found.into_iter().zip(leaders) {
             let Some(theirs) = present.manifest.clone() else {
                 continue;
             };
@@ -378,11 +394,56 @@ fn lost_offsets(manifest: &Manifest, leader: &v1::TierPartition) -> Vec<String> 
     .collect()
 }
 
-/// Each partition, with the state of its leader.
-async fn leaders(
+/// Like `leaders`, once each of them has accepted its manifest in `found`, or has reported a conflict with it.
+async fn leaders_after_comparison(
     controller: &Controller,
     topic: &Arc<Topic>,
-) -> Vec<(Place, Result<v1::TierPartition, Refused>)> {
+    found: &[Present],
+) -> Result<Leaders, Refused> {
+    let (owner, deadline) = (
+        Owner::of(&controller.image()),
+        Instant::now() + COMPARISON_WAIT,
+    );
+    loop {
+        let leaders = leaders(controller, topic).await;
+        let pending = found
+            .iter()
+            .zip(&leaders)
+            .find_map(|(present, (place, leader))| {
+                let (manifest, leader) = (present.manifest.as_ref()?, leader.as_ref().ok()?);
+                (manifest.belongs_to(&owner) && awaits_comparison(manifest, leader))
+                    .then_some((place.partition, &leader.failure))
+            });
+        let Some((partition, failure)) = pending else {
+            return Ok(leaders);
+        };
+        if Instant::now() > deadline {
+            let cause = if failure.is_empty() {
+                "try again"
+            } else {
+                failure
+            };
+            let why = format!(
+                "the leader of {}-{partition} has not compared its log with the bucket yet: {cause}",
+                topic.name
+            );
+            return Err(Refused::new(AdminError::LeaderNotAvailable, why));
+        }
+        sleep(COMPARISON_CHECK_INTERVAL).await;
+    }
+}
+
+/// Whether the manifest has records that the leader neither lists as uploaded nor has found to be in conflict.
+fn awaits_comparison(manifest: &Manifest, leader: &v1::TierPartition) -> bool {
+    let is_compared = |conflict: v1::ManifestConflict| conflict.sequence >= manifest.sequence;
+    manifest.has_records()
+        && leader.bucket_end_offset < manifest.end_offset
+        && !leader.is_mounting
+        && !leader.conflict.is_some_and(is_compared)
+}
+
+/// Each partition, with the state of its leader.
+async fn leaders(controller: &Controller, topic: &Arc<Topic>) -> Leaders {
     let mut known = status::of(controller, std::slice::from_ref(topic)).await;
     let all = topic.partitions.iter().map(|one| {
         let why = format!(
@@ -459,6 +520,28 @@ fn unknown(topic: &str) -> Refused {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_take_back_waits_until_the_leader_has_judged_the_later_records() {
+        let manifest = Manifest {
+            sequence: 7,
+            end_offset: 20,
+            ..Manifest::default()
+        };
+        let awaits = |bucket_end_offset, compared: Option<u64>| {
+            let leader = v1::TierPartition {
+                bucket_end_offset,
+                conflict: compared.map(|sequence| v1::ManifestConflict {
+                    sequence,
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            awaits_comparison(&manifest, &leader)
+        };
+        assert!(awaits(10, None) && awaits(10, Some(6)));
+        assert!(!awaits(10, Some(7)) && !awaits(20, None) && !awaits(30, None));
+    }
 
     #[test]
     fn a_take_back_gives_up_no_later_segment_without_naming_the_loss() {

@@ -62,7 +62,7 @@ pub async fn check(
         Some(last) if last.compared == compared => last.comparison,
         _ => compare_unlisted(tier, replica, found, compared).await?,
     };
-    let comparison = match (comparison, first_later_offset(pass, found)) {
+    let comparison = match (comparison, first_later_offset(pass, found)?) {
         (Comparison::LogIsShorter, Some(first)) => Comparison::DiffersAt(first),
         _ => comparison,
     };
@@ -122,16 +122,18 @@ async fn compare_unlisted(
 
 /// The first record from a later epoch than the manifest's last write. A longer manifest has had another record there,
 /// even if compaction or retention has left nothing to compare. A mirror copies the same records again.
-fn first_later_offset(pass: &Pass, found: &Manifest) -> Option<Offset> {
+fn first_later_offset(pass: &Pass, found: &Manifest) -> Result<Option<Offset>, AppendError> {
     let replica = &pass.replica;
     // A manifest that a controller has written has no epoch.
     if found.leader_epoch == 0 || replica.log_config().mirror.is_some() {
-        return None;
+        return Ok(None);
     }
     let written_in = LeaderEpoch(found.leader_epoch);
     let end = replica.epoch_end_offset(pass.leadership.leader_epoch, written_in);
-    let first = end.ok()??.end_offset;
-    (first < replica.high_watermark()).then_some(first)
+    // The lookup fails only if this replica is no longer the leader of the pass's epoch.
+    let end = end.map_err(|_| AppendError::NotLeader { leader: None })?;
+    let first = end.map(|end| end.end_offset);
+    Ok(first.filter(|first| *first < replica.high_watermark()))
 }
 
 /// What the operator has to know. None: there is no conflict.

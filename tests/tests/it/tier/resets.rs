@@ -97,20 +97,21 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     write(&tiered.cluster, "overtaken", 1_000, 20);
     tiered.relay.heal();
 
+    // The leaders have not tried the bucket again yet, so this has to wait for them.
+    let operator = tiered.operator();
+    operator.assert_fails(
+        "tier take-back --yes",
+        "the last copy of offsets 100 to 299",
+    );
     let state = tiered.wait_for_failure("forked", "other records than the log from offset 100 on");
     assert_eq!(state["local_start_offset"], 100);
     let expected = Vec::from_iter((0..100).chain(1_000..1_250));
     assert_eq!(read(&tiered.cluster, "forked"), expected);
     assert_eq!(tiered.segments("forked"), old_history);
-    let operator = tiered.operator();
     operator.assert_fails("partition recover forked --yes", "names no partition");
     tiered.wait_for_failure("overtaken", "other records than the log from offset 100 on");
     operator.assert_fails("partition recover overtaken --yes", "names no partition");
 
-    operator.assert_fails(
-        "tier take-back --yes",
-        "the last copy of offsets 100 to 299",
-    );
     operator.chronik("tier take-back --yes --force");
     tiered.wait_until_only_in_bucket("forked", 350);
     assert_eq!(read(&tiered.cluster, "forked"), expected);

@@ -159,3 +159,37 @@ fn orphans_fill_several_pages(tiered: &Tiered) {
         holds(paged.load(Ordering::Relaxed), "none")
     });
 }
+
+#[test]
+fn a_heartbeat_that_comes_late_is_not_reported_as_a_wrong_bucket() {
+    let tiered = Tiered::start("tier-late-heartbeat", &[AT_ONCE]);
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counted = reads.clone();
+    tiered.relay.set(move |request| {
+        match request.is("GET", "heartbeat") && counted.fetch_add(1, Ordering::Relaxed) < 3 {
+            true => error(404, "NoSuchKey", ""),
+            false => request.forward(),
+        }
+    });
+    tiered.create(TOPIC, json!({}));
+    tiered.fill(TOPIC, 0, STEP);
+    assert!(reads.load(Ordering::Relaxed) > 3);
+    let log = tiered.cluster.log(&tiered.leader(TOPIC));
+    assert!(!log.contains("lacks this cluster's heartbeat"), "{log}");
+    tiered.stop();
+}
+
+#[test]
+fn a_take_back_fails_while_a_leader_is_unreachable() {
+    let mut tiered = Tiered::start("tier-take-back-offline", &[AT_ONCE]);
+    tiered.create(TOPIC, json!({}));
+    tiered.fill(TOPIC, 0, STEP);
+    for broker in ["broker-1", "broker-2", "broker-3"] {
+        tiered.cluster.kill_9(broker);
+    }
+    let cause = format!("the leader of {TOPIC}-0 does not answer");
+    tiered
+        .operator()
+        .assert_fails("tier take-back --yes", &cause);
+    tiered.stop();
+}
