@@ -1,10 +1,11 @@
 //! Checks the signed JSON web tokens of an identity provider, for SASL and for the REST ports.
 //!
 //! Invariant: signature, issuer, audience and expiry are always checked, and no outcome is remembered. No error quotes
-//! a part of the token.
+//! a part of an access token.
 
 mod claims;
 mod config;
+mod id_token;
 mod keys;
 mod signature;
 
@@ -23,6 +24,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 pub use config::OauthConfig;
+pub use id_token::{ExpectedIdToken, IdToken, IdTokenError};
 use keys::{Key, Keys};
 pub use keys::{KeyPrint, KeyStatus, http_client};
 

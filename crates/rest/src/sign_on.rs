@@ -3,22 +3,25 @@
 //! Invariant: each request has the token checked, so the session ends with the token's expiry and with the key that
 //! signed it. No key of the cluster can make a session, and an ID token alone is none.
 
+mod discovery;
 mod flow;
+mod http;
+#[cfg(test)]
+mod test_provider;
 
+use std::error::Error;
 use std::time::SystemTime;
 
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
-use chronik_oauth::{OauthConfig, Provider, SESSION_NONCE, TokenError};
+use chronik_oauth::{ExpectedIdToken, IdToken, OauthConfig, Provider, SESSION_NONCE, TokenError};
 use chronik_security::credential::ScramMechanism;
 use chronik_security::logout::Session;
 use chronik_security::principal::Principal;
 use chronik_security::secret::Secret;
 use chronik_security::session::is_current;
 use chronik_service::http_guard::basic_login;
-use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet};
-use openidconnect::{ClientId, IssuerUrl, Nonce};
-use serde_json::Value;
+use oauth2::url::Url;
 
 use crate::session;
 pub use flow::{Flow, SsoConfig};
@@ -29,8 +32,10 @@ const SEPARATOR: char = '~';
 /// Checks sessions. One for each REST port.
 pub struct SignOn {
     provider: Provider,
-    issuer: IssuerUrl,
-    client_id: ClientId,
+    /// As the settings have it: the provider must name itself in the same letters.
+    issuer: String,
+    issuer_url: Url,
+    client_id: String,
 }
 
 impl SignOn {
@@ -44,12 +49,13 @@ impl SignOn {
             return Ok(None);
         };
         let provider = provider.ok_or("sso.client-id needs the table [oauth]")?;
-        let issuer = IssuerUrl::new(oauth.issuer.clone())
+        let issuer_url = Url::parse(&oauth.issuer)
             .map_err(|why| format!("sso.client-id needs a URL as oauth.issuer: {why}"))?;
         Ok(Some(Self {
             provider: provider.clone(),
-            issuer,
-            client_id: ClientId::new(client_id.to_owned()),
+            issuer: oauth.issuer.clone(),
+            issuer_url,
+            client_id: client_id.to_owned(),
         }))
     }
 
@@ -58,41 +64,28 @@ impl SignOn {
         let (secret, id_token) = token.expose().split_once(SEPARATOR).unwrap_or_default();
         self.provider.signing_key(id_token).await?;
         let nonce = nonce_of(secret);
-        let (claims, began) = self
+        let (id_token, began) = self
             .check_claims(id_token, &nonce)
             .map_err(|why| TokenError::Invalid(format!("the ID token is refused: {why}")))?;
-        let principal = self.provider.identity(&claims)?;
+        let principal = self.provider.identity(id_token.claims())?;
         let session = Session::new(&principal, nonce, began);
         Ok((principal, session))
     }
 
-    /// Returns all claims, and the time of issue.
-    fn check_claims(&self, text: &str, nonce: &str) -> Result<(Value, u64), String> {
-        const MALFORMED: &str = "it lacks a claim of OpenID Connect, or one has the wrong type";
-        let token: CoreIdToken = text.parse().map_err(|_| MALFORMED)?;
-        let no_keys = CoreJsonWebKeySet::new(Vec::new());
-        let (client_id, issuer) = (self.client_id.clone(), self.issuer.clone());
-        // The signature is checked already: all tokens get their keys from the same place.
-        let verifier = CoreIdTokenVerifier::new_public_client(client_id, issuer, no_keys)
-            .insecure_disable_signature_check()
-            .set_other_audience_verifier_fn(|_| true);
-        let claims = token
-            .claims(&verifier, &Nonce::new(nonce.to_owned()))
-            .map_err(|why| why.to_string())?;
-        let is_own = match claims.authorized_party() {
-            Some(party) => *party == self.client_id,
-            None => claims.audiences().len() == 1,
+    /// Returns the token, and its time of issue. The caller has checked the signature.
+    fn check_claims(&self, text: &str, nonce: &str) -> Result<(IdToken, u64), Box<dyn Error>> {
+        let expected = ExpectedIdToken {
+            issuer: &self.issuer,
+            client_id: &self.client_id,
+            nonce,
         };
-        if !is_own {
-            return Err("it was issued to another client".to_owned());
+        let (token, now) = (IdToken::parse(text)?, SystemTime::now());
+        token.verify(expected, now)?;
+        let began = token.issued_at()?;
+        if !is_current(began, now) {
+            return Err("it was issued too long ago, or in the future".into());
         }
-        let began = u64::try_from(claims.issue_time().timestamp()).map_err(|_| MALFORMED)?;
-        if !is_current(began, SystemTime::now()) {
-            return Err("it was issued too long ago, or in the future".to_owned());
-        }
-        let payload = BASE64.decode(text.split('.').nth(1).unwrap_or_default());
-        let all = serde_json::from_slice(&payload.map_err(|_| MALFORMED)?);
-        Ok((all.map_err(|_| MALFORMED)?, began))
+        Ok((token, began))
     }
 }
 
@@ -121,7 +114,7 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use chronik_fuzz::tokens::{Signer, publish};
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -3,27 +3,30 @@
 //! Invariant: all that a login must remember is in a cookie, so any controller can finish it. The provider is asked to
 //! return only to an address from the settings.
 
-use std::error::Error;
-use std::io;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::time::Duration;
 
-use chronik_oauth::{OauthConfig, Provider, http_client};
+use chronik_oauth::{IdToken, OauthConfig, Provider, http_client};
 use chronik_rest_types::SignOnCode;
 use chronik_security::secret::Secret;
 use chronik_service::settings;
-use openidconnect::core::{CoreAuthenticationFlow, CoreClient, CoreProviderMetadata};
-use openidconnect::url::Url;
-use openidconnect::{
-    AsyncHttpClient, AuthorizationCode, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
-    EndpointSet, HttpRequest, HttpResponse, Nonce, PkceCodeChallenge, PkceCodeVerifier,
-    RedirectUrl, RequestTokenError, Scope, TokenResponse as _,
+use oauth2::basic::{
+    BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
+    BasicTokenType,
 };
+use oauth2::url::Url;
+use oauth2::{
+    AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
+    EndpointSet, ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl,
+    RequestTokenError, Scope, StandardRevocableToken, StandardTokenResponse,
+};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::discovery::{ProviderMetadata, discover};
+use super::http::{Http, causes};
 use super::{SEPARATOR, SignOn, derive, nonce_of};
 use crate::error::ApiError;
 use crate::session::TOKEN_BYTES_MAX;
@@ -32,7 +35,7 @@ use crate::session::TOKEN_BYTES_MAX;
 const DISCOVERY_PAUSE: Duration = Duration::from_secs(5);
 /// Several times the logins that one address can have in a check, so that it cannot take all turns.
 const EXCHANGES_MAX: usize = 128;
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const INVALID_RESPONSE: &str = "its token endpoint gives no valid answer";
 
 settings! {
     /// Single sign-on for the console, through the identity provider of `[oauth]`.
@@ -55,23 +58,30 @@ pub struct Flow {
     config: SsoConfig,
     http: Http,
     /// When the last discovery ended, and its outcome.
-    discovered: Mutex<Option<(Instant, Option<CoreProviderMetadata>)>>,
+    discovered: Mutex<Option<(Instant, Option<ProviderMetadata>)>>,
     exchanges: Semaphore,
 }
 
-type Client = CoreClient<
+type Client = oauth2::Client<
+    BasicErrorResponse,
+    StandardTokenResponse<IdTokenField, BasicTokenType>,
+    BasicTokenIntrospectionResponse,
+    StandardRevocableToken,
+    BasicRevocationErrorResponse,
     EndpointSet,
     EndpointNotSet,
     EndpointNotSet,
     EndpointNotSet,
     EndpointMaybeSet,
-    EndpointMaybeSet,
 >;
 
-/// The library's HTTP client. It follows no redirects, and its times and sizes are bounded.
-struct Http {
-    ca_file: Option<PathBuf>,
+/// What OpenID Connect adds to the response of the token endpoint.
+#[derive(Debug, Serialize, Deserialize)]
+struct IdTokenField {
+    id_token: Option<String>,
 }
+
+impl ExtraTokenFields for IdTokenField {}
 
 impl SsoConfig {
     pub fn validate(&self, oauth: &OauthConfig) -> Result<(), String> {
@@ -143,16 +153,14 @@ impl Flow {
         let [state, verifier] =
             ["state", "verifier"].map(|purpose| derive(secret.expose(), purpose));
         let verifier = PkceCodeVerifier::new(verifier);
-        let (url, _, _) = client
-            .authorize_url(
-                CoreAuthenticationFlow::AuthorizationCode,
-                move || CsrfToken::new(state),
-                move || Nonce::new(nonce),
-            )
+        let (url, _) = client
+            .authorize_url(move || CsrfToken::new(state))
+            .add_extra_param("nonce", nonce)
+            .add_scope(Scope::new("openid".to_owned()))
             .add_scopes(self.config.scopes.iter().cloned().map(Scope::new))
             .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier))
             .url();
-        if !["https", self.sessions.issuer.url().scheme()].contains(&url.scheme()) {
+        if !["https", self.sessions.issuer_url.scheme()].contains(&url.scheme()) {
             return Err(failed("its authorization endpoint is not https"));
         }
         Ok((url.into(), secret))
@@ -188,13 +196,13 @@ impl Flow {
             }
             // The parser's message could quote a token.
             Err(RequestTokenError::Parse(..)) => {
-                return Err(failed("its token endpoint gives no valid answer"));
+                return Err(failed(INVALID_RESPONSE));
             }
             Err(error) => return Err(failed(&causes(&error))),
         };
-        let id_token = tokens
-            .id_token()
-            .ok_or_else(|| failed("it sends no ID token"))?;
+        let id_token = tokens.extra_fields().id_token.as_deref();
+        let id_token = id_token.ok_or_else(|| failed("it sends no ID token"))?;
+        IdToken::parse(id_token).map_err(|_| failed(INVALID_RESPONSE))?;
         let token = format!("{}{SEPARATOR}{id_token}", secret.expose());
         if token.len() > TOKEN_BYTES_MAX {
             return Err(ApiError::unauthenticated(format!(
@@ -215,69 +223,28 @@ impl Flow {
             ApiError::invalid_request(format!("'{console_url}' is not in sso.console-urls"))
         })?;
         let metadata = self.discover().await.ok_or_else(unavailable)?;
-        let secret = secret.map(|secret| ClientSecret::new(secret.expose().to_owned()));
-        let client_id = self.sessions.client_id.clone();
-        Ok(
-            CoreClient::from_provider_metadata(metadata, client_id, secret)
-                .set_redirect_uri(redirect),
-        )
+        let client = oauth2::Client::new(ClientId::new(self.sessions.client_id.clone()))
+            .set_auth_uri(metadata.authorization_endpoint)
+            .set_token_uri_option(metadata.token_endpoint)
+            .set_redirect_uri(redirect);
+        Ok(match secret {
+            Some(secret) => client.set_client_secret(ClientSecret::new(secret.expose().to_owned())),
+            None => client,
+        })
     }
 
-    /// The library refuses a document that names another issuer.
-    async fn discover(&self) -> Option<CoreProviderMetadata> {
+    async fn discover(&self) -> Option<ProviderMetadata> {
         let mut last = self.discovered.lock().await;
         if let Some((ended, outcome)) = &*last
             && ended.elapsed() < DISCOVERY_PAUSE
         {
             return outcome.clone();
         }
-        let issuer = self.sessions.issuer.clone();
-        let outcome = CoreProviderMetadata::discover_async(issuer, &self.http).await;
+        let outcome = discover(&self.sessions.issuer, &self.http).await;
         let outcome = outcome.inspect_err(|error| report(&causes(error))).ok();
         *last = Some((Instant::now(), outcome.clone()));
         outcome
     }
-}
-
-impl<'c> AsyncHttpClient<'c> for Http {
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<HttpResponse>> + Send + 'c>>;
-
-    fn call(&'c self, request: HttpRequest) -> Self::Future {
-        Box::pin(send(request, self.ca_file.clone()))
-    }
-}
-
-async fn send(request: HttpRequest, ca_file: Option<PathBuf>) -> io::Result<HttpResponse> {
-    let (head, body) = request.into_parts();
-    let target = head.uri.to_string();
-    // It reads the CAs from the disk.
-    let made =
-        tokio::task::spawn_blocking(move || http_client(&target, ca_file.as_deref())).await?;
-    let (client, url) = made.map_err(|error| io::Error::other(format!("{error:#}")))?;
-    let request = client.request(head.method, url).headers(head.headers);
-    let sent = request.body(body).send().await;
-    let mut answer = sent.map_err(|error| io::Error::other(causes(&error)))?;
-    // The library would take an error in the body for a refusal of the code.
-    if answer.status().is_server_error() {
-        return Err(io::Error::other(format!("it answers {}", answer.status())));
-    }
-    let mut response = HttpResponse::new(Vec::new());
-    *response.status_mut() = answer.status();
-    response.headers_mut().clone_from(answer.headers());
-    while let Some(chunk) = answer.chunk().await.map_err(io::Error::other)? {
-        if response.body().len() + chunk.len() > ANSWER_BYTES_MAX {
-            let why = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
-            return Err(io::Error::other(why));
-        }
-        response.body_mut().extend_from_slice(&chunk);
-    }
-    Ok(response)
-}
-
-fn causes(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |&error| error.source());
-    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
 }
 
 fn report(error: &str) {
@@ -298,11 +265,13 @@ fn unavailable() -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use axum::Router;
-    use axum::response::Redirect;
-    use axum::routing::get;
+    use chronik_fuzz::tokens::{Signer, publish};
+    use serde_json::json;
 
     use super::*;
+    use crate::sign_on::test_provider::TestProvider;
+
+    const CONSOLE: &str = "https://console.invalid/";
 
     #[test]
     fn console_urls_are_written_as_browsers_report_them() {
@@ -326,27 +295,71 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn no_redirect_is_followed_and_no_large_answer_is_read() {
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = socket.local_addr().unwrap();
-        let routes = Router::new()
-            .route("/moved", get(|| async { Redirect::temporary("/large") }))
-            .route(
-                "/down",
-                get(|| async { axum::http::StatusCode::BAD_GATEWAY }),
-            )
-            .route("/large", get(|| async { "x".repeat(ANSWER_BYTES_MAX + 1) }));
-        let server = tokio::spawn(async move { axum::serve(socket, routes).await });
-        let ask = |path: &str| {
-            let request = axum::http::Request::get(format!("http://{address}{path}"));
-            send(request.body(Vec::new()).unwrap(), None)
+    /// A flow against `provider`, and the folder with its keys.
+    fn flow(provider: &TestProvider) -> (Flow, tempfile::TempDir) {
+        let folder = tempfile::tempdir().unwrap();
+        let keys = folder.path().join("keys.json");
+        publish(&keys, &[&Signer::new("one", 1)]);
+        let oauth = OauthConfig {
+            jwks_file: Some(keys),
+            issuer: provider.issuer.clone(),
+            audience: "chronik".to_owned(),
+            ..OauthConfig::default()
         };
-        assert_eq!(ask("/moved").await.unwrap().status(), 307);
-        let refused = ask("/large").await.map(drop).unwrap_err();
-        assert!(refused.to_string().contains("more than"), "{refused}");
-        let outage = ask("/down").await.map(drop).unwrap_err();
-        assert_eq!(outage.to_string(), "it answers 502 Bad Gateway");
-        server.abort();
+        let config = SsoConfig {
+            client_id: Some("console".to_owned()),
+            console_urls: vec![CONSOLE.to_owned()],
+            ..SsoConfig::default()
+        };
+        let flow = Flow::open(&config, Provider::open(&oauth).unwrap().as_ref(), &oauth);
+        (flow.unwrap().unwrap(), folder)
+    }
+
+    #[tokio::test]
+    async fn a_login_asks_for_a_code_with_state_nonce_and_pkce() {
+        let provider = TestProvider::start().await;
+        let (flow, _folder) = flow(&provider);
+        let (url, secret) = flow.start(CONSOLE).await.ok().unwrap();
+        assert!(url.starts_with(&provider.url("/login?")), "{url}");
+        let verifier = PkceCodeVerifier::new(derive(secret.expose(), "verifier"));
+        let challenge = PkceCodeChallenge::from_code_verifier_sha256(&verifier);
+        let expected = [
+            ("response_type", "code"),
+            ("client_id", "console"),
+            ("state", &derive(secret.expose(), "state")),
+            ("code_challenge", challenge.as_str()),
+            ("code_challenge_method", "S256"),
+            ("redirect_uri", CONSOLE),
+            ("scope", "openid profile email"),
+            ("nonce", &nonce_of(secret.expose())),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let url = Url::parse(&url).unwrap();
+        assert_eq!(Vec::from_iter(url.query_pairs().into_owned()), expected);
+    }
+
+    #[tokio::test]
+    async fn the_token_endpoint_must_send_a_well_formed_id_token() {
+        let provider = TestProvider::start().await;
+        let (flow, _folder) = flow(&provider);
+        let right = Signer::new("one", 1).token(json!({"iss": provider.issuer, "iat": 1}));
+        for (id_token, session) in [
+            (json!(right), Some(format!("secret~{right}"))),
+            (json!("a.b.c"), None),
+            (json!(null), None),
+        ] {
+            let tokens = json!({"access_token": "a", "token_type": "Bearer", "id_token": id_token});
+            provider.serve("/token", 200, "application/json", &tokens);
+            let code = SignOnCode {
+                code: "code".to_owned(),
+                state: derive("secret", "state"),
+                console_url: CONSOLE.to_owned(),
+            };
+            let outcome = flow.finish(Some(Secret::new("secret")), code).await;
+            assert_eq!(
+                outcome.ok().as_ref().map(Secret::expose),
+                session.as_deref()
+            );
+        }
     }
 }
