@@ -51,42 +51,20 @@ beside_end_to_end_tests() {
         tests/kubernetes/test_chart.py
 }
 
-# The other build starts when cargo has released its lock.
-end_to_end_tests() {
-    linted 2400 test --no-fail-fast --test it -- --test-threads="$threads" 2>&1 | {
-        sed --unbuffered '/^ *Running /q'
-        beside_end_to_end_tests </dev/null &
-        cat
-        wait
-    }
-}
+# built ARGUMENT...: builds these tests, and lists their programs in a file.
+built() { linted 1800 test --no-run --message-format=json-render-diagnostics "$@" >"$results/built.json"; }
 
-# unit_test_program MANIFEST PROGRAM: runs a test program in its package, as cargo does, and prints its output whole.
-unit_test_program() {
-    local log=$results/unit-${2##*/}.log status=0
-    (cd "${1%/*}" && timeout -k 30 1200 "$2" --test-threads="$threads") >"$log" 2>&1 </dev/null || status=1
-    {
-        flock 9
-        printf '     Running %s of %s\n' "${2##*/}" "${1%/*}"
-        cat "$log"
-        [ "$status" -eq 0 ] || printf '!!! %s failed\n' "${2##*/}"
-    } 9>"$results/output.lock"
+end_to_end_tests() {
+    built --test it || return
+    beside_end_to_end_tests </dev/null &
+    local status=0
+    run_tests "$threads" "$results/built.json" || status=1
+    wait
     return "$status"
 }
 
-# Cargo would run one program after the other, and many of their tests wait for timers or the disk. The largest
-# programs start first.
-unit_tests() {
-    linted 1800 test --no-run --tests --message-format=json-render-diagnostics >"$results/built.json" || return
-    export -f unit_test_program
-    python3 -c '
-import json, os, sys
-built = [one for one in map(json.loads, sys.stdin) if one.get("executable") and one["profile"]["test"]]
-for one in sorted(built, key=lambda one: -os.path.getsize(one["executable"])):
-    print(one["manifest_path"], one["executable"], sep="\n")
-' <"$results/built.json" | results=$results threads=$threads \
-        xargs -rd '\n' -n 2 -P "${CHRONIK_TEST_PROGRAMS:-2}" bash -c 'unit_test_program "$@"' unit-tests
-}
+# Many of these tests wait for timers or the disk.
+unit_tests() { built --tests && run_tests $((2 * threads)) "$results/built.json"; }
 
 threads=${CHRONIK_TEST_THREADS:-3}
 beside_build &
