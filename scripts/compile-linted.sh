@@ -1,6 +1,15 @@
 #!/usr/bin/env bash
-# How the test scripts compile Chronik's own crates, as cargo's RUSTC_WORKSPACE_WRAPPER. Clippy checks them in the same
-# run, and test programs stay unoptimised even if their library is optimised. So the tests share each library with the
-# product.
-[[ " $* " != *" --test "* ]] || set -- "$@" -Copt-level=0
+# How `make run` and the test scripts compile Chronik's own crates, as cargo's RUSTC_WORKSPACE_WRAPPER.
+#
+# Clippy checks each crate once, while it is compiled. A crate of the product is compiled again for its unit tests, so
+# it is checked then, and `make run` does not wait for that. Test programs stay unoptimised even if their library is
+# optimised. So the tests share each library with the product.
+if [[ " $* " == *" --test "* ]]; then
+    exec clippy-driver "$@" -Copt-level=0
+fi
+is_product=
+[[ " $* " != *" --crate-type lib "* && ${CARGO_BIN_NAME:-} != chronik ]] || is_product=yes
+if [ -n "$is_product" ] && ! grep -qsx 'test = false' "${CARGO_MANIFEST_DIR:-}/Cargo.toml"; then
+    exec "$@"
+fi
 exec clippy-driver "$@"

@@ -76,11 +76,26 @@ cargo_tests() {
     [ -z "$details" ] || failures+=("$details")
 }
 
-# linted SECONDS build|test ARGUMENT...: runs cargo with Clippy's lints, for at most so many seconds.
+# linted SECONDS build|test ARGUMENT...: runs cargo with Clippy's lints, for at most so many seconds, and fails on any
+# warning. Cargo repeats the warnings of crates that `make run` has compiled.
 linted() {
-    RUSTC_WORKSPACE_WRAPPER=$root/scripts/compile-linted.sh CLIPPY_ARGS=-Dwarnings \
-        timeout -k 30 "$1" cargo "$2" --locked --workspace "${@:3}"
+    local log status
+    log=$(mktemp)
+    {
+        RUSTC_WORKSPACE_WRAPPER=$root/scripts/compile-linted.sh \
+            timeout -k 30 "$1" cargo "$2" --locked --workspace --color never "${@:3}" 2>&1 >&3 3>&- | tee "$log" >&2
+        status=${PIPESTATUS[0]}
+    } 3>&1
+    if grep -qE '^warning: .* generated [0-9]+ warning' "$log"; then
+        echo "!!! warnings count as errors" >&2
+        status=1
+    fi
+    rm -f "$log"
+    return "$status"
 }
+
+# run_tests JOBS MESSAGES [FILTER...]: runs the test programs in a file of cargo's JSON messages, so many tests at once.
+run_tests() { python3 scripts/run_tests.py --jobs "$1" "${@:3}" <"$2"; }
 
 # Builds the optimised program, unless one was given. All later stages run it. For tests that measure, or that move
 # gigabytes.
