@@ -96,6 +96,8 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
 
     operator.chronik("topic alter-config kept --set remote.storage.enable=true");
     tiered.wait_until_only_in_bucket("kept", 600);
+    let preview = format!("{off} --set remote.log.delete.on.disable=false");
+    operator.assert_fails(&preview, "disks lack offsets 500 to 599 of partition 0");
     begins_at(500, 600);
     operator.chronik("tier check");
 
