@@ -212,6 +212,7 @@ pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
         topic: row.topic.clone(),
         partition: row.partition,
         end_offset: row.end_offset,
+        has_saved_offsets: row.saved_offsets.is_some(),
     };
     let body = NewPartitionRecoveries {
         partitions: rows.iter().map(accepted).collect(),
@@ -395,6 +396,9 @@ fn offsets_notes(rows: &[PlannedRecovery]) -> String {
     };
     let emptied = || of_groups().filter(|row| row.source == "empty" && !row.waits_for_offsets);
     let mut notes = String::new();
+    if rows.iter().any(|row| row.behind_bucket) {
+        notes += "if the disks were reset, groups have the offsets of the snapshots, and newer groups have none\n";
+    }
     if of_groups().any(|row| row.waits_for_offsets) {
         notes += "the groups that wait for offsets from the bucket go on without them\n";
     }

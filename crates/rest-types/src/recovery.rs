@@ -79,6 +79,9 @@ pub struct AcceptedLoss {
     pub partition: i32,
     /// From the plan. The request is refused if the partition would now end earlier.
     pub end_offset: i64,
+    /// The plan had `saved_offsets`. The request is refused if the bucket does not supply them now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_saved_offsets: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -77,6 +77,12 @@ pub async fn recover_partitions(
                 plan.end_offset, asked.end_offset
             )));
         }
+        if asked.has_saved_offsets && plan.saved_offsets.is_none() {
+            let cause = plan.backup_error.as_deref().unwrap_or("they are left out");
+            return Err(conflict(format!(
+                "{name} would not get the offsets of the plan: {cause}"
+            )));
+        }
         if !plan.waits_for_offsets {
             recoveries.push(recovery);
         }

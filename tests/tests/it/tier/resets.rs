@@ -61,7 +61,9 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
     let expected = Vec::from_iter((0..100).chain(1_000..1_250));
     assert_eq!(read(&tiered.cluster, TAKEN_BACK), expected);
 
-    operator.chronik("partition recover --all --yes");
+    let line = "partition recover --all --yes";
+    let shown = operator.run(line).output_of_success(line);
+    assert!(shown.contains("the offsets of the snapshots"), "{shown}");
     tiered.fill(RECOVERED, 300, 550);
     assert_eq!(read(&tiered.cluster, RECOVERED), Vec::from_iter(0..550));
     assert_eq!(read(&tiered.cluster, COMPACTED), Vec::from_iter(0..300));

@@ -169,6 +169,18 @@ fn the_bucket_supplies_the_offsets_that_a_survivor_lacks() {
     let plan = tiered.operator().run("partition recover --all --dry-run");
     let says_why = plan.stdout.contains("its backups cannot be read");
     assert!(plan.success && says_why, "{plan:?}");
+    let planned = json!({"topic": "__consumer_offsets", "partition": 0, "end_offset": 0, "has_saved_offsets": true});
+    let (route, body) = (
+        "POST /v1/recovery/partitions",
+        json!({"partitions": [planned]}),
+    );
+    send(
+        &tiered.cluster,
+        route,
+        body,
+        409,
+        "would not get the offsets",
+    );
     tiered.relay.heal();
     tiered.operator().chronik("partition recover --all --yes");
     assert_offsets(&tiered, &[("early", 10), ("late", 55)]);
