@@ -106,6 +106,12 @@ impl<'a> Job<'a> {
             || self.space.available_now().saturating_sub(bytes) >= self.space.found().reserve_bytes
     }
 
+    /// Whether the log start has passed the segment for good. Retention may do that at any time.
+    pub fn is_deleted(&self, segment: &Segment) -> bool {
+        let state = self.log.lock();
+        !state.is_compaction_outdated && segment.next_offset <= state.durable_log_start
+    }
+
     /// Checks the segment, and passes its batches to `visit` until that breaks.
     pub fn read(&self, segment: &Segment, visit: &mut Visit<'_>) -> Result<(), Halt> {
         let (mut ended, unpaced) = (None, Cell::new(0));

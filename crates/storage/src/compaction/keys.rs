@@ -20,6 +20,7 @@ use chronik_types::varint::{VARLONG_BYTES_MAX, get_uvarint, put_uvarint};
 use super::job::{Halt, Job};
 use super::outcomes::{Outcome, Outcomes};
 use super::sorter::{Item, Sorted, Sorter};
+use crate::error::StorageError;
 use crate::segment::Segment;
 
 /// The values of the first half of a hash.
@@ -162,12 +163,19 @@ impl<'a> Survey<'a, '_> {
         let mut keys = Sorter::new(self.job, self.keys_memory_bytes);
         let (segments, cleaned) = (self.segments, self.cleaned);
         let mut read = |segment: &Segment, is_clean: bool, keys: &mut Sorter<'a, Key>| {
-            self.job.read(segment, &mut |_, header, _, batch| {
+            let result = self.job.read(segment, &mut |_, header, _, batch| {
                 if (header.next_offset() <= cleaned) == is_clean && !header.is_control() {
                     self.batch(header, batch, hashes, keys)?;
                 }
                 Ok(ControlFlow::Continue(()))
-            })
+            });
+            match result {
+                // Its records could only replace older ones, which are deleted too.
+                Err(Halt::Failed(StorageError::Superseded)) if self.job.is_deleted(segment) => {
+                    Ok(())
+                }
+                other => other,
+            }
         };
         for segment in segments
             .iter()

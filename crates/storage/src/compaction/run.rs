@@ -169,7 +169,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Goes on after a segment for which there is no room, since later ones may free some.
+    /// Goes on after a segment for which there is no room, since later ones may free some. It also goes on after a group
+    /// whose first segment retention has deleted meanwhile.
     fn rewrite(&mut self, segments: &[Segment], learned: Learned<'a>) -> Result<(), Halt> {
         let end = learned.end;
         let wanted = &segments[..segments.partition_point(|segment| segment.base_offset < end)];
@@ -184,23 +185,32 @@ impl<'a> Run<'a> {
             records_removed: 0,
             unreadable_batches: 0,
         };
-        let (mut writer, mut has_skipped) = (None, false);
+        let (mut writer, mut skipped) = (None, None);
         for (at, segment) in wanted.iter().enumerate() {
+            if self.job.is_deleted(segment) {
+                (writer, retention.records_removed) = (None, 0);
+                continue;
+            }
             match self.segment(segment, wanted.get(at + 1), writer.take(), &mut retention) {
                 Ok(Some(unfinished)) => writer = Some(unfinished),
                 Ok(None) => {
                     self.report.records_removed += std::mem::take(&mut retention.records_removed)
                 }
-                Err(Halt::NoRoom) => {
-                    has_skipped = true;
+                Err(Halt::Failed(StorageError::Superseded)) if self.job.is_deleted(segment) => {
+                    retention.records_removed = 0;
+                }
+                Err(halt @ (Halt::NoRoom | Halt::Failed(StorageError::Superseded)))
+                    if !self.log.lock().is_compaction_outdated =>
+                {
+                    skipped = Some(halt);
                     (retention.keeps_tombstones, retention.records_removed) = (true, 0);
                 }
                 Err(other) => return Err(other),
             }
         }
         self.report.unreadable_batches = retention.unreadable_batches;
-        if has_skipped {
-            return Err(Halt::NoRoom);
+        if let Some(halt) = skipped {
+            return Err(halt);
         }
         let mark = Replacement {
             old: Vec::new(),

@@ -7,6 +7,35 @@ fn due_at(log: &PartitionLog, now_ms: i64) -> Option<CompactionReason> {
 }
 
 #[test]
+fn retention_that_deletes_segments_meanwhile_does_not_stop_a_compaction() {
+    // The first four reads learn the keys, and the later ones rewrite the segments.
+    for deleting_read in 0..8 {
+        let (_disk, _storage, log) = new_log();
+        for value in ["1", "2", "3", "4"] {
+            write(&log, &[("a", value), ("b", value)]);
+            roll_and_purge(&log);
+        }
+        let mut reads = 0..;
+        let mut pace = |_| {
+            if reads.next() == Some(deleting_read) {
+                set_log_start(&log, Offset(4)).unwrap();
+                eventually("the deletion", || {
+                    log.segments()[0].base_offset == Offset(4)
+                });
+            }
+            ControlFlow::Continue(())
+        };
+        let request = request_at(&log, 100, MAP_BYTES);
+        let report = log.compact(&request, &mut pace).unwrap();
+        assert!(report.is_complete || deleting_read >= 4, "{deleting_read}");
+        if !report.is_complete {
+            assert!(compact_at(&log, 100).is_complete);
+        }
+        assert_eq!(shown(&log), ["6:a=4", "7:b=4"], "{deleting_read}");
+    }
+}
+
+#[test]
 fn the_last_value_of_each_key_stays_at_its_offset_and_segments_are_merged() {
     let (disk, storage, log) = new_log();
     write(&log, &[("a", "1"), ("b", "1"), ("a", "2")]);
