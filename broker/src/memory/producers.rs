@@ -36,12 +36,19 @@ pub struct ProducerPart {
 struct Shares {
     size_bytes: usize,
     /// Only topics that hold something.
-    held: HashMap<TopicId, usize>,
-    /// What all hold, without what one holds beyond the largest share. A topic gets there as a follower, or when its
-    /// tables are saved, and that must not lock the other topics out.
+    held: HashMap<TopicId, Holding>,
+    /// The sum over all topics.
     counted_bytes: usize,
     /// The first refusal of each topic since it last had room.
     refused_since: HashMap<TopicId, Instant>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Holding {
+    bytes: usize,
+    /// The part that this broker would have admitted. A topic grows beyond it as a follower, or when its tables are
+    /// saved, and that must not lock the other topics out.
+    counted_bytes: usize,
 }
 
 impl ProducerMemory {
@@ -64,7 +71,7 @@ impl ProducerMemory {
         Usage {
             pool: "producers",
             size_bytes: shares.size_bytes,
-            used_bytes: shares.held.values().sum(),
+            used_bytes: shares.held.values().map(|held| held.bytes).sum(),
             stalled_for: first.map_or(Duration::ZERO, |first| first.elapsed()),
         }
     }
@@ -89,14 +96,22 @@ impl ProducerPart {
             return;
         }
         let mut shares = self.memory.0.lock();
-        let before = shares.held.remove(&self.topic).unwrap_or(0);
-        let after = before - std::mem::replace(&mut self.bytes, bytes) + bytes;
-        if after > 0 {
-            shares.held.insert(self.topic, after);
+        let before = shares.held.remove(&self.topic).unwrap_or_default();
+        shares.counted_bytes -= before.counted_bytes;
+        let left_bytes = shares.size_bytes - shares.counted_bytes;
+        let share_bytes = left_bytes - left_bytes / (FREE_FACTOR + 1);
+        let bytes = before.bytes - std::mem::replace(&mut self.bytes, bytes) + bytes;
+        let counted_bytes = bytes.min(share_bytes.max(before.counted_bytes));
+        shares.counted_bytes += counted_bytes;
+        if bytes > 0 {
+            shares.held.insert(
+                self.topic,
+                Holding {
+                    bytes,
+                    counted_bytes,
+                },
+            );
         }
-        let share_max = shares.size_bytes - shares.size_bytes / (FREE_FACTOR + 1);
-        shares.counted_bytes -= before.min(share_max);
-        shares.counted_bytes += after.min(share_max);
     }
 
     /// Checks whether the leader of `partition` may take the first batch of a producer that is new to it.
@@ -130,11 +145,11 @@ impl Drop for ProducerPart {
 
 impl Shares {
     fn held_by(&self, topic: TopicId) -> usize {
-        self.held.get(&topic).copied().unwrap_or(0)
+        self.held.get(&topic).map_or(0, |held| held.bytes)
     }
 
     fn has_room(&self, topic: TopicId) -> bool {
-        let free_bytes = self.size_bytes.saturating_sub(self.counted_bytes);
+        let free_bytes = self.size_bytes - self.counted_bytes;
         self.held_by(topic) / FREE_FACTOR < free_bytes
     }
 }
@@ -192,5 +207,15 @@ mod tests {
         assert!(!is_admitted(&part(&memory, 1)));
         assert_eq!(fill(&mut [part(&memory, 2)]), 1200);
         assert_eq!(memory.usage().used_bytes, 9000);
+    }
+
+    #[test]
+    fn a_followed_topic_does_not_lock_out_one_that_was_there_before_it() {
+        let memory = ProducerMemory::new(6400);
+        let (mut steady, mut follower) = (part(&memory, 1), part(&memory, 2));
+        steady.resize(1700);
+        follower.resize(4800);
+        assert!(!is_admitted(&follower));
+        assert!(is_admitted(&steady) && is_admitted(&part(&memory, 3)));
     }
 }
