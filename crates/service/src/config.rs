@@ -3,6 +3,7 @@
 //! Invariant: an unknown setting is an error, in the file as in the environment.
 
 mod environment;
+mod extract;
 mod file;
 mod layer;
 mod nesting;
@@ -34,6 +35,7 @@ use address::Address;
 use chronik_telemetry::collector::Collector;
 use chronik_telemetry::logging::LogFormat;
 use environment::Variable;
+use layer::Layer;
 
 /// Why a configuration cannot be used. Services then exit with code 64.
 #[derive(Debug, thiserror::Error)]
@@ -73,16 +75,16 @@ fn load_from<C>(
 where
     C: Serialize + DeserializeOwned + Default,
 {
-    let mut figment = Figment::from(Serialized::defaults(C::default()));
+    let defaults = Figment::from(Serialized::defaults(C::default()));
+    let mut figment = defaults.clone();
     if let Some(file) = file {
         figment = figment.merge(file::read(file)?);
     }
-    for layer in environment::layers::<C>(env_prefix, variables) {
+    let accepts = |layer: &Layer| extract::extract::<C>(&defaults.clone().merge(layer)).is_ok();
+    for layer in environment::layers(env_prefix, variables, &accepts) {
         figment = figment.merge(layer);
     }
-    figment
-        .extract()
-        .map_err(|error| ConfigError::Invalid(layer::describe(&error)))
+    extract::extract(&figment).map_err(|error| ConfigError::Invalid(layer::describe(&error)))
 }
 
 /// Names of the settings that differ between `old` and `new`, such as `limits.max-connections`.

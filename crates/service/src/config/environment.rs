@@ -6,12 +6,8 @@
 use std::ffi::OsString;
 use std::net::IpAddr;
 
-use figment::Figment;
-use figment::providers::Serialized;
 use figment::util::nest;
 use figment::value::{Dict, Empty, Tag, Value};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::layer::Layer;
 use super::{ConfigError, nesting};
@@ -35,16 +31,16 @@ pub(super) fn variables(prefix: &str) -> Result<Vec<Variable>, ConfigError> {
     ours.map(as_text).collect()
 }
 
-/// One layer for each variable that begins with `prefix`.
-pub(super) fn layers<C>(prefix: &str, variables: &[Variable]) -> Vec<Layer>
-where
-    C: Serialize + DeserializeOwned + Default,
-{
-    let defaults = Figment::from(Serialized::defaults(C::default()));
+/// One layer for each variable that begins with `prefix`. `accepts` says whether the configuration takes a layer.
+pub(super) fn layers(
+    prefix: &str,
+    variables: &[Variable],
+    accepts: &dyn Fn(&Layer) -> bool,
+) -> Vec<Layer> {
     let ours = variables.iter().filter_map(|(name, value)| {
         let rest = without_prefix(name, prefix)?;
         let is_setting = !is_injected(rest, value, prefix, variables);
-        is_setting.then(|| layer::<C>(&defaults, name, rest, value.trim()))
+        is_setting.then(|| layer(name, rest, value.trim(), accepts))
     });
     ours.collect()
 }
@@ -65,7 +61,7 @@ fn without_prefix<'a>(name: &'a str, prefix: &str) -> Option<&'a str> {
 }
 
 /// The variable as a setting, with the first reading of its text that the setting accepts.
-fn layer<C: DeserializeOwned>(defaults: &Figment, name: &str, rest: &str, text: &str) -> Layer {
+fn layer(name: &str, rest: &str, text: &str, accepts: &dyn Fn(&Layer) -> bool) -> Layer {
     let setting = rest
         .to_ascii_lowercase()
         .replace("__", ".")
@@ -80,8 +76,7 @@ fn layer<C: DeserializeOwned>(defaults: &Figment, name: &str, rest: &str, text: 
         },
     };
     let Readings { wanted, otherwise } = readings(text);
-    let takes = |layer: &Layer| defaults.clone().merge(layer).extract::<C>().is_ok();
-    let taken = wanted.into_iter().map(layer).find(takes);
+    let taken = wanted.into_iter().map(layer).find(accepts);
     taken.unwrap_or_else(|| layer(otherwise))
 }
 

@@ -1,6 +1,6 @@
 //! Tests of `environment`.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::config::load_from;
