@@ -3,12 +3,8 @@
 //! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, and `room` a full disk. This
 //! file has shared helpers.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
 mod checkpoints;
 mod committed;
-#[path = "../common/mod.rs"]
-mod common;
 mod growth;
 mod kept;
 mod model;
@@ -30,7 +26,8 @@ use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, batches as batches_in, crc32c};
 use chronik_types::varint::put_varint;
-use common::*;
+
+use crate::common::*;
 use proptest::prelude::*;
 
 const SETTINGS: CompactionSettings = CompactionSettings {

@@ -1,10 +1,6 @@
 //! Torn writes, failing disks and flipped bits: confirmed data is found, or its damage is reported.
 //! Nothing panics, and nothing damaged is served.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::future::Future;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -15,7 +11,8 @@ use bytes::Bytes;
 use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{LogEntry, OpenError, PartitionLog, StorageError};
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 
 const FIRST_WAL: &str = "wal/00000000000000000001.wal";
 

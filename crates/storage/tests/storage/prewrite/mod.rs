@@ -1,9 +1,5 @@
 //! Large appends are written once, straight into their segment, and survive whatever the WAL's entries survive.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-#[path = "../common/mod.rs"]
-mod common;
 mod new_segments;
 
 use std::io::ErrorKind;
@@ -14,7 +10,8 @@ use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{LogEntry, PartitionLog, Payload, Storage, StorageConfig, StorageError};
 use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 
 const LARGE: usize = 1_500;
 const SMALL: usize = 20;

@@ -1,14 +1,11 @@
 //! A partition's log in normal operation: order, reads across memory and segments, lookups, restart.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use bytes::Bytes;
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{PartitionLog, Payload, StorageError};
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 
 #[test]
 fn entries_come_back_after_a_crash_and_after_a_close() {

@@ -1,10 +1,6 @@
 //! The disk is full for a while, in the middle of work that has several steps. Completed steps are not forgotten, and
 //! unfinished ones take up no space.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +9,8 @@ use bytes::Bytes;
 use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{Driver, LogEntry, PartitionLog, Storage, StorageConfig};
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 
 /// A storage without threads, so that a fault hits exactly one step of its work.
 struct Driven {

@@ -1,11 +1,5 @@
 //! Shared by the storage's tests: record batches, a small storage on a faulty disk, and waiting.
 
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    reason = "each test file uses a part; tests may panic"
-)]
-
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

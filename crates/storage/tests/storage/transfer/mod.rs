@@ -1,10 +1,6 @@
 //! Copies a log's content from one broker to another: an export never changes, damaged data is
 //! refused, and a log is replaced as a whole or not at all.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-#[path = "../common/mod.rs"]
-mod common;
 mod restart;
 
 use bytes::Bytes;
@@ -12,7 +8,8 @@ use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{
     Disk, Export, Installer, LogManifest, PartitionLog, Purged, SegmentFile, Storage, StorageError,
 };
-use common::*;
+
+use crate::common::*;
 
 /// A replica with 60 entries in several segments, and an export of all of them.
 fn exported() -> (Storage, PartitionLog, Export) {

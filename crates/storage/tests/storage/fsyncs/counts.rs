@@ -7,8 +7,8 @@ use std::time::Duration;
 use chronik_storage::{Driver, PartitionLog, Storage, StorageConfig};
 use chronik_types::cluster_level::ClusterLevel;
 
+use super::hollow::HollowDisk;
 use crate::common::*;
-use crate::hollow::HollowDisk;
 
 struct Load {
     disk: Arc<HollowDisk>,

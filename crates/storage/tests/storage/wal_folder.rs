@@ -1,16 +1,13 @@
 //! A WAL in a folder of its own: moves, power failures during them, wrong folders, and a folder that vanishes.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{Disk, Driver, OpenError, RealDisk, Storage, StorageConfig};
-use common::*;
+
+use crate::common::*;
 
 const FAST: Option<&str> = Some("/fast");
 const OTHER: Option<&str> = Some("/other");

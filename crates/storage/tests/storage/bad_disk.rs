@@ -1,10 +1,6 @@
 //! Disks that are full, fail to read, or lose data: reads still work, confirmed data is not lost, and
 //! damage is reported so that it can be repaired.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -12,7 +8,8 @@ use bytes::Bytes;
 use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{Disk, LogEntry, PartitionLog, Storage, StorageError};
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 
 fn append_next(log: &PartitionLog, size: usize) -> Result<LogEntry, StorageError> {
     let index = next_index(log);

@@ -1,15 +1,12 @@
 //! Deleting many logs at once: the fsyncs, the other logs meanwhile, and crashes.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::thread;
 
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Storage, StorageError};
 use chronik_types::id::RaftGroupId;
-use common::*;
+
+use crate::common::*;
 
 const ENTRIES: u64 = 5;
 

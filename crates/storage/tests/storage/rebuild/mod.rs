@@ -1,11 +1,7 @@
 //! Segments of another replica replace damaged ones: the whole log can be read again and nothing
 //! else in it changes, whenever the power fails.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
 mod cases;
-#[path = "../common/mod.rs"]
-mod common;
 mod model;
 
 use std::future::Future;
@@ -19,7 +15,8 @@ use chronik_storage::{
     DamageChanges, Disk, LogEntry, PartitionLog, Purged, Storage, StorageError, TermStart,
 };
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 use proptest::prelude::*;
 
 /// A disk after a clean shutdown, so that nothing is in memory.

@@ -2,13 +2,10 @@
 
 use std::ops::Range;
 
-use chronik_fuzz::{Counted, taken_by};
+use chronik_fuzz::taken_by;
 use chronik_storage::RealDisk;
 
 use super::*;
-
-#[global_allocator]
-static ALLOCATOR: Counted = Counted;
 
 /// It holds 2,000 keys.
 const LITTLE_MEMORY: usize = 64 << 10;

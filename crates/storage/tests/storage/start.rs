@@ -1,18 +1,12 @@
 //! A start after the end of the WAL was damaged, on a full disk, and with little memory.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::sync::Arc;
 
 use chronik_faulty_disk::FaultyDisk;
-use chronik_fuzz::{Counted, taken_by};
+use chronik_fuzz::taken_by;
 use chronik_storage::{Disk, Driver, PartitionLog, RealDisk, Storage, StorageConfig};
-use common::*;
 
-#[global_allocator]
-static ALLOCATOR: Counted = Counted;
+use crate::common::*;
 
 const FIRST_WAL: &str = "wal/00000000000000000001.wal";
 

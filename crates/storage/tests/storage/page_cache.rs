@@ -1,9 +1,5 @@
 //! Consumers read only their own bytes, and share them in the page cache. Other reads leave it as it was.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::path::Path;
@@ -16,7 +12,8 @@ use chronik_storage::{LogEntry, PartitionLog, Storage, StorageConfig, StorageErr
 use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::HEADER_SIZE;
-use common::*;
+
+use crate::common::*;
 
 const PAGE_BYTES: usize = 4096;
 

@@ -1,9 +1,5 @@
 //! A storage without threads does nothing by itself. With its driver, it does the same as one with threads.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +9,7 @@ use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Driver, OnDurable, PartitionLog, Storage, StorageConfig, StorageError};
 use chronik_types::id::RaftGroupId;
 
-use common::{data, small_config};
+use crate::common::{data, small_config};
 
 const GROUP: RaftGroupId = RaftGroupId(1);
 

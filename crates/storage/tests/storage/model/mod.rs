@@ -1,10 +1,6 @@
 //! Compares the storage with a simple model, over random operations, power failures at every step, full
 //! disks, and restarts. Confirmed data must be there, in order; data that comes back must have been written.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-#[path = "../common/mod.rs"]
-mod common;
 mod world;
 
 use std::collections::BTreeMap;
@@ -17,7 +13,8 @@ use chronik_storage::{
 };
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batches as batches_in;
-use common::*;
+
+use crate::common::*;
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]

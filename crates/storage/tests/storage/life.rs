@@ -1,16 +1,13 @@
 //! The life of a log: purging, expiry, rolling and deletion, and the space that they free.
 
-#![allow(clippy::unwrap_used, reason = "tests may panic")]
-
-mod common;
-
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{PartitionLog, Payload, Purged, SegmentState, Storage, StorageError};
 use chronik_types::offset::Offset;
-use common::*;
+
+use crate::common::*;
 
 /// Entry i (from 0) has offsets 2i and 2i + 1 and time 1000 + 10i; all are committed.
 fn fill(log: &PartitionLog, range: std::ops::Range<u64>) {
