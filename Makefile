@@ -8,7 +8,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
 .PHONY: test-buckets
 .PHONY: soak test-container test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
-.PHONY: test-portable cross
+.PHONY: test-portable test-crate cross
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -22,10 +22,13 @@ run: ## build, then run a whole cluster on this machine (Ctrl-C stops it)
 test: ## what every change must pass
 	scripts/test.sh
 
+test-crate: ## the tests of one crate, with the dependencies that test has built: CRATE=chronik-storage ARGS=compaction
+	scripts/test-crate.sh '$(CRATE)' $(ARGS)
+
 test-all: ## test, and what takes longer: Jaeger, images, Kafka, broken brokers, Streams and Connect, rolling restart, 10,000 partitions; ARGS="long|checker" runs the parts that match
 	scripts/test-all.sh '$(ARGS)'
 
-figures: ## what test-all only watches, held to its goals: 10,000 partitions, catch-up, compaction, replication lag, the S3 tier; wants a quiet machine
+figures: ## the times that test and test-all only report, held to their goals: 10,000 partitions, catch-up, compaction, replication lag, the S3 tier; wants a quiet machine
 	scripts/figures.sh
 
 check-consistency: ## clients against faults, judged, for as long as ARGS="--minutes 30 --seed 1" says

@@ -1,6 +1,7 @@
 //! The end-to-end tests of `make test`: one binary, one module per behaviour. Each test starts what it needs itself, on
 //! free ports, or joins the shared cluster. It depends on no other test.
 
+mod features;
 mod layering;
 mod tidy;
 
