@@ -34,8 +34,8 @@ const START_DEADLINE: Duration = Duration::from_secs(120);
 const STOP_DEADLINE: Duration = Duration::from_secs(90);
 /// Time limit for controllers that lag to catch up.
 const AGREE_DEADLINE: Duration = Duration::from_secs(60);
-/// How long an orderly stop of a broker may take.
-pub const STOP_BOUND: Duration = Duration::from_secs(10);
+/// How long an orderly stop of a broker should take at most.
+pub const STOP_GOAL_SECONDS: f64 = 10.0;
 /// A small disk reserve, so that the brokers of a test accept records even if the machine's disk is nearly full.
 pub const SMALL_RESERVE: (&str, &str) = ("CHRONIK_BROKER_STORAGE__RESERVE_BYTES", "134217728");
 /// Most tests rely on replicas and preferred leaders staying where they are.

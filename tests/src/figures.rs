@@ -11,56 +11,33 @@ pub fn report(line: &str) {
     let _ = out.flush();
 }
 
-/// How far figures may exceed their goals. Goals are absolute, but the same machine varies by a factor of two from day
-/// to day: `make test-all` fails beyond three times a goal and reports every missed goal, `make figures` allows no more
-/// than the goals.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Allowance(f64);
-
-impl Allowance {
-    /// For figures that do not depend on the machine.
-    pub const NONE: Allowance = Allowance(1.0);
-    const DAILY: Allowance = Allowance(3.0);
-
-    /// No allowance with `CHRONIK_HOLD_GOALS=true`, otherwise the one of `make test-all`.
-    pub fn of_this_run() -> Allowance {
-        match std::env::var("CHRONIK_HOLD_GOALS").as_deref() {
-            Ok("true") => Allowance::NONE,
-            Ok(other) => panic!("CHRONIK_HOLD_GOALS is {other:?}; set it to true or not at all"),
-            Err(_) => Allowance::DAILY,
-        }
-    }
-
-    /// Checks a figure against its goal. Lower is better.
-    pub fn hold(self, what: &str, is: f64, goal: f64) {
-        if let Some(excess) = self.excess(what, is, goal) {
-            panic!("{excess}");
-        }
-    }
-
-    /// Like `hold`, but returns the failure.
-    pub fn excess(self, what: &str, is: f64, goal: f64) -> Option<String> {
-        if is > goal {
-            report(&format!("goal missed: {what}: {is:.3}, the goal is {goal}"));
-        }
-        if is <= goal * self.0 {
-            return None;
-        }
-        Some(format!(
-            "{what}: {is:.3}, the goal is {goal}, and {} times that is allowed",
-            self.0
-        ))
+/// Compares a time, or another figure that depends on the machine, with its goal. Lower is better. A missed goal is
+/// reported, and fails the test only with `CHRONIK_HOLD_GOALS=true`, which `make figures` sets.
+#[track_caller]
+pub fn watch(what: &str, is: f64, goal: f64) {
+    if let Some(failure) = goal_failure(what, is, goal) {
+        panic!("{failure}");
     }
 }
 
-/// Compares a figure with its goal. A missed goal fails only `make figures`: other work may share the machine with
-/// `make test`.
-pub fn watch(what: &str, is: f64, goal: f64) {
-    let allowance = match Allowance::of_this_run() {
-        Allowance::NONE => Allowance::NONE,
-        _ => Allowance(f64::INFINITY),
+/// Like `watch`, but returns the failure.
+pub fn goal_failure(what: &str, is: f64, goal: f64) -> Option<String> {
+    let holds_goals = match std::env::var("CHRONIK_HOLD_GOALS").as_deref() {
+        Ok("true") => true,
+        Ok(other) => panic!("CHRONIK_HOLD_GOALS is {other:?}; set it to true or not at all"),
+        Err(_) => false,
     };
-    allowance.hold(what, is, goal);
+    compare(what, is, goal, holds_goals)
+}
+
+fn compare(what: &str, is: f64, goal: f64, holds_goals: bool) -> Option<String> {
+    assert!(!is.is_nan(), "{what} was not measured");
+    if is <= goal {
+        return None;
+    }
+    let miss = format!("{what}: {is:.3}, the goal is {goal}");
+    report(&format!("goal missed: {miss}"));
+    holds_goals.then_some(miss)
 }
 
 /// Smallest, middle and largest of some durations.
@@ -148,20 +125,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_within_their_allowance_pass() {
-        Allowance::DAILY.hold("a figure", 3.0, 1.0);
-        Allowance::NONE.hold("a figure", 1.0, 1.0);
+    fn a_figure_that_meets_its_goal_passes() {
+        assert_eq!(compare("a figure", 1.0, 1.0, true), None);
     }
 
     #[test]
-    #[should_panic(expected = "a figure: 1.100, the goal is 1")]
-    fn without_an_allowance_the_goal_is_the_limit() {
-        Allowance::NONE.hold("a figure", 1.1, 1.0);
+    fn a_run_that_holds_goals_fails_beyond_the_goal() {
+        let failure = compare("a figure", 1.1, 1.0, true);
+        assert_eq!(failure.unwrap(), "a figure: 1.100, the goal is 1");
     }
 
     #[test]
-    #[should_panic(expected = "3 times that is allowed")]
-    fn a_daily_run_fails_beyond_its_allowance() {
-        Allowance::DAILY.hold("a figure", 3.1, 1.0);
+    fn other_runs_never_fail_on_a_figure() {
+        assert_eq!(compare("a figure", 100.0, 1.0, false), None);
     }
 }

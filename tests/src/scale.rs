@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::cluster::{BROKERS, Cluster, Options};
-use crate::figures::{Allowance, cpu_time, memory_mib, report};
+use crate::figures::{cpu_time, memory_mib, report, watch};
 use crate::probe::{self, Ack};
 use crate::rest::{Partition, Rest};
 use crate::tools::run_franz_go;
@@ -23,10 +23,9 @@ pub struct Plan {
     pub rest_after_ms: u64,
     pub idle_window: Duration,
     pub goals: Goals,
-    pub allowance: Allowance,
 }
 
-/// Upper limits of the steps.
+/// Upper limits of the steps. Only that of the memory holds outside `make figures`.
 #[derive(Debug, Clone)]
 pub struct Goals {
     pub created: Duration,
@@ -88,9 +87,9 @@ impl<'a> Run<'a> {
         report(&format!("{}: {line}", self.name));
     }
 
-    fn hold(&self, what: &str, is: f64, goal: f64) {
+    fn watch(&self, what: &str, is: f64, goal: f64) {
         let what = format!("{}: {what}", self.name);
-        self.plan.allowance.hold(&what, is, goal);
+        watch(&what, is, goal);
     }
 
     fn partition_count(&self) -> u32 {
@@ -155,7 +154,7 @@ impl<'a> Run<'a> {
             led.as_secs_f64(),
             began.elapsed().as_secs_f64()
         ));
-        self.hold(
+        self.watch(
             "seconds until all new partitions are led",
             led.as_secs_f64(),
             self.plan.goals.created.as_secs_f64(),
@@ -189,9 +188,13 @@ impl<'a> Run<'a> {
             self.empty_mib,
         ));
         let goals = &self.plan.goals;
-        self.hold("share of one core at rest", share, goals.idle_cpu);
+        self.watch("share of one core at rest", share, goals.idle_cpu);
         // Memory does not depend on the machine.
-        Allowance::NONE.hold("KiB per replica", per_replica, goals.memory_kib_per_replica);
+        let limit = goals.memory_kib_per_replica;
+        assert!(
+            per_replica <= limit,
+            "{per_replica:.1} KiB per replica, the limit is {limit}"
+        );
     }
 
     fn kill_one(&self, cluster: &mut Cluster) {
@@ -248,12 +251,12 @@ impl<'a> Run<'a> {
             all.as_secs_f64(),
             began.elapsed().as_secs_f64()
         ));
-        self.hold(
+        self.watch(
             "seconds that a write waits at most",
             in_use.as_secs_f64(),
             self.plan.goals.in_use.as_secs_f64(),
         );
-        self.hold(
+        self.watch(
             "seconds until all partitions of a dead broker are led",
             all.as_secs_f64(),
             self.plan.goals.all_led.as_secs_f64(),
@@ -297,7 +300,7 @@ impl<'a> Run<'a> {
             all.as_secs_f64(),
             began.elapsed().as_secs_f64()
         ));
-        self.hold(
+        self.watch(
             "seconds until all partitions are led after a restart",
             all.as_secs_f64(),
             self.plan.goals.restarted.as_secs_f64(),

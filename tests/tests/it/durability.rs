@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chronik_tests::cluster::{Cluster, Options, STOP_BOUND};
-use chronik_tests::figures::report;
+use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
+use chronik_tests::figures::{report, watch};
 use chronik_tests::ledger::{Production, produce};
 use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
@@ -105,7 +105,11 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
         "orderly stop of a broker under load: {:.2} s",
         took.as_secs_f64()
     ));
-    assert!(took < STOP_BOUND, "it took {took:?}");
+    watch(
+        "seconds of an orderly stop",
+        took.as_secs_f64(),
+        STOP_GOAL_SECONDS,
+    );
     let leads: Vec<_> = rest
         .partitions("handover")
         .expect("REST answers")

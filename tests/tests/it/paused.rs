@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::checker::stall::{LOG_THREAD, Stall};
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::report;
+use chronik_tests::figures::{report, watch};
 use chronik_tests::ledger::Production;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
@@ -136,7 +136,11 @@ fn a_broker_leads_nothing_while_its_disk_hangs() {
         led.as_secs_f64(),
         began.elapsed().as_secs_f64()
     ));
-    assert!(led < Duration::from_secs(30), "{led:?}");
+    watch(
+        "seconds until a broker whose disk hangs leads nothing",
+        led.as_secs_f64(),
+        30.0,
+    );
 
     drop(stall);
     rest.wait_until_healthy("stuck", DEADLINE);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chronik_tests::figures::Allowance;
 use chronik_tests::scale::{Goals, Plan, run};
 
 #[test]
@@ -14,7 +13,6 @@ fn hundreds_of_partitions_rest_fail_over_and_restart() {
             partitions_per_topic: 50,
             rest_after_ms: 2000,
             idle_window: Duration::from_secs(5),
-            allowance: Allowance::NONE,
             goals: Goals {
                 created: Duration::from_secs(20),
                 idle_cpu: 0.10,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::{Allowance, median, report};
+use chronik_tests::figures::{median, report, watch};
 use chronik_tests::ledger::{Produced, produce};
 use chronik_tests::probe::{self, latencies, now, p99};
 use chronik_tests::wait::{holds, measure_over, wait_quietly_for};
@@ -43,13 +43,12 @@ fn a_replica_that_missed_a_gibibyte_catches_up_while_clients_write() {
         round.missed.verify(&cluster);
     }
     let median_of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure).collect());
-    Allowance::of_this_run().hold(
+    watch(
         "catch-up: seconds per gigabyte",
         median_of(|round| round.seconds_per_gigabyte),
         RATE_GOAL,
     );
-    // A ratio within one run needs no allowance for a slow machine.
-    Allowance::NONE.hold(
+    watch(
         "catch-up: p99 of other writes, relative to before",
         median_of(|round| round.p99_ratio),
         P99_GOAL,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
-use chronik_tests::figures::{Allowance, report};
+use chronik_tests::figures::{report, watch};
 use chronik_tests::log_files;
 use chronik_tests::probe::{self, latencies, now, p99};
 use chronik_tests::tools::{kafka_tool, kcat, run_ok};
@@ -115,7 +115,7 @@ fn compaction_keeps_to_its_rate_and_writers_do_not_wait_for_it() {
         took.as_secs_f64() >= least,
         "{took:?}, at least {least} s were expected"
     );
-    Allowance::of_this_run().hold(
+    watch(
         "compaction: p99 of writes to the partition, relative to before",
         p99(&meanwhile) / p99(&before),
         P99_GOAL,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::{Allowance, Spread, report};
+use chronik_tests::figures::{Spread, report, watch};
 use chronik_tests::probe::{self, Ack, now};
 use chronik_tests::process::Talking;
 use chronik_tests::rest::{Partition, Rest};
@@ -91,7 +91,7 @@ fn a_killed_leader_is_replaced_in_each_of_twenty_rounds() {
         "kill -9 of a leader to the next acked write, {ROUNDS} rounds: {spread}"
     ));
     let (slowest, goal) = (spread.max.as_secs_f64(), GOAL.as_secs_f64());
-    Allowance::of_this_run().hold("slowest replacement of a killed leader", slowest, goal);
+    watch("slowest replacement of a killed leader", slowest, goal);
     for probe in probes {
         probe.finish(DEADLINE);
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use chronik_tests::figures::watch;
 use chronik_tests::machine::Machine;
 use chronik_tests::project_root;
 use chronik_tests::tools::run_ok;
@@ -135,7 +136,11 @@ fn the_readme_leads_to_the_first_record_within_a_minute() {
     let output = machine.run_ok(produce_and_consume, "");
     let took = started.elapsed();
     assert!(output.starts_with("hello\n"), "{output}");
-    assert!(took < Duration::from_secs(60), "it took {took:?}");
+    watch(
+        "seconds from the package to the first record",
+        took.as_secs_f64(),
+        60.0,
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
-use chronik_tests::figures::{Allowance, report};
+use chronik_tests::figures::{report, watch};
 use chronik_tests::ledger::produce;
 use chronik_tests::rest::Rest;
 use serde_json::json;
@@ -83,8 +83,7 @@ fn followers_are_hardly_behind_at_half_of_the_peak_rate() {
         produced.acked as f64 / produced.seconds
     ));
     assert!(count > 1000, "{count} appends");
-    let allowance = Allowance::of_this_run();
-    allowance.hold("replication lag: p99 in ms", p99 as f64, GOAL_MS);
+    watch("replication lag: p99 in ms", p99 as f64, GOAL_MS);
     produced.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();

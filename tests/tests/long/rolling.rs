@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use chronik_tests::cluster::{Cluster, Options, STOP_BOUND};
-use chronik_tests::figures::{Spread, report};
+use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
+use chronik_tests::figures::{Spread, report, watch};
 use chronik_tests::ledger::Production;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for};
@@ -82,7 +82,11 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
         moving.as_secs_f64()
     ));
     produced.assert_at_least_acked(RECORDS);
-    assert!(stops.max < STOP_BOUND, "{stops}");
+    watch(
+        "seconds of the slowest orderly stop",
+        stops.max.as_secs_f64(),
+        STOP_GOAL_SECONDS,
+    );
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chronik_tests::figures::Allowance;
 use chronik_tests::scale::{Goals, Plan, run};
 
 #[test]
@@ -14,7 +13,6 @@ fn ten_thousand_partitions_rest_fail_over_and_restart() {
             partitions_per_topic: 100,
             rest_after_ms: 5000,
             idle_window: Duration::from_secs(20),
-            allowance: Allowance::of_this_run(),
             goals: Goals {
                 created: Duration::from_secs(60),
                 idle_cpu: 0.10,

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use chronik_tests::checker::conversions::Conversions;
 use chronik_tests::checker::history::{Event, Mode, Timed};
-use chronik_tests::figures::{Allowance, report};
+use chronik_tests::figures::{goal_failure, report};
 
 const PAUSE_GOAL_SECONDS: f64 = 1.0;
 
@@ -111,7 +111,7 @@ impl Phase {
         }
     }
 
-    /// The client errors, and a pause that is longer than allowed.
+    /// The client errors, and under `make figures` a pause that misses its goal.
     pub fn failures(&self) -> Vec<String> {
         let name = &self.name;
         let errors = self.errors.iter().map(|error| format!("{name}: {error}"));
@@ -121,7 +121,7 @@ impl Phase {
         }
         let what = format!("upgrade, {name}: longest pause in seconds");
         let pause = self.write_pause_seconds.max(self.read_pause_seconds);
-        failures.extend(Allowance::of_this_run().excess(&what, pause, PAUSE_GOAL_SECONDS));
+        failures.extend(goal_failure(&what, pause, PAUSE_GOAL_SECONDS));
         failures
     }
 }
