@@ -1,6 +1,6 @@
 //! `docs/kafka-api.md`: each API that gateways serve, with its versions and what differs from Apache Kafka.
 
-use chronik_gateway::protocol::Api;
+use chronik_gateway::Api;
 
 use super::{check_generated, item};
 

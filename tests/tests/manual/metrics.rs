@@ -125,7 +125,7 @@ fn registries() -> [(&'static str, Registry); 6] {
             chronik_controller::metrics::Metrics::examples(),
         ),
         ("Broker", chronik_broker::metric_examples()),
-        ("Gateway", chronik_gateway::metrics::examples()),
+        ("Gateway", chronik_gateway::metric_examples()),
     ]
 }
 

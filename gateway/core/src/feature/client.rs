@@ -1,0 +1,66 @@
+//! Applies ACLs and quotas to the caller of a REST route, as to a Kafka client of a listener named `rest`.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use chronik_rest::Caller;
+use chronik_security::principal::Principal;
+use chronik_types::cluster_image::Endpoint;
+use chronik_types::listener::{NamedListener, SecurityProtocol};
+
+use super::GatewayHandle;
+use crate::authorization::needs::Need;
+use crate::error::ErrorCode;
+use crate::quotas::{Gate, Throttle};
+use crate::services::{Context, Origin};
+
+/// The caller of one REST request.
+pub struct ClientContext(Context);
+
+impl ClientContext {
+    /// The quotas for `client_id` apply to the caller.
+    pub fn new(gateway: &GatewayHandle, caller: Caller, client_id: &str) -> Self {
+        let listener = Some(NamedListener {
+            name: "rest".to_owned(),
+            protocol: SecurityProtocol::Plaintext,
+        });
+        let endpoint = Endpoint {
+            host: String::new(),
+            port: 0,
+            listener,
+        };
+        let mut origin = Origin::new(endpoint, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        origin.client_host = caller.host.into();
+        Self(Context {
+            services: gateway.services.clone(),
+            origin: Arc::new(origin),
+            principal: caller.principal,
+            client_id: client_id.to_owned(),
+            arrived: Instant::now(),
+            expires: None,
+            version: 0,
+            correlation_id: 0,
+            throttle: Throttle::default(),
+        })
+    }
+
+    pub fn principal(&self) -> &Principal {
+        &self.0.principal
+    }
+
+    /// Decides on a resource that the request names, and records the decision.
+    pub fn authorize(&self, need: Need, name: &str) -> Result<(), ErrorCode> {
+        self.0.authorize(need, name)
+    }
+
+    /// Decides on a resource in a list, and records nothing.
+    pub fn may(&self, need: Need, name: &str) -> bool {
+        self.0.may(need, name)
+    }
+
+    /// The caller's quotas for the Kafka API that `need` belongs to.
+    pub fn throttle(&self, need: Need) -> Throttle {
+        Gate::default().throttle(&self.0.for_quotas(), need.api(), 0)
+    }
+}

@@ -1,0 +1,109 @@
+//! What a feature may use of a running gateway. This file has the settings, the cluster image and memory; `partitions`
+//! and `coordinators` have the requests to brokers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_service::http::Visit;
+use chronik_types::cluster_image::ClusterImage;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::config::Config;
+use crate::fetch_memory::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
+use crate::metadata_cache::Snapshot;
+use crate::ranked_pool::{Hold, TRANSFER_MAX};
+use crate::services::Services;
+
+/// A running gateway. It checks no rights; `ClientContext` does. Clones share it.
+#[derive(Clone)]
+pub struct GatewayHandle {
+    pub(super) services: Arc<Services>,
+}
+
+/// The body of a response, which counts as fetched records until the client has taken it.
+struct CountedBody {
+    bytes: Vec<u8>,
+    _memory: FetchShare,
+    _taken: DropGuard,
+}
+
+impl GatewayHandle {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+
+    pub fn config(&self) -> &Config {
+        &self.services.config
+    }
+
+    /// Whether any cluster image has been received yet.
+    pub fn has_image(&self) -> bool {
+        self.services.cache.load().is_known()
+    }
+
+    /// The latest cluster image.
+    pub fn image(&self) -> Arc<ClusterImage> {
+        self.services.cache.load().image.clone()
+    }
+
+    /// Waits, within bounds, until the image shows the topic with its first leaders.
+    pub fn wait_for_topic<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        let is_led = move |snapshot: &Snapshot| {
+            let topic = snapshot.image.topic_by_name(name);
+            topic.is_some_and(|topic| topic.was_led())
+        };
+        self.services.wait_for_image(is_led).boxed()
+    }
+
+    /// `None` if the gateway has no id left, and the controllers send none.
+    pub fn next_producer_id(&self) -> BoxFuture<'_, Option<i64>> {
+        let services = &self.services;
+        services.producer_ids.next(&services.presence).boxed()
+    }
+
+    /// Counts `bytes` as memory of requests, even if that overdraws their pool.
+    pub fn count_request_memory(&self, bytes: usize) -> Hold {
+        self.services.memory.requests.count(bytes)
+    }
+
+    /// Waits for memory in the same queue as consumers. The request must hold none yet. `None`: not in time.
+    pub fn reserve_fetch_memory(
+        &self,
+        bytes: usize,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Option<FetchShare>> {
+        Box::pin(async move {
+            let mut memory = FetchShare::new(&self.services.memory.fetch);
+            let place = QueuePlace::default();
+            let has_it = memory.wait_for(bytes, &place, deadline).await;
+            has_it.then_some(memory)
+        })
+    }
+
+    /// Counts `bytes` in `memory` until the client has taken them. One that is slow while others wait is disconnected.
+    pub fn response_body(&self, bytes: Vec<u8>, mut memory: FetchShare, visit: &Visit) -> Bytes {
+        memory.set(bytes.len());
+        let taken = CancellationToken::new();
+        if bytes.len() > ASKED_MIN_BYTES {
+            let (pool, close) = (self.services.memory.fetch.clone(), visit.closer());
+            tokio::spawn(taken.clone().run_until_cancelled_owned(async move {
+                pool.until_awaited_after(TRANSFER_MAX).await;
+                close.cancel();
+            }));
+        }
+        Bytes::from_owner(CountedBody {
+            bytes,
+            _memory: memory,
+            _taken: taken.drop_guard(),
+        })
+    }
+}
+
+impl AsRef<[u8]> for CountedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

@@ -1,0 +1,12 @@
+//! The rights that features check. Each is that of the Kafka API that does the same, and is audited under its name.
+
+use crate::authorization::needs::{self, Need};
+
+pub const FETCH_FROM_TOPIC: Need = needs::fetch::READ_TOPIC;
+pub const PRODUCE_TO_TOPIC: Need = needs::produce::WRITE_TOPIC;
+pub const DESCRIBE_TOPIC: Need = needs::metadata::DESCRIBE_TOPIC;
+pub const DELETE_FROM_TOPIC: Need = needs::delete_records::DELETE_TOPIC;
+pub const COMMIT_FOR_TOPIC: Need = needs::offset_commit::READ_TOPIC;
+pub const COMMIT_FOR_GROUP: Need = needs::offset_commit::READ_GROUP;
+pub const FETCH_OFFSETS_OF_GROUP: Need = needs::offset_fetch::DESCRIBE_GROUP;
+pub const LIST_TRANSACTIONAL_ID: Need = needs::list_transactions::DESCRIBE_TRANSACTIONAL_ID;

@@ -1,0 +1,118 @@
+//! Produce, versions 3 to 13.
+//!
+//! Invariants: when `begin` returns, the request is queued on the streams to the brokers. So requests of one connection
+//! reach a partition in order, and none overtakes one that failed (`lane`). The gateway never resends after an unknown
+//! outcome: the copy could overtake a later request, and clients do their own retries. Under load requests wait and are
+//! not refused.
+
+mod added;
+mod answer;
+mod course;
+mod delivery;
+mod lane;
+mod lanes;
+mod transaction;
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_telemetry::SpanKind;
+use chronik_telemetry::trace::{Span, TraceContext, span};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+use self::added::AddedPartitions;
+use self::course::Course;
+use self::delivery::Delivery;
+use self::lanes::Lanes;
+use crate::addresses::pooled::MeantFor;
+use crate::error::ErrorCode;
+use crate::protocol::Api;
+use crate::protocol::produce::{ProduceRequest, TopicKey};
+use crate::protocol::trace_header;
+use crate::reply::Reply;
+use crate::services::Context;
+
+/// Brokers answer within the request's timeout. The gateway stops waiting this much later.
+const GRACE: Duration = Duration::from_millis(500);
+/// First version whose answers name the new leader.
+const LEADERS_FROM: i16 = 10;
+
+/// What a client connection keeps between its produce requests.
+#[derive(Debug, Default)]
+pub struct Producing {
+    lanes: Lanes,
+    course: Course,
+    added: AddedPartitions,
+    meant_for: MeantFor,
+}
+
+impl Producing {
+    /// Cancelled when no further request of the connection may be read (`lanes`).
+    pub fn end(&self) -> &CancellationToken {
+        &self.lanes.end
+    }
+}
+
+/// Sends a request to the brokers. The returned future resolves to the answer.
+pub async fn begin(
+    context: Context,
+    producing: Arc<Producing>,
+    request: ProduceRequest,
+) -> BoxFuture<'static, Reply> {
+    // If the node at its bootstrap address changes during a send, kafkajs leaves the records out of the request. It
+    // would take any answer for their acknowledgement.
+    if request.topics.is_empty() {
+        return ready(Reply::Close("a produce request has no topics")).boxed();
+    }
+    let mut delivery = Delivery::new(context, producing, &request);
+    let mut by_broker = delivery.route(request);
+    delivery.add_new_partitions(&mut by_broker).await;
+    let mut pending = Vec::with_capacity(by_broker.len());
+    for (link, routed) in by_broker.into_values() {
+        pending.extend(delivery.send(&link, routed).await);
+    }
+    delivery.finish(pending).boxed()
+}
+
+fn refuse_acks(acks: i16) -> Option<ErrorCode> {
+    let is_known = (-1..=1).contains(&acks);
+    (!is_known).then_some(ErrorCode::InvalidRequiredAcks)
+}
+
+/// The root span of a sampled request. It continues the producer's trace if that is honoured, else it starts a new one.
+fn root_span(context: &Context, request: &ProduceRequest) -> Option<Span> {
+    const NAME: &str = Api::Produce.span_name();
+    let services = &context.services;
+    let honour = services.sampler.is_enabled() || services.config.honour_client_traceparent;
+    if !honour {
+        return None;
+    }
+    let records = || request.topics.iter().flat_map(|topic| &topic.partitions);
+    let first: Option<&Bytes> = records().find_map(|partition| partition.records.as_ref());
+    let parent = first
+        .and_then(trace_header::traceparent_of)
+        .and_then(TraceContext::parse);
+    let mut span = match parent {
+        Some(parent) => span(Some(&parent), NAME, SpanKind::Server),
+        None => services.sampler.root(NAME),
+    }?;
+    let bytes = records()
+        .filter_map(|p| p.records.as_ref())
+        .map(Bytes::len)
+        .sum::<usize>();
+    span.attribute("client_id", context.client_id.clone());
+    span.attribute("acks", i64::from(request.acks));
+    span.attribute(
+        "partitions",
+        i64::try_from(records().count()).unwrap_or(i64::MAX),
+    );
+    span.attribute("bytes", i64::try_from(bytes).unwrap_or(i64::MAX));
+    if let Some(TopicKey::Name(name)) = request.topics.first().map(|topic| &topic.topic) {
+        span.attribute("topic", name.to_string());
+    }
+    Some(span)
+}

@@ -1,0 +1,499 @@
+//! Finds the broker that leads a partition, from the cluster image and from leaders that brokers have reported since.
+//! Keeps produce streams and fetch streams to each broker.
+//!
+//! Invariant: a known leader is never replaced by one with a lower leader epoch.
+
+mod ask;
+mod bundle;
+mod grid;
+mod inquiry;
+mod link;
+mod stream;
+mod window;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole, TracedChannel};
+use chronik_proto::pieces::Joiner;
+use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
+use chronik_proto::v1::data_client::DataClient;
+use chronik_proto::v1::groups_client::GroupsClient;
+use chronik_proto::v1::transactions_client::TransactionsClient;
+use chronik_proto::{LINK_HEADER, v1};
+use chronik_service::shards::Shards;
+use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
+use chronik_types::group_index::GroupIndex;
+use chronik_types::id::BrokerId;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::{Mutex, RwLock};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::{Request, Response, Status, Streaming};
+use tracing::warn;
+use uuid::Uuid;
+
+pub use ask::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
+pub use bundle::{BULK_BYTES, Bundle, Way};
+pub use stream::{Answer, Session};
+pub use window::Room;
+
+use crate::broker_clock::BrokerClock;
+use crate::metadata_cache::MetadataCache;
+use crate::metrics::Metrics;
+use link::{Link, Peer};
+use stream::{Requests, Traffic};
+
+/// Most fetches under way to one broker, which accepts as many. Each may be the long poll of an idle consumer, so this
+/// is above the number of clients that a gateway accepts by default.
+const FETCHES_MAX: usize = 32_768;
+/// Room for that many. Fetch requests are smaller than what the window counts at least for each.
+const FETCH_REQUEST_BYTES_MAX: usize = FETCHES_MAX * window::REQUEST_BYTES_MIN;
+
+pub struct ProduceTraffic;
+
+impl Traffic for ProduceTraffic {
+    type Request = v1::ProduceRequest;
+    type Answer = v1::ProduceResponse;
+    type Joiner = ();
+    const NAME: &'static str = "produce";
+
+    fn open(
+        channel: Channel,
+        _: Uuid,
+        requests: Requests<Self>,
+    ) -> BoxFuture<'static, Result<Response<Streaming<v1::ProduceResponse>>, Status>> {
+        async move { rpc::data(channel).produce(requests).await }.boxed()
+    }
+
+    fn join((): &mut (), message: v1::ProduceResponse) -> Option<v1::ProduceResponse> {
+        Some(message)
+    }
+
+    fn request_id(answer: &v1::ProduceResponse) -> u64 {
+        answer.request_id
+    }
+
+    fn finish(_: u64) -> Option<v1::ProduceRequest> {
+        None
+    }
+}
+
+pub struct FetchTraffic;
+
+impl Traffic for FetchTraffic {
+    type Request = v1::FetchRequest;
+    type Answer = v1::FetchResponse;
+    type Joiner = Joiner;
+    const NAME: &'static str = "fetch";
+
+    fn open(
+        channel: Channel,
+        link_id: Uuid,
+        requests: Requests<Self>,
+    ) -> BoxFuture<'static, Result<Response<Streaming<v1::FetchResponse>>, Status>> {
+        let mut request = Request::new(requests);
+        let link_id = link_id.to_string().parse().expect("a UUID is ASCII");
+        request.metadata_mut().insert(LINK_HEADER, link_id);
+        async move { rpc::data(channel).fetch(request).await }.boxed()
+    }
+
+    fn join(joiner: &mut Joiner, message: v1::FetchResponse) -> Option<v1::FetchResponse> {
+        joiner.add(message)
+    }
+
+    fn request_id(answer: &v1::FetchResponse) -> u64 {
+        answer.request_id
+    }
+
+    fn finish(request_id: u64) -> Option<v1::FetchRequest> {
+        let kind = v1::fetch_request::Kind::Finish(v1::FetchFinish {});
+        Some(v1::FetchRequest {
+            request_id,
+            kind: Some(kind),
+        })
+    }
+}
+
+/// All connections to one incarnation of a broker. Closed when dropped.
+pub struct BrokerLink {
+    pub broker_id: BrokerId,
+    pub produce: Link<ProduceTraffic>,
+    pub fetch: Link<FetchTraffic>,
+    pub clock: BrokerClock,
+    /// For calls that no stream carries. It is a connection of its own, so that they
+    /// do not wait behind megabytes of records.
+    unary: Channel,
+    address: String,
+    incarnation_id: Uuid,
+    _stop: DropGuard,
+}
+
+impl BrokerLink {
+    pub fn data(&self) -> DataClient<TracedChannel> {
+        rpc::data(self.unary.clone())
+    }
+
+    pub fn assigned_groups(&self) -> AssignedGroupsClient<TracedChannel> {
+        rpc::assigned_groups(self.unary.clone())
+    }
+
+    pub fn groups(&self) -> GroupsClient<TracedChannel> {
+        rpc::groups(self.unary.clone())
+    }
+
+    pub fn transactions(&self) -> TransactionsClient<TracedChannel> {
+        rpc::transactions(self.unary.clone())
+    }
+
+    pub fn is_usable(&self) -> bool {
+        self.produce.is_usable()
+    }
+
+    fn start(
+        broker: &Broker,
+        cluster: OwnCluster,
+        router: &LeaderRouter,
+    ) -> Result<BrokerLink, InvalidAddress> {
+        let stop = CancellationToken::new();
+        let unary = rpc::channel(&broker.rpc_address, ServiceRole::Broker, &cluster)?;
+        let peer = Arc::new(Peer {
+            broker_id: broker.broker_id.0,
+            address: broker.rpc_address.clone(),
+            link_id: Uuid::new_v4(),
+            cluster,
+            shards: router.shards.clone(),
+            streams: router.streams.clone(),
+            metrics: router.metrics.clone(),
+        });
+        Ok(BrokerLink {
+            broker_id: broker.broker_id,
+            produce: Link::start(peer.clone(), router.produce_bytes_max, stop.child_token())?,
+            fetch: Link::start(peer, FETCH_REQUEST_BYTES_MAX, stop.child_token())?,
+            clock: BrokerClock::new(),
+            unary,
+            address: broker.rpc_address.clone(),
+            incarnation_id: broker.incarnation_id,
+            _stop: stop.drop_guard(),
+        })
+    }
+}
+
+/// The leader of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaderHint {
+    pub broker_id: BrokerId,
+    pub leader_epoch: i32,
+}
+
+/// Where a request for a partition goes.
+pub struct Route {
+    pub link: Arc<BrokerLink>,
+    /// `None` if the broker may not be the leader.
+    pub leader_epoch: Option<i32>,
+}
+
+type Links = BTreeMap<BrokerId, Arc<BrokerLink>>;
+
+/// Finds leaders and holds the links to brokers.
+pub struct LeaderRouter {
+    cluster: OwnCluster,
+    shards: Shards,
+    links: ArcSwap<Links>,
+    /// Leaders that brokers reported and that the image does not show yet, by Raft group.
+    hints: RwLock<HashMap<u64, LeaderHint>>,
+    inquiries: Mutex<inquiry::Inquiries>,
+    groups: Mutex<GroupIndex>,
+    produce_bytes_max: usize,
+    /// Numbers the streams. If each link began again at 1, the first stream of a new link would be taken for that of
+    /// the link that it replaces.
+    streams: Arc<AtomicU64>,
+    metrics: Arc<Metrics>,
+    /// Selects the replica that is tried next if a leader is unreachable.
+    probe: AtomicUsize,
+}
+
+impl LeaderRouter {
+    /// `produce_bytes_max`: most bytes of produce requests under way to one broker.
+    pub fn new(
+        cluster: OwnCluster,
+        shards: Shards,
+        produce_bytes_max: usize,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self {
+            cluster,
+            shards,
+            links: ArcSwap::default(),
+            hints: RwLock::default(),
+            inquiries: Mutex::default(),
+            groups: Mutex::default(),
+            produce_bytes_max,
+            streams: Arc::default(),
+            metrics,
+            probe: AtomicUsize::new(0),
+        }
+    }
+
+    /// For connections to the services in `image`.
+    pub fn cluster(&self, image: &ClusterImage) -> OwnCluster {
+        self.cluster.of(image)
+    }
+
+    /// Opens links to new brokers in the image, and closes links to others. Has to run inside a runtime.
+    pub fn follow(&self, image: &ClusterImage) {
+        let before = self.links.load_full();
+        let mut links = Links::new();
+        for broker in image.brokers.values() {
+            let kept = before.get(&broker.broker_id).filter(|link| {
+                link.address == broker.rpc_address && link.incarnation_id == broker.incarnation_id
+            });
+            if let Some(link) = kept {
+                links.insert(broker.broker_id, link.clone());
+                continue;
+            }
+            match BrokerLink::start(broker, self.cluster(image), self) {
+                Ok(link) => {
+                    links.insert(broker.broker_id, Arc::new(link));
+                }
+                Err(error) => {
+                    warn!(broker_id = broker.broker_id.0, %error, "invalid broker address");
+                }
+            }
+        }
+        self.links.store(Arc::new(links));
+        self.forget_known_hints(image);
+    }
+
+    /// Follows the images of the cache until `stop`.
+    pub async fn follow_cache(self: Arc<Self>, cache: Arc<MetadataCache>, stop: CancellationToken) {
+        let mut changed = cache.subscribe();
+        loop {
+            changed.mark_unchanged();
+            self.follow(&cache.load().image);
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = stop.cancelled() => break,
+            }
+        }
+        self.links.store(Arc::default());
+    }
+
+    pub fn link(&self, broker_id: BrokerId) -> Option<Arc<BrokerLink>> {
+        self.links.load().get(&broker_id).cloned()
+    }
+
+    /// The leader according to the image or to a newer hint.
+    pub fn leader(&self, partition: &Partition) -> Option<LeaderHint> {
+        let known = partition.leader.map(|broker_id| LeaderHint {
+            broker_id,
+            leader_epoch: partition.leader_epoch.0,
+        });
+        let hint = self.read_hints().get(&partition.raft_group_id.0).copied();
+        match (known, hint) {
+            (_, Some(hint)) if hint.leader_epoch > partition.leader_epoch.0 => Some(hint),
+            (None, Some(hint)) if hint.leader_epoch >= partition.leader_epoch.0 => Some(hint),
+            (known, _) => known,
+        }
+    }
+
+    /// Whether the broker was reported as a leader that the image does not show.
+    pub fn is_hinted(&self, broker_id: BrokerId) -> bool {
+        self.read_hints()
+            .values()
+            .any(|hint| hint.broker_id == broker_id)
+    }
+
+    /// The broker that gets requests for a partition: its leader or, if that is
+    /// unreachable, another replica. That one leads by now, or returns the new leader.
+    pub fn target(&self, partition: &Partition) -> Option<Arc<BrokerLink>> {
+        Some(self.route(partition)?.link)
+    }
+
+    /// Like `target`, with the leader epoch under which the broker leads.
+    pub fn route(&self, partition: &Partition) -> Option<Route> {
+        let leader = self.leader(partition)?;
+        let links = self.links.load();
+        let link = links.get(&leader.broker_id).cloned();
+        let to_leader = |link| Route {
+            link,
+            leader_epoch: Some(leader.leader_epoch),
+        };
+        if link.as_ref().is_some_and(|link| link.is_usable()) {
+            return link.map(to_leader);
+        }
+        let others: Vec<&Arc<BrokerLink>> = partition
+            .replicas
+            .iter()
+            .filter(|replica| replica.broker_id != leader.broker_id)
+            .filter_map(|replica| links.get(&replica.broker_id))
+            .filter(|link| link.is_usable())
+            .collect();
+        if others.is_empty() {
+            return link.map(to_leader);
+        }
+        let turn = self.probe.fetch_add(1, Ordering::Relaxed) % others.len();
+        Some(Route {
+            link: others[turn].clone(),
+            leader_epoch: None,
+        })
+    }
+
+    /// The route to one broker, whether it leads or not. `None` if it has no replica, or is unreachable.
+    pub fn route_to(&self, broker_id: BrokerId, partition: &Partition) -> Option<Route> {
+        let link = self.link(broker_id).filter(|link| link.is_usable())?;
+        let leader = self.leader(partition);
+        let own = leader.filter(|leader| leader.broker_id == broker_id);
+        let has_replica = own.is_some() || partition.brokers().any(|id| id == broker_id);
+        has_replica.then(|| Route {
+            link,
+            leader_epoch: own.map(|leader| leader.leader_epoch),
+        })
+    }
+
+    /// Links to all replicas, the leader first.
+    pub fn candidates(&self, partition: &Partition) -> Vec<Arc<BrokerLink>> {
+        let links = self.links.load();
+        let leader = self.leader(partition).map(|leader| leader.broker_id);
+        let others = partition
+            .replicas
+            .iter()
+            .map(|r| r.broker_id)
+            .filter(|id| Some(*id) != leader);
+        leader
+            .into_iter()
+            .chain(others)
+            .filter_map(|id| links.get(&id).cloned())
+            .collect()
+    }
+
+    /// Stores a leader that a broker reported, if it is newer than the known one.
+    pub fn note_leader(&self, raft_group_id: u64, leader: &v1::Leader) {
+        let hint = LeaderHint {
+            broker_id: BrokerId(leader.broker_id),
+            leader_epoch: leader.leader_epoch,
+        };
+        if self
+            .read_hints()
+            .get(&raft_group_id)
+            .is_some_and(|known| known.leader_epoch >= hint.leader_epoch)
+        {
+            return;
+        }
+        let mut hints = self.hints.write();
+        let known = hints.entry(raft_group_id).or_insert(hint);
+        if hint.leader_epoch > known.leader_epoch {
+            *known = hint;
+        }
+    }
+
+    fn read_hints(&self) -> parking_lot::RwLockReadGuard<'_, HashMap<u64, LeaderHint>> {
+        self.hints.read()
+    }
+
+    /// Drops hints that are not newer than the image, and those of deleted partitions.
+    fn forget_known_hints(&self, image: &ClusterImage) {
+        let mut groups = self.groups.lock();
+        groups.follow(image);
+        self.hints.write().retain(|group, hint| {
+            groups.partition((*group).into()).is_some_and(|partition| {
+                // If the image shows no leader, a hint with the same epoch is still newer.
+                let epoch = partition.leader_epoch.0;
+                hint.leader_epoch > epoch
+                    || (hint.leader_epoch == epoch && partition.leader.is_none())
+            })
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::epoch::LeaderEpoch;
+    use chronik_types::id::RaftGroupId;
+    use prometheus_client::registry::Registry;
+    use tokio::task::yield_now;
+    use tokio::time::{Duration, timeout};
+
+    use super::window::Window;
+    use super::*;
+    use crate::config::Limits;
+    use crate::testing::{hint, live_broker, silent_broker};
+
+    /// The first produce stream to this incarnation of the broker.
+    pub(super) async fn link_to(
+        router: &LeaderRouter,
+        address: std::net::SocketAddr,
+        incarnation: u128,
+    ) -> Arc<Session<ProduceTraffic>> {
+        let mut broker = live_broker(1, address.to_string());
+        broker.incarnation_id = Uuid::from_u128(incarnation);
+        let mut image = ClusterImage::default();
+        image.brokers.insert(broker.broker_id, broker);
+        router.follow(&image);
+        let link = router.link(BrokerId(1)).unwrap();
+        let opened = async {
+            loop {
+                match link.produce.bundle().await {
+                    Ok(bundle) => return bundle.first.clone(),
+                    Err(_) => yield_now().await,
+                }
+            }
+        };
+        timeout(Duration::from_secs(10), opened).await.unwrap()
+    }
+
+    pub(super) fn router() -> LeaderRouter {
+        LeaderRouter::new(
+            OwnCluster::default(),
+            Shards::default(),
+            1 << 20,
+            Metrics::new(&mut Registry::default()),
+        )
+    }
+
+    fn partition(leader: Option<i32>, leader_epoch: i32) -> Partition {
+        Partition {
+            raft_group_id: RaftGroupId(7),
+            leader: leader.map(BrokerId),
+            leader_epoch: LeaderEpoch(leader_epoch),
+            ..Partition::default()
+        }
+    }
+
+    #[test]
+    fn only_a_higher_leader_epoch_replaces_a_known_leader() {
+        let router = router();
+        let leader = |p: &Partition| router.leader(p).map(|l| (l.broker_id.0, l.leader_epoch));
+        assert_eq!(leader(&partition(Some(1), 3)), Some((1, 3)));
+        router.note_leader(7, &hint(2, 4));
+        router.note_leader(7, &hint(3, 2));
+        assert_eq!(leader(&partition(Some(1), 3)), Some((2, 4)));
+        assert_eq!(leader(&partition(Some(1), 5)), Some((1, 5)));
+        assert_eq!(leader(&partition(None, 4)), Some((2, 4)));
+    }
+
+    #[tokio::test]
+    async fn the_stream_of_a_new_link_is_not_taken_for_that_of_the_old_one() {
+        let address = silent_broker().await;
+        let router = router();
+        let old = link_to(&router, address, 1).await;
+        assert_ne!(link_to(&router, address, 2).await.number(), old.number());
+    }
+
+    #[tokio::test]
+    async fn every_client_can_wait_for_records_of_the_same_broker() {
+        let window = Window::new(FETCH_REQUEST_BYTES_MAX);
+        let clients = Limits::default().max_connections;
+        let mut polls = Vec::with_capacity(clients);
+        let all = async {
+            while polls.len() < clients {
+                polls.push(window.enter(100, Vec::new()).await.ok());
+            }
+        };
+        let entered = timeout(Duration::from_secs(10), all).await;
+        assert!(entered.is_ok(), "{} of {clients}", polls.len());
+        assert!(polls.iter().all(Option::is_some));
+    }
+}

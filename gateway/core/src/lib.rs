@@ -1,0 +1,411 @@
+//! The core of the gateway: serves Kafka clients, and forwards their requests to brokers and controllers over gRPC.
+//!
+//! Invariants: a gateway keeps no state that must survive. It reads nothing inside a record except the
+//! `traceparent` header of a sampled request. Only the gateway contains Kafka's versions and error codes.
+
+#[macro_use]
+mod message;
+
+pub mod config;
+pub mod protocol;
+
+mod error;
+mod expansion;
+mod metrics;
+
+mod addresses;
+mod client_library;
+mod metadata_cache;
+
+mod address_report;
+mod admission;
+mod audit_trail;
+mod broker_clock;
+mod client_metrics;
+mod controller_client;
+mod controller_presence;
+mod fetch_memory;
+mod fetch_sessions;
+mod first_leaders;
+mod leader_router;
+mod memory;
+mod producer_ids;
+mod quotas;
+mod ranked_pool;
+mod reply;
+mod sample;
+mod sasl;
+mod seats;
+mod security_report;
+mod share_sessions;
+
+mod services;
+mod whole_cluster;
+
+mod authorization;
+mod handlers;
+
+mod dispatch;
+pub mod feature;
+
+mod connection;
+mod listener;
+mod rest;
+
+mod program;
+
+#[cfg(test)]
+mod testing;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use chronik_client::names::Names;
+use chronik_client::rpc::OwnCluster;
+use chronik_client::{ClientOptions, Joins, Session};
+use chronik_rest::console::Console;
+use chronik_security::audit::AuditLog;
+use chronik_service::http::{Health, serve, serve_http};
+use chronik_service::shards::{ShardThreads, Shards};
+use chronik_types::cluster_image::{Gateway, TRANSACTION_VERSION};
+use chronik_types::cluster_level::ClusterLevel;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use client_metrics::exporter::Exporter;
+use config::Config;
+use config::policy::Policies;
+use controller_client::{ControllerClient, GatewayMember, follow_image, store_saved_image};
+use controller_presence::Observed;
+use feature::{Feature, GatewayHandle};
+use leader_router::LeaderRouter;
+use listener::{BrokerPorts, Connections, bind_all};
+use metadata_cache::MetadataCache;
+use metrics::Metrics;
+use services::Services;
+
+pub use addresses::broker_address;
+pub use authorization::needs::Need;
+pub use client_metrics::PUSH_BYTES_MAX;
+pub use error::ErrorCode;
+pub use fetch_memory::FetchShare;
+pub use handlers::coordinator::CALL_TIMEOUT;
+pub use leader_router::Question;
+#[cfg(feature = "testing")]
+pub use metrics::metric_examples;
+pub use program::run;
+pub use quotas::Throttle;
+pub use ranked_pool::Hold;
+
+/// Longest wait for a controller to remove the stopping gateway from the image.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Starts a gateway: binds its ports and spawns its tasks, without waiting for other services. `/readyz` reports
+/// when clients can be served. Boxed, so that its code is compiled with this crate, not with every caller.
+pub fn start(
+    config: Config,
+    console: Console,
+    features: Vec<Arc<dyn Feature>>,
+) -> BoxFuture<'static, anyhow::Result<Running>> {
+    Box::pin(start_parts(config, console, features))
+}
+
+async fn start_parts(
+    config: Config,
+    console: Console,
+    features: Vec<Arc<dyn Feature>>,
+) -> anyhow::Result<Running> {
+    feature::validate(&config, &features).map_err(|why| anyhow!(why))?;
+    let tls = config.load_tls().map_err(|why| anyhow!(why))?;
+    std::fs::create_dir_all(&config.data_dir)
+        .with_context(|| format!("cannot create data-dir {}", config.data_dir.display()))?;
+
+    // 1. Ports.
+    let policies = Policies::load(&config).map_err(|why| anyhow!(why))?;
+    let mut listeners = bind_all(&config, &policies).await?;
+    let broker_ports = BrokerPorts::plan(&mut listeners);
+    let kafka_addresses: Vec<_> = listeners.iter().map(|listener| listener.bound).collect();
+    let http = TcpListener::bind(&config.http_listen)
+        .await
+        .with_context(|| format!("cannot listen on http-listen {}", config.http_listen))?;
+    let http_address = http.local_addr()?;
+    let rest = rest::RestPort::bind(&config).await?;
+    let rest_address = rest.as_ref().map(|port| port.address);
+
+    // 2. Components.
+    let mut registry = Registry::default();
+    let metrics = Metrics::new(&mut registry);
+    for feature in &features {
+        feature.register_metrics(&mut registry);
+    }
+    let (shards, shard_threads) =
+        Shards::start(config.worker_threads).context("cannot start worker-threads")?;
+    shards.register(&mut registry);
+    tls.register(&mut registry, policies.tls_contexts().cloned().collect());
+    let own = Gateway {
+        gateway_id: config.gateway_id.clone(),
+        incarnation_id: Uuid::new_v4(),
+        rack: config.rack.clone(),
+        endpoints: listeners.iter().map(|l| l.endpoint.clone()).collect(),
+        transaction_version: TRANSACTION_VERSION,
+    };
+    let rack = config.rack.clone().filter(|_| config.advertise_own_rack);
+    let cache = Arc::new(MetadataCache::new(own.clone()).with_advertised_rack(rack));
+    let (drain, stop) = (CancellationToken::new(), CancellationToken::new());
+    let controllers = ControllerClient::open(ClientOptions {
+        controllers: config.controllers.clone(),
+        data_dir: config.data_dir.clone(),
+        joins: Joins::AnyCluster,
+        level: Default::default(),
+        cluster: OwnCluster::default()
+            .with_tls(tls.clone())
+            .with_names(Names::new(&config.name_servers)),
+        stop: stop.clone(),
+    })?;
+    controllers.cluster().names().register(&mut registry);
+    let view = controllers.view();
+    store_saved_image(&view.borrow(), config.acl_mode(), &cache, &metrics);
+    let in_flight_max = config.limits.broker_in_flight_bytes;
+    let router = Arc::new(LeaderRouter::new(
+        controllers.cluster().clone(),
+        shards.clone(),
+        in_flight_max,
+        metrics.clone(),
+    ));
+    let drain_timeout = Duration::from_millis(config.limits.drain_timeout_ms);
+    let (exporter, exports) = Exporter::new(&config.telemetry, metrics.clone())
+        .context("telemetry.otlp-endpoint is not an address")?;
+    let services = Arc::new(Services::new(
+        config,
+        cache.clone(),
+        router.clone(),
+        Arc::new(controllers.clone()),
+        metrics.clone(),
+        exporter,
+        shards,
+    )?);
+    controllers.cluster().limit_windows(services.memory.budget);
+    let memory = services.memory.clone().register(&mut registry);
+    metrics::register_audit_log(&mut registry, services.audit.clone());
+    let provider = services.authenticator.provider().cloned();
+    chronik_oauth::register(&mut registry, provider.clone());
+
+    // 3. Tasks. `drain` stops what brings new work, `stop` what the remaining work needs.
+    let tracker = TaskTracker::new();
+    let health = Health::new();
+    let mut tasks = JoinSet::new();
+    let session = Session::default();
+    let presence = services.presence.clone();
+    let gateway = GatewayHandle::new(services.clone());
+    let mut rest_url = String::new();
+    if let Some(port) = rest {
+        let of_features =
+            feature::rest_routes(&gateway, &features).map_err(|error| anyhow!(error))?;
+        let routes = port.router(&services, of_features, health.clone(), console)?;
+        tasks.spawn(tracker.track_future(serve(
+            port.socket,
+            routes,
+            tls.http.clone(),
+            drain.clone(),
+        )));
+        rest_url = port.url;
+    }
+    let member = GatewayMember {
+        sampler: sample::Sampler::new(metrics.clone(), services.memory.budget),
+        memory,
+        offsets_topic: services.config.offsets_topic.to_wire(),
+        own,
+        rest_url,
+        addresses: address_report::Reporter::new(
+            &services.config,
+            services.unbound_ports.clone(),
+            router.clone(),
+        ),
+        security: security_report::reporter(&services.config, &tls, policies.tls_contexts()),
+        provider,
+        cache: cache.clone(),
+    };
+    controllers.start(Observed(member, presence.clone()), &session);
+    let probe = presence.clone().probe(controllers.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(probe).map(drop));
+    tasks.spawn(presence.follow_images(cache.subscribe(), stop.clone()));
+    let refill = services
+        .producer_ids
+        .clone()
+        .refill(controllers.clone(), cache.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(refill).map(drop));
+    tasks.spawn(follow_image(view, cache.clone(), metrics, stop.clone()));
+    tasks.spawn(router.follow_cache(cache.clone(), stop.clone()));
+    spawn_login_upkeep(&mut tasks, services.clone(), &policies, &stop);
+    tasks.spawn(report_health(
+        services.clone(),
+        health.clone(),
+        drain.clone(),
+    ));
+    if let Some(exports) = exports {
+        tasks.spawn(exports.run(stop.clone()));
+    }
+    for task in features.iter().flat_map(|feature| feature.tasks(&gateway)) {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(task).map(drop));
+    }
+    tasks.spawn(tls.clone().reload_until(stop.clone()));
+    let telemetry = services.config.telemetry.clone();
+    let (registry, http_stop) = (Arc::new(registry), stop.clone());
+    tasks.spawn(async move {
+        if let Err(error) = serve_http(http, registry, health, telemetry, tls.http, http_stop).await
+        {
+            warn!(%error, "the HTTP endpoint failed");
+        }
+    });
+    let connections = Arc::new(Connections::new(
+        services.clone(),
+        tracker.clone(),
+        drain.clone(),
+        stop.clone(),
+    ));
+    for listener in listeners {
+        tasks.spawn(connections.clone().accept(listener));
+    }
+    for ports in broker_ports {
+        let follow = ports.follow_brokers(connections.clone());
+        tasks.spawn(drain.clone().run_until_cancelled_owned(follow).map(drop));
+    }
+    info!(?kafka_addresses, %http_address, ?rest_address, "gateway started");
+    Ok(Running {
+        kafka_addresses,
+        http_address,
+        rest_address,
+        controllers,
+        session,
+        tasks,
+        tracker,
+        drain,
+        stop,
+        drain_timeout,
+        audit: services.audit.clone(),
+        _shard_threads: shard_threads,
+    })
+}
+
+/// A started gateway. Dropping it is not an orderly stop; call `run_until` or `shut_down`.
+pub struct Running {
+    /// Bound addresses of the listeners, in the order of the configuration.
+    pub kafka_addresses: Vec<SocketAddr>,
+    pub http_address: SocketAddr,
+    pub rest_address: Option<SocketAddr>,
+    controllers: ControllerClient,
+    session: Session<()>,
+    tasks: JoinSet<()>,
+    tracker: TaskTracker,
+    drain: CancellationToken,
+    stop: CancellationToken,
+    drain_timeout: Duration,
+    audit: AuditLog,
+    _shard_threads: ShardThreads,
+}
+
+impl Running {
+    /// Runs until `stop`, or until a task ends that should never end.
+    pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
+        // A gateway that has missed `finalize` cannot read the whole image, which has the rights of clients.
+        let mut view = self.controllers.view();
+        let outdated = async move {
+            view.wait_for(|view| view.image.level() > ClusterLevel::TOP)
+                .await
+                .map(|view| view.image.level())
+        };
+        let ended = tokio::select! {
+            () = stop.cancelled() => None,
+            Ok(level) = outdated => {
+                self.shut_down().await;
+                anyhow::bail!("the cluster is at level {level}, which needs a later release")
+            }
+            ended = self.tasks.join_next() => ended,
+        };
+        self.shut_down().await;
+        match ended {
+            None => Ok(()),
+            Some(Ok(())) => Err(anyhow!("a task of the gateway ended early")),
+            Some(Err(error)) => Err(error).context("a task of the gateway failed"),
+        }
+    }
+
+    /// Leaves the cluster first, so that other gateways do not send its clients back to it. Then accepts no new
+    /// connections, lets open ones answer the requests that they have read, and stops.
+    pub async fn shut_down(mut self) {
+        // If no controller answers in time, the session expires by itself.
+        self.session.leave(LEAVE_TIMEOUT).await;
+        self.drain.cancel();
+        self.tracker.close();
+        let drained = timeout(self.drain_timeout, self.tracker.wait()).await;
+        if drained.is_err() {
+            warn!(
+                connections = self.tracker.len(),
+                "drain deadline passed; closing connections"
+            );
+        }
+        self.stop.cancel();
+        let all = async {
+            while self.tasks.join_next().await.is_some() {}
+            self.controllers.stopped().await;
+        };
+        if timeout(Duration::from_secs(3), all).await.is_err() {
+            warn!("some tasks did not stop in time");
+        }
+        let _ = tokio::task::spawn_blocking(move || self.audit.flush()).await;
+    }
+}
+
+/// Spawns what keeps logins up to date: certificates, the identity provider's keys, and the age of the image.
+fn spawn_login_upkeep(
+    tasks: &mut JoinSet<()>,
+    services: Arc<Services>,
+    policies: &Policies,
+    stop: &CancellationToken,
+) {
+    for tls in policies.tls_contexts() {
+        tasks.spawn(tls.clone().reload_until(stop.clone()));
+    }
+    let (shared, view) = (services.clone(), services.controllers.view());
+    let contact = async move {
+        let (security, presence) = (&shared.config.security, &shared.presence);
+        admission::follow_contact(&shared.admission, security, presence, &shared.metrics, view)
+            .await;
+    };
+    tasks.spawn(stop.clone().run_until_cancelled_owned(contact).map(drop));
+    let keys = async move { services.authenticator.refresh_keys().await };
+    tasks.spawn(stop.clone().run_until_cancelled_owned(keys).map(drop));
+}
+
+/// Reports the gateway as ready while it has an image that is not too old: with the last one from disk,
+/// produce and fetch work even while no controller answers.
+async fn report_health(services: Arc<Services>, health: Health, drain: CancellationToken) {
+    health.set_ready(false, "no cluster image yet; no controller has answered");
+    let follow = async {
+        services
+            .cache
+            .wait_until(|snapshot| snapshot.is_known())
+            .await;
+        loop {
+            services.admission.until_fresh(true).await;
+            health.set_ready(true, "");
+            services.admission.until_fresh(false).await;
+            health.set_ready(
+                false,
+                "no contact to a controller for security.image-max-age-ms",
+            );
+        }
+    };
+    drain.run_until_cancelled(follow).await;
+    health.set_ready(false, "stopping");
+}

@@ -1,0 +1,38 @@
+//! A gateway as a process: configuration, runtime, exit code.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::Context;
+use chronik_rest::console::Console;
+use chronik_service::process::Program;
+
+use crate::config::{Args, Config, ENV_PREFIX};
+use crate::feature::{self, Feature};
+
+/// Runs until the gateway ends or is asked to stop.
+pub fn run(args: Args, console: Console, features: Vec<Arc<dyn Feature>>) -> ExitCode {
+    let check_config = args.check_config;
+    let checked = features.clone();
+    let load = move || args.clone().load(&checked);
+    let program = Program::new("chronik-gateway", ENV_PREFIX, load);
+    let config = match program.configure(check_config) {
+        Ok(config) => config,
+        Err(exit_code) => return exit_code,
+    };
+    program.run(config, |config, stop| async move {
+        let running = crate::start(config, console, features)
+            .await
+            .context("cannot start")?;
+        running.run_until(stop).await
+    })
+}
+
+impl Args {
+    /// Reads the settings from all sources and validates them.
+    pub fn load(self, features: &[Arc<dyn Feature>]) -> Result<Config, String> {
+        let config = self.read()?;
+        feature::validate(&config, features)?;
+        Ok(config)
+    }
+}

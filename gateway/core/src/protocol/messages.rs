@@ -1,0 +1,122 @@
+//! The only module that uses the message library (`kafka-wire`), so that it can be replaced
+//! in one place. Decodes and encodes everything except the hot path (`produce`, `fetch`).
+//!
+//! Invariant: decoding is bounded by `limits()`, and the library reserves no memory for counts from the wire.
+
+use bytes::{Bytes, BytesMut};
+use kafka_wire_core::{DecodeLimits, Decoder};
+
+pub use kafka_wire::*;
+pub use kafka_wire_core::{ApiVersion, KafkaDecode, KafkaEncode, StrBytes, Uuid as WireUuid};
+
+use super::apis::Api;
+use super::frame::{Response, begin_response, finish_response};
+use super::{ErrorCodes, Malformed};
+
+/// Largest request other than Produce and SyncGroup. Decoded messages take several times the memory of their bytes.
+pub(crate) const REQUEST_SIZE_MAX: usize = 8 * 1024 * 1024;
+
+/// Decodes a request body. Bytes after the message are ignored, as in Apache Kafka.
+pub fn decode<M: KafkaDecode>(body: Bytes, version: i16) -> Result<M, Malformed> {
+    decode_within(body, version, REQUEST_SIZE_MAX)
+}
+
+/// Like `decode`, with another limit for the size.
+pub(crate) fn decode_within<M: KafkaDecode>(
+    body: Bytes,
+    version: i16,
+    max_bytes: usize,
+) -> Result<M, Malformed> {
+    if body.len() > max_bytes {
+        return Err(Malformed::FrameTooLarge {
+            size: body.len(),
+            limit: max_bytes,
+        });
+    }
+    let malformed = |error: kafka_wire_core::DecodeError| Malformed::Message(error.to_string());
+    let mut decoder = Decoder::new(body, limits(max_bytes)).map_err(malformed)?;
+    M::decode(&mut decoder, ApiVersion::new(version)).map_err(malformed)
+}
+
+/// A response that the message library cannot encode: a bug in the handler that built it.
+#[derive(Debug, thiserror::Error)]
+#[error("{api} version {version} response cannot be encoded: {reason}")]
+pub(crate) struct Unencodable {
+    api: &'static str,
+    version: i16,
+    reason: String,
+}
+
+/// Encodes a whole response frame.
+pub(crate) fn encode<M: KafkaEncode + ErrorCodes>(
+    api: Api,
+    version: i16,
+    correlation_id: i32,
+    message: &M,
+) -> Result<Response, Unencodable> {
+    let mut out: BytesMut =
+        begin_response(correlation_id, api.has_flexible_response_header(version));
+    message
+        .encode_into(&mut out, ApiVersion::new(version))
+        .map_err(|error| Unencodable {
+            api: api.name(),
+            version,
+            reason: error.to_string(),
+        })?;
+    Ok(finish_response(out, message.has_error()))
+}
+
+/// Converts a UUID to the type of the message library.
+pub(crate) fn wire_uuid(uuid: uuid::Uuid) -> WireUuid {
+    WireUuid::from_bytes(*uuid.as_bytes())
+}
+
+/// Converts a UUID from the type of the message library.
+pub(crate) fn uuid(uuid: WireUuid) -> uuid::Uuid {
+    uuid::Uuid::from_bytes(uuid.to_bytes())
+}
+
+fn limits(max_bytes: usize) -> DecodeLimits {
+    let mut limits = DecodeLimits::default();
+    limits.max_frame_bytes = max_bytes;
+    limits.max_string_bytes = 64 * 1024;
+    limits.max_bytes_bytes = max_bytes;
+    limits.max_array_elements = 1_000_000;
+    limits.max_tagged_fields = 10_000;
+    limits.max_tag_bytes = 64 * 1024;
+    limits.max_total_tag_bytes = 1024 * 1024;
+    limits
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_small_request_with_a_huge_array_is_refused() {
+        // Metadata v12 with a compact array of 2^31 - 2 topics, in 20 bytes; and v1's form.
+        let mut body = vec![0xff, 0xff, 0xff, 0xff, 0x07];
+        body.resize(20, 0);
+        assert!(decode::<MetadataRequest>(Bytes::from(body), 12).is_err());
+        let mut body = vec![0x7f, 0xff, 0xff, 0xff];
+        body.resize(20, 0);
+        assert!(decode::<MetadataRequest>(Bytes::from(body), 1).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_decode_or_fail(
+            bytes in proptest::collection::vec(any::<u8>(), 0..128),
+            version in 0i16..19,
+        ) {
+            let bytes = Bytes::from(bytes);
+            let _ = decode::<MetadataRequest>(bytes.clone(), version);
+            let _ = decode::<FetchRequest>(bytes.clone(), version);
+            let _ = decode::<JoinGroupRequest>(bytes.clone(), version);
+            let _ = decode::<OffsetFetchRequest>(bytes.clone(), version);
+            let _ = decode::<CreateTopicsRequest>(bytes, version);
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Decides whether a request may use the REST port: first `Host` and `Origin`, then the image's age, then the login.
+//! Controllers check roles, and the routes of features check ACLs.
+//!
+//! Invariant: only this gateway's settings turn the login off, never the image or a controller.
+
+use std::sync::Arc;
+
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::{HeaderMap, Method, Uri};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use chronik_rest::audit::AuditLine;
+use chronik_rest::error::ApiError;
+use chronik_rest::login::{Login, Logins};
+use chronik_rest::session::OFFER_PATH;
+use chronik_rest::sign_on::{self, SignOn};
+use chronik_rest::token::Token;
+use chronik_rest::{Caller, Need, bearer, console, peer, session};
+use chronik_security::principal::host_text;
+use chronik_security::user::User;
+use chronik_service::http::Visit;
+use chronik_service::http_guard::{HttpGuard, PROBES};
+use chronik_service::tls::warn_if_open;
+use chronik_types::resource_configs::ResourceKind;
+
+use super::RestPort;
+use crate::services::Services;
+
+const NO_USERS: &str = "no user has a password yet: set security.admin-password-file on the controllers, \
+                        and after an upgrade run `chronik cluster upgrade finalize`";
+
+pub struct Guard {
+    services: Arc<Services>,
+    port: HttpGuard,
+    logins: Logins,
+    sign_on: Option<SignOn>,
+    /// The routes whose request bodies go into the audit log.
+    audited_bodies: Vec<&'static str>,
+}
+
+impl Guard {
+    pub fn new(
+        services: Arc<Services>,
+        port: &RestPort,
+        audited_bodies: Vec<&'static str>,
+    ) -> anyhow::Result<Self> {
+        let config = &services.config;
+        if !config.requires_rest_login() {
+            warn_if_open("rest-listen", port.address, "set security.rest-login");
+        }
+        let advertised = Vec::from_iter(port.url.parse::<Uri>()?.host().map(str::to_owned));
+        let port = HttpGuard::new(&config.telemetry, port.address)?.with_hosts(
+            "security.rest-hosts",
+            &config.security.rest_hosts,
+            &advertised,
+        );
+        let (provider, client_id) = (
+            services.authenticator.provider(),
+            config.sso.client_id.as_deref(),
+        );
+        let sign_on =
+            SignOn::new(provider, &config.oauth, client_id).map_err(anyhow::Error::msg)?;
+        let logins = Logins::new(services.metrics.listeners.limited_logins.clone());
+        Ok(Self {
+            services,
+            port,
+            logins,
+            sign_on,
+            audited_bodies,
+        })
+    }
+
+    async fn check(
+        &self,
+        need: Need,
+        headers: &HeaderMap,
+        caller: &mut Caller,
+    ) -> Result<(), ApiError> {
+        self.port.check_site(headers).map_err(ApiError::forbidden)?;
+        if need == Need::Nothing {
+            return Ok(());
+        }
+        let Services {
+            config,
+            cache,
+            admission,
+            authenticator,
+            ..
+        } = &*self.services;
+        if !cache.load().is_known() {
+            return Err(ApiError::unavailable(
+                "this gateway has no cluster image yet; no controller has answered",
+            ));
+        }
+        if !admission.is_fresh() {
+            return Err(ApiError::unavailable(
+                "no contact to a controller for security.image-max-age-ms",
+            ));
+        }
+        let image = || cache.load().image.clone();
+        let signed_on = sign_on::token(headers, &cache.load().image.cluster_id);
+        let token = bearer::token(headers, &cache.load().image.cluster_id);
+        if let Some(token) = token.filter(|_| config.requires_rest_login()) {
+            // `[oauth]` alone may be meant for one listener, which can be on another network or demand certificates.
+            if !config.security.rest_tokens {
+                return Err(ApiError::unauthenticated(
+                    "this gateway takes bearer tokens only with security.rest-tokens",
+                ));
+            }
+            let attempt = self.logins.begin(caller).await?;
+            let token = Token::Bearer(&token, authenticator.provider());
+            token.authenticate(attempt, image, caller).await?;
+        } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {
+            let attempt = self.logins.begin(caller).await?;
+            let token = Token::SignOn(&token, self.sign_on.as_ref());
+            token.authenticate(attempt, image, caller).await?;
+        } else if config.requires_rest_login() {
+            let login = Login::of(headers, &cache.load().image.cluster_id)?;
+            if cache
+                .load()
+                .image
+                .resource_configs
+                .of(ResourceKind::Credentials)
+                .is_empty()
+            {
+                return Err(ApiError::unavailable(NO_USERS));
+            }
+            let find = |name: &str| User::find(&cache.load().image.resource_configs, name);
+            let credential = self.logins.authenticate(&login, &find, caller).await?;
+            login.check_logout(&credential, &cache.load().image.resource_configs)?;
+        }
+        if config.security.denies(&caller.principal) {
+            return Err(ApiError::forbidden(
+                "the user is in security.denied-users of this gateway",
+            ));
+        }
+        Ok(())
+    }
+}
+
+pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    // A controller checks the password or code of a new session.
+    let is_login = path == session::PATH || guard.sign_on.is_some() && session::is_route(path);
+    // Every login page asks for this.
+    let is_offer = request.method() == Method::GET && path == OFFER_PATH;
+    let is_open = console::is_file(path) || PROBES.contains(&path) || is_login || is_offer;
+    let need = if is_open { Need::Nothing } else { Need::Login };
+    let route = request.extensions().get().map(MatchedPath::as_str);
+    let audits_body = route.is_some_and(|route| guard.audited_bodies.contains(&route));
+    let caller = Caller::anonymous(
+        peer(&request)
+            .map(|peer| host_text(peer.ip()))
+            .unwrap_or_default(),
+    );
+    let mut line = AuditLine::new(&guard.services.audit, caller, &request, route, need);
+    if let Err(error) = guard.check(need, request.headers(), &mut line.caller).await {
+        line.refuse(&error);
+        return error.into_response();
+    }
+    if let Some(visit) = request.extensions().get::<Visit>()
+        && !is_open
+    {
+        visit.admit();
+    }
+    // Other bodies may hold records.
+    let body = line.allow();
+    if audits_body {
+        request.extensions_mut().insert(body);
+    }
+    request.extensions_mut().insert(line.caller.clone());
+    let response = next.run(request).await;
+    line.finish(response.status());
+    response
+}

@@ -1,0 +1,189 @@
+//! What the routes share, and how a request is admitted: by ACLs, quotas, its turn and memory.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use chronik_gateway_core::feature::{ClientContext, GatewayHandle};
+use chronik_gateway_core::{FetchShare, Need, Throttle};
+use chronik_rest::Caller;
+use chronik_rest::error::ApiError;
+use chronik_schemas::{Client, Registry};
+use chronik_security::principal::Principal;
+use chronik_types::cluster_image::{Partition, Topic};
+use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::metrics::RecordMetrics;
+use crate::preview::Decoder;
+use crate::producers::Producers;
+
+/// Most bytes of one fetch, unless its first batch is larger.
+pub const CHUNK_BYTES: usize = 1 << 20;
+/// Quotas for this client id apply to the routes.
+const CLIENT_ID: &str = "chronik-rest";
+const THREADS: usize = 2;
+/// Most requests that hold records at a time. A search that waits for new records does not count.
+const READS_MAX: usize = 8;
+const WRITES_MAX: usize = 4;
+const TURN_WAIT: Duration = Duration::from_secs(10);
+
+/// What the routes share.
+pub struct Records {
+    pub gateway: GatewayHandle,
+    pub metrics: Arc<RecordMetrics>,
+    pub decoder: Decoder,
+    pub producers: Producers,
+    threads: Arc<Semaphore>,
+    pub reads: Arc<Semaphore>,
+    pub writes: Arc<Semaphore>,
+}
+
+/// A request that has passed ACLs and quotas.
+pub struct Admitted {
+    pub shared: Arc<Records>,
+    pub topic: Arc<Topic>,
+    pub throttle: Throttle,
+}
+
+impl Records {
+    pub fn new(
+        gateway: &GatewayHandle,
+        metrics: Arc<RecordMetrics>,
+        client: Option<Client>,
+    ) -> Self {
+        let registry = client.map(|client| Arc::new(Registry::new(client, Handle::current())));
+        let [threads, reads, writes] =
+            [THREADS, READS_MAX, WRITES_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        let decoder = Decoder {
+            registry,
+            metrics: metrics.clone(),
+        };
+        Self {
+            gateway: gateway.clone(),
+            metrics,
+            decoder,
+            producers: Producers::default(),
+            threads,
+            reads,
+            writes,
+        }
+    }
+
+    pub fn context(&self, caller: Caller) -> ClientContext {
+        ClientContext::new(&self.gateway, caller, CLIENT_ID)
+    }
+
+    pub async fn admit(
+        self: Arc<Self>,
+        caller: Caller,
+        need: Need,
+        name: &str,
+    ) -> Result<Admitted, ApiError> {
+        let context = self.context(caller);
+        if context.authorize(need, name).is_err() {
+            let (user, operation) = (context.principal().as_str(), need.right().operation.name());
+            return Err(ApiError::forbidden(format!(
+                "ACLs do not give {user} the right {operation} on the topic '{name}'"
+            )));
+        }
+        // HTTP has no connection that could be paused, so a request above a quota is refused.
+        let throttle = context.throttle(need);
+        if throttle.time_ms() > 0 {
+            return Err(over_quota(context.principal(), &throttle));
+        }
+        // A controller may just have created the topic.
+        self.gateway.wait_for_topic(name).await;
+        if !self.gateway.has_image() {
+            return Err(ApiError::unavailable(
+                "this gateway has not reached a controller yet",
+            ));
+        }
+        let topic = self.gateway.image().topic_by_name(name).cloned();
+        let topic = topic.ok_or_else(|| ApiError::unknown_topic(name))?;
+        Ok(Admitted {
+            shared: self,
+            topic,
+            throttle,
+        })
+    }
+}
+
+impl Admitted {
+    /// Runs `work` on a blocking thread, and charges its time to the caller's quota.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let (thread, throttle) = (
+            self.shared.threads.clone().acquire_owned().await,
+            self.throttle.clone(),
+        );
+        let (sender, result) = tokio::sync::oneshot::channel();
+        // Boxed, so that the runtime's task code is compiled only once.
+        let job: Box<dyn FnOnce() + Send> = Box::new(move || {
+            // The work goes on if the client disconnects, and so must its permit.
+            let (_thread, began) = (thread, Instant::now());
+            let _ = sender.send(work());
+            throttle.charge_time(began.elapsed());
+        });
+        tokio::task::spawn_blocking(job);
+        result
+            .await
+            .map_err(|_| ApiError::unavailable("the gateway is stopping"))
+    }
+
+    /// The partition in the latest image. `None` once the topic is deleted.
+    pub fn current(&self, index: i32) -> Option<Partition> {
+        let image = self.shared.gateway.image();
+        image
+            .topic(self.topic.topic_id)?
+            .partition(index.into())
+            .cloned()
+    }
+
+    /// What one read of a partition reserves, by the topic's present config.
+    pub fn read_bytes_max(&self) -> usize {
+        /// A topic may allow gigabytes. Larger batches are rare, and few reads run at the same time.
+        const RESERVED_MAX_BYTES: usize = 16 << 20;
+        let image = self.shared.gateway.image();
+        let configs = image.configs_of(&self.topic, None);
+        let allowed = effective_number(&configs, MAX_MESSAGE_BYTES) as usize;
+        allowed.clamp(CHUNK_BYTES, RESERVED_MAX_BYTES)
+    }
+
+    /// Waits for memory in the same queue as consumers. The request must hold none yet.
+    pub async fn memory(&self, bytes: usize) -> Result<FetchShare, ApiError> {
+        let deadline = (Instant::now() + TURN_WAIT).into();
+        let memory = self.shared.gateway.reserve_fetch_memory(bytes, deadline);
+        memory.await.ok_or_else(busy)
+    }
+}
+
+pub async fn turn(of: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
+    let permit = timeout(TURN_WAIT, of.clone().acquire_owned())
+        .await
+        .ok()
+        .and_then(Result::ok);
+    permit.ok_or_else(busy)
+}
+
+pub fn over_quota(principal: &Principal, throttle: &Throttle) -> ApiError {
+    let (user, delay_ms) = (principal.as_str(), throttle.time_ms());
+    let detail = format!("a quota of {user} is used up; try again in {delay_ms} ms");
+    Status::resource_exhausted(detail).into()
+}
+
+fn busy() -> ApiError {
+    ApiError::unavailable("this gateway is busy with other requests for records; try again")
+}
+
+pub fn check_partition(topic: &Topic, index: i32) -> Result<(), String> {
+    let (name, count) = (&topic.name, topic.partitions.len());
+    let found = topic.partition(index.into()).map(drop);
+    found.ok_or_else(|| {
+        format!("the topic '{name}' has no partition {index}; it has {count}, numbered from 0")
+    })
+}

@@ -1,0 +1,166 @@
+//! The route that deletes the oldest records of partitions.
+//!
+//! Invariant: an error of the whole request means that nothing was deleted. A partition has no error only if its leader
+//! has confirmed that the new start offset is committed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use chronik_gateway_core::feature::check_deletable;
+use chronik_gateway_core::feature::rights::DELETE_FROM_TOPIC;
+use chronik_gateway_core::{ErrorCode, Question};
+use chronik_proto::v1;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, PathOf};
+use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, Problem, RecordDeletion};
+use chronik_types::cluster_image::{ClusterImage, Topic};
+
+use crate::admission::{Admitted, Records, check_partition};
+use crate::reader::{EARLIEST, LATEST, Reader};
+
+/// The guard puts the body of this route into the audit log.
+pub const DELETION_ROUTE: &str = "/v1/topics/{name}/records/delete";
+/// How long a leader waits for the commit.
+const COMMIT_WAIT: Duration = Duration::from_secs(10);
+
+/// Deletes the records below an offset, for good. Needs the ACL DELETE on the topic. Only on gateways.
+#[utoipa::path(post, path = "/v1/topics/{name}/records/delete", tag = "records", request_body = RecordDeletion,
+    params(("name" = String, Path)),
+    responses((status = 200, body = DeletedRecords),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 422, body = Problem, content_type = "application/problem+json"),
+        (status = 429, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_records(
+    State(shared): State<Arc<Records>>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+    JsonBody(request): JsonBody<RecordDeletion>,
+) -> Result<Json<DeletedRecords>, ApiError> {
+    let admitted = shared.admit(caller, DELETE_FROM_TOPIC, &name).await?;
+    let image = admitted.shared.gateway.image();
+    let cuts =
+        cuts(&request.partitions, &admitted.topic, &image).map_err(ApiError::invalid_request)?;
+    let mut partitions = plan(&admitted, &cuts).await?;
+    if !request.validate_only {
+        delete(&admitted, &mut partitions).await;
+    }
+    Ok(Json(DeletedRecords { partitions }))
+}
+
+/// The requested offset, by partition.
+fn cuts(
+    requested: &[PartitionCut],
+    topic: &Topic,
+    image: &ClusterImage,
+) -> Result<BTreeMap<i32, i64>, String> {
+    let (name, mut cuts) = (&topic.name, BTreeMap::new());
+    for cut in requested {
+        if cut.before_offset < LATEST {
+            return Err("before_offset must be 0 or more, or -1 for the end".to_owned());
+        }
+        let (first, last) = cut
+            .partition
+            .map_or((0, topic.partitions.len() as i32 - 1), |one| (one, one));
+        for index in first..=last {
+            check_partition(topic, index)?;
+            check_deletable(image, topic, index).map_err(|code| match code {
+                ErrorCode::PolicyViolation => {
+                    format!("the cleanup.policy of the topic '{name}' lacks delete")
+                }
+                _ => format!("only Chronik itself deletes from the topic '{name}'"),
+            })?;
+            if cuts.insert(index, cut.before_offset).is_some() {
+                return Err(format!("partition {index} is given twice"));
+            }
+        }
+    }
+    if cuts.is_empty() {
+        return Err("partitions must have at least one entry".to_owned());
+    }
+    Ok(cuts)
+}
+
+async fn plan(
+    admitted: &Admitted,
+    cuts: &BTreeMap<i32, i64>,
+) -> Result<Vec<DeletedRange>, ApiError> {
+    let reader = Reader {
+        admitted,
+        read_committed: false,
+    };
+    let indexes = Vec::from_iter(cuts.keys().copied());
+    let mut starts = reader.offsets(&indexes, EARLIEST).await;
+    let mut ends = reader.offsets(&indexes, LATEST).await;
+    let mut ranges = Vec::new();
+    for (&partition, &before) in cuts {
+        let known = |offset: Option<Result<i64, String>>| match offset {
+            Some(offset) => {
+                offset.map_err(|why| ApiError::unavailable(format!("partition {partition}: {why}")))
+            }
+            None => Err(ApiError::unknown_topic(&admitted.topic.name)),
+        };
+        let (start, end) = (
+            known(starts.remove(&partition))?,
+            known(ends.remove(&partition))?,
+        );
+        if before > end {
+            return Err(ApiError::invalid_request(format!(
+                "offset {before} is beyond the end of partition {partition}, which is {end}"
+            )));
+        }
+        ranges.push(DeletedRange {
+            partition,
+            old_start_offset: start,
+            start_offset: start.max(if before == LATEST { end } else { before }),
+            end_offset: end,
+            error: None,
+        });
+    }
+    Ok(ranges)
+}
+
+async fn delete(admitted: &Admitted, ranges: &mut [DeletedRange]) {
+    let (mut asked, mut questions) = (Vec::new(), Vec::new());
+    for range in ranges
+        .iter_mut()
+        .filter(|range| range.start_offset > range.old_start_offset)
+    {
+        let Some(partition) = admitted.current(range.partition) else {
+            range.error = Some("the topic was deleted".to_owned());
+            continue;
+        };
+        let raft_group_id = partition.raft_group_id.0;
+        let question = v1::PartitionDeleteRecords {
+            raft_group_id,
+            before_offset: range.start_offset,
+        };
+        questions.push(Question {
+            partition,
+            question,
+        });
+        asked.push((raft_group_id, range));
+    }
+    let Records {
+        gateway, metrics, ..
+    } = &*admitted.shared;
+    let mut answers = gateway
+        .delete_records(&questions, COMMIT_WAIT.as_millis() as u32)
+        .await;
+    for (raft_group_id, range) in asked {
+        match answers.remove(&raft_group_id) {
+            Some(Ok(result)) if result.error == 0 => {
+                range.start_offset = result.log_start_offset;
+                let count = (range.start_offset - range.old_start_offset).max(0);
+                metrics.deleted_offsets.inc_by(count as u64);
+            }
+            Some(Ok(result)) => range.error = Some(result.error_message),
+            Some(Err(error)) => range.error = Some(error.to_string()),
+            None => range.error = Some("it has no leader".to_owned()),
+        }
+    }
+}

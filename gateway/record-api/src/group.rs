@@ -1,0 +1,132 @@
+//! Searches for a consumer group: the offsets at which they start, and the route that commits their position.
+//!
+//! Invariant: a commit names no member, so the coordinator refuses it while the group has any.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::StatusCode;
+use chronik_gateway_core::ErrorCode;
+use chronik_gateway_core::feature::ClientContext;
+use chronik_gateway_core::feature::rights::{
+    COMMIT_FOR_GROUP, COMMIT_FOR_TOPIC, FETCH_OFFSETS_OF_GROUP,
+};
+use chronik_proto::v1;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, PathOf};
+use chronik_rest_types::{NewRecordCommit, Problem, RecordSearch};
+
+use crate::admission::{Admitted, Records};
+use crate::cursor::Cursor;
+use crate::scan::Scan;
+
+/// Commits the position of a search with `group`. Needs the ACL READ on the topic and the group. Only on gateways.
+#[utoipa::path(post, path = "/v1/topics/{name}/records/commit", tag = "records", request_body = NewRecordCommit,
+    params(("name" = String, Path)),
+    responses((status = 204),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 429, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn commit_records(
+    State(shared): State<Arc<Records>>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+    JsonBody(request): JsonBody<NewRecordCommit>,
+) -> Result<StatusCode, ApiError> {
+    let context = shared.context(caller.clone());
+    let admitted = shared.admit(caller, COMMIT_FOR_TOPIC, &name).await?;
+    let search = RecordSearch {
+        cursor: Some(request.cursor),
+        ..RecordSearch::default()
+    };
+    let cursor = Cursor::of(&search, &admitted.topic).map_err(ApiError::invalid_request)?;
+    let group = cursor
+        .group
+        .ok_or_else(|| ApiError::invalid_request("the cursor is of a search without a group"))?;
+    authorize(&context, &group)?;
+    let mut offsets = Vec::new();
+    for (partition, left) in cursor.left {
+        offsets.extend(left.map(|left| v1::OffsetToCommit {
+            topic_id: chronik_proto::uuid_bytes(admitted.topic.topic_id.0),
+            topic: name.clone(),
+            partition,
+            offset: left.start,
+            leader_epoch: -1,
+            metadata: String::new(),
+        }));
+    }
+    if !offsets.is_empty() {
+        admitted
+            .shared
+            .gateway
+            .commit_offsets(&group, offsets)
+            .await
+            .map_err(|code| failure(code, &group))?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// The committed offsets of those partitions that have one. Empty for a search without a group.
+pub async fn offsets(
+    context: &ClientContext,
+    admitted: &Admitted,
+    scan: &mut Scan,
+    partitions: &[i32],
+) -> Result<BTreeMap<i32, i64>, ApiError> {
+    let mut offsets = BTreeMap::new();
+    let Some(group) = scan.cursor.group.clone().filter(|_| !partitions.is_empty()) else {
+        return Ok(offsets);
+    };
+    authorize(context, &group)?;
+    let wanted = v1::TopicPartitions {
+        topic: admitted.topic.name.to_string(),
+        partitions: partitions.to_vec(),
+    };
+    let found = admitted.shared.gateway.fetch_offsets(&group, wanted).await;
+    for one in found.map_err(|code| failure(code, &group))? {
+        if one.unstable {
+            let detail = "an open transaction may replace the group's offset".to_owned();
+            scan.fail(one.partition, detail, true);
+        } else if one.offset >= 0 {
+            offsets.insert(one.partition, one.offset);
+        }
+    }
+    Ok(offsets)
+}
+
+fn authorize(context: &ClientContext, group: &str) -> Result<(), ApiError> {
+    for need in [COMMIT_FOR_GROUP, FETCH_OFFSETS_OF_GROUP] {
+        if context.authorize(need, group).is_err() {
+            let (user, operation) = (context.principal().as_str(), need.right().operation.name());
+            return Err(ApiError::forbidden(format!(
+                "ACLs do not give {user} the right {operation} on the group '{group}'"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn failure(code: ErrorCode, group: &str) -> ApiError {
+    match code {
+        ErrorCode::UnknownMemberId => ApiError::new(
+            StatusCode::CONFLICT,
+            "group-not-empty",
+            "The group has members",
+            format!("the group '{group}' has members; stop them, or use another group"),
+        ),
+        // To repeat a commit does no harm, even if it was stored.
+        ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::NotCoordinator
+        | ErrorCode::RequestTimedOut => ApiError::unavailable(format!(
+            "the coordinator of the group '{group}' has not answered"
+        )),
+        _ => ApiError::invalid_request(format!(
+            "the coordinator refuses '{group}' as a consumer group: {code:?}"
+        )),
+    }
+}

@@ -1,0 +1,81 @@
+//! The gateway's record API: the REST routes that search, download, produce and delete records, and show their schemas.
+//!
+//! Invariants: the caller's ACLs and quotas decide, as for Fetch and Produce. Records are parsed on a few
+//! blocking threads, never on those that serve Kafka's clients. Nothing is kept between requests but schemas and
+//! producer ids.
+
+mod deletion;
+mod download;
+mod group;
+mod produce;
+mod schemas;
+mod search;
+mod topics;
+
+mod admission;
+mod condition;
+mod cursor;
+mod encoding;
+mod filter;
+mod formats;
+mod locate;
+mod metrics;
+mod partitioner;
+mod preview;
+mod producers;
+mod reader;
+mod registry_client;
+mod scan;
+mod writer;
+
+#[cfg(test)]
+mod scan_test;
+
+use std::sync::Arc;
+
+use axum::extract::DefaultBodyLimit;
+use chronik_gateway_core::config::Config;
+use chronik_gateway_core::feature::{Feature, FeatureError, GatewayHandle, RestRoutes};
+use chronik_rest_types::NEW_RECORDS_BYTES_MAX;
+use prometheus_client::registry::Registry;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use admission::Records;
+use metrics::RecordMetrics;
+
+/// The feature, for one gateway.
+#[derive(Default)]
+pub struct RecordApi {
+    metrics: Arc<RecordMetrics>,
+}
+
+impl Feature for RecordApi {
+    fn validate(&self, config: &Config) -> Result<(), FeatureError> {
+        registry_client::open(&config.schema_registry)?;
+        Ok(())
+    }
+
+    fn register_metrics(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+
+    fn rest_routes(&self, gateway: &GatewayHandle) -> Result<RestRoutes, FeatureError> {
+        let client = registry_client::open(&gateway.config().schema_registry)?;
+        let shared = Records::new(gateway, self.metrics.clone(), client);
+        let router = OpenApiRouter::default()
+            .routes(routes!(produce::produce_records))
+            .layer(DefaultBodyLimit::max(NEW_RECORDS_BYTES_MAX))
+            .routes(routes!(search::search_records))
+            .routes(routes!(group::commit_records))
+            .routes(routes!(topics::list_readable_topics))
+            .routes(routes!(download::download_record))
+            .routes(routes!(deletion::delete_records))
+            .routes(routes!(schemas::describe_topic_schemas))
+            .with_state(Arc::new(shared));
+        Ok(RestRoutes {
+            router,
+            audited_bodies: vec![deletion::DELETION_ROUTE],
+        })
+    }
+}

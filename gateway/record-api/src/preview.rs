@@ -1,0 +1,271 @@
+//! Presents a record in an answer: as text or base64, decoded if it has a schema or a format, and cut if it is large.
+//!
+//! Invariant: a record is never left out for its size or content. Keys and values that are cut say so.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use chronik_records::edit::{Header, Record};
+use chronik_rest_types::{
+    FormattedBytes, FoundRecord, RecordBytes, RecordFormat, RecordHeader, RecordSchema,
+    RecordSearch,
+};
+use chronik_schemas::{DecodeError, Registry};
+use chronik_types::record_batch::{BatchHeader, Compression};
+
+use crate::formats;
+use crate::metrics::RecordMetrics;
+
+pub const COMPRESSIONS: [(&str, Compression); 5] = [
+    ("none", Compression::None),
+    ("gzip", Compression::Gzip),
+    ("snappy", Compression::Snappy),
+    ("lz4", Compression::Lz4),
+    ("zstd", Compression::Zstd),
+];
+pub const NO_REGISTRY: &str = "this gateway has no schema-registry.url";
+/// A header takes two bytes in a record, and some hundred in an answer.
+const HEADERS_MAX: usize = 100_000;
+const PREVIEW_HEADERS_MAX: usize = 200;
+
+#[derive(Clone)]
+pub struct Decoder {
+    pub registry: Option<Arc<Registry>>,
+    pub metrics: Arc<RecordMetrics>,
+}
+
+/// How a search reads keys and values.
+pub struct Decoding {
+    decoder: Decoder,
+    is_raw: bool,
+    key_format: Option<RecordFormat>,
+    value_format: Option<RecordFormat>,
+}
+
+pub struct Decoded {
+    format: Option<&'static str>,
+    pub json: Result<String, DecodeError>,
+}
+
+/// A record that is being checked.
+pub struct Candidate<'a> {
+    pub record: Record<'a>,
+    pub key: Part<'a>,
+    pub value: Part<'a>,
+}
+
+/// A key or value. It is decoded at most once, when a filter or the answer needs it.
+pub struct Part<'a> {
+    pub bytes: Option<&'a [u8]>,
+    /// `None` if the registry is not to be asked.
+    decoder: Option<&'a Decoder>,
+    decoded: OnceCell<Option<Decoded>>,
+    /// `None` if the caller has chosen none, or the registry decides.
+    format: Option<RecordFormat>,
+    formatted: OnceCell<Result<String, String>>,
+}
+
+impl Decoder {
+    /// `None` without a registry or a schema id. May block for the registry.
+    pub fn decode(&self, bytes: &[u8]) -> Option<Decoded> {
+        let (id, payload) = chronik_schemas::split(bytes)?;
+        let schema = self.registry.as_ref()?.schema(id);
+        let format = schema.as_ref().ok().map(|schema| schema.format());
+        let json = schema.and_then(|schema| schema.decode(payload));
+        let metrics = &self.metrics;
+        let counter = if json.is_ok() {
+            &metrics.decoded
+        } else {
+            &metrics.undecoded
+        };
+        counter.inc();
+        Some(Decoded { format, json })
+    }
+}
+
+impl Decoding {
+    pub fn of(request: &RecordSearch, decoder: Decoder) -> Self {
+        Self {
+            decoder,
+            is_raw: request.raw,
+            key_format: request.key_format,
+            value_format: request.value_format,
+        }
+    }
+
+    fn part<'a>(&'a self, bytes: Option<&'a [u8]>, format: Option<RecordFormat>) -> Part<'a> {
+        let has_id = bytes.and_then(chronik_schemas::split).is_some();
+        let uses_registry =
+            has_id && format.map_or(!self.is_raw, |one| one == RecordFormat::Registry);
+        Part {
+            bytes,
+            decoder: uses_registry.then_some(&self.decoder),
+            decoded: OnceCell::new(),
+            format: format.filter(|_| !uses_registry),
+            formatted: OnceCell::new(),
+        }
+    }
+}
+
+impl<'a> Candidate<'a> {
+    pub fn new(record: Record<'a>, decoding: &'a Decoding) -> Self {
+        Self {
+            record,
+            key: decoding.part(record.key, decoding.key_format),
+            value: decoding.part(record.value, decoding.value_format),
+        }
+    }
+
+    /// The registry's outage, if a filter has asked for the decoded record in vain.
+    pub fn outage(&self) -> Option<&DecodeError> {
+        let errors =
+            [&self.key, &self.value].map(|part| part.decoded.get()?.as_ref()?.json.as_ref().err());
+        errors
+            .into_iter()
+            .flatten()
+            .find(|error| matches!(error, DecodeError::Unavailable(_)))
+    }
+
+    /// `cut`: most bytes of each part.
+    pub fn found(&self, partition: i32, batch: &BatchHeader, cut: Option<usize>) -> FoundRecord {
+        let (bytes_max, headers_max) =
+            cut.map_or((usize::MAX, HEADERS_MAX), |cut| (cut, PREVIEW_HEADERS_MAX));
+        let header = |header: Header<'_>| RecordHeader {
+            name: String::from_utf8_lossy(header.name).into_owned(),
+            value: header.value.map(|bytes| preview(bytes, bytes_max)),
+        };
+        let compression = COMPRESSIONS
+            .iter()
+            .find(|(_, known)| batch.compression() == Ok(*known));
+        FoundRecord {
+            partition,
+            offset: self.record.offset(batch),
+            timestamp_ms: Some(self.record.timestamp(batch)).filter(|time| *time >= 0),
+            key: self.key.shown(bytes_max),
+            value: self.value.shown(bytes_max),
+            headers: self
+                .record
+                .headers()
+                .take(headers_max)
+                .map(header)
+                .collect(),
+            header_count: self.record.headers().count(),
+            compression: compression.map_or("", |(name, _)| name).to_owned(),
+            transactional: batch.is_transactional(),
+        }
+    }
+}
+
+impl Part<'_> {
+    /// The decoded text, or why there is none. `None` if the bytes are null, or are to be taken as they are.
+    pub fn text(&self) -> Option<Result<&str, String>> {
+        if let Some(formatted) = self.formatted() {
+            return Some(formatted.as_deref().map_err(String::clone));
+        }
+        self.decoder.map(|_| match self.decoded() {
+            Some(decoded) => decoded.json.as_deref().map_err(ToString::to_string),
+            None => Err(NO_REGISTRY.to_owned()),
+        })
+    }
+
+    /// Whether `text` is JSON.
+    pub fn is_json(&self) -> bool {
+        self.format.is_none_or(formats::is_json)
+    }
+
+    fn json(&self) -> Option<&str> {
+        self.decoded()?.json.as_deref().ok()
+    }
+
+    fn formatted(&self) -> Option<&Result<String, String>> {
+        let (format, bytes) = (self.format?, self.bytes?);
+        Some(self.formatted.get_or_init(|| formats::show(format, bytes)))
+    }
+
+    fn decoded(&self) -> Option<&Decoded> {
+        self.decoded
+            .get_or_init(|| self.decoder?.decode(self.bytes?))
+            .as_ref()
+    }
+
+    fn shown(&self, bytes_max: usize) -> Option<RecordBytes> {
+        let bytes = self.bytes?;
+        let schema = self
+            .decoder
+            .and(chronik_schemas::split(bytes))
+            .map(|(id, _)| RecordSchema {
+                id,
+                format: self
+                    .decoded()
+                    .and_then(|decoded| decoded.format)
+                    .map(str::to_owned),
+                json: self.json().map(|json| beginning(json, bytes_max)),
+                truncated: self.json().is_some_and(|json| json.len() > bytes_max),
+                error: self.text().and_then(Result::err),
+            });
+        let formatted = self.formatted().map(|result| FormattedBytes {
+            text: result.as_ref().ok().map(|text| beginning(text, bytes_max)),
+            is_json: self.is_json(),
+            truncated: result.as_ref().is_ok_and(|text| text.len() > bytes_max),
+            error: result.as_ref().err().cloned(),
+        });
+        Some(RecordBytes {
+            schema,
+            formatted,
+            ..preview(bytes, bytes_max)
+        })
+    }
+}
+
+/// About how much memory a record of an answer takes.
+pub fn size_bytes(record: &FoundRecord) -> usize {
+    let of_part = |part: &RecordBytes| {
+        let decoded = part
+            .schema
+            .iter()
+            .flat_map(|schema| [&schema.json, &schema.error]);
+        decoded
+            .chain(
+                part.formatted
+                    .iter()
+                    .flat_map(|one| [&one.text, &one.error]),
+            )
+            .chain([&part.text, &part.base64])
+            .flatten()
+            .map(String::len)
+            .sum::<usize>()
+    };
+    let parts = record
+        .headers
+        .iter()
+        .map(|header| &header.value)
+        .chain([&record.key, &record.value]);
+    let names = record
+        .headers
+        .iter()
+        .map(|header| size_of::<RecordHeader>() + header.name.len());
+    size_of::<FoundRecord>() + parts.flatten().map(of_part).chain(names).sum::<usize>()
+}
+
+fn preview(bytes: &[u8], bytes_max: usize) -> RecordBytes {
+    let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
+    let text = str::from_utf8(bytes)
+        .ok()
+        .map(|text| beginning(text, bytes_max))
+        .filter(|text| !text.contains(is_binary));
+    RecordBytes {
+        base64: text
+            .is_none()
+            .then(|| BASE64_STANDARD.encode(&bytes[..bytes.len().min(bytes_max)])),
+        text,
+        size_bytes: bytes.len(),
+        truncated: bytes.len() > bytes_max,
+        schema: None,
+        formatted: None,
+    }
+}
+
+fn beginning(text: &str, bytes_max: usize) -> String {
+    text[..text.floor_char_boundary(bytes_max)].to_owned()
+}

@@ -1,0 +1,51 @@
+//! The idempotent producers under which the REST route writes, so that a batch can be sent again.
+//!
+//! Invariant: each request has a producer id to itself, in an epoch that was never used. So its one batch for each
+//! partition has the sequence number 0, and no state is kept for partitions.
+
+use std::sync::Arc;
+
+use chronik_gateway_core::feature::GatewayHandle;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ProducerId;
+use parking_lot::Mutex;
+
+/// Below the last epoch, which has a special meaning in transactions.
+const EPOCH_MAX: i16 = i16::MAX - 1;
+
+/// The ids that no request is using, each with its next epoch. Ids are reused, because partitions remember every one.
+#[derive(Clone, Default)]
+pub struct Producers(Arc<Mutex<Vec<(i64, i16)>>>);
+
+/// Belongs to one request, and gives its id back when it is dropped.
+pub struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+    idle: Producers,
+}
+
+impl Producers {
+    /// `None` if the gateway has no id left, and the controllers send none.
+    pub async fn take(&self, gateway: &GatewayHandle) -> Option<Producer> {
+        // Other clusters also use the ids of release 0.2.
+        let takes_any = gateway.image().level() < ClusterLevel::V0_3;
+        let idle = self.0.lock().pop();
+        let (id, epoch) = match idle.filter(|(id, _)| takes_any || ProducerId(*id).is_unique()) {
+            Some(idle) => idle,
+            None => (gateway.next_producer_id().await?, 0),
+        };
+        Some(Producer {
+            id,
+            epoch,
+            idle: self.clone(),
+        })
+    }
+}
+
+impl Drop for Producer {
+    fn drop(&mut self) {
+        if self.epoch < EPOCH_MAX {
+            self.idle.0.lock().push((self.id, self.epoch + 1));
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Reads offsets and batches from the leaders of a topic's partitions.
+//!
+//! Invariant: progress follows the offsets of batches, never a count of records. An answer without batches proves
+//! nothing, because they may be on their way from the bucket.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::CallError;
+use chronik_gateway_core::Question;
+use chronik_gateway_core::feature::FetchOptions;
+use chronik_proto::v1::{self, PartitionError};
+use chronik_types::record_batch::{BatchHeader, batches};
+use tokio_util::sync::CancellationToken;
+
+use crate::admission::{Admitted, CHUNK_BYTES};
+
+/// Special timestamps of ListOffsets.
+pub const LATEST: i64 = -1;
+pub const EARLIEST: i64 = -2;
+/// How long a broker waits for new records, or for the bucket.
+const POLL_WAIT: Duration = Duration::from_secs(2);
+
+pub struct Reader<'a> {
+    pub admitted: &'a Admitted,
+    pub read_committed: bool,
+}
+
+/// All batches with `offsets`. Those of aborted transactions are empty.
+#[derive(Debug, Default)]
+pub struct Chunk {
+    pub offsets: Range<i64>,
+    pub batches: Vec<(BatchHeader, Bytes)>,
+    pub size_bytes: usize,
+}
+
+#[derive(Debug)]
+pub enum Unread {
+    /// The partition has only these offsets.
+    OutOfRange(Range<i64>),
+    /// A later attempt may succeed.
+    Unavailable(String),
+}
+
+impl Reader<'_> {
+    /// The offset for a timestamp in each partition; -1 if there is none.
+    pub async fn offsets(
+        &self,
+        partitions: &[i32],
+        timestamp: i64,
+    ) -> BTreeMap<i32, Result<i64, String>> {
+        let (mut groups, mut questions) = (Vec::new(), Vec::new());
+        for index in partitions {
+            let Some(partition) = self.admitted.current(*index) else {
+                continue;
+            };
+            let raft_group_id = partition.raft_group_id.0;
+            let question = v1::PartitionListOffsets {
+                raft_group_id,
+                current_leader_epoch: -1,
+                timestamp,
+            };
+            groups.push((*index, raft_group_id));
+            questions.push(Question {
+                partition,
+                question,
+            });
+        }
+        let gateway = &self.admitted.shared.gateway;
+        let mut answers = gateway.list_offsets(&questions, self.read_committed).await;
+        let mut offset = |group| {
+            let answer = answered(answers.remove(&group))?;
+            if answer.error == 0 {
+                Ok(answer.offset)
+            } else {
+                Err(answer.error_message)
+            }
+        };
+        groups
+            .into_iter()
+            .map(|(index, group)| (index, offset(group)))
+            .collect()
+    }
+
+    /// The batches at the start of `offsets`, which must exist.
+    pub async fn forwards(
+        &self,
+        partition: i32,
+        offsets: Range<i64>,
+        max_bytes: usize,
+    ) -> Result<Chunk, Unread> {
+        let question = self.question(partition, offsets.start, max_bytes);
+        let answer = self
+            .fetch(question.as_slice(), None, &CancellationToken::new())
+            .await;
+        let answer = answered(answer).map_err(Unread::Unavailable)?;
+        if answer.error() == PartitionError::OffsetOutOfRange {
+            return Err(Unread::OutOfRange(
+                answer.log_start_offset.max(0)..answer.high_watermark.max(0),
+            ));
+        } else if answer.error != 0 {
+            return Err(Unread::Unavailable(answer.error_message));
+        }
+        // The parts may end within a batch.
+        let chunk = Chunk::of(&[answer.records.concat().into()], offsets)?;
+        self.admitted.throttle.charge_bytes(chunk.size_bytes);
+        Ok(chunk)
+    }
+
+    /// Waits until one of the partitions has records at its offset, or an error, but at most `POLL_WAIT`.
+    pub async fn wait(&self, ends: &[(i32, i64)]) {
+        let questions = Vec::from_iter(
+            ends.iter()
+                .filter_map(|(index, end)| self.question(*index, *end, 1)),
+        );
+        let answered = CancellationToken::new();
+        // No memory is reserved for a wait, so the brokers send only the size of a batch.
+        answered
+            .run_until_cancelled(self.fetch(&questions, Some(0), &answered))
+            .await;
+    }
+
+    fn question(
+        &self,
+        index: i32,
+        fetch_offset: i64,
+        max_bytes: usize,
+    ) -> Option<Question<v1::PartitionFetch>> {
+        let partition = self.admitted.current(index)?;
+        let question = v1::PartitionFetch {
+            raft_group_id: partition.raft_group_id.0,
+            fetch_offset,
+            max_bytes: max_bytes.min(self.admitted.throttle.fetch_max_bytes()) as u32,
+            current_leader_epoch: -1,
+            last_fetched_epoch: -1,
+            from_follower: false,
+        };
+        Some(Question {
+            partition,
+            question,
+        })
+    }
+
+    /// Returns one of the answers. Cancels `answered` when the first broker has answered.
+    async fn fetch(
+        &self,
+        questions: &[Question<v1::PartitionFetch>],
+        first_batch_max_bytes: Option<u32>,
+        answered: &CancellationToken,
+    ) -> Option<Result<v1::PartitionFetchResult, CallError>> {
+        let options = FetchOptions {
+            max_wait: POLL_WAIT,
+            read_committed: self.read_committed,
+            first_batch_max_bytes,
+        };
+        let gateway = &self.admitted.shared.gateway;
+        let responses = gateway.fetch(questions, options, answered).await;
+        responses.into_values().next()
+    }
+}
+
+impl Chunk {
+    /// Takes a broker's answer to a fetch from the start of `wanted`.
+    pub fn of(pieces: &[Bytes], wanted: Range<i64>) -> Result<Self, Unread> {
+        let mut chunk = Self {
+            offsets: wanted.start..wanted.start,
+            ..Self::default()
+        };
+        for piece in pieces {
+            for (at, header) in batches(piece).flatten() {
+                chunk.offsets.end = header.next_offset().0.min(wanted.end);
+                if header.base_offset.0 < wanted.end {
+                    chunk.offsets.start = chunk.offsets.start.min(header.base_offset.0);
+                    chunk.size_bytes += header.size_bytes();
+                    chunk
+                        .batches
+                        .push((header, piece.slice(at..at + header.size_bytes())));
+                }
+            }
+        }
+        if chunk.offsets.end <= wanted.start {
+            return Err(Unread::Unavailable(format!(
+                "its leader has not sent offset {} in time",
+                wanted.start
+            )));
+        }
+        Ok(chunk)
+    }
+}
+
+/// The batches at the end of `window`. Brokers only read `forwards`, so a window with too many bytes is given up for a
+/// smaller one, whose size follows from the batches seen.
+pub async fn backwards<F: Future<Output = Result<Chunk, Unread>>>(
+    window: Range<i64>,
+    forwards: impl Fn(Range<i64>) -> F,
+) -> Result<Chunk, Unread> {
+    let mut chunk = forwards(window.clone()).await?;
+    while chunk.offsets.end < window.end {
+        let Range { start, end } = chunk.offsets;
+        if chunk.size_bytes >= CHUNK_BYTES {
+            let first = chunk
+                .batches
+                .first()
+                .map_or(start, |(header, _)| header.base_offset.0);
+            chunk = forwards(end.max(window.end - 1 - (end - first) / 2)..window.end).await?;
+        } else {
+            let more = forwards(end..window.end).await?;
+            chunk.offsets.end = more.offsets.end;
+            chunk.size_bytes += more.size_bytes;
+            chunk.batches.extend(more.batches);
+        }
+    }
+    Ok(chunk)
+}
+
+fn answered<T>(answer: Option<Result<T, CallError>>) -> Result<T, String> {
+    answer
+        .ok_or("it has no leader")?
+        .map_err(|_| "its leader does not answer".to_owned())
+}

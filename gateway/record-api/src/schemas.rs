@@ -1,0 +1,108 @@
+//! The route that shows a topic's schemas.
+//!
+//! Invariant: it shows only the topic's own two subjects, and what they refer to. A registry that does not answer is an
+//! error, never a topic without schemas.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use chronik_gateway_core::feature::rights::DESCRIBE_TOPIC;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, PathOf, QueryOf};
+use chronik_rest_types::{Problem, ReferencedSchema, SchemaVersions, SubjectSchema, TopicSchemas};
+use chronik_schemas::{DecodeError, Description, Registry, Version};
+
+use crate::admission::{Admitted, Records, turn};
+
+/// The schemas of a topic's keys and values in the registry. Needs the ACL DESCRIBE on the topic. Only on gateways.
+#[utoipa::path(get, path = "/v1/topics/{name}/schemas", tag = "records",
+    params(("name" = String, Path), SchemaVersions),
+    responses((status = 200, body = TopicSchemas),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 429, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn describe_topic_schemas(
+    State(shared): State<Arc<Records>>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+    QueryOf(query): QueryOf<SchemaVersions>,
+) -> Result<Json<TopicSchemas>, ApiError> {
+    let admitted = shared.admit(caller, DESCRIBE_TOPIC, &name).await?;
+    let Some(registry) = admitted.shared.decoder.registry.as_deref() else {
+        return Ok(Json(TopicSchemas {
+            has_registry: false,
+            key: None,
+            value: None,
+        }));
+    };
+    let _turn = turn(&admitted.shared.reads).await?;
+    let key = subject(
+        &admitted,
+        registry,
+        format!("{name}-key"),
+        query.key_version,
+    )
+    .await?;
+    let value = subject(
+        &admitted,
+        registry,
+        format!("{name}-value"),
+        query.value_version,
+    )
+    .await?;
+    Ok(Json(TopicSchemas {
+        has_registry: true,
+        key,
+        value,
+    }))
+}
+
+async fn subject(
+    admitted: &Admitted,
+    registry: &Registry,
+    subject: String,
+    wanted: Option<u32>,
+) -> Result<Option<SubjectSchema>, ApiError> {
+    let versions = registry.versions(&subject).await.map_err(registry_error)?;
+    let Some(number) = wanted.or(versions.last().copied()) else {
+        return Ok(None);
+    };
+    let missing =
+        || ApiError::not_found(format!("the subject '{subject}' has no version {number}"));
+    if !versions.contains(&number) {
+        return Err(missing());
+    }
+    let found = registry
+        .version(&subject, Some(number))
+        .await
+        .map_err(registry_error)?;
+    let Version {
+        id,
+        version,
+        source,
+    } = found.ok_or_else(missing)?;
+    let shown = admitted.compute(move || Description::of(source)).await?;
+    let references = shown.references.into_iter();
+    Ok(Some(SubjectSchema {
+        subject,
+        version,
+        versions,
+        id,
+        format: shown.format,
+        schema: shown.text,
+        references: references
+            .map(|(name, schema)| ReferencedSchema { name, schema })
+            .collect(),
+        messages: shown.messages,
+        error: shown.error,
+    }))
+}
+
+pub fn registry_error(error: DecodeError) -> ApiError {
+    match error {
+        DecodeError::Unavailable(_) => ApiError::unavailable(error.to_string()),
+        _ => ApiError::invalid_request(error.to_string()),
+    }
+}

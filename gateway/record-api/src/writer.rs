@@ -1,0 +1,111 @@
+//! Sends one batch to its partition's leader, with acks=all.
+//!
+//! Invariant: a batch that may have been appended is sent again only if it has a producer id, by which the leader finds
+//! a duplicate. Its outcome stays unknown until a leader confirms it, whatever later attempts are answered.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_proto::v1::{self, PartitionError};
+use chronik_types::id::BrokerId;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::admission::Admitted;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Brokers answer by the deadline. The gateway stops waiting this much later.
+const GRACE: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub enum Written {
+    /// The offset of the first record.
+    At(i64),
+    /// Not appended, but another attempt may succeed.
+    NotYet(String),
+    Refused(String),
+    Unknown(String),
+}
+
+pub async fn write(
+    admitted: &Admitted,
+    partition: i32,
+    batch: Bytes,
+    is_idempotent: bool,
+    deadline: Instant,
+) -> Written {
+    let mut unknown = None;
+    loop {
+        let outcome = attempt(admitted, partition, batch.clone(), is_idempotent, deadline).await;
+        // An attempt without time for its commit would turn a certain refusal into an unknown outcome.
+        let has_time = Instant::now() + GRACE < deadline;
+        match outcome {
+            Written::NotYet(_) if has_time => {}
+            Written::Unknown(why) if has_time && is_idempotent => unknown = Some(why),
+            Written::At(_) | Written::Unknown(_) => return outcome,
+            Written::NotYet(_) | Written::Refused(_) => {
+                return unknown.map_or(outcome, Written::Unknown);
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn attempt(
+    admitted: &Admitted,
+    index: i32,
+    records: Bytes,
+    is_idempotent: bool,
+    deadline: Instant,
+) -> Written {
+    let gateway = &admitted.shared.gateway;
+    let Some(partition) = admitted.current(index) else {
+        return Written::Refused("the topic was deleted".to_owned());
+    };
+    let pending = match gateway.begin_produce(&partition, records, deadline).await {
+        Ok(pending) => pending,
+        Err(error) => return Written::NotYet(error.to_string()),
+    };
+    let leader = pending.leader;
+    let result = tokio::select! {
+        biased;
+        result = timeout_at(deadline + GRACE, pending.result()) => result.ok().flatten(),
+        // A broker that hangs or has lost its power closes no connection.
+        () = until_replaced(admitted, index, leader), if is_idempotent => None,
+    };
+    let Some(result) = result else {
+        return Written::Unknown("the partition's leader has not answered".to_owned());
+    };
+    outcome(result)
+}
+
+async fn until_replaced(admitted: &Admitted, index: i32, leader: BrokerId) {
+    let gateway = &admitted.shared.gateway;
+    loop {
+        sleep(RETRY_PAUSE).await;
+        let target = admitted
+            .current(index)
+            .and_then(|partition| gateway.target_broker(&partition));
+        if target.is_some_and(|broker_id| broker_id != leader) {
+            return;
+        }
+    }
+}
+
+fn outcome(result: v1::PartitionProduceResult) -> Written {
+    use PartitionError as E;
+    let why = result.error_message;
+    match E::try_from(result.error) {
+        Ok(E::None) => Written::At(result.base_offset),
+        Ok(E::NotLeader | E::UnknownPartition | E::NotEnoughReplicas | E::Overloaded) => {
+            Written::NotYet(why)
+        }
+        Ok(
+            E::BatchTooLarge
+            | E::InvalidBatch
+            | E::CorruptBatch
+            | E::InvalidTimestamp
+            | E::ReadOnly,
+        ) => Written::Refused(why),
+        _ => Written::Unknown(why),
+    }
+}
