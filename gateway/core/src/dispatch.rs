@@ -3,6 +3,9 @@
 //! Invariant: every advertised version of an API has a handler. Any other version is answered with
 //! UNSUPPORTED_VERSION if the API's response has a field for it; otherwise the connection ends.
 
+mod all_topics;
+mod expansion;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,10 +17,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tracing::error;
 
+use self::all_topics::concerns_all_topics;
 use crate::authorization::{denial, needs};
 use crate::error::ErrorCode;
-use crate::fetch_memory::FetchShare;
+use crate::handlers;
 use crate::handlers::produce::Producing;
+use crate::memory::fetch::FetchShare;
 use crate::protocol::apis::kafka_apis;
 use crate::protocol::fetch::FetchResponse;
 use crate::protocol::messages::{self as m, KafkaDecode, KafkaEncode};
@@ -26,8 +31,6 @@ use crate::protocol::{Api, ErrorCodes, Malformed};
 use crate::quotas::ThrottleTime;
 use crate::reply::Reply;
 use crate::services::Context;
-use crate::whole_cluster::concerns_all_topics;
-use crate::{expansion, handlers};
 
 /// Starts a produce request. When this returns, the request is on its way to the brokers.
 /// The returned future resolves to the answer.

@@ -4,43 +4,28 @@
 //! `traceparent` header of a sampled request. Only the gateway contains Kafka's versions and error codes.
 
 #[macro_use]
-mod message;
-
-pub mod config;
 pub mod protocol;
 
-mod error;
-mod expansion;
-mod metrics;
-
 mod addresses;
-mod client_library;
-mod metadata_cache;
+mod client_metrics;
+pub mod config;
+mod error;
+mod metrics;
+mod sasl;
 
-mod address_report;
 mod admission;
 mod audit_trail;
-mod broker_clock;
-mod client_metrics;
-mod controller_client;
-mod controller_presence;
-mod fetch_memory;
+mod controllers;
 mod fetch_sessions;
-mod first_leaders;
 mod leader_router;
 mod memory;
-mod producer_ids;
+mod metadata_cache;
 mod quotas;
-mod ranked_pool;
 mod reply;
-mod sample;
-mod sasl;
-mod seats;
-mod security_report;
+mod shard_balancer;
 mod share_sessions;
 
 mod services;
-mod whole_cluster;
 
 mod authorization;
 mod handlers;
@@ -85,8 +70,11 @@ use uuid::Uuid;
 use client_metrics::exporter::Exporter;
 use config::Config;
 use config::policy::Policies;
-use controller_client::{ControllerClient, GatewayMember, follow_image, store_saved_image};
-use controller_presence::Observed;
+use controllers::presence::Observed;
+use controllers::{
+    ControllerClient, GatewayMember, address_report, follow_image, sample, security_report,
+    store_saved_image,
+};
 use feature::{Feature, GatewayHandle};
 use leader_router::LeaderRouter;
 use listener::{BrokerPorts, Connections, bind_all};
@@ -98,14 +86,14 @@ pub use addresses::broker_address;
 pub use authorization::needs::Need;
 pub use client_metrics::PUSH_BYTES_MAX;
 pub use error::ErrorCode;
-pub use fetch_memory::FetchShare;
 pub use handlers::coordinator::CALL_TIMEOUT;
 pub use leader_router::Question;
+pub use memory::fetch::FetchShare;
+pub use memory::ranked_pool::Hold;
 #[cfg(feature = "testing")]
 pub use metrics::metric_examples;
 pub use program::run;
 pub use quotas::Throttle;
-pub use ranked_pool::Hold;
 
 /// Longest wait for a controller to remove the stopping gateway from the image.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);

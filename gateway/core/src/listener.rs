@@ -32,8 +32,8 @@ use crate::config::{AclMode, Config};
 use crate::connection::attempt::Attempt;
 use crate::connection::{Connection, End, until_drained};
 use crate::quotas;
-use crate::seats::Home;
 use crate::services::{Origin, Services};
+use crate::shard_balancer::Home;
 use limits::{Exceeded, Limits};
 use pending::{Pending, Place};
 

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a setting overrides its share.
 
+pub mod fetch;
+pub mod ranked_pool;
+
 use std::sync::Arc;
 
 use chronik_service::accepting::Silent;
@@ -10,8 +13,8 @@ use chronik_service::process::ServiceConfig;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
+use self::ranked_pool::RankedPool;
 use crate::config::Config;
-use crate::ranked_pool::RankedPool;
 
 /// Bytes in flight are counted in this unit.
 pub const UNIT: usize = 1024;
@@ -31,7 +34,7 @@ pub struct Memory {
     pub queued: Arc<Semaphore>,
     pub queued_waits: Waits,
     queued_units: usize,
-    /// Records on their way to consumers (`fetch_memory`).
+    /// Records on their way to consumers (`fetch`).
     pub fetch: RankedPool,
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Invariant: `load` never waits, not even while a new image is stored.
 
+pub mod first_leaders;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;

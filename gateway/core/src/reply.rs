@@ -1,6 +1,6 @@
 //! What the gateway does at the end of a request: the response to send, or why there is none.
 
-use crate::fetch_memory::FetchShare;
+use crate::memory::fetch::FetchShare;
 use crate::protocol::{Malformed, Response};
 
 /// How the gateway answers a request.

@@ -27,25 +27,25 @@ use crate::addresses::unbound_ports::UnboundPorts;
 use crate::addresses::{Form, View};
 use crate::admission::Admission;
 use crate::audit_trail::Trail;
-use crate::client_library::ClientLibrary;
 use crate::client_metrics::exporter::Exporter;
 use crate::client_metrics::instance::Instance;
 use crate::config::{AclMode, Config};
-use crate::controller_client::ControllerClient;
-use crate::controller_presence::ControllerPresence;
+use crate::controllers::ControllerClient;
+use crate::controllers::presence::ControllerPresence;
+use crate::controllers::producer_ids::ProducerIds;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
-use crate::fetch_memory::QueuePlace;
 use crate::fetch_sessions::FetchSessions;
-use crate::first_leaders::FirstLeaders;
 use crate::leader_router::LeaderRouter;
 use crate::memory::Memory;
+use crate::memory::fetch::QueuePlace;
+use crate::metadata_cache::first_leaders::FirstLeaders;
 use crate::metadata_cache::{MetadataCache, Snapshot};
 use crate::metrics::Metrics;
-use crate::producer_ids::ProducerIds;
 use crate::protocol::RequestHeader;
+use crate::protocol::client_library::ClientLibrary;
 use crate::quotas::{self, Quotas, Throttle};
 use crate::sasl::Authenticator;
-use crate::seats::{Home, Seats};
+use crate::shard_balancer::{Home, Seats};
 use crate::share_sessions::ShareSessions;
 
 /// The same as Apache Kafka's offsets.topic.segment.bytes and transaction.state.log.segment.bytes: small, because only
@@ -76,7 +76,7 @@ pub struct Services {
     pub memory: Memory,
     pub seats: Seats,
     pub first_leaders: FirstLeaders,
-    /// For the requests of `whole_cluster`. With one thread, only one such answer is built at a time.
+    /// For the requests of `dispatch::all_topics`. With one thread, only one such answer is built at a time.
     pub lane: Lane,
     pub misdirected: Misdirected,
     pub unbound_ports: UnboundPorts,

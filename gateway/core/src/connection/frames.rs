@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::End;
 use super::transport::ReadHalf;
+use crate::memory::ranked_pool::{CHECK_INTERVAL, Hold, RankedPool, TRANSFER_MAX, Ticket};
 use crate::protocol::frame::{SIZE_PREFIX, frame_size};
-use crate::ranked_pool::{CHECK_INTERVAL, Hold, RankedPool, TRANSFER_MAX, Ticket};
 
 /// Least buffer space for a read.
 const READ_SIZE: usize = 16 * 1024;

@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use crate::client_library::ClientLibrary;
 use crate::protocol::Api;
+use crate::protocol::client_library::ClientLibrary;
 use crate::services::Origin;
 
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -14,10 +14,10 @@ use tokio::time::{sleep, timeout};
 
 use super::transport::WriteHalf;
 use super::{End, Progress, Taken};
-use crate::fetch_memory::FetchShare;
+use crate::memory::fetch::FetchShare;
+use crate::memory::ranked_pool::CHECK_INTERVAL;
 use crate::metrics::Metrics;
 use crate::protocol::{Api, Response};
-use crate::ranked_pool::CHECK_INTERVAL;
 use crate::reply::Reply;
 use crate::services::Services;
 

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::Config;
-use crate::fetch_memory::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
+use crate::memory::fetch::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
+use crate::memory::ranked_pool::{Hold, TRANSFER_MAX};
 use crate::metadata_cache::Snapshot;
-use crate::ranked_pool::{Hold, TRANSFER_MAX};
 use crate::services::Services;
 
 /// A running gateway. It checks no rights; `ClientContext` does. Clones share it.

@@ -3,7 +3,7 @@
 use super::assigned_groups::check_support;
 use super::share_exchange::{Outcome, Request, by_topic, error_fields, exchange, named_partitions};
 use crate::authorization::needs::share_acknowledge::READ_TOPIC;
-use crate::fetch_memory::FetchShare;
+use crate::memory::fetch::FetchShare;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_acknowledge_response::{

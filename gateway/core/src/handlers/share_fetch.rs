@@ -13,7 +13,7 @@ use super::share_exchange::{
 };
 use crate::authorization::needs::share_fetch::READ_TOPIC;
 use crate::error::ErrorCode;
-use crate::fetch_memory::FetchShare;
+use crate::memory::fetch::FetchShare;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_fetch_response::{

@@ -4,6 +4,7 @@
 //! Invariant: a known leader is never replaced by one with a lower leader epoch.
 
 mod ask;
+mod broker_clock;
 mod bundle;
 mod grid;
 mod inquiry;
@@ -40,9 +41,9 @@ pub use bundle::{BULK_BYTES, Bundle, Way};
 pub use stream::{Answer, Session};
 pub use window::Room;
 
-use crate::broker_clock::BrokerClock;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
+use broker_clock::BrokerClock;
 use link::{Link, Peer};
 use stream::{Requests, Traffic};
 

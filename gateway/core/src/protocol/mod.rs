@@ -2,7 +2,11 @@
 //!
 //! Invariant: allocated memory is at most a small multiple of the received bytes, and no input causes a panic.
 
+#[macro_use]
+mod message_macro;
+
 pub(crate) mod apis;
+pub(crate) mod client_library;
 pub(crate) mod frame;
 pub mod rights;
 

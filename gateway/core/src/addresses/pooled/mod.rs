@@ -9,7 +9,7 @@ mod misdirected;
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::id::BrokerId;
 
-use crate::client_library::ClientLibrary;
+use crate::protocol::client_library::ClientLibrary;
 use endpoints::EndpointMap;
 
 pub use endpoints::EndpointPools;

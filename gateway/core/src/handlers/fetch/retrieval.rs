@@ -7,7 +7,7 @@
 //! client gets an error because a follower lags.
 //!
 //! The fetch size adapts to how much the client's previous fetch returned, like a TCP window. So a gateway reserves
-//! memory only for clients that use it (`fetch_memory`).
+//! memory only for clients that use it (`memory::fetch`).
 
 mod answer;
 mod sessions;
@@ -27,11 +27,11 @@ use tokio::time::{Instant, timeout_at};
 
 use self::shares::Share;
 use crate::error::{CallError, ErrorCode};
-use crate::fetch_memory::{FetchShare, QueuePlace};
 use crate::fetch_sessions::WantedPartition;
 use crate::fetch_sessions::at_brokers::{BrokerSession, BrokerSessions};
 use crate::handlers::resolve;
 use crate::leader_router::{Answer, BULK_BYTES, BrokerLink, FetchTraffic, Way};
+use crate::memory::fetch::{FetchShare, QueuePlace};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::{PartitionFetched, TopicFetched};
 use crate::protocol::produce::TopicKey;

@@ -8,7 +8,7 @@ use chronik_types::id::BrokerId;
 
 use super::Retrieval;
 use crate::error::read_error;
-use crate::fetch_memory::FetchShare;
+use crate::memory::fetch::FetchShare;
 use crate::metrics::{ErrorLabels, Metrics};
 use crate::protocol::fetch::{FetchResponse, PartitionFetched};
 use crate::services::Origin;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Retrieval;
-use crate::fetch_memory::{ASKED_MIN_BYTES, QueuePlace};
+use crate::memory::fetch::{ASKED_MIN_BYTES, QueuePlace};
 
 /// How long a broker has for a batch whose memory was awaited. It may have to download it from the bucket again.
 const AWAITED_BATCH_WAIT: Duration = Duration::from_secs(5);

@@ -1,6 +1,13 @@
-//! The gateway's session with the controllers, and the cluster images that it gets from them.
+//! The gateway's session with the controllers, and the cluster images that it gets from them. The modules below
+//! have what it reports to them, whether they are present, and the producer ids that they hand out.
 //!
 //! Invariant: while no controller is reachable, the gateway continues with the last image.
+
+pub mod address_report;
+pub mod presence;
+pub mod producer_ids;
+pub mod sample;
+pub mod security_report;
 
 use std::sync::Arc;
 
@@ -16,11 +23,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::{info, warn};
 
-use crate::address_report::Reporter;
+use self::address_report::Reporter;
+use self::sample::Sampler;
 use crate::config::AclMode;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
-use crate::sample::Sampler;
 
 pub use chronik_client::ControllerClient;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::ranked_pool::{Hold, RankedPool, Ticket};
+use crate::memory::ranked_pool::{Hold, RankedPool, Ticket};
 
 /// What every fetch may ask for. It is counted only when it has arrived, because most clients wait for new records. So
 /// little soon goes on to the socket.
