@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 
 pub use chronik_gateway_core::config::MEMORY_NEEDS;
 pub use chronik_gateway_core::protocol::Api;
-pub use chronik_gateway_core::{Running, broker_address};
+pub use chronik_gateway_core::{RunningGateway, broker_address};
 
 /// The gateway's settings and flags.
 pub mod config {
@@ -25,7 +25,7 @@ pub fn run(args: config::Args, console: Console) -> ExitCode {
 }
 
 /// Starts a gateway within this process. It does not wait for other services.
-pub fn start(config: config::Config) -> BoxFuture<'static, anyhow::Result<Running>> {
+pub fn start(config: config::Config) -> BoxFuture<'static, anyhow::Result<RunningGateway>> {
     chronik_gateway_core::start(config, Console::default(), features())
 }
 

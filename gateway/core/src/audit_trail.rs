@@ -17,7 +17,7 @@ const REMEMBERED_MAX: usize = 200_000;
 
 /// What was written lately. One per gateway.
 #[derive(Debug)]
-pub struct Trail(Mutex<Written>);
+pub struct AuditTrail(Mutex<Written>);
 
 #[derive(Debug)]
 struct Written {
@@ -48,7 +48,7 @@ pub enum Admission {
     },
 }
 
-impl Default for Trail {
+impl Default for AuditTrail {
     fn default() -> Self {
         let now = Instant::now();
         Self(Mutex::new(Written {
@@ -60,7 +60,7 @@ impl Default for Trail {
     }
 }
 
-impl Trail {
+impl AuditTrail {
     /// `subject` is what was decided on: the right, the resource, and where the client came from.
     pub fn admit(
         &self,
@@ -138,7 +138,7 @@ mod tests {
             (DELETE_TOPIC, Outcome::Allowed, Repeated),
             (DELETE_TOPIC, Outcome::WouldDeny, Repeated),
         ] {
-            let (trail, now) = (Trail::default(), Instant::now());
+            let (trail, now) = (AuditTrail::default(), Instant::now());
             let admit =
                 |at| trail.admit(&Principal::anonymous(), need.is_change(), outcome, "t", at);
             assert_eq!(
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_flood_uses_up_only_the_lines_of_its_user() {
-        let (trail, now) = (Trail::default(), Instant::now());
+        let (trail, now) = (AuditTrail::default(), Instant::now());
         let deny = |user, topic: u32, at| {
             trail.admit(
                 &Principal::user(user),

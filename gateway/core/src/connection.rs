@@ -31,17 +31,17 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::policy::Policy;
 use crate::dispatch;
-use crate::handlers::produce::Producing;
+use crate::handlers::produce::ProduceState;
 use crate::memory::UNIT;
-use crate::memory::ranked_pool::Hold;
-use crate::protocol::{Api, Malformed, RequestHeader};
-use crate::quotas::Gate;
+use crate::memory::ranked_pool::MemoryReservation;
+use crate::protocol::{Api, MalformedRequest, RequestHeader};
+use crate::quotas::QuotaGate;
 use crate::reply::Reply;
-use crate::services::{Context, Origin, Services};
-use crate::shard_balancer::Seat;
+use crate::services::{ClientConnection, RequestContext, Services};
+use crate::shard_balancer::ShardAssignment;
 use attempt::until_source_refused;
 use frames::Frames;
-use login::Session;
+use login::SaslSession;
 use stuck_offsets::StuckOffsets;
 use transport::WriteHalf;
 use writer::Writer;
@@ -58,9 +58,9 @@ pub struct Connection {
     evicted: CancellationToken,
     write: WriteHalf,
     services: Arc<Services>,
-    origin: Arc<Origin>,
+    origin: Arc<ClientConnection>,
     principal: Principal,
-    sasl: Option<Box<Session>>,
+    sasl: Option<Box<SaslSession>>,
 }
 
 /// How far the writer is.
@@ -89,14 +89,14 @@ struct Memory {
     /// much memory the queues of other connections use.
     of_gateway: Option<OwnedSemaphorePermit>,
     /// Instead, if that is a large produce request: the memory in which it has arrived.
-    room: Option<Hold>,
+    room: Option<MemoryReservation>,
 }
 
 impl Connection {
     pub fn new(
         stream: Stream,
         services: Arc<Services>,
-        origin: Arc<Origin>,
+        origin: Arc<ClientConnection>,
         principal: Principal,
     ) -> Self {
         let (read, write) = transport::split(stream);
@@ -125,10 +125,10 @@ impl Connection {
     pub async fn log_in(
         stream: Stream,
         services: Arc<Services>,
-        origin: Arc<Origin>,
+        origin: Arc<ClientConnection>,
         policy: Arc<Policy>,
     ) -> Result<Self, End> {
-        let mut sasl = Box::new(Session::new(services.clone(), origin.clone(), policy));
+        let mut sasl = Box::new(SaslSession::new(services.clone(), origin.clone(), policy));
         let mut this = Self::new(stream, services, origin, Principal::anonymous());
         this.principal = tokio::select! {
             biased;
@@ -158,8 +158,8 @@ impl Connection {
             principal: self.principal,
             sasl: self.sasl,
             producing: Arc::default(),
-            seat: None,
-            gate: Gate::default(),
+            shard_assignment: None,
+            gate: QuotaGate::default(),
             taken: sender,
             bytes: Arc::new(Semaphore::new(bytes_units)),
             bytes_units,
@@ -209,7 +209,7 @@ impl Connection {
 
     /// Completes when the client must no longer be served, even if it is idle or waits for an answer.
     fn cut(&self) -> impl Future<Output = End> + use<> {
-        let revoked = OptionFuture::from(self.sasl.as_deref().map(Session::revoked));
+        let revoked = OptionFuture::from(self.sasl.as_deref().map(SaslSession::revoked));
         let (services, principal) = (self.services.clone(), self.principal.clone());
         async move {
             let is_named_elsewhere =
@@ -229,13 +229,13 @@ impl Connection {
 struct Reader {
     frames: Frames,
     services: Arc<Services>,
-    origin: Arc<Origin>,
+    origin: Arc<ClientConnection>,
     principal: Principal,
-    sasl: Option<Box<Session>>,
-    producing: Arc<Producing>,
+    sasl: Option<Box<SaslSession>>,
+    producing: Arc<ProduceState>,
     /// From the first produce or fetch on.
-    seat: Option<Seat>,
-    gate: Gate,
+    shard_assignment: Option<ShardAssignment>,
+    gate: QuotaGate,
     taken: mpsc::Sender<Taken>,
     bytes: Arc<Semaphore>,
     bytes_units: usize,
@@ -320,7 +320,8 @@ impl Reader {
         let mut memory = self.memory(size_bytes).await?;
         has_room.store(false, Ordering::Relaxed);
         let (header, body) = RequestHeader::decode(frame)?;
-        let api = Api::from_key(header.api_key).ok_or(Malformed::UnknownApi(header.api_key))?;
+        let api =
+            Api::from_key(header.api_key).ok_or(MalformedRequest::UnknownApi(header.api_key))?;
         if api != Api::ApiVersions {
             self.drain_grace = Duration::ZERO;
         }
@@ -341,33 +342,33 @@ impl Reader {
                 Ok(())
             };
         }
-        self.take_seat(api).await;
+        self.move_to_assigned_shard(api).await;
         self.stuck_offsets.see(api, &self.origin);
         let arrived = match api {
-            Api::Produce if earliest < read => Gate::produce_arrival(earliest, read),
+            Api::Produce if earliest < read => QuotaGate::produce_arrival(earliest, read),
             _ if does_harm_late(api) => earliest,
             _ => read,
         };
-        let mut context = Context::new(
+        let mut context = RequestContext::new(
             &self.services,
             &self.origin,
             self.principal.clone(),
             &header,
             arrived,
         );
-        context.expires = self.sasl.as_deref().and_then(Session::expires);
+        context.expires = self.sasl.as_deref().and_then(SaslSession::expires);
         context.throttle = self.gate.throttle(&context.for_quotas(), api, size_bytes);
         let reply = self.dispatch(api, context, body, barrier).await?;
         self.enqueue(api, since, reply, memory).await
     }
 
     /// At the first request for records, moves the connection to the shard with the fewest clients.
-    async fn take_seat(&mut self, api: Api) {
-        if self.seat.is_some() {
+    async fn move_to_assigned_shard(&mut self, api: Api) {
+        if self.shard_assignment.is_some() {
             return;
         }
         let before = self.origin.home.shard();
-        self.seat = self.services.seats.take(&self.origin.home, api);
+        self.shard_assignment = self.services.shard_balancer.assign(&self.origin.home, api);
         if self.origin.home.shard() != before {
             yield_now().await;
             self.frames.move_here();
@@ -407,7 +408,7 @@ impl Reader {
     async fn dispatch(
         &self,
         api: Api,
-        context: Context,
+        context: RequestContext,
         body: Bytes,
         barrier: &mut Option<oneshot::Receiver<()>>,
     ) -> Result<BoxFuture<'static, Reply>, End> {

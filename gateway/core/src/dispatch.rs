@@ -21,27 +21,27 @@ use self::all_topics::concerns_all_topics;
 use crate::authorization::{denial, needs};
 use crate::error::ErrorCode;
 use crate::handlers;
-use crate::handlers::produce::Producing;
-use crate::memory::fetch::FetchShare;
+use crate::handlers::produce::ProduceState;
+use crate::memory::fetch::FetchMemory;
 use crate::protocol::apis::kafka_apis;
 use crate::protocol::fetch::FetchResponse;
 use crate::protocol::messages::{self as m, KafkaDecode, KafkaEncode};
 use crate::protocol::produce::{ProduceRequest, VERSION_MIN, refuse_old_version};
-use crate::protocol::{Api, ErrorCodes, Malformed};
+use crate::protocol::{Api, ErrorCodes, MalformedRequest};
 use crate::quotas::ThrottleTime;
 use crate::reply::Reply;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Starts a produce request. When this returns, the request is on its way to the brokers.
 /// The returned future resolves to the answer.
 pub async fn produce(
-    context: Context,
-    producing: Arc<Producing>,
+    context: RequestContext,
+    producing: Arc<ProduceState>,
     body: Bytes,
-) -> Result<BoxFuture<'static, Reply>, Malformed> {
+) -> Result<BoxFuture<'static, Reply>, MalformedRequest> {
     let (version, correlation_id) = (context.version, context.correlation_id);
     if !Api::Produce.supports(version) {
-        return Err(Malformed::UnsupportedVersion {
+        return Err(MalformedRequest::UnsupportedVersion {
             api: Api::Produce.name(),
             version,
         });
@@ -76,7 +76,7 @@ macro_rules! gate {
 }
 
 /// Handles any other request. Its handler does not run before the future is polled.
-pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Reply> {
+pub fn other(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'static, Reply> {
     if !api.supports(context.version) {
         return std::future::ready(unsupported(api, &context)).boxed();
     }
@@ -87,7 +87,7 @@ pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Repl
         && context.services.cache.load().image.is_large()
     {
         let (lane, reply) = (
-            context.services.lane.clone(),
+            context.services.all_topics_lane.clone(),
             to_handler(api, context, body),
         );
         return async move { lane.run(|| true, reply).await }.boxed();
@@ -95,7 +95,7 @@ pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Repl
     to_handler(api, context, body)
 }
 
-fn to_handler(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Reply> {
+fn to_handler(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'static, Reply> {
     macro_rules! answer {
         (produce {; $($later:tt)*}) => {
             std::future::ready(Reply::Close("produce is not dispatched here")).boxed()
@@ -132,11 +132,11 @@ fn to_handler(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Rep
 /// `gate` returns the answer if the request is denied. `split` separates the answer from the memory of its records.
 async fn handle<Q, A, F>(
     api: Api,
-    context: Context,
+    context: RequestContext,
     body: Bytes,
-    handler: impl FnOnce(Context, Q) -> F,
-    gate: fn(&Context, &Q) -> Option<A>,
-    split: fn(F::Output) -> (A, Option<FetchShare>),
+    handler: impl FnOnce(RequestContext, Q) -> F,
+    gate: fn(&RequestContext, &Q) -> Option<A>,
+    split: fn(F::Output) -> (A, Option<FetchMemory>),
 ) -> Reply
 where
     Q: KafkaDecode,
@@ -170,7 +170,7 @@ where
 }
 
 /// A SyncGroup has the assignments of a whole group, so it may be as large as the record that stores them.
-fn request_max_bytes(api: Api, context: &Context) -> usize {
+fn request_max_bytes(api: Api, context: &RequestContext) -> usize {
     if api != Api::SyncGroup {
         return m::REQUEST_SIZE_MAX;
     }
@@ -182,7 +182,7 @@ fn request_max_bytes(api: Api, context: &Context) -> usize {
     m::REQUEST_SIZE_MAX.max(usize::try_from(stored_max).unwrap_or(0))
 }
 
-async fn fetch(context: Context, body: Bytes) -> Reply {
+async fn fetch(context: RequestContext, body: Bytes) -> Reply {
     let (version, correlation_id) = (context.version, context.correlation_id);
     match m::decode::<m::FetchRequest>(body, version) {
         Ok(request) => {
@@ -218,13 +218,13 @@ fn unencodable(error: &dyn std::fmt::Display) -> Reply {
 
 /// Refuses a version that is not supported, in the format of the nearest one that is. A response without
 /// an error code of its own would look like success, so the connection ends instead, as in Apache Kafka.
-fn unsupported(api: Api, context: &Context) -> Reply {
+fn unsupported(api: Api, context: &RequestContext) -> Reply {
     let (min, max) = api.versions();
     let version = context.version.clamp(min, max);
     let id = context.correlation_id;
     let code = ErrorCode::UnsupportedVersion.code();
     let close = || {
-        Reply::Malformed(Malformed::UnsupportedVersion {
+        Reply::Malformed(MalformedRequest::UnsupportedVersion {
             api: api.name(),
             version: context.version,
         })

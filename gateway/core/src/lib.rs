@@ -70,7 +70,7 @@ use uuid::Uuid;
 use client_metrics::exporter::Exporter;
 use config::Config;
 use config::policy::Policies;
-use controllers::presence::Observed;
+use controllers::presence::ObservedMember;
 use controllers::{
     ControllerClient, GatewayMember, address_report, follow_image, sample, security_report,
     store_saved_image,
@@ -83,17 +83,17 @@ use metrics::Metrics;
 use services::Services;
 
 pub use addresses::broker_address;
-pub use authorization::needs::Need;
-pub use client_metrics::PUSH_BYTES_MAX;
+pub use authorization::needs::RequiredRight;
+pub use client_metrics::METRICS_PUSH_BYTES_MAX;
 pub use error::ErrorCode;
-pub use handlers::coordinator::CALL_TIMEOUT;
-pub use leader_router::Question;
-pub use memory::fetch::FetchShare;
-pub use memory::ranked_pool::Hold;
+pub use handlers::coordinator::COORDINATOR_TIMEOUT;
+pub use leader_router::PartitionRequest;
+pub use memory::fetch::FetchMemory;
+pub use memory::ranked_pool::MemoryReservation;
 #[cfg(feature = "testing")]
 pub use metrics::metric_examples;
 pub use program::run;
-pub use quotas::Throttle;
+pub use quotas::QuotaThrottle;
 
 /// Longest wait for a controller to remove the stopping gateway from the image.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -104,7 +104,7 @@ pub fn start(
     config: Config,
     console: Console,
     features: Vec<Arc<dyn Feature>>,
-) -> BoxFuture<'static, anyhow::Result<Running>> {
+) -> BoxFuture<'static, anyhow::Result<RunningGateway>> {
     Box::pin(start_parts(config, console, features))
 }
 
@@ -112,7 +112,7 @@ async fn start_parts(
     config: Config,
     console: Console,
     features: Vec<Arc<dyn Feature>>,
-) -> anyhow::Result<Running> {
+) -> anyhow::Result<RunningGateway> {
     feature::validate(&config, &features).map_err(|why| anyhow!(why))?;
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
     std::fs::create_dir_all(&config.data_dir)
@@ -223,7 +223,7 @@ async fn start_parts(
         provider,
         cache: cache.clone(),
     };
-    controllers.start(Observed(member, presence.clone()), &session);
+    controllers.start(ObservedMember(member, presence.clone()), &session);
     let probe = presence.clone().probe(controllers.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(probe).map(drop));
     tasks.spawn(presence.follow_images(cache.subscribe(), stop.clone()));
@@ -269,7 +269,7 @@ async fn start_parts(
         tasks.spawn(drain.clone().run_until_cancelled_owned(follow).map(drop));
     }
     info!(?kafka_addresses, %http_address, ?rest_address, "gateway started");
-    Ok(Running {
+    Ok(RunningGateway {
         kafka_addresses,
         http_address,
         rest_address,
@@ -286,7 +286,7 @@ async fn start_parts(
 }
 
 /// A started gateway. Dropping it is not an orderly stop; call `run_until` or `shut_down`.
-pub struct Running {
+pub struct RunningGateway {
     /// Bound addresses of the listeners, in the order of the configuration.
     pub kafka_addresses: Vec<SocketAddr>,
     pub http_address: SocketAddr,
@@ -302,7 +302,7 @@ pub struct Running {
     _shard_threads: ShardThreads,
 }
 
-impl Running {
+impl RunningGateway {
     /// Runs until `stop`, or until a task ends that should never end.
     pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         // A gateway that has missed `finalize` cannot read the whole image, which has the rights of clients.

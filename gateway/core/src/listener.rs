@@ -26,14 +26,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use crate::addresses::Form;
+use crate::addresses::AddressForm;
 use crate::config::policy::{Policies, Policy};
 use crate::config::{AclMode, Config};
 use crate::connection::attempt::Attempt;
 use crate::connection::{Connection, End, until_drained};
 use crate::quotas;
-use crate::services::{Origin, Services};
-use crate::shard_balancer::Home;
+use crate::services::{ClientConnection, Services};
+use crate::shard_balancer::HomeShard;
 use limits::{Exceeded, Limits};
 use pending::{Pending, Place};
 
@@ -47,7 +47,7 @@ pub struct Listener {
     socket: TcpListener,
     pub bound: SocketAddr,
     pub endpoint: Endpoint,
-    form: Form,
+    form: AddressForm,
     /// The id that has this port.
     broker_id: Option<BrokerId>,
     policy: Arc<Policy>,
@@ -70,9 +70,9 @@ pub struct Connections {
 struct Arrival {
     /// The TCP peer, until a PROXY header names another address.
     client: SocketAddr,
-    home: Home,
+    home: HomeShard,
     endpoint: Endpoint,
-    form: Form,
+    form: AddressForm,
     broker_id: Option<BrokerId>,
     policy: Arc<Policy>,
 }
@@ -162,7 +162,7 @@ impl Connections {
             }
             self.keep_to_rate().await;
             let (this, of_listener) = (self.clone(), of_listener.clone());
-            let home = self.services.seats.next_home();
+            let home = self.services.shard_balancer.next_home();
             let mut arrival = Arrival {
                 client,
                 home: home.clone(),
@@ -186,7 +186,9 @@ impl Connections {
                 of_listener.dec();
                 this.services.metrics.connections.dec();
             });
-            self.services.seats.spawn(home, Box::pin(connection));
+            self.services
+                .shard_balancer
+                .spawn(home, Box::pin(connection));
         }
     }
 
@@ -288,11 +290,11 @@ impl Connections {
                 .wait_until(|snapshot| snapshot.is_known())
                 .await;
         }
-        let origin = Arc::new(Origin {
+        let origin = Arc::new(ClientConnection {
             home: arrival.home.clone(),
             form: arrival.form.clone(),
             broker_id: arrival.broker_id.map_or_else(OnceLock::new, OnceLock::from),
-            ..Origin::new(arrival.endpoint.clone(), arrival.client)
+            ..ClientConnection::new(arrival.endpoint.clone(), arrival.client)
         });
         origin.note_host(host.as_deref());
         Box::pin(self.authenticate(socket, origin, policy)).await
@@ -307,7 +309,7 @@ impl Connections {
     async fn authenticate(
         &self,
         socket: TcpStream,
-        origin: Arc<Origin>,
+        origin: Arc<ClientConnection>,
         policy: &Arc<Policy>,
     ) -> Result<Connection, End> {
         let services = &self.services;

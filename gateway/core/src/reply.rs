@@ -1,17 +1,17 @@
 //! What the gateway does at the end of a request: the response to send, or why there is none.
 
-use crate::memory::fetch::FetchShare;
-use crate::protocol::{Malformed, Response};
+use crate::memory::fetch::FetchMemory;
+use crate::protocol::{MalformedRequest, Response};
 
 /// How the gateway answers a request.
 #[derive(Debug)]
 pub enum Reply {
     Send(Response),
     /// Records. Their memory is in use until they are written.
-    SendFetched(Response, FetchShare),
+    SendFetched(Response, FetchMemory),
     /// The request has acks=0.
     Nothing,
-    Malformed(Malformed),
+    Malformed(MalformedRequest),
     /// The protocol has no response that would be correct, so the connection ends.
     Close(&'static str),
     /// The client's login expired while the request waited for its turn, so the connection ends.

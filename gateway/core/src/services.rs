@@ -1,5 +1,5 @@
 //! The components that all handlers share (`Services`), and the request that a handler answers, without its body
-//! (`Context`).
+//! (`RequestContext`).
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -24,9 +24,9 @@ use tracing::{debug, info};
 
 use crate::addresses::pooled::{Misdirected, Pool};
 use crate::addresses::unbound_ports::UnboundPorts;
-use crate::addresses::{Form, View};
+use crate::addresses::{AddressForm, AddressView};
 use crate::admission::Admission;
-use crate::audit_trail::Trail;
+use crate::audit_trail::AuditTrail;
 use crate::client_metrics::exporter::Exporter;
 use crate::client_metrics::instance::Instance;
 use crate::config::{AclMode, Config};
@@ -43,9 +43,9 @@ use crate::metadata_cache::{MetadataCache, Snapshot};
 use crate::metrics::Metrics;
 use crate::protocol::RequestHeader;
 use crate::protocol::client_library::ClientLibrary;
-use crate::quotas::{self, Quotas, Throttle};
+use crate::quotas::{self, QuotaThrottle, Quotas};
 use crate::sasl::Authenticator;
-use crate::shard_balancer::{Home, Seats};
+use crate::shard_balancer::{HomeShard, ShardBalancer};
 use crate::share_sessions::ShareSessions;
 
 /// The same as Apache Kafka's offsets.topic.segment.bytes and transaction.state.log.segment.bytes: small, because only
@@ -74,10 +74,10 @@ pub struct Services {
     /// Numbers the share sessions of all connections.
     pub share_session_ids: AtomicU64,
     pub memory: Memory,
-    pub seats: Seats,
+    pub shard_balancer: ShardBalancer,
     pub first_leaders: FirstLeaders,
     /// For the requests of `dispatch::all_topics`. With one thread, only one such answer is built at a time.
-    pub lane: Lane,
+    pub all_topics_lane: Lane,
     pub misdirected: Misdirected,
     pub unbound_ports: UnboundPorts,
     pub quotas: Arc<Quotas>,
@@ -91,23 +91,23 @@ pub struct Services {
     pub audit: AuditLog,
     /// `Config::acl_mode`, which is asked for with every topic of a request.
     pub acl_mode: AclMode,
-    pub trail: Trail,
+    pub trail: AuditTrail,
     pub malformed_log: LogLimit,
     creations: Semaphore,
 }
 
 /// The connection that a request came from.
 #[derive(Debug)]
-pub struct Origin {
+pub struct ClientConnection {
     /// The advertised address of the listener.
     pub endpoint: Endpoint,
-    pub form: Form,
+    pub form: AddressForm,
     /// The id in the port or the host name that the client connected to. It may belong to no broker.
     pub broker_id: OnceLock<BrokerId>,
     /// The IP address as Java prints it, because ACLs compare it as text.
     pub client_host: Arc<str>,
     pub client_port: u16,
-    pub home: Home,
+    pub home: HomeShard,
     /// Name and version of the client's software, once it has sent them.
     pub software: OnceLock<(String, String)>,
     /// How the client pushes metrics.
@@ -122,9 +122,9 @@ pub struct Origin {
 
 /// A request without its body.
 #[derive(Clone)]
-pub struct Context {
+pub struct RequestContext {
     pub services: Arc<Services>,
-    pub origin: Arc<Origin>,
+    pub origin: Arc<ClientConnection>,
     pub principal: Principal,
     pub client_id: String,
     /// When the request was read from the client's connection; earlier if a quota kept it waiting there.
@@ -133,13 +133,13 @@ pub struct Context {
     pub expires: Option<Instant>,
     pub version: i16,
     pub correlation_id: i32,
-    pub throttle: Throttle,
+    pub throttle: QuotaThrottle,
 }
 
-impl Context {
+impl RequestContext {
     pub fn new(
         services: &Arc<Services>,
-        origin: &Arc<Origin>,
+        origin: &Arc<ClientConnection>,
         principal: Principal,
         header: &RequestHeader,
         arrived: Instant,
@@ -153,7 +153,7 @@ impl Context {
             expires: None,
             version: header.api_version,
             correlation_id: header.correlation_id,
-            throttle: Throttle::default(),
+            throttle: QuotaThrottle::default(),
         }
     }
 
@@ -177,15 +177,15 @@ impl Context {
     }
 }
 
-impl Origin {
+impl ClientConnection {
     pub fn new(endpoint: Endpoint, client: SocketAddr) -> Self {
         Self {
             endpoint,
-            form: Form::default(),
+            form: AddressForm::default(),
             broker_id: OnceLock::new(),
             client_host: host_text(client.ip()).into(),
             client_port: client.port(),
-            home: Home::default(),
+            home: HomeShard::default(),
             software: OnceLock::new(),
             metrics_instance: Mutex::default(),
             last_fetched_bytes: AtomicUsize::new(0),
@@ -201,17 +201,17 @@ impl Origin {
 
     /// Notes the host name that the client connected to, if it is known.
     pub fn note_host(&self, host: Option<&str>) {
-        if let (Form::Names(template), Some(host)) = (&self.form, host)
+        if let (AddressForm::Names(template), Some(host)) = (&self.form, host)
             && let Some(broker_id) = template.id_of_name(host)
         {
             self.broker_id.get_or_init(|| broker_id);
         }
     }
 
-    pub fn view<'a>(&'a self, snapshot: &'a Snapshot) -> View<'a> {
-        let pool = (self.form == Form::Pooled)
+    pub fn view<'a>(&'a self, snapshot: &'a Snapshot) -> AddressView<'a> {
+        let pool = (self.form == AddressForm::Pooled)
             .then(|| Pool::new(&snapshot.endpoints, &self.endpoint, self.library()));
-        View::new(
+        AddressView::new(
             &snapshot.image,
             &self.form,
             &self.endpoint,
@@ -243,7 +243,7 @@ impl Services {
         let quotas = Arc::new(Quotas::new(&config, cache.clone(), metrics.clone()));
         Ok(Self {
             acl_mode: config.acl_mode(),
-            trail: Trail::default(),
+            trail: AuditTrail::default(),
             admission: Admission::new(&config.security),
             authenticator: Authenticator::new(&config.oauth).map_err(anyhow::Error::msg)?,
             login_limit: LoginLimit::new(metrics.listeners.limited_logins.clone()),
@@ -257,9 +257,9 @@ impl Services {
             fetch_sessions: FetchSessions::default(),
             share_session_ids: AtomicU64::new(0),
             memory,
-            seats: Seats::new(shards, &metrics),
+            shard_balancer: ShardBalancer::new(shards, &metrics),
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
-            lane: Lane::new(1),
+            all_topics_lane: Lane::new(1),
             misdirected: Misdirected::default(),
             unbound_ports: UnboundPorts::default(),
             quotas,

@@ -17,39 +17,39 @@ use prometheus_client::metrics::gauge::Gauge;
 use crate::metrics::Metrics;
 use crate::protocol::Api;
 
-/// One per gateway.
-pub struct Seats {
+/// Spreads client connections over the shards. One per gateway.
+pub struct ShardBalancer {
     shards: Shards,
     accepted: AtomicUsize,
     /// For each shard, its producers and its consumers.
-    taken: Mutex<Vec<[Gauge; 2]>>,
+    clients: Mutex<Vec<[Gauge; 2]>>,
 }
 
 /// The shard of one connection. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Home(Arc<AtomicUsize>);
+pub struct HomeShard(Arc<AtomicUsize>);
 
 /// Counts a producer or consumer for its shard, until it is dropped.
-pub struct Seat(Gauge);
+pub struct ShardAssignment(Gauge);
 
-impl Seats {
-    pub fn new(shards: Shards, metrics: &Metrics) -> Seats {
+impl ShardBalancer {
+    pub fn new(shards: Shards, metrics: &Metrics) -> ShardBalancer {
         let of_shard =
             |shard| ["producer", "consumer"].map(|role| metrics.streams.clients(shard, role));
-        Seats {
-            taken: Mutex::new((0..shards.count()).map(of_shard).collect()),
+        ShardBalancer {
+            clients: Mutex::new((0..shards.count()).map(of_shard).collect()),
             shards,
             accepted: AtomicUsize::new(0),
         }
     }
 
-    pub fn next_home(&self) -> Home {
+    pub fn next_home(&self) -> HomeShard {
         let shard = self.accepted.fetch_add(1, Ordering::Relaxed) % self.shards.count();
-        Home(Arc::new(shard.into()))
+        HomeShard(Arc::new(shard.into()))
     }
 
     /// Runs a connection at its home. If it changes that, it goes on there after its next wait.
-    pub fn spawn(&self, home: Home, mut connection: BoxFuture<'static, ()>) {
+    pub fn spawn(&self, home: HomeShard, mut connection: BoxFuture<'static, ()>) {
         let (shards, first) = (self.shards.clone(), home.shard());
         self.shards.spawn(first, async move {
             let has_moved = poll_fn(|context| match connection.poll_unpin(context) {
@@ -63,14 +63,14 @@ impl Seats {
     }
 
     /// Sets `home` to the shard with the fewest clients of the same role. `None` if `api` carries no records.
-    pub fn take(&self, home: &Home, api: Api) -> Option<Seat> {
+    pub fn assign(&self, home: &HomeShard, api: Api) -> Option<ShardAssignment> {
         let role = match api {
             Api::Produce => 0,
             Api::Fetch | Api::ShareFetch => 1,
             _ => return None,
         };
-        let taken = self.taken.lock();
-        let (shard, counts) = taken.iter().enumerate().min_by_key(|(shard, counts)| {
+        let clients = self.clients.lock();
+        let (shard, counts) = clients.iter().enumerate().min_by_key(|(shard, counts)| {
             (
                 counts[role].get(),
                 counts[1 - role].get(),
@@ -79,17 +79,17 @@ impl Seats {
         })?;
         counts[role].inc();
         home.0.store(shard, Ordering::Relaxed);
-        Some(Seat(counts[role].clone()))
+        Some(ShardAssignment(counts[role].clone()))
     }
 }
 
-impl Home {
+impl HomeShard {
     pub fn shard(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl Drop for Seat {
+impl Drop for ShardAssignment {
     fn drop(&mut self) {
         self.0.dec();
     }

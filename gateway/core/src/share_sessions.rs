@@ -13,7 +13,7 @@ use chronik_types::id::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::error::{CallError, ErrorCode};
-use crate::leader_router::{Answer, BrokerLink, FetchTraffic, Session, Way};
+use crate::leader_router::{BrokerLink, BrokerStream, FetchTraffic, PendingResponse, StreamKey};
 
 /// The session epochs of a session's first and last request.
 pub const FIRST_EPOCH: i32 = 0;
@@ -40,12 +40,12 @@ pub struct ShareSession {
     /// Each with the leader that it had at the last request.
     pub partitions: BTreeMap<TopicPartition, Option<BrokerId>>,
     /// The brokers that know the session.
-    brokers: BTreeMap<BrokerId, Tie>,
+    brokers: BTreeMap<BrokerId, SessionStream>,
 }
 
 /// The stream on which a broker knows a session. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Tie(Arc<Mutex<Option<Arc<Session<FetchTraffic>>>>>);
+pub struct SessionStream(Arc<Mutex<Option<Arc<BrokerStream<FetchTraffic>>>>>);
 
 impl ShareSessions {
     /// Takes the session out for a request; requests of a connection run one at a time. `ids` numbers new sessions.
@@ -103,7 +103,11 @@ impl ShareSession {
     }
 
     /// Makes a request one of this session at this broker.
-    pub fn address(&mut self, broker_id: BrokerId, request: &mut v1::ShareRequest) -> Tie {
+    pub fn address(
+        &mut self,
+        broker_id: BrokerId,
+        request: &mut v1::ShareRequest,
+    ) -> SessionStream {
         (request.group, request.member_id) = (self.group.clone(), self.member_id.clone());
         request.session_id = self.id;
         self.brokers.entry(broker_id).or_default().clone()
@@ -116,7 +120,11 @@ impl Drop for ShareSession {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        for stream in self.brokers.values().filter_map(|tie| tie.0.lock().take()) {
+        for stream in self
+            .brokers
+            .values()
+            .filter_map(|session_stream| session_stream.0.lock().take())
+        {
             let last = v1::ShareRequest {
                 session_id: self.id,
                 is_last: true,
@@ -128,14 +136,14 @@ impl Drop for ShareSession {
     }
 }
 
-impl Tie {
+impl SessionStream {
     /// Sends on the same stream as before, unless that has ended. `shard`: of the client's connection.
     pub async fn send(
         &self,
         link: &BrokerLink,
         shard: usize,
         request: v1::ShareRequest,
-    ) -> Result<Answer<FetchTraffic>, CallError> {
+    ) -> Result<PendingResponse<FetchTraffic>, CallError> {
         let bundle = link.fetch.bundle().await?;
         let former = self
             .0
@@ -143,9 +151,9 @@ impl Tie {
             .as_ref()
             .and_then(|stream| bundle.find(stream.number()));
         let stream = former.unwrap_or_else(|| {
-            bundle.choose(Way {
+            bundle.choose(StreamKey {
                 shard,
-                ..Way::default()
+                ..StreamKey::default()
             })
         });
         *self.0.lock() = Some(stream.clone());
@@ -154,9 +162,9 @@ impl Tie {
 }
 
 async fn send(
-    stream: Arc<Session<FetchTraffic>>,
+    stream: Arc<BrokerStream<FetchTraffic>>,
     request: v1::ShareRequest,
-) -> Result<Answer<FetchTraffic>, CallError> {
+) -> Result<PendingResponse<FetchTraffic>, CallError> {
     let size_bytes = prost::Message::encoded_len(&request);
     let make = |request_id| v1::FetchRequest {
         request_id,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_gateway_core::feature::{ClientContext, GatewayHandle};
-use chronik_gateway_core::{FetchShare, Need, Throttle};
+use chronik_gateway_core::{FetchMemory, QuotaThrottle, RequiredRight};
 use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_schemas::{Client, Registry};
@@ -31,7 +31,7 @@ const WRITES_MAX: usize = 4;
 const TURN_WAIT: Duration = Duration::from_secs(10);
 
 /// What the routes share.
-pub struct Records {
+pub struct RouteState {
     pub gateway: GatewayHandle,
     pub metrics: Arc<RecordMetrics>,
     pub decoder: Decoder,
@@ -42,13 +42,13 @@ pub struct Records {
 }
 
 /// A request that has passed ACLs and quotas.
-pub struct Admitted {
-    pub shared: Arc<Records>,
+pub struct AdmittedRequest {
+    pub shared: Arc<RouteState>,
     pub topic: Arc<Topic>,
-    pub throttle: Throttle,
+    pub throttle: QuotaThrottle,
 }
 
-impl Records {
+impl RouteState {
     pub fn new(
         gateway: &GatewayHandle,
         metrics: Arc<RecordMetrics>,
@@ -79,9 +79,9 @@ impl Records {
     pub async fn admit(
         self: Arc<Self>,
         caller: Caller,
-        need: Need,
+        need: RequiredRight,
         name: &str,
-    ) -> Result<Admitted, ApiError> {
+    ) -> Result<AdmittedRequest, ApiError> {
         let context = self.context(caller);
         if context.authorize(need, name).is_err() {
             let (user, operation) = (context.principal().as_str(), need.right().operation.name());
@@ -103,7 +103,7 @@ impl Records {
         }
         let topic = self.gateway.image().topic_by_name(name).cloned();
         let topic = topic.ok_or_else(|| ApiError::unknown_topic(name))?;
-        Ok(Admitted {
+        Ok(AdmittedRequest {
             shared: self,
             topic,
             throttle,
@@ -111,7 +111,7 @@ impl Records {
     }
 }
 
-impl Admitted {
+impl AdmittedRequest {
     /// Runs `work` on a blocking thread, and charges its time to the caller's quota.
     pub async fn compute<T: Send + 'static>(
         &self,
@@ -155,7 +155,7 @@ impl Admitted {
     }
 
     /// Waits for memory in the same queue as consumers. The request must hold none yet.
-    pub async fn memory(&self, bytes: usize) -> Result<FetchShare, ApiError> {
+    pub async fn memory(&self, bytes: usize) -> Result<FetchMemory, ApiError> {
         let deadline = (Instant::now() + TURN_WAIT).into();
         let memory = self.shared.gateway.reserve_fetch_memory(bytes, deadline);
         memory.await.ok_or_else(busy)
@@ -170,7 +170,7 @@ pub async fn turn(of: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError>
     permit.ok_or_else(busy)
 }
 
-pub fn over_quota(principal: &Principal, throttle: &Throttle) -> ApiError {
+pub fn over_quota(principal: &Principal, throttle: &QuotaThrottle) -> ApiError {
     let (user, delay_ms) = (principal.as_str(), throttle.time_ms());
     let detail = format!("a quota of {user} is used up; try again in {delay_ms} ms");
     Status::resource_exhausted(detail).into()

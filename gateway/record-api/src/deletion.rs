@@ -11,14 +11,14 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use chronik_gateway_core::feature::check_deletable;
 use chronik_gateway_core::feature::rights::DELETE_FROM_TOPIC;
-use chronik_gateway_core::{ErrorCode, Question};
+use chronik_gateway_core::{ErrorCode, PartitionRequest};
 use chronik_proto::v1;
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody, PathOf};
 use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, Problem, RecordDeletion};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 
-use crate::admission::{Admitted, Records, check_partition};
+use crate::admission::{AdmittedRequest, RouteState, check_partition};
 use crate::reader::{EARLIEST, LATEST, Reader};
 
 /// The guard puts the body of this route into the audit log.
@@ -36,7 +36,7 @@ const COMMIT_WAIT: Duration = Duration::from_secs(10);
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_records(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
     PathOf(name): PathOf<String>,
     JsonBody(request): JsonBody<RecordDeletion>,
@@ -86,7 +86,7 @@ fn cuts(
 }
 
 async fn plan(
-    admitted: &Admitted,
+    admitted: &AdmittedRequest,
     cuts: &BTreeMap<i32, i64>,
 ) -> Result<Vec<DeletedRange>, ApiError> {
     let reader = Reader {
@@ -124,8 +124,8 @@ async fn plan(
     Ok(ranges)
 }
 
-async fn delete(admitted: &Admitted, ranges: &mut [DeletedRange]) {
-    let (mut asked, mut questions) = (Vec::new(), Vec::new());
+async fn delete(admitted: &AdmittedRequest, ranges: &mut [DeletedRange]) {
+    let (mut asked, mut requests) = (Vec::new(), Vec::new());
     for range in ranges
         .iter_mut()
         .filter(|range| range.start_offset > range.old_start_offset)
@@ -135,21 +135,18 @@ async fn delete(admitted: &Admitted, ranges: &mut [DeletedRange]) {
             continue;
         };
         let raft_group_id = partition.raft_group_id.0;
-        let question = v1::PartitionDeleteRecords {
+        let request = v1::PartitionDeleteRecords {
             raft_group_id,
             before_offset: range.start_offset,
         };
-        questions.push(Question {
-            partition,
-            question,
-        });
+        requests.push(PartitionRequest { partition, request });
         asked.push((raft_group_id, range));
     }
-    let Records {
+    let RouteState {
         gateway, metrics, ..
     } = &*admitted.shared;
     let mut answers = gateway
-        .delete_records(&questions, COMMIT_WAIT.as_millis() as u32)
+        .delete_records(&requests, COMMIT_WAIT.as_millis() as u32)
         .await;
     for (raft_group_id, range) in asked {
         match answers.remove(&raft_group_id) {

@@ -17,10 +17,10 @@ use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types::{Problem, RecordDownload, RecordFormat, RecordPart};
 use chronik_service::http::Visit;
 
-use crate::admission::{Records, check_partition, turn};
+use crate::admission::{RouteState, check_partition, turn};
 use crate::formats::{self, NO_SCHEMA_ID};
 use crate::preview::{Decoder, NO_REGISTRY};
-use crate::reader::{Chunk, LATEST, Reader, Unread};
+use crate::reader::{Chunk, LATEST, ReadError, Reader};
 
 /// The bytes of one record's value, key or header. Needs the ACL READ on the topic. Only on gateways.
 #[utoipa::path(get, path = "/v1/topics/{name}/records/{partition}/{offset}", tag = "records",
@@ -32,7 +32,7 @@ use crate::reader::{Chunk, LATEST, Reader, Unread};
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn download_record(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
     Extension(visit): Extension<Visit>,
     PathOf((name, partition, offset)): PathOf<(String, i32, i64)>,
@@ -60,8 +60,8 @@ pub async fn download_record(
         .forwards(partition, offset..offset + 1, 1)
         .await
         .map_err(|unread| match unread {
-            Unread::OutOfRange(_) => no_record(offset),
-            Unread::Unavailable(detail) => unavailable(detail),
+            ReadError::OutOfRange(_) => no_record(offset),
+            ReadError::Unavailable(detail) => unavailable(detail),
         })?;
     let decoder = admitted.shared.decoder.clone();
     let Some(bytes) = admitted

@@ -18,7 +18,7 @@ use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody, PathOf};
 use chronik_rest_types::{NewRecordCommit, Problem, RecordSearch};
 
-use crate::admission::{Admitted, Records};
+use crate::admission::{AdmittedRequest, RouteState};
 use crate::cursor::Cursor;
 use crate::scan::Scan;
 
@@ -32,7 +32,7 @@ use crate::scan::Scan;
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn commit_records(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
     PathOf(name): PathOf<String>,
     JsonBody(request): JsonBody<NewRecordCommit>,
@@ -73,7 +73,7 @@ pub async fn commit_records(
 /// The committed offsets of those partitions that have one. Empty for a search without a group.
 pub async fn offsets(
     context: &ClientContext,
-    admitted: &Admitted,
+    admitted: &AdmittedRequest,
     scan: &mut Scan,
     partitions: &[i32],
 ) -> Result<BTreeMap<i32, i64>, ApiError> {

@@ -41,7 +41,7 @@ use prometheus_client::registry::Registry;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use admission::Records;
+use admission::RouteState;
 use metrics::RecordMetrics;
 
 /// The feature, for one gateway.
@@ -62,7 +62,7 @@ impl Feature for RecordApi {
 
     fn rest_routes(&self, gateway: &GatewayHandle) -> Result<RestRoutes, FeatureError> {
         let client = registry_client::open(&gateway.config().schema_registry)?;
-        let shared = Records::new(gateway, self.metrics.clone(), client);
+        let shared = RouteState::new(gateway, self.metrics.clone(), client);
         let router = OpenApiRouter::default()
             .routes(routes!(produce::produce_records))
             .layer(DefaultBodyLimit::max(NEW_RECORDS_BYTES_MAX))

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_gateway_core::Question;
+use chronik_gateway_core::PartitionRequest;
 use chronik_gateway_core::feature::ClientContext;
 use chronik_gateway_core::feature::rights::LIST_TRANSACTIONAL_ID;
 use chronik_rest::error::ApiError;
@@ -115,15 +115,20 @@ async fn name(
     context: &ClientContext,
     open: &mut BTreeMap<i32, OpenTransaction>,
 ) {
-    let mut questions = Vec::new();
+    let mut requests = Vec::new();
     for index in open.keys() {
-        questions.extend(reader.admitted.current(*index).map(|partition| Question {
-            question: partition.raft_group_id.0,
-            partition,
-        }));
+        requests.extend(
+            reader
+                .admitted
+                .current(*index)
+                .map(|partition| PartitionRequest {
+                    request: partition.raft_group_id.0,
+                    partition,
+                }),
+        );
     }
     let gateway = &reader.admitted.shared.gateway;
-    let answers = gateway.describe_producers(&questions).await;
+    let answers = gateway.describe_producers(&requests).await;
     for one in open.values_mut() {
         let partition = reader.admitted.current(one.partition);
         let answer = partition.and_then(|partition| answers.get(&partition.raft_group_id.0));

@@ -27,11 +27,11 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout};
 
-use crate::admission::{Admitted, Records, check_partition, over_quota, turn};
+use crate::admission::{AdmittedRequest, RouteState, check_partition, over_quota, turn};
 use crate::encoding::{Chosen, Encoding};
 use crate::partitioner::partition_of;
 use crate::preview::COMPRESSIONS;
-use crate::writer::{Written, write};
+use crate::writer::{WriteOutcome, write};
 
 const TIMEOUT_MS: u32 = 10_000;
 const TIMEOUT_MS_MAX: u32 = 60_000;
@@ -68,7 +68,7 @@ struct Builder<'a> {
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn produce_records(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
     PathOf(name): PathOf<String>,
     request: Request,
@@ -139,7 +139,7 @@ async fn body_within(time: Duration, body: Body) -> Result<Bytes, ApiError> {
         .map_err(late)?
 }
 
-async fn write_all(admitted: &Admitted, batches: Batches) -> Vec<ProducedRecord> {
+async fn write_all(admitted: &AdmittedRequest, batches: Batches) -> Vec<ProducedRecord> {
     let (deadline, is_idempotent) = (Instant::now() + batches.timeout, batches.is_idempotent);
     let writes = batches
         .by_partition
@@ -154,15 +154,15 @@ async fn write_all(admitted: &Admitted, batches: Batches) -> Vec<ProducedRecord>
     let metrics = &admitted.shared.metrics;
     let result = |(partition, delta): (i32, i32)| {
         let (outcome, offset, error) = match &written[&partition] {
-            Written::At(base_offset) => (
+            WriteOutcome::At(base_offset) => (
                 ProduceOutcome::Written,
                 Some(base_offset + i64::from(delta)),
                 None,
             ),
-            Written::NotYet(why) | Written::Refused(why) => {
+            WriteOutcome::NotYet(why) | WriteOutcome::Refused(why) => {
                 (ProduceOutcome::Refused, None, Some(why.clone()))
             }
-            Written::Unknown(why) => (ProduceOutcome::Unknown, None, Some(why.clone())),
+            WriteOutcome::Unknown(why) => (ProduceOutcome::Unknown, None, Some(why.clone())),
         };
         metrics.produced.inc_by(offset.is_some().into());
         metrics

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::CallError;
-use chronik_gateway_core::Question;
+use chronik_gateway_core::PartitionRequest;
 use chronik_gateway_core::feature::FetchOptions;
 use chronik_proto::v1::{self, PartitionError};
 use chronik_types::record_batch::{BatchHeader, batches};
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::{Admitted, CHUNK_BYTES};
+use crate::admission::{AdmittedRequest, CHUNK_BYTES};
 
 /// Special timestamps of ListOffsets.
 pub const LATEST: i64 = -1;
@@ -24,7 +24,7 @@ pub const EARLIEST: i64 = -2;
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
 pub struct Reader<'a> {
-    pub admitted: &'a Admitted,
+    pub admitted: &'a AdmittedRequest,
     pub read_committed: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct Chunk {
 }
 
 #[derive(Debug)]
-pub enum Unread {
+pub enum ReadError {
     /// The partition has only these offsets.
     OutOfRange(Range<i64>),
     /// A later attempt may succeed.
@@ -51,25 +51,22 @@ impl Reader<'_> {
         partitions: &[i32],
         timestamp: i64,
     ) -> BTreeMap<i32, Result<i64, String>> {
-        let (mut groups, mut questions) = (Vec::new(), Vec::new());
+        let (mut groups, mut requests) = (Vec::new(), Vec::new());
         for index in partitions {
             let Some(partition) = self.admitted.current(*index) else {
                 continue;
             };
             let raft_group_id = partition.raft_group_id.0;
-            let question = v1::PartitionListOffsets {
+            let request = v1::PartitionListOffsets {
                 raft_group_id,
                 current_leader_epoch: -1,
                 timestamp,
             };
             groups.push((*index, raft_group_id));
-            questions.push(Question {
-                partition,
-                question,
-            });
+            requests.push(PartitionRequest { partition, request });
         }
         let gateway = &self.admitted.shared.gateway;
-        let mut answers = gateway.list_offsets(&questions, self.read_committed).await;
+        let mut answers = gateway.list_offsets(&requests, self.read_committed).await;
         let mut offset = |group| {
             let answer = answered(answers.remove(&group))?;
             if answer.error == 0 {
@@ -90,18 +87,18 @@ impl Reader<'_> {
         partition: i32,
         offsets: Range<i64>,
         max_bytes: usize,
-    ) -> Result<Chunk, Unread> {
-        let question = self.question(partition, offsets.start, max_bytes);
+    ) -> Result<Chunk, ReadError> {
+        let request = self.request(partition, offsets.start, max_bytes);
         let answer = self
-            .fetch(question.as_slice(), None, &CancellationToken::new())
+            .fetch(request.as_slice(), None, &CancellationToken::new())
             .await;
-        let answer = answered(answer).map_err(Unread::Unavailable)?;
+        let answer = answered(answer).map_err(ReadError::Unavailable)?;
         if answer.error() == PartitionError::OffsetOutOfRange {
-            return Err(Unread::OutOfRange(
+            return Err(ReadError::OutOfRange(
                 answer.log_start_offset.max(0)..answer.high_watermark.max(0),
             ));
         } else if answer.error != 0 {
-            return Err(Unread::Unavailable(answer.error_message));
+            return Err(ReadError::Unavailable(answer.error_message));
         }
         // The parts may end within a batch.
         let chunk = Chunk::of(&[answer.records.concat().into()], offsets)?;
@@ -111,25 +108,25 @@ impl Reader<'_> {
 
     /// Waits until one of the partitions has records at its offset, or an error, but at most `POLL_WAIT`.
     pub async fn wait(&self, ends: &[(i32, i64)]) {
-        let questions = Vec::from_iter(
+        let requests = Vec::from_iter(
             ends.iter()
-                .filter_map(|(index, end)| self.question(*index, *end, 1)),
+                .filter_map(|(index, end)| self.request(*index, *end, 1)),
         );
         let answered = CancellationToken::new();
         // No memory is reserved for a wait, so the brokers send only the size of a batch.
         answered
-            .run_until_cancelled(self.fetch(&questions, Some(0), &answered))
+            .run_until_cancelled(self.fetch(&requests, Some(0), &answered))
             .await;
     }
 
-    fn question(
+    fn request(
         &self,
         index: i32,
         fetch_offset: i64,
         max_bytes: usize,
-    ) -> Option<Question<v1::PartitionFetch>> {
+    ) -> Option<PartitionRequest<v1::PartitionFetch>> {
         let partition = self.admitted.current(index)?;
-        let question = v1::PartitionFetch {
+        let request = v1::PartitionFetch {
             raft_group_id: partition.raft_group_id.0,
             fetch_offset,
             max_bytes: max_bytes.min(self.admitted.throttle.fetch_max_bytes()) as u32,
@@ -137,16 +134,13 @@ impl Reader<'_> {
             last_fetched_epoch: -1,
             from_follower: false,
         };
-        Some(Question {
-            partition,
-            question,
-        })
+        Some(PartitionRequest { partition, request })
     }
 
     /// Returns one of the answers. Cancels `answered` when the first broker has answered.
     async fn fetch(
         &self,
-        questions: &[Question<v1::PartitionFetch>],
+        requests: &[PartitionRequest<v1::PartitionFetch>],
         first_batch_max_bytes: Option<u32>,
         answered: &CancellationToken,
     ) -> Option<Result<v1::PartitionFetchResult, CallError>> {
@@ -156,14 +150,14 @@ impl Reader<'_> {
             first_batch_max_bytes,
         };
         let gateway = &self.admitted.shared.gateway;
-        let responses = gateway.fetch(questions, options, answered).await;
+        let responses = gateway.fetch(requests, options, answered).await;
         responses.into_values().next()
     }
 }
 
 impl Chunk {
     /// Takes a broker's answer to a fetch from the start of `wanted`.
-    pub fn of(pieces: &[Bytes], wanted: Range<i64>) -> Result<Self, Unread> {
+    pub fn of(pieces: &[Bytes], wanted: Range<i64>) -> Result<Self, ReadError> {
         let mut chunk = Self {
             offsets: wanted.start..wanted.start,
             ..Self::default()
@@ -181,7 +175,7 @@ impl Chunk {
             }
         }
         if chunk.offsets.end <= wanted.start {
-            return Err(Unread::Unavailable(format!(
+            return Err(ReadError::Unavailable(format!(
                 "its leader has not sent offset {} in time",
                 wanted.start
             )));
@@ -192,10 +186,10 @@ impl Chunk {
 
 /// The batches at the end of `window`. Brokers only read `forwards`, so a window with too many bytes is given up for a
 /// smaller one, whose size follows from the batches seen.
-pub async fn backwards<F: Future<Output = Result<Chunk, Unread>>>(
+pub async fn backwards<F: Future<Output = Result<Chunk, ReadError>>>(
     window: Range<i64>,
     forwards: impl Fn(Range<i64>) -> F,
-) -> Result<Chunk, Unread> {
+) -> Result<Chunk, ReadError> {
     let mut chunk = forwards(window.clone()).await?;
     while chunk.offsets.end < window.end {
         let Range { start, end } = chunk.offsets;

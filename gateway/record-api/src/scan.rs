@@ -20,7 +20,7 @@ use crate::admission::CHUNK_BYTES;
 use crate::cursor::Cursor;
 use crate::filter::Filter;
 use crate::preview::{self, Candidate, Decoder, Decoding};
-use crate::reader::{Chunk, Unread};
+use crate::reader::{Chunk, ReadError};
 
 const LIMIT: u32 = 50;
 const PREVIEW_BYTES: u32 = 16 << 10;
@@ -48,7 +48,7 @@ pub struct Scan {
     is_unmerged: bool,
     fetched: Fetched,
     has_reported_outage: bool,
-    lanes: HashMap<i32, Lane>,
+    lanes: HashMap<i32, PartitionProgress>,
     found: BTreeMap<Rank, FoundRecord>,
     found_bytes: usize,
     /// No record from this rank on can enter the answer any more.
@@ -65,7 +65,7 @@ struct Rank {
 
 /// How far this step has got with a partition.
 #[derive(Debug, Clone, Copy, Default)]
-struct Lane {
+struct PartitionProgress {
     last: Option<Rank>,
     has_failed: bool,
     /// The size of the next read: bytes, and offsets if it goes backwards.
@@ -181,7 +181,7 @@ impl Scan {
     }
 
     /// Takes the result of a read. At `deadline` it stops, and leaves the rest to the cursor.
-    pub fn take(&mut self, read: &Read, result: Result<Chunk, Unread>, deadline: Instant) {
+    pub fn take(&mut self, read: &Read, result: Result<Chunk, ReadError>, deadline: Instant) {
         let partition = read.partition;
         // Since the read began, one of the partition's matches may have gone back to the cursor.
         if !self.is_open(partition) {
@@ -189,8 +189,8 @@ impl Scan {
         }
         let mut chunk = match result {
             Ok(chunk) => chunk,
-            Err(Unread::OutOfRange(existing)) => return self.narrow(partition, existing),
-            Err(Unread::Unavailable(detail)) => return self.fail(partition, detail, true),
+            Err(ReadError::OutOfRange(existing)) => return self.narrow(partition, existing),
+            Err(ReadError::Unavailable(detail)) => return self.fail(partition, detail, true),
         };
         self.fetched.count += 1;
         self.fetched.bytes += chunk.size_bytes;

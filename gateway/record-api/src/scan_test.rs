@@ -19,7 +19,7 @@ use futures::FutureExt;
 
 use crate::cursor::Cursor;
 use crate::preview::Decoder;
-use crate::reader::{Chunk, Unread, backwards};
+use crate::reader::{Chunk, ReadError, backwards};
 use crate::scan::Scan;
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl Log {
     }
 
     /// At most two batches.
-    fn fetch(&self, offsets: Range<i64>) -> Result<Chunk, Unread> {
+    fn fetch(&self, offsets: Range<i64>) -> Result<Chunk, ReadError> {
         self.fetch_count.update(|count| count + 1);
         let is_before =
             |batch: &Bytes| BatchHeader::parse(batch).unwrap().last_offset().0 < offsets.start;

@@ -13,7 +13,7 @@ use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types::{Problem, ReferencedSchema, SchemaVersions, SubjectSchema, TopicSchemas};
 use chronik_schemas::{DecodeError, Description, Registry, Version};
 
-use crate::admission::{Admitted, Records, turn};
+use crate::admission::{AdmittedRequest, RouteState, turn};
 
 /// The schemas of a topic's keys and values in the registry. Needs the ACL DESCRIBE on the topic. Only on gateways.
 #[utoipa::path(get, path = "/v1/topics/{name}/schemas", tag = "records",
@@ -24,7 +24,7 @@ use crate::admission::{Admitted, Records, turn};
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn describe_topic_schemas(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
     PathOf(name): PathOf<String>,
     QueryOf(query): QueryOf<SchemaVersions>,
@@ -60,7 +60,7 @@ pub async fn describe_topic_schemas(
 }
 
 async fn subject(
-    admitted: &Admitted,
+    admitted: &AdmittedRequest,
     registry: &Registry,
     subject: String,
     wanted: Option<u32>,

@@ -17,10 +17,10 @@ use futures::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::time::sleep_until;
 
-use crate::admission::{Records, turn};
+use crate::admission::{RouteState, turn};
 use crate::cursor::Start;
 use crate::locate::{Ends, locate, name_transactions};
-use crate::reader::{Chunk, Reader, Unread, backwards};
+use crate::reader::{Chunk, ReadError, Reader, backwards};
 use crate::scan::{ANSWER_BYTES_MAX, Read, Scan};
 
 /// After this time or size, a step with filters returns what it has.
@@ -44,7 +44,7 @@ const WAVE_BYTES: usize = 16 << 20;
         (status = 429, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn search_records(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
     Extension(visit): Extension<Visit>,
     PathOf(name): PathOf<String>,
@@ -157,7 +157,7 @@ async fn read_all(reader: &Reader<'_>, mut scan: Scan, wave_size: usize) -> Resu
     }
 }
 
-async fn read(reader: &Reader<'_>, read: &Read, is_backwards: bool) -> Result<Chunk, Unread> {
+async fn read(reader: &Reader<'_>, read: &Read, is_backwards: bool) -> Result<Chunk, ReadError> {
     let forwards = |offsets| reader.forwards(read.partition, offsets, read.max_bytes);
     if is_backwards {
         backwards(read.offsets.clone(), forwards).await

@@ -8,14 +8,14 @@ use chronik_gateway_core::feature::rights::FETCH_FROM_TOPIC;
 use chronik_rest::Caller;
 use chronik_rest_types::{Problem, ReadableTopic, ReadableTopics};
 
-use crate::admission::Records;
+use crate::admission::RouteState;
 
 /// The topics on which the caller has the ACL READ. Works without controllers. Only on gateways.
 #[utoipa::path(get, path = "/v1/readable-topics", tag = "records",
     responses((status = 200, body = ReadableTopics),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn list_readable_topics(
-    State(shared): State<Arc<Records>>,
+    State(shared): State<Arc<RouteState>>,
     Extension(caller): Extension<Caller>,
 ) -> Json<ReadableTopics> {
     let context = shared.context(caller);

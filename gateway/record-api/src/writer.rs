@@ -10,14 +10,14 @@ use chronik_proto::v1::{self, PartitionError};
 use chronik_types::id::BrokerId;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::admission::Admitted;
+use crate::admission::AdmittedRequest;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Brokers answer by the deadline. The gateway stops waiting this much later.
 const GRACE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub enum Written {
+pub enum WriteOutcome {
     /// The offset of the first record.
     At(i64),
     /// Not appended, but another attempt may succeed.
@@ -27,23 +27,23 @@ pub enum Written {
 }
 
 pub async fn write(
-    admitted: &Admitted,
+    admitted: &AdmittedRequest,
     partition: i32,
     batch: Bytes,
     is_idempotent: bool,
     deadline: Instant,
-) -> Written {
+) -> WriteOutcome {
     let mut unknown = None;
     loop {
         let outcome = attempt(admitted, partition, batch.clone(), is_idempotent, deadline).await;
         // An attempt without time for its commit would turn a certain refusal into an unknown outcome.
         let has_time = Instant::now() + GRACE < deadline;
         match outcome {
-            Written::NotYet(_) if has_time => {}
-            Written::Unknown(why) if has_time && is_idempotent => unknown = Some(why),
-            Written::At(_) | Written::Unknown(_) => return outcome,
-            Written::NotYet(_) | Written::Refused(_) => {
-                return unknown.map_or(outcome, Written::Unknown);
+            WriteOutcome::NotYet(_) if has_time => {}
+            WriteOutcome::Unknown(why) if has_time && is_idempotent => unknown = Some(why),
+            WriteOutcome::At(_) | WriteOutcome::Unknown(_) => return outcome,
+            WriteOutcome::NotYet(_) | WriteOutcome::Refused(_) => {
+                return unknown.map_or(outcome, WriteOutcome::Unknown);
             }
         }
         sleep(RETRY_PAUSE).await;
@@ -51,19 +51,19 @@ pub async fn write(
 }
 
 async fn attempt(
-    admitted: &Admitted,
+    admitted: &AdmittedRequest,
     index: i32,
     records: Bytes,
     is_idempotent: bool,
     deadline: Instant,
-) -> Written {
+) -> WriteOutcome {
     let gateway = &admitted.shared.gateway;
     let Some(partition) = admitted.current(index) else {
-        return Written::Refused("the topic was deleted".to_owned());
+        return WriteOutcome::Refused("the topic was deleted".to_owned());
     };
     let pending = match gateway.begin_produce(&partition, records, deadline).await {
         Ok(pending) => pending,
-        Err(error) => return Written::NotYet(error.to_string()),
+        Err(error) => return WriteOutcome::NotYet(error.to_string()),
     };
     let leader = pending.leader;
     let result = tokio::select! {
@@ -73,12 +73,12 @@ async fn attempt(
         () = until_replaced(admitted, index, leader), if is_idempotent => None,
     };
     let Some(result) = result else {
-        return Written::Unknown("the partition's leader has not answered".to_owned());
+        return WriteOutcome::Unknown("the partition's leader has not answered".to_owned());
     };
     outcome(result)
 }
 
-async fn until_replaced(admitted: &Admitted, index: i32, leader: BrokerId) {
+async fn until_replaced(admitted: &AdmittedRequest, index: i32, leader: BrokerId) {
     let gateway = &admitted.shared.gateway;
     loop {
         sleep(RETRY_PAUSE).await;
@@ -91,13 +91,13 @@ async fn until_replaced(admitted: &Admitted, index: i32, leader: BrokerId) {
     }
 }
 
-fn outcome(result: v1::PartitionProduceResult) -> Written {
+fn outcome(result: v1::PartitionProduceResult) -> WriteOutcome {
     use PartitionError as E;
     let why = result.error_message;
     match E::try_from(result.error) {
-        Ok(E::None) => Written::At(result.base_offset),
+        Ok(E::None) => WriteOutcome::At(result.base_offset),
         Ok(E::NotLeader | E::UnknownPartition | E::NotEnoughReplicas | E::Overloaded) => {
-            Written::NotYet(why)
+            WriteOutcome::NotYet(why)
         }
         Ok(
             E::BatchTooLarge
@@ -105,7 +105,7 @@ fn outcome(result: v1::PartitionProduceResult) -> Written {
             | E::CorruptBatch
             | E::InvalidTimestamp
             | E::ReadOnly,
-        ) => Written::Refused(why),
-        _ => Written::Unknown(why),
+        ) => WriteOutcome::Refused(why),
+        _ => WriteOutcome::Unknown(why),
     }
 }

@@ -8,7 +8,7 @@ use k::incremental_alter_configs_request::AlterConfigsResource;
 use super::configs_test::{CLIENT_METRICS, DELETE, SET, alter, alter_all, config, describe};
 use super::*;
 use crate::testing::fakes::collector::FakeCollector;
-use chronik_gateway_core::PUSH_BYTES_MAX;
+use chronik_gateway_core::METRICS_PUSH_BYTES_MAX;
 
 const INSTANCE: kafka_wire_core::Uuid =
     kafka_wire_core::Uuid::from_bytes([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
@@ -180,7 +180,7 @@ async fn pushes_get_kafkas_errors() {
             ErrorCode::InvalidRequest,
         ),
         (
-            |push| push.metrics = vec![0; PUSH_BYTES_MAX + 1].into(),
+            |push| push.metrics = vec![0; METRICS_PUSH_BYTES_MAX + 1].into(),
             ErrorCode::TelemetryTooLarge,
         ),
         (

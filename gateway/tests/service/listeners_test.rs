@@ -81,7 +81,7 @@ pub trait GatewayPages {
     async fn until_cut(&self, reason: &str);
 }
 
-impl GatewayPages for Running {
+impl GatewayPages for RunningGateway {
     async fn page(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(self.http_address).await.unwrap();
         let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");

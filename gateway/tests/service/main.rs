@@ -45,7 +45,7 @@ use kafka_wire as k;
 use tokio::time::Instant;
 
 use chronik_gateway_core::config::Config;
-use chronik_gateway_core::{ErrorCode, Running, message};
+use chronik_gateway_core::{ErrorCode, RunningGateway, message};
 use listeners_test::GatewayPages;
 use testing::batch_with_headers;
 use testing::fakes::broker::{FakeBroker, ProduceMode};
@@ -56,7 +56,7 @@ use testing::requests;
 struct Cluster {
     brokers: Vec<FakeBroker>,
     controller: FakeController,
-    gateway: Running,
+    gateway: RunningGateway,
     folder: tempfile::TempDir,
 }
 

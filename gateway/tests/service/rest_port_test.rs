@@ -15,7 +15,7 @@ async fn start(change: impl FnOnce(&mut Config)) -> Cluster {
     .await
 }
 
-fn request(gateway: &Running, method: Method, path: &str) -> RequestBuilder {
+fn request(gateway: &RunningGateway, method: Method, path: &str) -> RequestBuilder {
     let client = reqwest::Client::builder()
         .use_preconfigured_tls(chronik_tls::client_config_without_roots());
     client.no_proxy().build().unwrap().request(

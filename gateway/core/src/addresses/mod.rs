@@ -14,13 +14,13 @@ use std::sync::Arc;
 use chronik_types::id::BrokerId;
 
 pub use template::Template;
-pub use view::View;
+pub use view::AddressView;
 
 const ONE_NODE: &str = "one-node";
 
 /// How a listener presents the brokers: its entry in `broker-addresses`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Form {
+pub enum AddressForm {
     /// Each broker has a port.
     Ports(Arc<Template>),
     /// Each broker has a host name, and all have one port.
@@ -34,7 +34,8 @@ pub enum Form {
 
 /// The host and port that a value of `broker-addresses` gives a broker. `None`: brokers have no addresses of their own.
 pub fn broker_address(value: &str, broker_id: i32) -> Result<Option<(String, u16)>, String> {
-    let (Form::Ports(template) | Form::Names(template)) = Form::parse(value)? else {
+    let (AddressForm::Ports(template) | AddressForm::Names(template)) = AddressForm::parse(value)?
+    else {
         return Ok(None);
     };
     let port = template.port(BrokerId(broker_id));
@@ -42,7 +43,7 @@ pub fn broker_address(value: &str, broker_id: i32) -> Result<Option<(String, u16
     Ok(Some((template.host(BrokerId(broker_id)), port)))
 }
 
-impl Form {
+impl AddressForm {
     pub fn parse(text: &str) -> Result<Self, String> {
         if text == ONE_NODE {
             return Ok(Self::OneNode);
@@ -71,7 +72,7 @@ impl Form {
     }
 }
 
-impl fmt::Display for Form {
+impl fmt::Display for AddressForm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ports(template) | Self::Names(template) => template.fmt(f),

@@ -9,25 +9,25 @@ use std::sync::OnceLock;
 use chronik_types::cluster_image::{ClusterImage, Endpoint};
 use chronik_types::id::BrokerId;
 
-use super::Form;
+use super::AddressForm;
 use super::pooled::Pool;
 use crate::protocol::fetch::NodeEndpoint;
 
-pub struct View<'a> {
+pub struct AddressView<'a> {
     image: &'a ClusterImage,
-    form: &'a Form,
+    form: &'a AddressForm,
     /// The advertised address of the client's listener.
     endpoint: &'a Endpoint,
     /// The id in the port or the host name that the client connected to.
     broker_id: &'a OnceLock<BrokerId>,
-    /// Only for `Form::Pooled`.
+    /// Only for `AddressForm::Pooled`.
     pool: Option<Pool<'a>>,
 }
 
-impl<'a> View<'a> {
+impl<'a> AddressView<'a> {
     pub fn new(
         image: &'a ClusterImage,
-        form: &'a Form,
+        form: &'a AddressForm,
         endpoint: &'a Endpoint,
         broker_id: &'a OnceLock<BrokerId>,
         pool: Option<Pool<'a>>,
@@ -65,14 +65,16 @@ impl<'a> View<'a> {
 
     /// Whether a change of the leader can leave the client at this address.
     pub fn is_shared(&self) -> bool {
-        *self.form == Form::OneNode || self.pool.as_ref().is_some_and(Pool::is_shared)
+        *self.form == AddressForm::OneNode || self.pool.as_ref().is_some_and(Pool::is_shared)
     }
 
     /// The node that stands for a broker.
     pub fn node_id(&self, broker_id: BrokerId) -> BrokerId {
         match (&self.pool, self.form) {
             (Some(pool), _) => pool.node_id(broker_id),
-            (_, Form::OneNode) => self.image.brokers.keys().next().map_or(broker_id, |id| *id),
+            (_, AddressForm::OneNode) => {
+                self.image.brokers.keys().next().map_or(broker_id, |id| *id)
+            }
             _ => broker_id,
         }
     }

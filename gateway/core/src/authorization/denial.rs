@@ -4,16 +4,16 @@
 
 use std::collections::BTreeSet;
 
-use super::needs::Need;
+use super::needs::RequiredRight;
 use crate::error::ErrorCode;
 use crate::protocol::messages::{self as m, StrBytes};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// A request whose row in the API table has rights before the semicolon.
 pub trait Deniable {
-    type Answer;
+    type Response;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer;
+    fn denied(&self, denial: &Denial) -> Self::Response;
 }
 
 /// What answers are made from. Kafka's APIs differ in which of the two messages they have, if any.
@@ -26,11 +26,11 @@ pub struct Denial {
 
 /// Returns the answer if the request is denied. A null `name` is left to the handler.
 pub fn check<Q: Deniable>(
-    context: &Context,
+    context: &RequestContext,
     request: &Q,
-    need: Need,
+    need: RequiredRight,
     name: Option<&str>,
-) -> Option<Q::Answer> {
+) -> Option<Q::Response> {
     let code = context.authorize(need, name?).err()?;
     Some(request.denied(&Denial::new(context.version, need, code)))
 }
@@ -41,7 +41,7 @@ pub fn name_in<'a>(field: impl Into<Option<&'a StrBytes>>) -> Option<&'a str> {
 }
 
 impl Denial {
-    fn new(version: i16, need: Need, code: ErrorCode) -> Self {
+    fn new(version: i16, need: RequiredRight, code: ErrorCode) -> Self {
         let (api, operation) = (need.api().name(), need.right().operation);
         Self {
             version,
@@ -64,7 +64,7 @@ impl Denial {
 macro_rules! plain_answers {
     ($denial:ident; $($request:ident => $answer:ident { $($field:ident: $value:expr),* };)*) => {
         $(impl Deniable for m::$request {
-            type Answer = m::$answer;
+            type Response = m::$answer;
 
             fn denied(&self, $denial: &Denial) -> m::$answer {
                 message!(m::$answer { error_code: $denial.code, $($field: $value),* })
@@ -102,9 +102,9 @@ plain_answers! {
 }
 
 impl Deniable for m::OffsetCommitRequest {
-    type Answer = m::OffsetCommitResponse;
+    type Response = m::OffsetCommitResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| {
@@ -126,9 +126,9 @@ impl Deniable for m::OffsetCommitRequest {
 }
 
 impl Deniable for m::TxnOffsetCommitRequest {
-    type Answer = m::TxnOffsetCommitResponse;
+    type Response = m::TxnOffsetCommitResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::txn_offset_commit_response::{
             TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
         };
@@ -151,9 +151,9 @@ impl Deniable for m::TxnOffsetCommitRequest {
 }
 
 impl Deniable for m::CreateAclsRequest {
-    type Answer = m::CreateAclsResponse;
+    type Response = m::CreateAclsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::create_acls_response::AclCreationResult;
         let result = message!(AclCreationResult {
             error_code: denial.code,
@@ -166,9 +166,9 @@ impl Deniable for m::CreateAclsRequest {
 }
 
 impl Deniable for m::DeleteAclsRequest {
-    type Answer = m::DeleteAclsResponse;
+    type Response = m::DeleteAclsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::delete_acls_response::DeleteAclsFilterResult;
         let result = message!(DeleteAclsFilterResult {
             error_code: denial.code,
@@ -181,9 +181,9 @@ impl Deniable for m::DeleteAclsRequest {
 }
 
 impl Deniable for m::AlterReplicaLogDirsRequest {
-    type Answer = m::AlterReplicaLogDirsResponse;
+    type Response = m::AlterReplicaLogDirsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::alter_replica_log_dirs_response::{
             AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
         };
@@ -206,9 +206,9 @@ impl Deniable for m::AlterReplicaLogDirsRequest {
 }
 
 impl Deniable for m::DescribeLogDirsRequest {
-    type Answer = m::DescribeLogDirsResponse;
+    type Response = m::DescribeLogDirsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         message!(m::DescribeLogDirsResponse {
             error_code: denial.code_since(3)
         })
@@ -216,9 +216,9 @@ impl Deniable for m::DescribeLogDirsRequest {
 }
 
 impl Deniable for m::ElectLeadersRequest {
-    type Answer = m::ElectLeadersResponse;
+    type Response = m::ElectLeadersResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
         let topics = self.topic_partitions.iter().flatten().map(|topic| {
             let partitions = topic.partitions.iter().map(|index| {
@@ -241,9 +241,9 @@ impl Deniable for m::ElectLeadersRequest {
 }
 
 impl Deniable for m::AlterPartitionReassignmentsRequest {
-    type Answer = m::AlterPartitionReassignmentsResponse;
+    type Response = m::AlterPartitionReassignmentsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::alter_partition_reassignments_response::{
             ReassignablePartitionResponse, ReassignableTopicResponse,
         };
@@ -269,9 +269,9 @@ impl Deniable for m::AlterPartitionReassignmentsRequest {
 }
 
 impl Deniable for m::ListPartitionReassignmentsRequest {
-    type Answer = m::ListPartitionReassignmentsResponse;
+    type Response = m::ListPartitionReassignmentsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::list_partition_reassignments_response::{
             OngoingPartitionReassignment, OngoingTopicReassignment,
         };
@@ -295,9 +295,9 @@ impl Deniable for m::ListPartitionReassignmentsRequest {
 }
 
 impl Deniable for m::AlterClientQuotasRequest {
-    type Answer = m::AlterClientQuotasResponse;
+    type Response = m::AlterClientQuotasResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::alter_client_quotas_response::{EntityData, EntryData};
         let entries = self.entries.iter().map(|entry| {
             let entity = entry.entity.iter().map(|part| {
@@ -319,9 +319,9 @@ impl Deniable for m::AlterClientQuotasRequest {
 }
 
 impl Deniable for m::DescribeUserScramCredentialsRequest {
-    type Answer = m::DescribeUserScramCredentialsResponse;
+    type Response = m::DescribeUserScramCredentialsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
         let result = message!(DescribeUserScramCredentialsResult {
             error_code: denial.code,
@@ -336,9 +336,9 @@ impl Deniable for m::DescribeUserScramCredentialsRequest {
 }
 
 impl Deniable for m::AlterUserScramCredentialsRequest {
-    type Answer = m::AlterUserScramCredentialsResponse;
+    type Response = m::AlterUserScramCredentialsResponse;
 
-    fn denied(&self, denial: &Denial) -> Self::Answer {
+    fn denied(&self, denial: &Denial) -> Self::Response {
         use m::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
         let deleted = self.deletions.iter().map(|one| one.name.as_str());
         let set = self.upsertions.iter().map(|one| one.name.as_str());

@@ -15,15 +15,15 @@ use chronik_security::acl::{CLUSTER, Operation, ResourceType};
 use chronik_security::audit::Outcome;
 use chronik_security::user::{Role, is_user};
 
-use self::needs::Need;
+use self::needs::RequiredRight;
 use crate::config::AclMode;
 use crate::error::{ErrorCode, authorization_error};
 use crate::metadata_cache::Snapshot;
-use crate::services::Context;
+use crate::services::RequestContext;
 
-impl Context {
+impl RequestContext {
     /// Decides on a resource that the request names, and records the decision.
-    pub fn authorize(&self, need: Need, name: &str) -> Result<(), ErrorCode> {
+    pub fn authorize(&self, need: RequiredRight, name: &str) -> Result<(), ErrorCode> {
         let Some(snapshot) = self.acls() else {
             return Ok(());
         };
@@ -33,8 +33,8 @@ impl Context {
     /// Like `authorize`, but the right `of_cluster` is enough as well.
     pub fn authorize_unless(
         &self,
-        of_cluster: Need,
-        need: Need,
+        of_cluster: RequiredRight,
+        need: RequiredRight,
         name: &str,
     ) -> Result<(), ErrorCode> {
         let Some(snapshot) = self.acls() else {
@@ -50,8 +50,8 @@ impl Context {
     /// Asks for the right `of_cluster`, or for the right `of_any` on some resource of its type.
     pub fn authorize_cluster_or_any(
         &self,
-        of_cluster: Need,
-        of_any: Need,
+        of_cluster: RequiredRight,
+        of_any: RequiredRight,
     ) -> Result<(), ErrorCode> {
         let Some(snapshot) = self.acls() else {
             return Ok(());
@@ -68,7 +68,7 @@ impl Context {
     /// Authorizes each entry of a request. Removes the denied ones, and returns them.
     pub fn take_denied<T>(
         &self,
-        need: Need,
+        need: RequiredRight,
         entries: &mut Vec<T>,
         name: impl Fn(&T) -> &str,
     ) -> Vec<T> {
@@ -77,7 +77,7 @@ impl Context {
     }
 
     /// Whether `authorize` would succeed. Records nothing: for resources that the client has not asked for by name.
-    pub fn may(&self, need: Need, name: &str) -> bool {
+    pub fn may(&self, need: RequiredRight, name: &str) -> bool {
         !self.enforces()
             || self
                 .decide(&self.services.cache.load(), need, name)
@@ -99,7 +99,7 @@ impl Context {
     }
 
     /// The cluster's bit field is empty for a client without the right `to_describe` it.
-    pub fn cluster_operations(&self, to_describe: Need) -> i32 {
+    pub fn cluster_operations(&self, to_describe: RequiredRight) -> i32 {
         if self.may(to_describe, CLUSTER) {
             self.authorized_operations(ResourceType::Cluster, CLUSTER)
         } else {
@@ -145,14 +145,19 @@ impl Context {
         }
     }
 
-    fn decide<'a>(&self, snapshot: &'a Snapshot, need: Need, name: &str) -> Decision<'a> {
+    fn decide<'a>(&self, snapshot: &'a Snapshot, need: RequiredRight, name: &str) -> Decision<'a> {
         let (caller, right) = (self.caller(snapshot), need.right());
         snapshot
             .access
             .decide(caller, right.operation, right.resource_type, name)
     }
 
-    fn conclude(&self, need: Need, name: &str, decision: Decision<'_>) -> Result<(), ErrorCode> {
+    fn conclude(
+        &self,
+        need: RequiredRight,
+        name: &str,
+        decision: Decision<'_>,
+    ) -> Result<(), ErrorCode> {
         let outcome = if decision.is_allowed() {
             Outcome::Allowed
         } else if self.enforces() {

@@ -1,7 +1,7 @@
 //! The rights of the API table as constants, in a module per handler: `needs::fetch::READ_TOPIC`.
 //!
-//! Invariant: the table and the checks agree. Every check takes a `Need`, which only the table can make. A right of the
-//! table that nothing checks is an unused constant, which the lints refuse.
+//! Invariant: the table and the checks agree. Every check takes a `RequiredRight`, which only the table can make. A
+//! right of the table that nothing checks is an unused constant, which the lints refuse.
 
 use chronik_security::acl::Operation;
 
@@ -11,12 +11,12 @@ use crate::protocol::rights::Right;
 
 /// A right that an API asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Need {
+pub struct RequiredRight {
     api: Api,
     right: Right,
 }
 
-impl Need {
+impl RequiredRight {
     pub(crate) fn api(self) -> Api {
         self.api
     }
@@ -35,7 +35,7 @@ impl Need {
 
 macro_rules! constants {
     ($api:ident: $($right:ident)*) => {
-        $(pub const $right: super::Need = super::Need {
+        $(pub const $right: super::RequiredRight = super::RequiredRight {
             api: super::Api::$api,
             right: crate::protocol::rights::$right,
         };)*

@@ -6,16 +6,16 @@ use chronik_security::access::Decision;
 use chronik_security::audit::{Event, Outcome};
 use tracing::info;
 
-use super::needs::Need;
+use super::needs::RequiredRight;
 use crate::audit_trail::Admission;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Clients choose names. The longest valid one of a topic fits.
 const LOGGED_NAME_BYTES_MAX: usize = 256;
 
 pub(super) fn record(
-    context: &Context,
-    need: Need,
+    context: &RequestContext,
+    need: RequiredRight,
     name: &str,
     decision: Decision<'_>,
     outcome: Outcome,

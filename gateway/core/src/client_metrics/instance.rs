@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
-use super::PUSH_BYTES_MAX;
+use super::METRICS_PUSH_BYTES_MAX;
 use super::subscriptions::Requested;
 use crate::error::ErrorCode;
 
@@ -77,7 +77,7 @@ impl Instance {
             ErrorCode::UnknownSubscriptionId
         } else if !push.is_compression_known {
             ErrorCode::UnsupportedCompressionType
-        } else if push.size_bytes > PUSH_BYTES_MAX {
+        } else if push.size_bytes > METRICS_PUSH_BYTES_MAX {
             return Err(ErrorCode::TelemetryTooLarge);
         } else {
             return Ok(());
@@ -146,7 +146,7 @@ mod tests {
                         "push" => {}
                         "push last" => push.is_terminating = true,
                         "push in lzma" => push.is_compression_known = false,
-                        "push much" => push.size_bytes = PUSH_BYTES_MAX + 1,
+                        "push much" => push.size_bytes = METRICS_PUSH_BYTES_MAX + 1,
                         other => panic!("unknown step {other}"),
                     }
                     instance.push(ID, &requested, push, now)

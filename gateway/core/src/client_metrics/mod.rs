@@ -16,4 +16,4 @@ pub mod payload;
 pub mod exporter;
 
 /// Largest push, compressed or not: `telemetry.max.bytes` of Apache Kafka.
-pub const PUSH_BYTES_MAX: usize = 1024 * 1024;
+pub const METRICS_PUSH_BYTES_MAX: usize = 1024 * 1024;

@@ -1,6 +1,7 @@
 //! Decompresses the metrics that clients push.
 //!
-//! Invariant: a push takes at most `PUSH_BYTES_MAX` bytes of memory for its metrics, plus the memory of a decompressor.
+//! Invariant: a push takes at most `METRICS_PUSH_BYTES_MAX` bytes of memory for its metrics, plus the memory of a
+//! decompressor.
 
 use std::io::Read;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use chronik_compression::Strictness;
 use chronik_types::record_batch::Compression;
 
-use super::PUSH_BYTES_MAX;
+use super::METRICS_PUSH_BYTES_MAX;
 use crate::error::ErrorCode;
 
 /// What clients may use, in the order in which they should choose.
@@ -39,11 +40,11 @@ pub fn decompress(metrics: Bytes, compression: Compression) -> Result<Bytes, Err
     let mut plain = Vec::new();
     // One byte more than allowed shows that there are too many.
     let read = reader
-        .take(PUSH_BYTES_MAX as u64 + 1)
+        .take(METRICS_PUSH_BYTES_MAX as u64 + 1)
         .read_to_end(&mut plain);
     match read {
         Err(_) => Err(ErrorCode::InvalidRecord),
-        Ok(size_bytes) if size_bytes > PUSH_BYTES_MAX => Err(ErrorCode::TelemetryTooLarge),
+        Ok(size_bytes) if size_bytes > METRICS_PUSH_BYTES_MAX => Err(ErrorCode::TelemetryTooLarge),
         Ok(_) => Ok(plain.into()),
     }
 }
@@ -63,11 +64,11 @@ mod tests {
         for id in 0..=4 {
             let compression = compression(id).unwrap();
             assert_eq!(compression as i8, id);
-            let largest = vec![7; PUSH_BYTES_MAX];
+            let largest = vec![7; METRICS_PUSH_BYTES_MAX];
             let read = decompress(compressed(compression, &largest), compression);
             assert!(read == Ok(largest.into()), "{compression:?}");
             if compression != Compression::None {
-                let larger = compressed(compression, &vec![7; PUSH_BYTES_MAX + 1]);
+                let larger = compressed(compression, &vec![7; METRICS_PUSH_BYTES_MAX + 1]);
                 let refused = decompress(larger, compression);
                 assert_eq!(refused, Err(ErrorCode::TelemetryTooLarge));
                 let damaged = decompress(Bytes::from_static(b"metrics"), compression);

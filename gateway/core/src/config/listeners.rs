@@ -15,7 +15,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::Config;
-use crate::addresses::Form;
+use crate::addresses::AddressForm;
 use crate::sasl::Mechanism;
 
 const NAME_BYTES_MAX: usize = 64;
@@ -213,24 +213,27 @@ impl Config {
     }
 
     /// The form of each listener name.
-    pub(crate) fn address_forms(&self) -> Result<BTreeMap<String, Form>, String> {
+    pub(crate) fn address_forms(&self) -> Result<BTreeMap<String, AddressForm>, String> {
         let name_of = |name: Option<&str>| name.unwrap_or(DEFAULT_LISTENER).to_owned();
         let names = self.listeners.iter().map(|entry| split_name(entry).0);
-        let mut forms: BTreeMap<_, _> = names.map(|name| (name_of(name), Form::Pooled)).collect();
+        let mut forms: BTreeMap<_, _> = names
+            .map(|name| (name_of(name), AddressForm::Pooled))
+            .collect();
         for entry in &self.broker_addresses {
             let (name, text) = split_name(entry);
             let name = name_of(name);
-            let form = Form::parse(text).map_err(|why| format!("broker-addresses: {why}"))?;
+            let form =
+                AddressForm::parse(text).map_err(|why| format!("broker-addresses: {why}"))?;
             let learns_names = self.listener.get(&name).is_some_and(|settings| {
                 settings.has_tls() || !settings.proxy_protocol_from.is_empty()
             });
-            let is_blind = matches!(form, Form::Names(_)) && !learns_names;
+            let is_blind = matches!(form, AddressForm::Names(_)) && !learns_names;
             let why = match forms.insert(name.clone(), form) {
                 None => "does not exist; begin the entry with NAME:// as in listeners",
-                Some(Form::Pooled) if is_blind => {
+                Some(AddressForm::Pooled) if is_blind => {
                     "needs TLS or proxy-protocol-from to learn which name a client has connected to"
                 }
-                Some(Form::Pooled) => continue,
+                Some(AddressForm::Pooled) => continue,
                 Some(_) => "has another entry",
             };
             return Err(format!(

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 
 use super::principal_rules::PrincipalRules;
 use super::{ClientAuth, Config, ListenerConfig, PrincipalFrom};
-use crate::addresses::Form;
+use crate::addresses::AddressForm;
 use crate::sasl::Mechanism;
 
 /// By the listener's name.
@@ -36,7 +36,7 @@ impl Policies {
             let own = addresses
                 .iter()
                 .filter(|address| address.endpoint.listener_name() == name);
-            let template = forms.get(name).and_then(Form::template);
+            let template = forms.get(name).and_then(AddressForm::template);
             let mut hosts: Vec<_> = own.map(|address| address.endpoint.host.clone()).collect();
             let of_broker = template.map(|template| template.host(BrokerId(1)));
             hosts.extend(of_broker.filter(|host| !hosts.contains(host)));

@@ -7,12 +7,12 @@ use chronik_security::principal::Principal;
 use chronik_security::user::check_source;
 use tracing::warn;
 
-use crate::services::{Origin, Services};
+use crate::services::{ClientConnection, Services};
 
 /// A login whose outcome is to be recorded.
 pub struct Attempt<'a> {
     pub services: &'a Services,
-    pub origin: &'a Origin,
+    pub origin: &'a ClientConnection,
     /// A SASL mechanism, `certificate` or `none`.
     pub mechanism: &'static str,
 }

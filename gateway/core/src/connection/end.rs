@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use tracing::{debug, info, warn};
 
-use crate::protocol::Malformed;
+use crate::protocol::MalformedRequest;
 use crate::services::Services;
 
 /// The first two bytes that a TLS client sends.
@@ -19,7 +19,7 @@ pub enum End {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("malformed request: {0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedRequest),
     #[error("idle for too long")]
     Idle,
     #[error(
@@ -87,11 +87,10 @@ impl End {
     }
 }
 
-fn report_malformed(services: &Services, listener: &str, client: &str, error: &Malformed) {
+fn report_malformed(services: &Services, listener: &str, client: &str, error: &MalformedRequest) {
     services.metrics.malformed_requests.inc();
     if let Some(left_out) = services.malformed_log.admit(Instant::now()) {
-        let is_tls =
-            matches!(error, Malformed::FrameTooLarge { size, .. } if size >> 16 == TLS_START);
+        let is_tls = matches!(error, MalformedRequest::FrameTooLarge { size, .. } if size >> 16 == TLS_START);
         let hint = is_tls.then_some("the client uses TLS, but this listener does not");
         warn!(client, listener, %error, hint, left_out, "malformed request: connection closed");
     }

@@ -16,7 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::End;
 use super::transport::ReadHalf;
-use crate::memory::ranked_pool::{CHECK_INTERVAL, Hold, RankedPool, TRANSFER_MAX, Ticket};
+use crate::memory::ranked_pool::{
+    CHECK_INTERVAL, MemoryReservation, RankedPool, TRANSFER_MAX, Ticket,
+};
 use crate::protocol::frame::{SIZE_PREFIX, frame_size};
 
 /// Least buffer space for a read.
@@ -32,7 +34,7 @@ const SPACE_AHEAD: usize = 8;
 
 /// The memory of a large frame.
 pub struct Room {
-    pub held: Hold,
+    pub held: MemoryReservation,
     /// When the frame first had to wait in the socket.
     pub awaited_since: Option<Instant>,
     ticket: Ticket,

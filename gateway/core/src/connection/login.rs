@@ -21,9 +21,9 @@ use crate::config::policy::Policy;
 use crate::error::ErrorCode;
 use crate::handlers::api_versions;
 use crate::protocol::messages::{self as m, KafkaEncode};
-use crate::protocol::{Api, ErrorCodes, Malformed, RequestHeader, Response};
+use crate::protocol::{Api, ErrorCodes, MalformedRequest, RequestHeader, Response};
 use crate::sasl::{Exchange, Failure, Login, Mechanism, Step};
-use crate::services::{Context, Origin, Services};
+use crate::services::{ClientConnection, RequestContext, Services};
 
 /// The default of Kafka's `connection.failed.authentication.delay.ms`.
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
@@ -35,9 +35,9 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 const TOKEN_LIFETIME_MIN_MS: i64 = 1000;
 
 /// The SASL state of one connection.
-pub struct Session {
+pub struct SaslSession {
     services: Arc<Services>,
-    origin: Arc<Origin>,
+    origin: Arc<ClientConnection>,
     policy: Arc<Policy>,
     has_versions: bool,
     /// After a handshake of version 0, tokens have only a size in front.
@@ -51,14 +51,18 @@ pub struct Session {
     renewed: Option<Instant>,
 }
 
-pub struct Answer {
+pub struct LoginResponse {
     pub response: Response,
     /// The connection ends after it.
     pub is_last: bool,
 }
 
-impl Session {
-    pub fn new(services: Arc<Services>, origin: Arc<Origin>, policy: Arc<Policy>) -> Self {
+impl SaslSession {
+    pub fn new(
+        services: Arc<Services>,
+        origin: Arc<ClientConnection>,
+        policy: Arc<Policy>,
+    ) -> Self {
         Self {
             services,
             origin,
@@ -87,8 +91,8 @@ impl Session {
                 self.answer_bare(&frame).await?
             } else {
                 let (header, body) = RequestHeader::decode(frame)?;
-                let api =
-                    Api::from_key(header.api_key).ok_or(Malformed::UnknownApi(header.api_key))?;
+                let api = Api::from_key(header.api_key)
+                    .ok_or(MalformedRequest::UnknownApi(header.api_key))?;
                 let answer = self.answer(api, &header, body).await?;
                 metrics.count_error(api, &answer.response);
                 metrics.answered(api, since.elapsed(), None);
@@ -164,20 +168,20 @@ impl Session {
         api: Api,
         header: &RequestHeader,
         body: Bytes,
-    ) -> Result<Answer, End> {
+    ) -> Result<LoginResponse, End> {
         let (version, is_under_way) = (header.api_version, self.exchange.is_some());
         let (size, limit) = (
             body.len(),
             self.services.config.limits.sasl_max_receive_bytes,
         );
         if size > limit {
-            return Err(Malformed::FrameTooLarge { size, limit }.into());
+            return Err(MalformedRequest::FrameTooLarge { size, limit }.into());
         }
         match api {
             Api::ApiVersions if !self.has_versions && !is_under_way => {
                 self.versions(header, body).await
             }
-            _ if !api.supports(version) => Err(Malformed::UnsupportedVersion {
+            _ if !api.supports(version) => Err(MalformedRequest::UnsupportedVersion {
                 api: api.name(),
                 version,
             }
@@ -197,7 +201,11 @@ impl Session {
         }
     }
 
-    async fn versions(&mut self, header: &RequestHeader, body: Bytes) -> Result<Answer, End> {
+    async fn versions(
+        &mut self,
+        header: &RequestHeader,
+        body: Bytes,
+    ) -> Result<LoginResponse, End> {
         if !Api::ApiVersions.supports(header.api_version) {
             let header = RequestHeader {
                 api_version: 0,
@@ -210,7 +218,7 @@ impl Session {
                 false,
             );
         }
-        let context = Context::new(
+        let context = RequestContext::new(
             &self.services,
             &self.origin,
             Principal::anonymous(),
@@ -226,7 +234,7 @@ impl Session {
         &mut self,
         header: &RequestHeader,
         request: m::SaslHandshakeRequest,
-    ) -> Result<Answer, End> {
+    ) -> Result<LoginResponse, End> {
         let offered = self
             .mechanism
             .map_or_else(|| self.policy.mechanisms.clone(), |first| vec![first]);
@@ -262,7 +270,7 @@ impl Session {
         &mut self,
         header: &RequestHeader,
         request: m::SaslAuthenticateRequest,
-    ) -> Result<Answer, End> {
+    ) -> Result<LoginResponse, End> {
         let response = match self.step(&request.auth_bytes).await {
             Ok((token, lifetime_ms)) => message!(m::SaslAuthenticateResponse {
                 error_message: None,
@@ -287,10 +295,10 @@ impl Session {
     }
 
     /// This framing has no way to report an error.
-    async fn answer_bare(&mut self, token: &[u8]) -> Result<Answer, End> {
+    async fn answer_bare(&mut self, token: &[u8]) -> Result<LoginResponse, End> {
         let (token, _) = self.step(token).await.map_err(|_| End::LoginFailed)?;
         let frame = [&(token.len() as u32).to_be_bytes(), &token[..]].concat();
-        Ok(Answer {
+        Ok(LoginResponse {
             response: Response {
                 pieces: vec![frame.into()],
                 ..Response::default()
@@ -403,10 +411,10 @@ fn encode(
     header: &RequestHeader,
     message: &(impl KafkaEncode + ErrorCodes),
     is_last: bool,
-) -> Result<Answer, End> {
+) -> Result<LoginResponse, End> {
     let response = m::encode(api, header.api_version, header.correlation_id, message);
     let response = response.map_err(|_| End::NoAnswer("the response cannot be encoded"))?;
-    Ok(Answer { response, is_last })
+    Ok(LoginResponse { response, is_last })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::protocol::Api;
 use crate::protocol::client_library::ClientLibrary;
-use crate::services::Origin;
+use crate::services::ClientConnection;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -26,7 +26,7 @@ pub enum StuckOffsets {
 }
 
 impl StuckOffsets {
-    pub fn see(&mut self, api: Api, origin: &Origin) {
+    pub fn see(&mut self, api: Api, origin: &ClientConnection) {
         match api {
             Api::AddOffsetsToTxn if origin.library() == ClientLibrary::Librdkafka => {
                 *self = Self::Possible;

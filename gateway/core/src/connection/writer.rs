@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::transport::WriteHalf;
 use super::{End, Progress, Taken};
-use crate::memory::fetch::FetchShare;
+use crate::memory::fetch::FetchMemory;
 use crate::memory::ranked_pool::CHECK_INTERVAL;
 use crate::metrics::Metrics;
 use crate::protocol::{Api, Response};
@@ -151,7 +151,7 @@ struct Batch {
     /// Kept until their answers are written, because they hold the connection's share of memory.
     answered: Vec<(Taken, Option<Box<TraceContext>>)>,
     /// The same for the memory of fetched records.
-    fetched: Vec<FetchShare>,
+    fetched: Vec<FetchMemory>,
 }
 
 impl Batch {

@@ -36,7 +36,7 @@ struct Signs {
 }
 
 /// A member whose calls show whether the controllers are present.
-pub struct Observed<M>(pub M, pub ControllerPresence);
+pub struct ObservedMember<M>(pub M, pub ControllerPresence);
 
 /// Records its outcome when dropped, because a call that times out is dropped unfinished.
 struct Call<'a> {
@@ -128,7 +128,7 @@ impl Drop for Call<'_> {
     }
 }
 
-impl<M: Member> Member for Observed<M> {
+impl<M: Member> Member for ObservedMember<M> {
     type Session = M::Session;
 
     const CHECKS_PASSWORDS: bool = M::CHECKS_PASSWORDS;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::handlers::describe_configs::TOPIC;
 use crate::protocol::messages::{self as m, StrBytes, decode};
 use crate::protocol::produce::{ProduceRequest, TopicKey};
-use crate::protocol::{Api, Malformed};
+use crate::protocol::{Api, MalformedRequest};
 
 /// How often a request may name the same group, transaction, partition or resource.
 const REPEATS_MAX: usize = 8;
@@ -22,7 +22,7 @@ const NAMES_MAX_BYTES: usize = 64 << 20;
 /// A smaller request cannot reach `NAMES_MAX_BYTES` or `OTHER_RESOURCES_MAX`, and is not decoded twice.
 const LARGE_FROM_BYTES: usize = 30_000;
 
-pub fn check(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
+pub fn check(api: Api, body: Bytes, version: i16) -> Result<(), MalformedRequest> {
     match api {
         Api::DescribeGroups => repeats(decode::<m::DescribeGroupsRequest>(body, version)?.groups),
         Api::ConsumerGroupDescribe => {
@@ -52,14 +52,14 @@ pub fn check(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
     }
 }
 
-pub fn check_produce(request: &ProduceRequest) -> Result<(), Malformed> {
+pub fn check_produce(request: &ProduceRequest) -> Result<(), MalformedRequest> {
     names(request.topics.iter().filter_map(|t| match &t.topic {
         TopicKey::Name(name) => Some((name, t.partitions.len())),
         TopicKey::Id(_) => None,
     }))
 }
 
-fn check_large(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
+fn check_large(api: Api, body: Bytes, version: i16) -> Result<(), MalformedRequest> {
     match api {
         Api::Fetch => {
             let request = decode::<m::FetchRequest>(body, version)?;
@@ -133,7 +133,7 @@ fn check_large(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
     }
 }
 
-fn repeats<K: Hash + Eq>(keys: impl IntoIterator<Item = K>) -> Result<(), Malformed> {
+fn repeats<K: Hash + Eq>(keys: impl IntoIterator<Item = K>) -> Result<(), MalformedRequest> {
     let mut counts = HashMap::new();
     for key in keys {
         let count = counts.entry(key).or_insert(0);
@@ -143,28 +143,28 @@ fn repeats<K: Hash + Eq>(keys: impl IntoIterator<Item = K>) -> Result<(), Malfor
     Ok(())
 }
 
-fn resources(request: &m::DescribeConfigsRequest) -> Result<(), Malformed> {
+fn resources(request: &m::DescribeConfigsRequest) -> Result<(), MalformedRequest> {
     let all = request.resources.iter();
     other_resources(all.clone().map(|r| r.resource_type))?;
     repeats(all.map(|r| (r.resource_type, &r.resource_name)))
 }
 
-fn other_resources(types: impl Iterator<Item = i8>) -> Result<(), Malformed> {
+fn other_resources(types: impl Iterator<Item = i8>) -> Result<(), MalformedRequest> {
     let count = types.filter(|one| *one != TOPIC).count();
     at_most(count, OTHER_RESOURCES_MAX, "resources other than topics")
 }
 
 /// `topics`: each name with its number of partitions.
-fn names<'a>(topics: impl Iterator<Item = (&'a StrBytes, usize)>) -> Result<(), Malformed> {
+fn names<'a>(topics: impl Iterator<Item = (&'a StrBytes, usize)>) -> Result<(), MalformedRequest> {
     let bytes = topics.map(|(name, count)| name.len() * count).sum();
     let what = "bytes of topic names, counted for each partition";
     at_most(bytes, NAMES_MAX_BYTES, what)
 }
 
-fn at_most(count: usize, max: usize, what: &str) -> Result<(), Malformed> {
+fn at_most(count: usize, max: usize, what: &str) -> Result<(), MalformedRequest> {
     match count <= max {
         true => Ok(()),
-        false => Err(Malformed::Message(format!(
+        false => Err(MalformedRequest::Message(format!(
             "the request has more than {max} {what}"
         ))),
     }

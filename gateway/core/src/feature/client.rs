@@ -10,13 +10,13 @@ use chronik_types::cluster_image::Endpoint;
 use chronik_types::listener::{NamedListener, SecurityProtocol};
 
 use super::GatewayHandle;
-use crate::authorization::needs::Need;
+use crate::authorization::needs::RequiredRight;
 use crate::error::ErrorCode;
-use crate::quotas::{Gate, Throttle};
-use crate::services::{Context, Origin};
+use crate::quotas::{QuotaGate, QuotaThrottle};
+use crate::services::{ClientConnection, RequestContext};
 
 /// The caller of one REST request.
-pub struct ClientContext(Context);
+pub struct ClientContext(RequestContext);
 
 impl ClientContext {
     /// The quotas for `client_id` apply to the caller.
@@ -30,9 +30,10 @@ impl ClientContext {
             port: 0,
             listener,
         };
-        let mut origin = Origin::new(endpoint, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
+        let mut origin =
+            ClientConnection::new(endpoint, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
         origin.client_host = caller.host.into();
-        Self(Context {
+        Self(RequestContext {
             services: gateway.services.clone(),
             origin: Arc::new(origin),
             principal: caller.principal,
@@ -41,7 +42,7 @@ impl ClientContext {
             expires: None,
             version: 0,
             correlation_id: 0,
-            throttle: Throttle::default(),
+            throttle: QuotaThrottle::default(),
         })
     }
 
@@ -50,17 +51,17 @@ impl ClientContext {
     }
 
     /// Decides on a resource that the request names, and records the decision.
-    pub fn authorize(&self, need: Need, name: &str) -> Result<(), ErrorCode> {
+    pub fn authorize(&self, need: RequiredRight, name: &str) -> Result<(), ErrorCode> {
         self.0.authorize(need, name)
     }
 
     /// Decides on a resource in a list, and records nothing.
-    pub fn may(&self, need: Need, name: &str) -> bool {
+    pub fn may(&self, need: RequiredRight, name: &str) -> bool {
         self.0.may(need, name)
     }
 
     /// The caller's quotas for the Kafka API that `need` belongs to.
-    pub fn throttle(&self, need: Need) -> Throttle {
-        Gate::default().throttle(&self.0.for_quotas(), need.api(), 0)
+    pub fn throttle(&self, need: RequiredRight) -> QuotaThrottle {
+        QuotaGate::default().throttle(&self.0.for_quotas(), need.api(), 0)
     }
 }

@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, join_all};
 
 use super::GatewayHandle;
 use crate::error::{ErrorCode, group_error};
-use crate::handlers::coordinator::{self, CALL_TIMEOUT};
+use crate::handlers::coordinator::{self, COORDINATOR_TIMEOUT};
 use crate::handlers::{list_transactions, metadata};
 use crate::services::Services;
 
@@ -61,7 +61,7 @@ async fn fetch(
     let response = coordinator::ask(
         services,
         group,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let request = v1::FetchOffsetsRequest {
                 groups: vec![v1::GroupOffsetsRequest {
@@ -103,7 +103,7 @@ async fn commit(
     let response = coordinator::ask(
         services,
         group,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let request = v1::CommitOffsetsRequest {
                 raft_group_id,

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::Config;
-use crate::memory::fetch::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
-use crate::memory::ranked_pool::{Hold, TRANSFER_MAX};
+use crate::memory::fetch::{ASKED_MIN_BYTES, FetchMemory, QueuePlace};
+use crate::memory::ranked_pool::{MemoryReservation, TRANSFER_MAX};
 use crate::metadata_cache::Snapshot;
 use crate::services::Services;
 
@@ -26,7 +26,7 @@ pub struct GatewayHandle {
 /// The body of a response, which counts as fetched records until the client has taken it.
 struct CountedBody {
     bytes: Vec<u8>,
-    _memory: FetchShare,
+    _memory: FetchMemory,
     _taken: DropGuard,
 }
 
@@ -65,7 +65,7 @@ impl GatewayHandle {
     }
 
     /// Counts `bytes` as memory of requests, even if that overdraws their pool.
-    pub fn count_request_memory(&self, bytes: usize) -> Hold {
+    pub fn count_request_memory(&self, bytes: usize) -> MemoryReservation {
         self.services.memory.requests.count(bytes)
     }
 
@@ -74,9 +74,9 @@ impl GatewayHandle {
         &self,
         bytes: usize,
         deadline: Instant,
-    ) -> BoxFuture<'_, Option<FetchShare>> {
+    ) -> BoxFuture<'_, Option<FetchMemory>> {
         Box::pin(async move {
-            let mut memory = FetchShare::new(&self.services.memory.fetch);
+            let mut memory = FetchMemory::new(&self.services.memory.fetch);
             let place = QueuePlace::default();
             let has_it = memory.wait_for(bytes, &place, deadline).await;
             has_it.then_some(memory)
@@ -84,7 +84,7 @@ impl GatewayHandle {
     }
 
     /// Counts `bytes` in `memory` until the client has taken them. One that is slow while others wait is disconnected.
-    pub fn response_body(&self, bytes: Vec<u8>, mut memory: FetchShare, visit: &Visit) -> Bytes {
+    pub fn response_body(&self, bytes: Vec<u8>, mut memory: FetchMemory, visit: &Visit) -> Bytes {
         memory.set(bytes.len());
         let taken = CancellationToken::new();
         if bytes.len() > ASKED_MIN_BYTES {

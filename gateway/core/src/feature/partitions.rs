@@ -20,8 +20,8 @@ use super::GatewayHandle;
 use crate::error::{CallError, ErrorCode};
 use crate::handlers::{delete_records, list_offsets};
 use crate::leader_router::{
-    ANSWER_TIMEOUT, Answer, BULK_BYTES, BrokerLink, LeaderRouter, ProduceTraffic, Question, Way,
-    ask_leaders,
+    BULK_BYTES, BrokerLink, LeaderRouter, PartitionRequest, PendingResponse, ProduceTraffic,
+    RESPONSE_TIMEOUT, StreamKey, ask_leaders,
 };
 
 /// The leaders' responses by Raft group. There is none for a partition without a known leader.
@@ -50,7 +50,7 @@ pub enum ProduceNotSent {
 pub struct PendingProduce<'a> {
     pub leader: BrokerId,
     raft_group_id: u64,
-    response: Answer<ProduceTraffic>,
+    response: PendingResponse<ProduceTraffic>,
     router: &'a LeaderRouter,
 }
 
@@ -63,7 +63,7 @@ impl GatewayHandle {
 
     pub fn list_offsets<'a>(
         &'a self,
-        requests: &'a [Question<v1::PartitionListOffsets>],
+        requests: &'a [PartitionRequest<v1::PartitionListOffsets>],
         read_committed: bool,
     ) -> BoxFuture<'a, PartitionResponses<v1::PartitionListOffsetsResult>> {
         list_offsets::ask_all(&self.services, requests, read_committed).boxed()
@@ -72,7 +72,7 @@ impl GatewayHandle {
     /// The leaders wait for their commits for `timeout_ms`.
     pub fn delete_records<'a>(
         &'a self,
-        requests: &'a [Question<v1::PartitionDeleteRecords>],
+        requests: &'a [PartitionRequest<v1::PartitionDeleteRecords>],
         timeout_ms: u32,
     ) -> BoxFuture<'a, PartitionResponses<v1::PartitionDeleteRecordsResult>> {
         delete_records::ask_all(&self.services, requests, timeout_ms).boxed()
@@ -81,20 +81,20 @@ impl GatewayHandle {
     /// Each request is the id of its partition's Raft group.
     pub fn describe_producers<'a>(
         &'a self,
-        requests: &'a [Question<u64>],
+        requests: &'a [PartitionRequest<u64>],
     ) -> BoxFuture<'a, PartitionResponses<v1::PartitionProducers>> {
         let send = |link: Arc<BrokerLink>, raft_group_ids| async move {
             let request = v1::DescribeProducersRequest { raft_group_ids };
             let response = link.data().describe_producers(request).await?;
             Ok(response.into_inner().partitions)
         };
-        ask_leaders(&self.services.router, requests, ANSWER_TIMEOUT, send).boxed()
+        ask_leaders(&self.services.router, requests, RESPONSE_TIMEOUT, send).boxed()
     }
 
     /// Cancels `responded` when the first broker has responded. Brokers remove aborted records.
     pub fn fetch<'a>(
         &'a self,
-        requests: &'a [Question<v1::PartitionFetch>],
+        requests: &'a [PartitionRequest<v1::PartitionFetch>],
         options: FetchOptions,
         responded: &'a CancellationToken,
     ) -> BoxFuture<'a, PartitionResponses<v1::PartitionFetchResult>> {
@@ -111,19 +111,19 @@ impl GatewayHandle {
                 first_batch_max_bytes: options.first_batch_max_bytes,
                 ..Default::default()
             };
-            let way = Way {
+            let stream_key = StreamKey {
                 is_bulk: true,
-                ..Way::default()
+                ..StreamKey::default()
             };
             let kind = Some(v1::fetch_request::Kind::Start(start));
             let lost = |error: CallError| Status::unavailable(error.to_string());
             let request = |request_id| v1::FetchRequest { request_id, kind };
-            let begun = link.fetch.begin(way, size, request).await;
+            let begun = link.fetch.begin(stream_key, size, request).await;
             let response = begun.map_err(lost)?.wait().await.map_err(lost)?;
             responded.cancel();
             Ok(response.partitions)
         };
-        ask_leaders(&self.services.router, requests, ANSWER_TIMEOUT, send).boxed()
+        ask_leaders(&self.services.router, requests, RESPONSE_TIMEOUT, send).boxed()
     }
 
     /// Queues one batch for the partition's leader, with acks=all. The leader responds by `deadline`.
@@ -149,12 +149,12 @@ impl GatewayHandle {
                 ..Default::default()
             };
             let queue = async {
-                let way = Way {
+                let stream_key = StreamKey {
                     shard: 0,
                     raft_group_id: Some(raft_group_id),
                     is_bulk: size >= BULK_BYTES,
                 };
-                let session = link.produce.bundle().await?.choose(way);
+                let session = link.produce.bundle().await?.choose(stream_key);
                 let room = session.room(raft_group_id, size).await?;
                 session.begin(size, vec![room], request).await
             };

@@ -1,12 +1,13 @@
 //! The rights that features check. Each is that of the Kafka API that does the same, and is audited under its name.
 
-use crate::authorization::needs::{self, Need};
+use crate::authorization::needs::{self, RequiredRight};
 
-pub const FETCH_FROM_TOPIC: Need = needs::fetch::READ_TOPIC;
-pub const PRODUCE_TO_TOPIC: Need = needs::produce::WRITE_TOPIC;
-pub const DESCRIBE_TOPIC: Need = needs::metadata::DESCRIBE_TOPIC;
-pub const DELETE_FROM_TOPIC: Need = needs::delete_records::DELETE_TOPIC;
-pub const COMMIT_FOR_TOPIC: Need = needs::offset_commit::READ_TOPIC;
-pub const COMMIT_FOR_GROUP: Need = needs::offset_commit::READ_GROUP;
-pub const FETCH_OFFSETS_OF_GROUP: Need = needs::offset_fetch::DESCRIBE_GROUP;
-pub const LIST_TRANSACTIONAL_ID: Need = needs::list_transactions::DESCRIBE_TRANSACTIONAL_ID;
+pub const FETCH_FROM_TOPIC: RequiredRight = needs::fetch::READ_TOPIC;
+pub const PRODUCE_TO_TOPIC: RequiredRight = needs::produce::WRITE_TOPIC;
+pub const DESCRIBE_TOPIC: RequiredRight = needs::metadata::DESCRIBE_TOPIC;
+pub const DELETE_FROM_TOPIC: RequiredRight = needs::delete_records::DELETE_TOPIC;
+pub const COMMIT_FOR_TOPIC: RequiredRight = needs::offset_commit::READ_TOPIC;
+pub const COMMIT_FOR_GROUP: RequiredRight = needs::offset_commit::READ_GROUP;
+pub const FETCH_OFFSETS_OF_GROUP: RequiredRight = needs::offset_fetch::DESCRIBE_GROUP;
+pub const LIST_TRANSACTIONAL_ID: RequiredRight =
+    needs::list_transactions::DESCRIBE_TRANSACTIONAL_ID;

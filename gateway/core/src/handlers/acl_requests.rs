@@ -8,14 +8,14 @@ use crate::config::AclMode;
 use crate::error::ErrorCode;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Codes that only filters have.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 /// Clients that copy ACLs expect SECURITY_DISABLED from a cluster that applies none.
-pub fn check_enabled(context: &Context) -> Result<(), Failed> {
+pub fn check_enabled(context: &RequestContext) -> Result<(), Failed> {
     if context.services.acl_mode == AclMode::Off {
         let why = "no authorizer is configured: everyone may do everything";
         return Err(Failed::new(ErrorCode::SecurityDisabled, why));

@@ -8,13 +8,13 @@ use super::coordinator::partition_of_group;
 use super::transaction_coordinator::{EXPLICIT, add_partitions, check_support, fenced_before};
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AddOffsetsToTxnRequest,
 ) -> m::AddOffsetsToTxnResponse {
     let code = match add(&context, &request).await {
@@ -26,7 +26,10 @@ pub async fn handle(
     })
 }
 
-async fn add(context: &Context, request: &m::AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
+async fn add(
+    context: &RequestContext,
+    request: &m::AddOffsetsToTxnRequest,
+) -> Result<(), ErrorCode> {
     let services = &context.services;
     check_support(&services.cache.load().image)?;
     let snapshot = services.ensure_offsets_topic().await;

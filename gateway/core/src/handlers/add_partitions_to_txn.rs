@@ -25,7 +25,7 @@ use crate::protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with several transactions in one request.
 const BATCHES_FROM: i16 = 4;
@@ -33,7 +33,7 @@ const BATCHES_FROM: i16 = 4;
 const FENCED_FROM: i16 = 2;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AddPartitionsToTxnRequest,
 ) -> m::AddPartitionsToTxnResponse {
     if context.version < BATCHES_FROM {
@@ -71,7 +71,7 @@ pub async fn handle(
 }
 
 async fn add(
-    context: &Context,
+    context: &RequestContext,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let snapshot = context.services.cache.load();
@@ -130,7 +130,7 @@ fn refuse(version: i16, snapshot: &Snapshot, name: &str, index: i32) -> Option<E
 
 /// The partitions that were to be looked for and are not in the transaction.
 async fn ask(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Result<HashSet<(String, i32)>, ErrorCode> {

@@ -13,13 +13,13 @@ use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::alter_client_quotas_request::EntryData as Alteration;
 use crate::protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// An entity as the request has it, valid or not.
 type Names<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AlterClientQuotasRequest,
 ) -> m::AlterClientQuotasResponse {
     let (single, repeated) = split_repeated(request.entries.iter().collect(), |entry| names(entry));

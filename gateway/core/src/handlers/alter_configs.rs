@@ -6,9 +6,12 @@ use crate::authorization::needs::alter_configs::{
 };
 use crate::protocol::messages as m;
 use crate::protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
-use crate::services::Context;
+use crate::services::RequestContext;
 
-pub async fn handle(context: Context, request: m::AlterConfigsRequest) -> m::AlterConfigsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::AlterConfigsRequest,
+) -> m::AlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {
         let configs = resource.configs.into_iter().map(|config| Config {
             name: config.name,

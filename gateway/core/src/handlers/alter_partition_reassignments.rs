@@ -9,10 +9,10 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AlterPartitionReassignmentsRequest,
 ) -> m::AlterPartitionReassignmentsResponse {
     let mut changes = Vec::new();

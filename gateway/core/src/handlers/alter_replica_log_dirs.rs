@@ -15,13 +15,13 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// A broker and its folder; `None` if it does not answer.
 type Folder = (BrokerId, Option<String>);
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AlterReplicaLogDirsRequest,
 ) -> m::AlterReplicaLogDirsResponse {
     let services = &context.services;

@@ -10,10 +10,10 @@ use crate::protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as Partition,
     AlterShareGroupOffsetsResponseTopic as Topic,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AlterShareGroupOffsetsRequest,
 ) -> m::AlterShareGroupOffsetsResponse {
     let snapshot = context.services.cache.load();

@@ -13,7 +13,7 @@ use crate::error::ErrorCode;
 use crate::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use crate::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::protocol::messages::{self as m, StrBytes};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// The first entry of a request that names a user.
 struct Entry<'a> {
@@ -25,7 +25,7 @@ struct Entry<'a> {
 }
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::AlterUserScramCredentialsRequest,
 ) -> m::AlterUserScramCredentialsResponse {
     let entries = entries(&request);
@@ -79,7 +79,7 @@ fn entries(request: &m::AlterUserScramCredentialsRequest) -> Vec<Entry<'_>> {
     entries
 }
 
-fn change(context: &Context, entry: &Entry<'_>) -> Result<Change, Failed> {
+fn change(context: &RequestContext, entry: &Entry<'_>) -> Result<Change, Failed> {
     let name = entry.name.to_string();
     check_user_name(&name).map_err(|why| Failed::new(ErrorCode::UnacceptableCredential, why))?;
     let mechanism = ScramMechanism::ALL

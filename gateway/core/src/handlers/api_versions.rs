@@ -13,7 +13,7 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// One of Kafka's features. Its level rises by itself when the whole cluster supports it.
 pub struct Feature {
@@ -35,7 +35,10 @@ const SOFTWARE_BYTES_MAX: usize = 256;
 /// First version whose clients can read a feature with the lowest level 0 (KAFKA-17492).
 const LEVEL_0_FROM: i16 = 4;
 
-pub async fn handle(context: Context, request: m::ApiVersionsRequest) -> m::ApiVersionsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::ApiVersionsRequest,
+) -> m::ApiVersionsResponse {
     let is_named =
         is_name(&request.client_software_name) && is_name(&request.client_software_version);
     let software = [
@@ -95,7 +98,7 @@ pub fn features(image: &ClusterImage) -> [Feature; 4] {
 /// Adds the levels of features. Clients follow the answer with the highest epoch.
 fn with_features(
     mut answer: m::ApiVersionsResponse,
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
 ) -> m::ApiVersionsResponse {
     if context.version < FEATURES_FROM {

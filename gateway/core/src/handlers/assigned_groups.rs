@@ -13,17 +13,17 @@ use chronik_types::id::TopicId;
 use tonic::{Response, Status};
 use uuid::Uuid;
 
-use super::coordinator::{CALL_TIMEOUT, ask_at};
+use super::coordinator::{COORDINATOR_TIMEOUT, ask_at};
 use super::share_exchange::Refusal;
-use crate::authorization::needs::Need;
+use crate::authorization::needs::RequiredRight;
 use crate::error::{ErrorCode, group_error};
 use crate::leader_router::BrokerLink;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::{self as m, StrBytes, WireUuid};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// A broker of an earlier version would skip the records of these groups, and a gateway would not list them.
-pub fn check_support(context: &Context) -> Result<(), Refusal> {
+pub fn check_support(context: &RequestContext) -> Result<(), Refusal> {
     let image = &context.services.cache.load().image;
     match image.level() >= ClusterLevel::V0_1 || image.brokers.is_empty() {
         true => Ok(()),
@@ -36,7 +36,7 @@ pub fn check_support(context: &Context) -> Result<(), Refusal> {
 
 /// Sends a request to a group's coordinator. `error_of` returns an answer's error, and its message if it has one.
 pub async fn ask<A, F>(
-    context: &Context,
+    context: &RequestContext,
     group: &str,
     call: impl Fn(AssignedGroupsClient<TracedChannel>, v1::GroupRef) -> F,
     error_of: impl Fn(&A) -> (GroupError, &str),
@@ -58,9 +58,13 @@ where
             },
         )
     };
-    let answer = ask_at(&context.services, group, CALL_TIMEOUT, call, |answer| {
-        error_of(answer).0
-    })
+    let answer = ask_at(
+        &context.services,
+        group,
+        COORDINATOR_TIMEOUT,
+        call,
+        |answer| error_of(answer).0,
+    )
     .await;
     let answer = answer.map_err(|code| (code, None))?;
     match error_of(&answer) {
@@ -74,9 +78,9 @@ where
 
 /// Adds what the gateway knows of the client to a heartbeat, and sends it.
 pub async fn heartbeat(
-    context: &Context,
+    context: &RequestContext,
     group: &str,
-    of_topics: Need,
+    of_topics: RequiredRight,
     mut request: v1::MemberHeartbeatRequest,
 ) -> Result<v1::MemberHeartbeatResponse, Refusal> {
     for name in request.topics.iter().flat_map(|topics| &topics.names) {
@@ -108,10 +112,10 @@ pub async fn heartbeat(
 
 /// Returns the group, and the snapshot in which the client may describe all its assigned topics.
 pub async fn describe(
-    context: &Context,
+    context: &RequestContext,
     group: &str,
     kind: v1::GroupKind,
-    [of_group, of_topics]: [Need; 2],
+    [of_group, of_topics]: [RequiredRight; 2],
 ) -> Result<(v1::DescribeAssignedGroupResponse, Arc<Snapshot>), Refusal> {
     context
         .authorize(of_group, group)

@@ -5,14 +5,14 @@ use chronik_types::client_metrics::{
 };
 use uuid::Uuid;
 
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// In place of the name and version of software that does not name itself.
 const UNKNOWN: &str = "unknown";
 
 /// What is known of the client instance that sent a request. Subscriptions select clients by these labels, and the
 /// metrics of the client get them.
-pub fn labels(context: &Context, instance_id: Uuid) -> Labels {
+pub fn labels(context: &RequestContext, instance_id: Uuid) -> Labels {
     let origin = &context.origin;
     let (name, version) = match origin.software.get() {
         Some((name, version)) => (name.as_str(), version.as_str()),

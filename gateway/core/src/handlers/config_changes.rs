@@ -13,11 +13,11 @@ use chronik_types::{broker_config, client_metrics, topic_config};
 
 use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC, authorize};
 use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome, shortened};
-use crate::authorization::needs::Need;
+use crate::authorization::needs::RequiredRight;
 use crate::error::{CallError, ErrorCode};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::StrBytes;
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
 /// Kafka's number for the operation that sets a config.
 pub const SET: i8 = 0;
@@ -42,8 +42,8 @@ pub struct Config {
 /// Makes the changes, and waits until the image shows them. Returns an outcome for each entry, in order.
 /// As in Apache Kafka, a resource that is named more than once is refused each time.
 pub async fn alter(
-    context: &Context,
-    needs: [Need; 3],
+    context: &RequestContext,
+    needs: [RequiredRight; 3],
     resources: Vec<Resource>,
     validate_only: bool,
 ) -> Vec<(Identity, Outcome)> {
@@ -92,7 +92,7 @@ pub async fn alter(
 }
 
 /// The line of the ACL decision names no config. Values stay out, as one may be a misplaced secret.
-fn record(context: &Context, resource: &Resource) {
+fn record(context: &RequestContext, resource: &Resource) {
     let (resource_type, name) = &resource.identity;
     let mut names = Vec::from_iter(resource.configs.iter().map(|config| &*config.name));
     if resource.resets_others {

@@ -11,13 +11,13 @@ use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with the type of each member: 0 classic, 1 consumer.
 const MEMBER_TYPE_FROM: i16 = 1;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ConsumerGroupDescribeRequest,
 ) -> m::ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());

@@ -8,13 +8,13 @@ use crate::authorization::needs::consumer_group_heartbeat::DESCRIBE_TOPIC;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version in which clients choose their member ids (KIP-1082).
 const OWN_IDS_FROM: i16 = 1;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ConsumerGroupHeartbeatRequest,
 ) -> m::ConsumerGroupHeartbeatResponse {
     let needs_id =

@@ -22,7 +22,7 @@ use crate::metadata_cache::Snapshot;
 use crate::services::Services;
 
 /// Longest wait for a call that the coordinator answers without waiting for other members.
-pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a call that waits checks whether its broker is still the coordinator.
 const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -8,9 +8,12 @@ use super::security_changes::{Failed, submit};
 use crate::protocol::messages as m;
 use crate::protocol::messages::create_acls_request::AclCreation;
 use crate::protocol::messages::create_acls_response::AclCreationResult;
-use crate::services::Context;
+use crate::services::RequestContext;
 
-pub async fn handle(context: Context, request: m::CreateAclsRequest) -> m::CreateAclsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::CreateAclsRequest,
+) -> m::CreateAclsResponse {
     let results = match check_enabled(&context) {
         Ok(()) => submit(&context, request.creations.into_iter().map(change), false).await,
         Err(disabled) => vec![Err(disabled); request.creations.len()],

@@ -13,10 +13,10 @@ use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::CreatePartitionsRequest,
 ) -> m::CreatePartitionsResponse {
     let services = &context.services;
@@ -71,7 +71,7 @@ pub async fn handle(
 
 /// Asks the controllers for what the client's quota admits. Returns the outcomes by topic name.
 async fn grow(
-    context: &Context,
+    context: &RequestContext,
     mut wire: v1::CreatePartitionsRequest,
 ) -> impl FnMut(&str) -> Outcome {
     let image = &context.services.cache.load().image;

@@ -22,12 +22,15 @@ use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version whose answers contain the topic's configs.
 const CONFIGS_FROM: i16 = 5;
 
-pub async fn handle(context: Context, request: m::CreateTopicsRequest) -> m::CreateTopicsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::CreateTopicsRequest,
+) -> m::CreateTopicsResponse {
     let (wanted, repeated) = split_repeated(request.topics, |topic| topic.name.clone());
     let mut refused: HashMap<StrBytes, Outcome> = HashMap::new();
     let mut names = Vec::with_capacity(wanted.len());
@@ -97,7 +100,7 @@ pub async fn handle(context: Context, request: m::CreateTopicsRequest) -> m::Cre
 }
 
 fn new_topic(
-    context: &Context,
+    context: &RequestContext,
     topic: &m::create_topics_request::CreatableTopic,
 ) -> Result<v1::NewTopic, Outcome> {
     if *topic.name == *describe_quorum::TOPIC {
@@ -143,7 +146,7 @@ fn new_topic(
 }
 
 /// Only the controllers know the default number of partitions, so it counts as 1 until they have answered.
-fn charged(context: &Context, topic: v1::NewTopic) -> Result<v1::NewTopic, Outcome> {
+fn charged(context: &RequestContext, topic: v1::NewTopic) -> Result<v1::NewTopic, Outcome> {
     let exists = context
         .services
         .cache
@@ -171,7 +174,7 @@ fn failed(name: StrBytes, (code, message): Outcome) -> CreatableTopicResult {
 }
 
 fn result(
-    context: &Context,
+    context: &RequestContext,
     image: &ClusterImage,
     name: StrBytes,
     topic: v1::CreatedTopic,

@@ -9,9 +9,12 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::delete_acls_response::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
-pub async fn handle(context: Context, request: m::DeleteAclsRequest) -> m::DeleteAclsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::DeleteAclsRequest,
+) -> m::DeleteAclsResponse {
     let changes = request
         .filters
         .into_iter()

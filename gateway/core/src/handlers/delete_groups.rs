@@ -6,18 +6,21 @@ use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 use futures::StreamExt;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use crate::authorization::needs::delete_groups::DELETE_GROUP;
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Most groups of one request that are deleted at the same time.
 const AT_ONCE: usize = 32;
 
-pub async fn handle(context: Context, request: m::DeleteGroupsRequest) -> m::DeleteGroupsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::DeleteGroupsRequest,
+) -> m::DeleteGroupsResponse {
     let mut seen = HashSet::new();
     let mut names = request.groups_names;
     names.retain(|name| seen.insert(name.clone()));
@@ -29,7 +32,7 @@ pub async fn handle(context: Context, request: m::DeleteGroupsRequest) -> m::Del
     message!(m::DeleteGroupsResponse { results: results })
 }
 
-async fn delete(context: &Context, group_id: StrBytes) -> DeletableGroupResult {
+async fn delete(context: &RequestContext, group_id: StrBytes) -> DeletableGroupResult {
     if let Err(code) = context.authorize(DELETE_GROUP, &group_id) {
         return result(group_id, code);
     }
@@ -37,7 +40,7 @@ async fn delete(context: &Context, group_id: StrBytes) -> DeletableGroupResult {
     let answer = coordinator::ask(
         &context.services,
         &group_id,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let groups = vec![v1::GroupRef {
                 raft_group_id,

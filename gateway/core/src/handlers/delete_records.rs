@@ -13,13 +13,13 @@ use super::resolve;
 use super::topic_results::timeout_ms;
 use crate::authorization::needs::delete_records::DELETE_TOPIC;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
-use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
+use crate::leader_router::{PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 use crate::protocol::messages as m;
 use crate::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
 /// Least timeout. A client that does not wait for other replicas sends a timeout of 0, and
 /// expects what the leader can do alone. Here the leader needs a commit, which takes a moment.
@@ -28,13 +28,13 @@ const WAIT_MIN_MS: u32 = 1000;
 const NO_LOW_WATERMARK: i64 = -1;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DeleteRecordsRequest,
 ) -> m::DeleteRecordsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
     let timeout_ms = timeout_ms(request.timeout_ms).max(WAIT_MIN_MS);
-    let mut questions = Vec::new();
+    let mut partition_requests = Vec::new();
     let mut seen = HashSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -49,13 +49,13 @@ pub async fn handle(
                 if !seen.insert(raft_group_id) {
                     return Err(ErrorCode::InvalidRequest);
                 }
-                let question = v1::PartitionDeleteRecords {
+                let partition_request = v1::PartitionDeleteRecords {
                     raft_group_id,
                     before_offset: partition.offset,
                 };
-                questions.push(Question {
+                partition_requests.push(PartitionRequest {
                     partition: found.clone(),
-                    question,
+                    request: partition_request,
                 });
                 Ok(raft_group_id)
             });
@@ -63,7 +63,7 @@ pub async fn handle(
         }
         topics.push((topic.name.clone(), asked));
     }
-    let mut answers = ask_all(services, &questions, timeout_ms).await;
+    let mut answers = ask_all(services, &partition_requests, timeout_ms).await;
     let topics = topics
         .into_iter()
         .map(|(name, asked)| {
@@ -83,13 +83,13 @@ pub async fn handle(
 /// Asks the leaders to delete. The answers are keyed by Raft group.
 pub async fn ask_all(
     services: &Services,
-    questions: &[Question<v1::PartitionDeleteRecords>],
+    partition_requests: &[PartitionRequest<v1::PartitionDeleteRecords>],
     timeout_ms: u32,
 ) -> HashMap<u64, Result<v1::PartitionDeleteRecordsResult, CallError>> {
-    let limit = ANSWER_TIMEOUT + Duration::from_millis(timeout_ms.into());
+    let limit = RESPONSE_TIMEOUT + Duration::from_millis(timeout_ms.into());
     ask_leaders(
         &services.router,
-        questions,
+        partition_requests,
         limit,
         |link, partitions| async move {
             let request = v1::DeleteRecordsRequest {

@@ -7,10 +7,10 @@ use crate::authorization::needs::delete_share_group_offsets::READ_TOPIC;
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Topic;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     mut request: m::DeleteShareGroupOffsetsRequest,
 ) -> m::DeleteShareGroupOffsetsResponse {
     let denied = context.take_denied(READ_TOPIC, &mut request.topics, |topic| &topic.topic_name);

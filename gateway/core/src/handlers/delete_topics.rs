@@ -20,12 +20,15 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::delete_topics_request::DeleteTopicState;
 use crate::protocol::messages::delete_topics_response::DeletableTopicResult;
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version that can name topics by id.
 const TOPIC_IDS_FROM: i16 = 6;
 
-pub async fn handle(context: Context, request: m::DeleteTopicsRequest) -> m::DeleteTopicsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::DeleteTopicsRequest,
+) -> m::DeleteTopicsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
     let (topics, unclear): (Vec<_>, Vec<_>) = request
@@ -92,7 +95,11 @@ pub async fn handle(context: Context, request: m::DeleteTopicsRequest) -> m::Del
 }
 
 /// The result for a topic that the client may not delete. It shows only what the client may describe.
-fn denial(context: &Context, snapshot: &Snapshot, key: &TopicKey) -> Option<DeletableTopicResult> {
+fn denial(
+    context: &RequestContext,
+    snapshot: &Snapshot,
+    key: &TopicKey,
+) -> Option<DeletableTopicResult> {
     let authorize = |need, name: &str| context.authorize_unless(DELETE_CLUSTER, need, name);
     let (code, shown) = match (key, resolve::topic(snapshot, key)) {
         (TopicKey::Name(name), known) => match authorize(DESCRIBE_TOPIC, name) {
@@ -122,7 +129,11 @@ fn denial(context: &Context, snapshot: &Snapshot, key: &TopicKey) -> Option<Dele
 }
 
 /// Returns a result only if the client's quota refuses the topic.
-fn charge(context: &Context, snapshot: &Snapshot, key: &TopicKey) -> Option<DeletableTopicResult> {
+fn charge(
+    context: &RequestContext,
+    snapshot: &Snapshot,
+    key: &TopicKey,
+) -> Option<DeletableTopicResult> {
     let topic = resolve::topic(snapshot, key).ok()?;
     let is_admitted = context
         .throttle
@@ -131,7 +142,7 @@ fn charge(context: &Context, snapshot: &Snapshot, key: &TopicKey) -> Option<Dele
 }
 
 async fn delete(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     wire: v1::DeleteTopicsRequest,
 ) -> Result<v1::TopicResults, CallError> {

@@ -6,9 +6,12 @@ use super::acl_requests::{check_enabled, filter};
 use crate::protocol::messages as m;
 use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
 use crate::protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
-use crate::services::Context;
+use crate::services::RequestContext;
 
-pub async fn handle(context: Context, request: m::DescribeAclsRequest) -> m::DescribeAclsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::DescribeAclsRequest,
+) -> m::DescribeAclsResponse {
     if let Err(disabled) = check_enabled(&context) {
         return message!(m::DescribeAclsResponse {
             error_code: disabled.code.code(),

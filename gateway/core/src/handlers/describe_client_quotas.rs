@@ -11,7 +11,7 @@ use crate::protocol::messages::describe_client_quotas_request::ComponentData;
 use crate::protocol::messages::describe_client_quotas_response::{
     EntityData, EntryData, ValueData,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Match types: a name, the default of all names, any name.
 const EXACT: i8 = 0;
@@ -19,7 +19,7 @@ const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeClientQuotasRequest,
 ) -> m::DescribeClientQuotasResponse {
     match check(&request.components) {

@@ -4,14 +4,14 @@ use crate::authorization::needs::describe_cluster::DESCRIBE_CLUSTER;
 use crate::error::ErrorCode;
 use crate::protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::protocol::messages::{self as m, StrBytes};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Endpoint types (KIP-919). Kafka clients cannot connect to controllers.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeClusterRequest,
 ) -> m::DescribeClusterResponse {
     let snapshot = context.services.cache.load();

@@ -14,7 +14,7 @@ use chronik_types::topic_config::{ConfigKey, ConfigKind, TOPIC_CONFIGS, describe
 use chronik_types::topic_name;
 use futures::future::join_all;
 
-use crate::authorization::needs::Need;
+use crate::authorization::needs::RequiredRight;
 use crate::authorization::needs::describe_configs::{
     DESCRIBE_CONFIGS_CLUSTER, DESCRIBE_CONFIGS_GROUP, DESCRIBE_CONFIGS_TOPIC,
 };
@@ -26,7 +26,7 @@ use crate::protocol::messages::describe_configs_request::DescribeConfigsResource
 use crate::protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Resource types.
 pub const TOPIC: i8 = 2;
@@ -68,7 +68,7 @@ impl From<ConfigKind> for Type {
 }
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeConfigsRequest,
 ) -> m::DescribeConfigsResponse {
     let snapshot = context.services.cache.load();
@@ -87,8 +87,8 @@ pub async fn handle(
 
 /// Asks for the right that fits the type of a resource. An unknown type has no configs to protect.
 pub fn authorize(
-    context: &Context,
-    [of_topic, of_group, of_cluster]: [Need; 3],
+    context: &RequestContext,
+    [of_topic, of_group, of_cluster]: [RequiredRight; 3],
     resource_type: i8,
     name: &str,
 ) -> Result<(), ErrorCode> {
@@ -101,7 +101,7 @@ pub fn authorize(
 }
 
 async fn describe(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     settings: &group::BrokerSettings,
     resource: DescribeConfigsResource,

@@ -4,20 +4,20 @@ use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 use chronik_security::acl::ResourceType;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use super::topic_results::shortened;
 use crate::authorization::needs::describe_groups::DESCRIBE_GROUP;
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version in which a group that does not exist is an error and not a dead group.
 const UNKNOWN_IS_ERROR_FROM: i16 = 6;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeGroupsRequest,
 ) -> m::DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
@@ -36,12 +36,12 @@ pub async fn handle(
     message!(m::DescribeGroupsResponse { groups: groups })
 }
 
-async fn describe(context: &Context, group_id: StrBytes) -> DescribedGroup {
+async fn describe(context: &RequestContext, group_id: StrBytes) -> DescribedGroup {
     let consumer_group = group_id.to_string();
     let answer = coordinator::ask(
         &context.services,
         &group_id,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let consumer_group = consumer_group.clone();
             let groups = vec![v1::GroupRef {

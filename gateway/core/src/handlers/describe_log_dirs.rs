@@ -9,16 +9,16 @@ use chronik_types::id::BrokerId;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::coordinator::CALL_TIMEOUT;
+use super::coordinator::COORDINATOR_TIMEOUT;
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeLogDirsRequest,
 ) -> m::DescribeLogDirsResponse {
     let services = &context.services;
@@ -55,7 +55,7 @@ pub(super) async fn describe(
 ) -> Option<v1::DescribeLogsResponse> {
     let mut client = services.router.link(broker_id)?.data();
     let asked = client.describe_logs(v1::DescribeLogsRequest {});
-    let answer = timeout(CALL_TIMEOUT, asked).await.ok()?.ok()?;
+    let answer = timeout(COORDINATOR_TIMEOUT, asked).await.ok()?.ok()?;
     Some(answer.into_inner())
 }
 

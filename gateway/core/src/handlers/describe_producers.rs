@@ -8,21 +8,21 @@ use chronik_types::topic_name;
 use super::resolve;
 use crate::authorization::needs::describe_producers::READ_TOPIC;
 use crate::error::{CallError, ErrorCode, read_error};
-use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
+use crate::leader_router::{PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 use crate::protocol::messages as m;
 use crate::protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeProducersRequest,
 ) -> m::DescribeProducersResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
-    let mut questions = Vec::new();
+    let mut partition_requests = Vec::new();
     let mut seen = HashSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -38,9 +38,9 @@ pub async fn handle(
             if let Ok(partition) = found
                 && seen.insert(partition.raft_group_id)
             {
-                questions.push(Question {
+                partition_requests.push(PartitionRequest {
                     partition: partition.clone(),
-                    question: partition.raft_group_id.0,
+                    request: partition.raft_group_id.0,
                 });
             }
             asked.push((index, group));
@@ -49,8 +49,8 @@ pub async fn handle(
     }
     let answers = ask_leaders(
         &services.router,
-        &questions,
-        ANSWER_TIMEOUT,
+        &partition_requests,
+        RESPONSE_TIMEOUT,
         |link, raft_group_ids| async move {
             let request = v1::DescribeProducersRequest { raft_group_ids };
             let answer = link.data().describe_producers(request).await?;

@@ -10,7 +10,7 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub const TOPIC: &str = "__cluster_metadata";
 /// Name of the listeners. Kafka clients cannot connect to controllers.
@@ -18,7 +18,7 @@ const LISTENER: &str = "CONTROLLER";
 const UNKNOWN: i64 = -1;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeQuorumRequest,
 ) -> m::DescribeQuorumResponse {
     let version = context.version;

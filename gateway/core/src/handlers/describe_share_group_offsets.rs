@@ -9,7 +9,7 @@ use super::assigned_groups::{ask, topic_id};
 use super::list_offsets;
 use crate::authorization::needs::describe_share_group_offsets::{DESCRIBE_GROUP, DESCRIBE_TOPIC};
 use crate::error::{ErrorCode, read_error};
-use crate::leader_router::Question;
+use crate::leader_router::PartitionRequest;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
@@ -19,7 +19,7 @@ use crate::protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponsePartition as Partition,
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 use crate::share_sessions::TopicPartition;
 
 /// First version with the lag.
@@ -28,7 +28,7 @@ const LAG_FROM: i16 = 1;
 type Offsets = BTreeMap<TopicPartition, v1::ShareOffset>;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeShareGroupOffsetsRequest,
 ) -> m::DescribeShareGroupOffsetsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
@@ -44,7 +44,7 @@ pub async fn handle(
     message!(m::DescribeShareGroupOffsetsResponse { groups: groups })
 }
 
-async fn describe(context: &Context, asked: DescribeShareGroupOffsetsRequestGroup) -> Group {
+async fn describe(context: &RequestContext, asked: DescribeShareGroupOffsetsRequestGroup) -> Group {
     let answer = ask(
         context,
         &asked.group_id,
@@ -125,7 +125,7 @@ fn denied(name: StrBytes, partitions: Vec<i32>, code: ErrorCode) -> Topic {
 
 /// The topics that the group reads, that still exist, and that the client may describe.
 fn all_topics(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     offsets: &Offsets,
 ) -> Vec<(StrBytes, Vec<i32>)> {
@@ -144,7 +144,7 @@ fn all_topics(
 
 /// The unfinished offsets of each partition that the group has begun to read.
 async fn lags(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     offsets: &Offsets,
 ) -> BTreeMap<TopicPartition, Result<i64, ErrorCode>> {
@@ -158,16 +158,17 @@ async fn lags(
             snapshot.image.topic(key.0)?.partition(key.1.into())?,
         ))
     });
-    let question = |(_, _, partition): (_, _, &chronik_types::cluster_image::Partition)| Question {
-        partition: partition.clone(),
-        question: v1::PartitionListOffsets {
-            raft_group_id: partition.raft_group_id.0,
-            current_leader_epoch: -1,
-            timestamp: -1,
-        },
-    };
-    let questions: Vec<_> = begun.clone().map(question).collect();
-    let ends = list_offsets::ask_all(&context.services, &questions, false).await;
+    let partition_request =
+        |(_, _, partition): (_, _, &chronik_types::cluster_image::Partition)| PartitionRequest {
+            partition: partition.clone(),
+            request: v1::PartitionListOffsets {
+                raft_group_id: partition.raft_group_id.0,
+                current_leader_epoch: -1,
+                timestamp: -1,
+            },
+        };
+    let partition_requests: Vec<_> = begun.clone().map(partition_request).collect();
+    let ends = list_offsets::ask_all(&context.services, &partition_requests, false).await;
     let lag = |(key, offset, partition): (
         &TopicPartition,
         &v1::ShareOffset,

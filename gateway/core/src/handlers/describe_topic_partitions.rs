@@ -10,20 +10,20 @@ use chronik_types::id::BrokerId;
 use chronik_types::topic_name;
 
 use super::metadata;
-use crate::addresses::View;
+use crate::addresses::AddressView;
 use crate::authorization::needs::describe_topic_partitions::DESCRIBE_TOPIC;
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
 /// Most partitions of one answer, whatever the client requests: Kafka's `max.request.partition.size.limit`.
 const PARTITIONS_MAX: usize = 2000;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeTopicPartitionsRequest,
 ) -> m::DescribeTopicPartitionsResponse {
     let services = &context.services;
@@ -99,7 +99,7 @@ pub async fn handle(
 /// At most `left` partitions of the topics, which are ordered by name.
 fn page(
     services: &Services,
-    view: &View<'_>,
+    view: &AddressView<'_>,
     image: &ClusterImage,
     names: Vec<String>,
     (first_topic, first_partition): (&str, i32),
@@ -162,7 +162,7 @@ fn failed(name: String, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic
 
 fn describe(
     services: &Services,
-    view: &View<'_>,
+    view: &AddressView<'_>,
     alive: &BTreeSet<BrokerId>,
     partition: &Partition,
 ) -> DescribeTopicPartitionsResponsePartition {

@@ -12,13 +12,13 @@ use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::describe_transactions_response::{TopicData, TransactionState};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Most transactional ids of one request that are asked for at the same time.
 const AT_ONCE: usize = 32;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeTransactionsRequest,
 ) -> m::DescribeTransactionsResponse {
     let states = futures::stream::iter(request.transactional_ids)
@@ -31,7 +31,7 @@ pub async fn handle(
     })
 }
 
-async fn describe(context: &Context, transactional_id: StrBytes) -> TransactionState {
+async fn describe(context: &RequestContext, transactional_id: StrBytes) -> TransactionState {
     match find(context, &transactional_id).await {
         Ok(mut found) => {
             found
@@ -47,7 +47,7 @@ async fn describe(context: &Context, transactional_id: StrBytes) -> TransactionS
 }
 
 async fn find(
-    context: &Context,
+    context: &RequestContext,
     transactional_id: &str,
 ) -> Result<v1::TransactionDescription, ErrorCode> {
     context.authorize(DESCRIBE_TRANSACTIONAL_ID, transactional_id)?;

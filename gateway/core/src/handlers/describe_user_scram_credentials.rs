@@ -11,10 +11,10 @@ use crate::protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use crate::protocol::messages::{self as m, StrBytes};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::DescribeUserScramCredentialsRequest,
 ) -> m::DescribeUserScramCredentialsResponse {
     context.services.wait_for_image(Snapshot::is_known).await;

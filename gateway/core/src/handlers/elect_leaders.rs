@@ -7,13 +7,16 @@ use super::topic_results::{Outcome, by_topic, call_outcome, outcome, timeout_ms}
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Election types.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-pub async fn handle(context: Context, request: m::ElectLeadersRequest) -> m::ElectLeadersResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::ElectLeadersRequest,
+) -> m::ElectLeadersResponse {
     let mut partitions = Vec::new();
     for topic in request.topic_partitions.iter().flatten() {
         for partition in &topic.partitions {

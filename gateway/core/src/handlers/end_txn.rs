@@ -10,7 +10,7 @@ use super::transaction_coordinator::{
 };
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
@@ -19,7 +19,7 @@ const NEW_EPOCH_FROM: i16 = 5;
 /// From this epoch on, the coordinator may need a new producer id. Its last one is 32766.
 const LAST_EPOCHS_FROM: i16 = 32_760;
 
-pub async fn handle(context: Context, request: m::EndTxnRequest) -> m::EndTxnResponse {
+pub async fn handle(context: RequestContext, request: m::EndTxnRequest) -> m::EndTxnResponse {
     match end(&context, &request).await {
         Ok(next) => message!(m::EndTxnResponse {
             producer_id: next.producer_id,
@@ -34,7 +34,7 @@ pub async fn handle(context: Context, request: m::EndTxnRequest) -> m::EndTxnRes
 }
 
 async fn end(
-    context: &Context,
+    context: &RequestContext,
     request: &m::EndTxnRequest,
 ) -> Result<v1::ProducerResponse, ErrorCode> {
     let services = &context.services;

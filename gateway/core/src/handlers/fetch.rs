@@ -18,12 +18,12 @@ use super::resolve;
 use crate::authorization::needs::fetch::{CLUSTER_ACTION, READ_TOPIC};
 use crate::error::ErrorCode;
 use crate::fetch_sessions::{FINAL_EPOCH, SessionRequest, WantedPartition};
-use crate::memory::fetch::FetchShare;
+use crate::memory::fetch::FetchMemory;
 use crate::protocol::Api;
 use crate::protocol::fetch::FetchResponse;
 use crate::protocol::messages::{self as m, StrBytes, WireUuid};
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -31,11 +31,11 @@ const READ_COMMITTED: i8 = 1;
 
 /// Returns the answer, what it uses of the memory for fetched records, and its trace.
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     mut request: m::FetchRequest,
-) -> (FetchResponse, FetchShare, Option<TraceContext>) {
+) -> (FetchResponse, FetchMemory, Option<TraceContext>) {
     let services = &context.services;
-    let memory = FetchShare::new(&services.memory.fetch);
+    let memory = FetchMemory::new(&services.memory.fetch);
     let session = session_request(&mut request, &context);
     let fetch = match services.fetch_sessions.begin(session, Instant::now()) {
         Ok(fetch) => fetch,
@@ -72,7 +72,7 @@ pub async fn handle(
     (response, memory, trace)
 }
 
-fn reading(context: &Context, request: &m::FetchRequest) -> Reading {
+fn reading(context: &RequestContext, request: &m::FetchRequest) -> Reading {
     let config = &context.services.config;
     let positive = |number: i32| usize::try_from(number).unwrap_or(0);
     let max_bytes = positive(request.max_bytes)
@@ -94,7 +94,7 @@ fn reading(context: &Context, request: &m::FetchRequest) -> Reading {
     }
 }
 
-fn session_request(request: &mut m::FetchRequest, context: &Context) -> SessionRequest {
+fn session_request(request: &mut m::FetchRequest, context: &RequestContext) -> SessionRequest {
     let uses_topic_ids = context.version >= TOPIC_IDS_FROM;
     // Sessions are bounded by their number of partitions, so they must not keep names of any length.
     let mut topics = request.topics.iter();
@@ -137,7 +137,7 @@ fn session_request(request: &mut m::FetchRequest, context: &Context) -> SessionR
     }
 }
 
-fn root_span(context: &Context, partition_count: usize) -> Option<Span> {
+fn root_span(context: &RequestContext, partition_count: usize) -> Option<Span> {
     let mut span = context.services.sampler.root(Api::Fetch.span_name())?;
     let partition_count = i64::try_from(partition_count).unwrap_or(i64::MAX);
     span.attribute("client_id", context.client_id.clone());

@@ -16,7 +16,7 @@ use crate::protocol::fetch::NodeEndpoint;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::find_coordinator_response::Coordinator;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Key types: 0 group, 1 transaction, 2 the state of a share partition, which only Kafka's brokers look for.
 const GROUP: i8 = 0;
@@ -28,7 +28,7 @@ const SHARE_FROM: i16 = 6;
 const BATCHES_FROM: i16 = 4;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::FindCoordinatorRequest,
 ) -> m::FindCoordinatorResponse {
     let keys = if context.version < BATCHES_FROM {
@@ -70,7 +70,7 @@ pub async fn handle(
     })
 }
 
-fn authorize(context: &Context, key_type: i8, key: &str) -> Result<(), ErrorCode> {
+fn authorize(context: &RequestContext, key_type: i8, key: &str) -> Result<(), ErrorCode> {
     match key_type {
         GROUP => context.authorize(DESCRIBE_GROUP, key),
         TRANSACTION => context.authorize(DESCRIBE_TRANSACTIONAL_ID, key),
@@ -80,7 +80,7 @@ fn authorize(context: &Context, key_type: i8, key: &str) -> Result<(), ErrorCode
 }
 
 /// Creates the topic whose partitions have coordinators of this type, if it does not exist yet.
-async fn ensure_topic(context: &Context, key_type: i8) -> Result<(), ErrorCode> {
+async fn ensure_topic(context: &RequestContext, key_type: i8) -> Result<(), ErrorCode> {
     let services = &context.services;
     match key_type {
         GROUP => services.ensure_offsets_topic().await?,
@@ -94,7 +94,7 @@ async fn ensure_topic(context: &Context, key_type: i8) -> Result<(), ErrorCode> 
 }
 
 fn node_of(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     alive: &BTreeSet<BrokerId>,
     key_type: i8,

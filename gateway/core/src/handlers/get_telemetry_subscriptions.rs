@@ -4,13 +4,13 @@
 use uuid::Uuid;
 
 use super::client_labels::labels;
-use crate::client_metrics::{PUSH_BYTES_MAX, payload};
+use crate::client_metrics::{METRICS_PUSH_BYTES_MAX, payload};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::GetTelemetrySubscriptionsRequest,
 ) -> m::GetTelemetrySubscriptionsResponse {
     // A client that has no id yet keeps the one that it gets here.
@@ -37,7 +37,7 @@ pub async fn handle(
         subscription_id: requested.subscription_id,
         accepted_compression_types: compressions.to_vec(),
         push_interval_ms: requested.interval_ms,
-        telemetry_max_bytes: PUSH_BYTES_MAX as i32,
+        telemetry_max_bytes: METRICS_PUSH_BYTES_MAX as i32,
         delta_temporality: true,
         requested_metrics: metrics.collect(),
     })

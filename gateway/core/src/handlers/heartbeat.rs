@@ -2,13 +2,13 @@
 
 use chronik_proto::v1;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use crate::error::group_error;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
-use crate::services::Context;
+use crate::services::RequestContext;
 
-pub async fn handle(context: Context, request: m::HeartbeatRequest) -> m::HeartbeatResponse {
+pub async fn handle(context: RequestContext, request: m::HeartbeatRequest) -> m::HeartbeatResponse {
     let group = request.group_id.to_string();
     let wire = v1::HeartbeatRequest {
         raft_group_id: 0,
@@ -20,7 +20,7 @@ pub async fn handle(context: Context, request: m::HeartbeatRequest) -> m::Heartb
     let answer = coordinator::ask(
         &context.services,
         &group,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let request = v1::HeartbeatRequest {
                 raft_group_id,

@@ -6,10 +6,10 @@ use crate::authorization::needs::incremental_alter_configs::{
 };
 use crate::protocol::messages as m;
 use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::IncrementalAlterConfigsRequest,
 ) -> m::IncrementalAlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {

@@ -10,7 +10,7 @@ use super::transaction_coordinator::{ask, check_support, fenced_before};
 use crate::authorization::needs::init_producer_id::{IDEMPOTENT_WRITE, WRITE_TOPIC};
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// In place of a producer id and its epoch: there is none.
 const NO_ID: i64 = -1;
@@ -19,7 +19,7 @@ const NO_EPOCH: i16 = -1;
 const FENCED_FROM: i16 = 4;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::InitProducerIdRequest,
 ) -> m::InitProducerIdResponse {
     if request.transactional_id.is_none()
@@ -46,7 +46,7 @@ pub async fn handle(
 }
 
 /// An unused producer id.
-pub async fn new_producer_id(context: &Context) -> Result<i64, ErrorCode> {
+pub async fn new_producer_id(context: &RequestContext) -> Result<i64, ErrorCode> {
     let services = &context.services;
     let next = services.producer_ids.next(&services.presence).await;
     // Of the retriable codes, the one that Apache Kafka uses here. On any other, Java's producer looks for a
@@ -57,7 +57,7 @@ pub async fn new_producer_id(context: &Context) -> Result<i64, ErrorCode> {
 /// Producer ids come from the controllers, so one is taken only if the coordinator refuses the request without it, or
 /// if a new producer would inherit an id from before release 0.3.
 async fn init_transactional(
-    context: &Context,
+    context: &RequestContext,
     request: &m::InitProducerIdRequest,
 ) -> Result<v1::ProducerResponse, ErrorCode> {
     check_support(&context.services.cache.load().image)?;
@@ -74,7 +74,7 @@ async fn init_transactional(
 }
 
 async fn ask_coordinator(
-    context: &Context,
+    context: &RequestContext,
     request: &m::InitProducerIdRequest,
     new_producer_id: i64,
 ) -> Result<v1::ProducerResponse, ErrorCode> {

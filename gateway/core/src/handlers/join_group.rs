@@ -9,7 +9,7 @@ use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::join_group_response::JoinGroupResponseMember;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version in which an unknown member gets its id before it joins (KIP-394).
 const KNOWN_MEMBER_ID_FROM: i16 = 4;
@@ -20,7 +20,7 @@ const NULLABLE_PROTOCOL_FROM: i16 = 7;
 /// The coordinator answers within the rebalance timeout. The gateway stops waiting this much later.
 const GRACE: Duration = Duration::from_secs(10);
 
-pub async fn handle(context: Context, request: m::JoinGroupRequest) -> m::JoinGroupResponse {
+pub async fn handle(context: RequestContext, request: m::JoinGroupRequest) -> m::JoinGroupResponse {
     let version = context.version;
     let member_id = request.member_id.clone();
     let group = request.group_id.to_string();
@@ -48,7 +48,7 @@ pub async fn handle(context: Context, request: m::JoinGroupRequest) -> m::JoinGr
     }
 }
 
-fn wire_request(context: &Context, request: m::JoinGroupRequest) -> v1::JoinGroupRequest {
+fn wire_request(context: &RequestContext, request: m::JoinGroupRequest) -> v1::JoinGroupRequest {
     let millis = |number: i32| u32::try_from(number).unwrap_or(0);
     let session_timeout_ms = millis(request.session_timeout_ms);
     v1::JoinGroupRequest {

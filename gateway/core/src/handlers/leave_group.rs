@@ -2,17 +2,20 @@
 
 use chronik_proto::v1;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::leave_group_response::MemberResponse;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with a list of members.
 const BATCHES_FROM: i16 = 3;
 
-pub async fn handle(context: Context, request: m::LeaveGroupRequest) -> m::LeaveGroupResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::LeaveGroupRequest,
+) -> m::LeaveGroupResponse {
     let batch = context.version >= BATCHES_FROM;
     let group = request.group_id.to_string();
     let members: Vec<v1::LeavingMember> = if batch {
@@ -33,7 +36,7 @@ pub async fn handle(context: Context, request: m::LeaveGroupRequest) -> m::Leave
     let answer = coordinator::ask(
         &context.services,
         &group,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let (consumer_group, members) = (group.clone(), members.clone());
             let request = v1::LeaveGroupRequest {

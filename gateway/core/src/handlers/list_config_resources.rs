@@ -8,13 +8,13 @@ use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::list_config_resources_response::ConfigResource;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with resource types. Version 0 lists only client metrics.
 const TYPES_FROM: i16 = 1;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ListConfigResourcesRequest,
 ) -> m::ListConfigResourcesResponse {
     let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];

@@ -8,16 +8,19 @@ use chronik_types::id::BrokerId;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::future::join_all;
 
-use super::coordinator::{CALL_TIMEOUT, replacement_of_all, unless_replaced};
+use super::coordinator::{COORDINATOR_TIMEOUT, replacement_of_all, unless_replaced};
 use super::resolve;
 use crate::authorization::needs::list_groups::{DESCRIBE_CLUSTER, DESCRIBE_GROUP};
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
-pub async fn handle(context: Context, request: m::ListGroupsRequest) -> m::ListGroupsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::ListGroupsRequest,
+) -> m::ListGroupsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
     let brokers = resolve::live_brokers_here(&context, &snapshot);
@@ -72,7 +75,7 @@ async fn list(
     let is_replaced = replacement_of_all(services, CONSUMER_OFFSETS, broker_id);
     let mut client = link.groups();
     match unless_replaced(
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         is_replaced,
         client.list_groups(v1::ListGroupsRequest {}),
     )

@@ -7,7 +7,7 @@ use chronik_proto::v1;
 use super::resolve;
 use crate::authorization::needs::list_offsets::DESCRIBE_TOPIC;
 use crate::error::{CallError, ErrorCode, read_error};
-use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
+use crate::leader_router::{PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
 use crate::protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -15,7 +15,7 @@ use crate::protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
 const READ_COMMITTED: i8 = 1;
 /// First version with leader epochs.
@@ -24,11 +24,14 @@ const LEADER_EPOCHS_FROM: i16 = 4;
 /// latest tiered, and earliest to upload.
 const SPECIAL_TIMESTAMPS_FROM: [i16; 6] = [1, 1, 7, 8, 9, 11];
 
-pub async fn handle(context: Context, request: m::ListOffsetsRequest) -> m::ListOffsetsResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::ListOffsetsRequest,
+) -> m::ListOffsetsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
     let read_committed = request.isolation_level == READ_COMMITTED;
-    let mut questions = Vec::new();
+    let mut partition_requests = Vec::new();
     // A partition that is named more than once gets one answer, which is an error.
     let mut counts: HashMap<(&str, i32), usize> = HashMap::new();
     for topic in &request.topics {
@@ -48,22 +51,22 @@ pub async fn handle(context: Context, request: m::ListOffsetsRequest) -> m::List
             } else {
                 partition.current_leader_epoch
             };
-            let question = match counts.remove(&(&*topic.name, partition.partition_index)) {
+            let found = match counts.remove(&(&*topic.name, partition.partition_index)) {
                 Some(1) => ask(&snapshot, &key, partition, context.version),
                 Some(_) => Err(ErrorCode::InvalidRequest),
                 None => continue,
             };
-            let group = allowed.and(question).map(|found| {
+            let group = allowed.and(found).map(|found| {
                 let raft_group_id = found.raft_group_id.0;
                 let timestamp = partition.timestamp;
-                let question = v1::PartitionListOffsets {
+                let partition_request = v1::PartitionListOffsets {
                     raft_group_id,
                     current_leader_epoch,
                     timestamp,
                 };
-                questions.push(Question {
+                partition_requests.push(PartitionRequest {
                     partition: found,
-                    question,
+                    request: partition_request,
                 });
                 raft_group_id
             });
@@ -71,7 +74,7 @@ pub async fn handle(context: Context, request: m::ListOffsetsRequest) -> m::List
         }
         topics.push((topic.name.clone(), asked));
     }
-    let mut answers = ask_all(services, &questions, read_committed).await;
+    let mut answers = ask_all(services, &partition_requests, read_committed).await;
     let topics = topics
         .into_iter()
         .map(|(name, asked)| {
@@ -91,13 +94,13 @@ pub async fn handle(context: Context, request: m::ListOffsetsRequest) -> m::List
 /// Answers by Raft group. There is none for a partition without a known leader.
 pub async fn ask_all(
     services: &Services,
-    questions: &[Question<v1::PartitionListOffsets>],
+    partition_requests: &[PartitionRequest<v1::PartitionListOffsets>],
     read_committed: bool,
 ) -> HashMap<u64, Result<v1::PartitionListOffsetsResult, CallError>> {
     ask_leaders(
         &services.router,
-        questions,
-        ANSWER_TIMEOUT,
+        partition_requests,
+        RESPONSE_TIMEOUT,
         |link, partitions| async move {
             let request = v1::ListOffsetsRequest {
                 read_committed,

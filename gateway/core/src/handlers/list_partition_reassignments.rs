@@ -7,10 +7,10 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ListPartitionReassignmentsRequest,
 ) -> m::ListPartitionReassignmentsResponse {
     let named = request.topics.as_ref().map(|topics| {

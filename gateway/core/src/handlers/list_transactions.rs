@@ -9,7 +9,7 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 use futures::future::join_all;
 use regex::Regex;
 
-use super::coordinator::{CALL_TIMEOUT, replacement_of_all, unless_replaced};
+use super::coordinator::{COORDINATOR_TIMEOUT, replacement_of_all, unless_replaced};
 use super::resolve;
 use super::transaction_coordinator::check_support;
 use crate::authorization::needs::list_transactions::DESCRIBE_TRANSACTIONAL_ID;
@@ -17,7 +17,7 @@ use crate::error::{ErrorCode, transaction_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::list_transactions_response::TransactionState;
-use crate::services::{Context, Services};
+use crate::services::{RequestContext, Services};
 
 /// Kafka's names. A filter with another one matches nothing, and is returned as unknown.
 const STATES: [&str; 8] = [
@@ -68,7 +68,7 @@ impl Filter<'_> {
 }
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ListTransactionsRequest,
 ) -> m::ListTransactionsResponse {
     let filter = match Filter::new(&request) {
@@ -135,11 +135,16 @@ pub async fn list(
     let is_replaced = replacement_of_all(services, TRANSACTION_STATE, broker_id);
     let mut client = link.transactions();
     let request = v1::ListTransactionsRequest {};
-    let answer =
-        match unless_replaced(CALL_TIMEOUT, is_replaced, client.list_transactions(request)).await {
-            Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(_)) | Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
-        };
+    let answer = match unless_replaced(
+        COORDINATOR_TIMEOUT,
+        is_replaced,
+        client.list_transactions(request),
+    )
+    .await
+    {
+        Ok(Ok(answer)) => answer.into_inner(),
+        Ok(Err(_)) | Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
+    };
     match transaction_error(answer.error()) {
         ErrorCode::None => Ok(answer),
         code => Err(code),

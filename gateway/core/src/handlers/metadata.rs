@@ -11,7 +11,7 @@ use chronik_types::topic_name;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::resolve;
-use crate::addresses::View;
+use crate::addresses::AddressView;
 use crate::authorization::needs::metadata::{
     CREATE_CLUSTER, CREATE_TOPIC, DESCRIBE_CLUSTER, DESCRIBE_TOPIC,
 };
@@ -23,12 +23,12 @@ use crate::protocol::messages::metadata_response::{
 };
 use crate::protocol::messages::{self as m, StrBytes};
 use crate::protocol::produce::TopicKey;
-use crate::services::{CREATION_WAIT, Context, Services};
+use crate::services::{CREATION_WAIT, RequestContext, Services};
 
 /// First version that may name topics by id. The two before it have the field, but no way to answer for an unknown id.
 const TOPIC_IDS_FROM: i16 = 12;
 
-pub async fn handle(context: Context, request: m::MetadataRequest) -> m::MetadataResponse {
+pub async fn handle(context: RequestContext, request: m::MetadataRequest) -> m::MetadataResponse {
     let services = &context.services;
     let version = context.version;
     if version < TOPIC_IDS_FROM && request.topics.iter().flatten().any(is_by_id) {
@@ -84,7 +84,7 @@ pub async fn handle(context: Context, request: m::MetadataRequest) -> m::Metadat
 
 /// `failed` has the errors of the topics that could not be created.
 fn describe_topics(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     alive: &BTreeSet<BrokerId>,
     wanted: Option<Vec<TopicKey>>,
@@ -180,7 +180,7 @@ fn invalid_name(key: &TopicKey) -> Option<ErrorCode> {
 }
 
 async fn create_missing(
-    context: &Context,
+    context: &RequestContext,
     keys: &[TopicKey],
     failed: &mut HashMap<TopicKey, ErrorCode>,
 ) {
@@ -232,7 +232,7 @@ fn all_topics(snapshot: &Snapshot) -> Vec<&Arc<Topic>> {
 /// The live brokers or, if there are none, all brokers. Their addresses are those of gateways, so they still work.
 /// After an answer that names topics but no broker, librdkafka may have no address left, and never asks again.
 fn broker_nodes(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     alive: &BTreeSet<BrokerId>,
 ) -> Vec<MetadataResponseBroker> {
@@ -267,7 +267,7 @@ fn unknown(key: &TopicKey, code: ErrorCode) -> MetadataResponseTopic {
 
 fn describe(
     services: &Services,
-    view: &View<'_>,
+    view: &AddressView<'_>,
     alive: &BTreeSet<BrokerId>,
     topic: &Topic,
     version: i16,
@@ -294,7 +294,7 @@ fn describe(
 /// A partition, with the node of the leader that the gateway would send requests to.
 pub fn describe_partition(
     services: &Services,
-    view: &View<'_>,
+    view: &AddressView<'_>,
     alive: &BTreeSet<BrokerId>,
     partition: &Partition,
 ) -> MetadataResponsePartition {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use super::resolve;
 use crate::authorization::needs::offset_commit::READ_TOPIC;
 use crate::error::{ErrorCode, group_error};
@@ -16,7 +16,7 @@ use crate::protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with the errors of KIP-848.
 const MEMBER_EPOCHS_FROM: i16 = 9;
@@ -30,7 +30,10 @@ struct Topic {
     partitions: Vec<(i32, ErrorCode)>,
 }
 
-pub async fn handle(context: Context, request: m::OffsetCommitRequest) -> m::OffsetCommitResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::OffsetCommitRequest,
+) -> m::OffsetCommitResponse {
     let snapshot = context.services.cache.load();
     let group = request.group_id.to_string();
     let mut offsets = Vec::new();
@@ -55,7 +58,7 @@ pub async fn handle(context: Context, request: m::OffsetCommitRequest) -> m::Off
         coordinator::ask(
             &context.services,
             &group,
-            CALL_TIMEOUT,
+            COORDINATOR_TIMEOUT,
             |mut client, raft_group_id| {
                 let request = v1::CommitOffsetsRequest {
                     raft_group_id,
@@ -71,7 +74,7 @@ pub async fn handle(context: Context, request: m::OffsetCommitRequest) -> m::Off
 }
 
 fn read_topic(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     topic: m::offset_commit_request::OffsetCommitRequestTopic,
     offsets: &mut Vec<v1::OffsetToCommit>,

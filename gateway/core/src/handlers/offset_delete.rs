@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use chronik_proto::v1;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use super::resolve::has_partition;
 use crate::authorization::needs::offset_delete::READ_TOPIC;
 use crate::error::{ErrorCode, group_error};
@@ -14,10 +14,10 @@ use crate::protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use crate::protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     mut request: m::OffsetDeleteRequest,
 ) -> m::OffsetDeleteResponse {
     let denied = context.take_denied(READ_TOPIC, &mut request.topics, |topic| &topic.name);
@@ -36,7 +36,7 @@ pub async fn handle(
         coordinator::ask(
             &context.services,
             &request.group_id,
-            CALL_TIMEOUT,
+            COORDINATOR_TIMEOUT,
             |mut client, raft_group_id| {
                 let request = v1::DeleteOffsetsRequest {
                     raft_group_id,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 
-use super::coordinator::{self, CALL_TIMEOUT};
+use super::coordinator::{self, COORDINATOR_TIMEOUT};
 use super::resolve;
 use crate::authorization::needs::offset_fetch::{DESCRIBE_GROUP, DESCRIBE_TOPIC};
 use crate::error::{ErrorCode, group_error};
@@ -20,7 +20,7 @@ use crate::protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with several groups in one request.
 const BATCHES_FROM: i16 = 8;
@@ -52,12 +52,15 @@ struct Committed {
 }
 
 /// One group's answer: topics in the order asked.
-struct Answer {
+struct GroupResponse {
     error: ErrorCode,
     topics: Vec<(TopicKey, Vec<Committed>)>,
 }
 
-pub async fn handle(context: Context, request: m::OffsetFetchRequest) -> m::OffsetFetchResponse {
+pub async fn handle(
+    context: RequestContext,
+    request: m::OffsetFetchRequest,
+) -> m::OffsetFetchResponse {
     let require_stable = request.require_stable;
     let mut room_bytes = ANSWER_SIZE_MAX;
     if context.version < BATCHES_FROM {
@@ -108,11 +111,11 @@ fn read_group(group: m::offset_fetch_request::OffsetFetchRequestGroup, version: 
 
 /// Asks for the offsets that the client may see.
 async fn answer_group(
-    context: &Context,
+    context: &RequestContext,
     mut asked: Asked,
     require_stable: bool,
     room_bytes: &mut usize,
-) -> Answer {
+) -> GroupResponse {
     if let Err(code) = context.authorize(DESCRIBE_GROUP, &asked.group) {
         return failed(
             asked.topics.filter(|_| context.version < TOP_ERROR_FROM),
@@ -135,12 +138,12 @@ async fn answer_group(
 
 /// Subtracts the size of the answer from `room_bytes`.
 async fn ask_group(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     asked: Asked,
     require_stable: bool,
     room_bytes: &mut usize,
-) -> Answer {
+) -> GroupResponse {
     let named = |key: &TopicKey| match key {
         // A name is passed on as it is, because offsets may outlive their topic.
         TopicKey::Name(name) => Some(name.to_string()),
@@ -166,7 +169,7 @@ async fn ask_group(
     let answer = coordinator::ask(
         &context.services,
         &asked.group,
-        CALL_TIMEOUT,
+        COORDINATOR_TIMEOUT,
         |mut client, raft_group_id| {
             let group = v1::GroupOffsetsRequest {
                 raft_group_id,
@@ -197,7 +200,7 @@ async fn ask_group(
     if *room_bytes == 0 {
         return failed(asked.topics, ErrorCode::InvalidRequest);
     }
-    Answer {
+    GroupResponse {
         error: ErrorCode::None,
         topics,
     }
@@ -254,7 +257,7 @@ fn nothing(partition: i32, error: ErrorCode) -> Committed {
     }
 }
 
-fn failed(topics: Option<Vec<(TopicKey, Vec<i32>)>>, error: ErrorCode) -> Answer {
+fn failed(topics: Option<Vec<(TopicKey, Vec<i32>)>>, error: ErrorCode) -> GroupResponse {
     let topics = topics
         .into_iter()
         .flatten()
@@ -265,7 +268,7 @@ fn failed(topics: Option<Vec<(TopicKey, Vec<i32>)>>, error: ErrorCode) -> Answer
             )
         })
         .collect();
-    Answer { error, topics }
+    GroupResponse { error, topics }
 }
 
 fn requested(
@@ -298,7 +301,7 @@ fn requested(
 
 /// All offsets of a group. Version 10 can only return topics that still exist.
 fn everything(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     offsets: Vec<v1::CommittedOffset>,
 ) -> Vec<(TopicKey, Vec<Committed>)> {
@@ -339,7 +342,7 @@ fn committed(offset: v1::CommittedOffset) -> Committed {
     }
 }
 
-fn one_group(version: i16, answer: Answer) -> m::OffsetFetchResponse {
+fn one_group(version: i16, answer: GroupResponse) -> m::OffsetFetchResponse {
     let topics = answer
         .topics
         .into_iter()
@@ -377,7 +380,7 @@ fn one_group(version: i16, answer: Answer) -> m::OffsetFetchResponse {
     })
 }
 
-fn group_response(group: String, answer: Answer) -> OffsetFetchResponseGroup {
+fn group_response(group: String, answer: GroupResponse) -> OffsetFetchResponseGroup {
     let topics = answer
         .topics
         .into_iter()

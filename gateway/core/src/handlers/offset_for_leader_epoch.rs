@@ -7,21 +7,21 @@ use chronik_proto::v1;
 use super::resolve;
 use crate::authorization::needs::offset_for_leader_epoch::{CLUSTER_ACTION, DESCRIBE_TOPIC};
 use crate::error::{CallError, ErrorCode, read_error};
-use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
+use crate::leader_router::{PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 use crate::protocol::messages as m;
 use crate::protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::OffsetForLeaderEpochRequest,
 ) -> m::OffsetForLeaderEpochResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
-    let mut questions = Vec::new();
+    let mut partition_requests = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let key = TopicKey::Name(topic.topic.clone());
@@ -32,14 +32,14 @@ pub async fn handle(
             let found = known.and_then(|topic| resolve::partition(topic, partition.partition));
             let group = found.map(|found| {
                 let raft_group_id = found.raft_group_id.0;
-                let question = v1::PartitionLeaderEpoch {
+                let partition_request = v1::PartitionLeaderEpoch {
                     raft_group_id,
                     current_leader_epoch: partition.current_leader_epoch,
                     leader_epoch: partition.leader_epoch,
                 };
-                questions.push(Question {
+                partition_requests.push(PartitionRequest {
                     partition: found.clone(),
-                    question,
+                    request: partition_request,
                 });
                 raft_group_id
             });
@@ -49,8 +49,8 @@ pub async fn handle(
     }
     let answers = ask_leaders(
         &services.router,
-        &questions,
-        ANSWER_TIMEOUT,
+        &partition_requests,
+        RESPONSE_TIMEOUT,
         |link, partitions| async move {
             let request = v1::OffsetForLeaderEpochRequest { partitions };
             let answer = link.data().offset_for_leader_epoch(request).await?;

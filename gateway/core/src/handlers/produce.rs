@@ -7,10 +7,10 @@
 
 mod added;
 mod answer;
-mod course;
 mod delivery;
 mod lane;
 mod lanes;
+mod stream_selector;
 mod transaction;
 
 use std::future::ready;
@@ -25,16 +25,16 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use self::added::AddedPartitions;
-use self::course::Course;
 use self::delivery::Delivery;
-use self::lanes::Lanes;
+use self::lanes::ProduceLanes;
+use self::stream_selector::StreamSelector;
 use crate::addresses::pooled::MeantFor;
 use crate::error::ErrorCode;
 use crate::protocol::Api;
 use crate::protocol::produce::{ProduceRequest, TopicKey};
 use crate::protocol::trace_header;
 use crate::reply::Reply;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Brokers answer within the request's timeout. The gateway stops waiting this much later.
 const GRACE: Duration = Duration::from_millis(500);
@@ -43,14 +43,14 @@ const LEADERS_FROM: i16 = 10;
 
 /// What a client connection keeps between its produce requests.
 #[derive(Debug, Default)]
-pub struct Producing {
-    lanes: Lanes,
-    course: Course,
+pub struct ProduceState {
+    lanes: ProduceLanes,
+    stream_selector: StreamSelector,
     added: AddedPartitions,
     meant_for: MeantFor,
 }
 
-impl Producing {
+impl ProduceState {
     /// Cancelled when no further request of the connection may be read (`lanes`).
     pub fn end(&self) -> &CancellationToken {
         &self.lanes.end
@@ -59,8 +59,8 @@ impl Producing {
 
 /// Sends a request to the brokers. The returned future resolves to the answer.
 pub async fn begin(
-    context: Context,
-    producing: Arc<Producing>,
+    context: RequestContext,
+    producing: Arc<ProduceState>,
     request: ProduceRequest,
 ) -> BoxFuture<'static, Reply> {
     // If the node at its bootstrap address changes during a send, kafkajs leaves the records out of the request. It
@@ -84,7 +84,7 @@ fn refuse_acks(acks: i16) -> Option<ErrorCode> {
 }
 
 /// The root span of a sampled request. It continues the producer's trace if that is honoured, else it starts a new one.
-fn root_span(context: &Context, request: &ProduceRequest) -> Option<Span> {
+fn root_span(context: &RequestContext, request: &ProduceRequest) -> Option<Span> {
     const NAME: &str = Api::Produce.span_name();
     let services = &context.services;
     let honour = services.sampler.is_enabled() || services.config.honour_client_traceparent;

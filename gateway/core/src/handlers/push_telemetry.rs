@@ -11,7 +11,7 @@ use crate::client_metrics::payload;
 use crate::error::ErrorCode;
 use crate::metrics::PushOutcome;
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Ids that Kafka reserves. No client instance has one.
 const RESERVED: [Uuid; 2] = [Uuid::nil(), Uuid::from_u128(1)];
@@ -19,7 +19,7 @@ const RESERVED: [Uuid; 2] = [Uuid::nil(), Uuid::from_u128(1)];
 const SERVICE: &str = "kafka-client";
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::PushTelemetryRequest,
 ) -> m::PushTelemetryResponse {
     let taken = take(&context, request);
@@ -32,7 +32,7 @@ pub async fn handle(
     })
 }
 
-fn take(context: &Context, request: m::PushTelemetryRequest) -> Result<(), ErrorCode> {
+fn take(context: &RequestContext, request: m::PushTelemetryRequest) -> Result<(), ErrorCode> {
     let instance_id = m::uuid(request.client_instance_id);
     if RESERVED.contains(&instance_id) {
         return Err(ErrorCode::InvalidRequest);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::id::{BrokerId, TopicId};
 
-use crate::authorization::needs::Need;
+use crate::authorization::needs::RequiredRight;
 use crate::error::ErrorCode;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub fn topic<'a>(snapshot: &'a Snapshot, key: &TopicKey) -> Result<&'a Arc<Topic>, ErrorCode> {
     match key {
@@ -27,8 +27,8 @@ pub fn topic<'a>(snapshot: &'a Snapshot, key: &TopicKey) -> Result<&'a Arc<Topic
 /// Authorizes a topic of a request. A denied name gets the same error whether its topic exists or not. An unknown id
 /// has no name to decide on, and passes: the caller has to look it up in the same snapshot.
 pub fn authorize(
-    context: &Context,
-    need: Need,
+    context: &RequestContext,
+    need: RequiredRight,
     snapshot: &Snapshot,
     key: &TopicKey,
 ) -> Result<(), ErrorCode> {
@@ -42,8 +42,8 @@ pub fn authorize(
 }
 
 pub fn authorized_topic<'a>(
-    context: &Context,
-    need: Need,
+    context: &RequestContext,
+    need: RequiredRight,
     snapshot: &'a Snapshot,
     key: &TopicKey,
 ) -> Result<&'a Arc<Topic>, ErrorCode> {
@@ -63,7 +63,7 @@ pub fn has_partition(snapshot: &Snapshot, name: &str, index: i32) -> bool {
 }
 
 /// The live brokers for which the connection of a request answers.
-pub fn live_brokers_here(context: &Context, snapshot: &Snapshot) -> Vec<BrokerId> {
+pub fn live_brokers_here(context: &RequestContext, snapshot: &Snapshot) -> Vec<BrokerId> {
     let mut brokers = context.origin.view(snapshot).brokers_here();
     let alive = super::metadata::alive(&context.services, &snapshot.image);
     brokers.retain(|id| alive.contains(id));

@@ -3,10 +3,10 @@
 
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     _: m::SaslAuthenticateRequest,
 ) -> m::SaslAuthenticateResponse {
     let why = if context.origin.endpoint.protocol().has_sasl() {

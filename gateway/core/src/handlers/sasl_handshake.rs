@@ -3,9 +3,9 @@
 
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
-pub async fn handle(_: Context, _: m::SaslHandshakeRequest) -> m::SaslHandshakeResponse {
+pub async fn handle(_: RequestContext, _: m::SaslHandshakeRequest) -> m::SaslHandshakeResponse {
     message!(m::SaslHandshakeResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
     })

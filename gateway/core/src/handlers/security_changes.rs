@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::error::{CallError, ErrorCode, admin_call_error, security_error};
 use crate::protocol::messages::StrBytes;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 const IMAGE_WAIT: Duration = Duration::from_secs(10);
 
@@ -38,7 +38,7 @@ impl From<CallError> for Failed {
 
 /// One result for each item, in order. Items that have already failed are not sent.
 pub async fn submit(
-    context: &Context,
+    context: &RequestContext,
     items: impl IntoIterator<Item = Result<Change, Failed>, IntoIter: ExactSizeIterator>,
     validate_only: bool,
 ) -> Vec<Result<Done, Failed>> {
@@ -77,7 +77,7 @@ pub async fn submit(
     results
 }
 
-async fn ask(context: &Context, batch: &Batch) -> Result<Vec<Result<Done, Failed>>, Failed> {
+async fn ask(context: &RequestContext, batch: &Batch) -> Result<Vec<Result<Done, Failed>>, Failed> {
     let services = &context.services;
     let request = v1::ChangeSecurityRequest {
         batch: batch.encode(),

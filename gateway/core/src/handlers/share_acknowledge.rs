@@ -3,19 +3,19 @@
 use super::assigned_groups::check_support;
 use super::share_exchange::{Outcome, Request, by_topic, error_fields, exchange, named_partitions};
 use crate::authorization::needs::share_acknowledge::READ_TOPIC;
-use crate::memory::fetch::FetchShare;
+use crate::memory::fetch::FetchMemory;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version with renewals, and with the duration of locks in the answer.
 const RENEWALS_FROM: i16 = 2;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ShareAcknowledgeRequest,
 ) -> m::ShareAcknowledgeResponse {
     let request = Request {
@@ -30,7 +30,7 @@ pub async fn handle(
     let named: Vec<_> = request.partitions.keys().copied().collect();
     let answer = async {
         check_support(&context)?;
-        let mut memory = FetchShare::new(&context.services.memory.fetch);
+        let mut memory = FetchMemory::new(&context.services.memory.fetch);
         exchange(&context, request, &mut memory).await
     };
     let mut response = match answer.await {

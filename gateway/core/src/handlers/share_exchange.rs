@@ -17,16 +17,16 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use super::resolve;
-use crate::authorization::needs::Need;
+use crate::authorization::needs::RequiredRight;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error, share_fetch_error};
 use crate::leader_router::{BrokerLink, LeaderHint};
-use crate::memory::fetch::FetchShare;
+use crate::memory::fetch::FetchMemory;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::NodeEndpoint;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
-use crate::share_sessions::{FIRST_EPOCH, LAST_EPOCH, ShareSession, Tie, TopicPartition};
+use crate::services::RequestContext;
+use crate::share_sessions::{FIRST_EPOCH, LAST_EPOCH, SessionStream, ShareSession, TopicPartition};
 
 /// Longer than a broker waits for the group's coordinator.
 const GRACE: Duration = Duration::from_secs(7);
@@ -38,7 +38,7 @@ const DENIAL: Refusal = (ErrorCode::TopicAuthorizationFailed, None);
 
 pub struct Request {
     /// The right to fetch or acknowledge the records of a topic.
-    pub of_topics: Need,
+    pub of_topics: RequiredRight,
     pub group: Option<StrBytes>,
     pub member_id: Option<StrBytes>,
     pub epoch: i32,
@@ -91,16 +91,16 @@ struct Call {
 /// A request to one broker, ready to be sent.
 struct Prepared {
     link: Arc<BrokerLink>,
-    tie: Tie,
+    session_stream: SessionStream,
     sent: Sent,
     request: v1::ShareRequest,
 }
 
 /// `memory`: what is reserved for the records of the response.
 pub async fn exchange(
-    context: &Context,
+    context: &RequestContext,
     mut request: Request,
-    memory: &mut FetchShare,
+    memory: &mut FetchMemory,
 ) -> Result<Response, Refusal> {
     let mut session = begin(context, &request)?;
     let is_last = request.epoch == LAST_EPOCH;
@@ -172,7 +172,7 @@ pub async fn exchange(
 }
 
 /// Checks the request, and applies it to its session.
-fn begin(context: &Context, request: &Request) -> Result<ShareSession, Refusal> {
+fn begin(context: &RequestContext, request: &Request) -> Result<ShareSession, Refusal> {
     let invalid = |why: &str| (ErrorCode::InvalidRequest, Some(why.to_owned().into()));
     let group = request.group.as_deref().filter(|group| !group.is_empty());
     let group = group.ok_or_else(|| invalid("the group id is missing"))?;
@@ -214,7 +214,7 @@ fn begin(context: &Context, request: &Request) -> Result<ShareSession, Refusal> 
 
 /// Authorizes the topics of the request and, if it fetches, those that its session remembers.
 fn denied_topics(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     session: &ShareSession,
     request: &Request,
@@ -236,7 +236,7 @@ fn denied_topics(
 
 /// Finds the broker for each partition. Those that have none get their outcome.
 fn plan(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     session: &mut ShareSession,
     request: Request,
@@ -329,7 +329,7 @@ fn requests(
             traceparent: traceparent.clone().unwrap_or_default(),
             ..Default::default()
         };
-        let tie = session.address(call.link.broker_id, &mut request);
+        let session_stream = session.address(call.link.broker_id, &mut request);
         let fetch = fetch
             .as_ref()
             .filter(|_| chosen == Some(&call.link.broker_id));
@@ -351,7 +351,7 @@ fn requests(
         }
         Prepared {
             link: call.link,
-            tie,
+            session_stream,
             sent,
             request,
         }
@@ -360,9 +360,9 @@ fn requests(
 }
 
 impl Prepared {
-    async fn send(&self, context: &Context) -> Result<v1::ShareResponse, CallError> {
+    async fn send(&self, context: &RequestContext) -> Result<v1::ShareResponse, CallError> {
         let limit = Duration::from_millis(self.request.max_wait_ms.into()) + GRACE;
-        let sent = self.tie.send(
+        let sent = self.session_stream.send(
             &self.link,
             context.origin.home.shard(),
             self.request.clone(),
@@ -391,7 +391,7 @@ impl Prepared {
         };
         let prepared = Prepared {
             link: self.link.clone(),
-            tie: self.tie.clone(),
+            session_stream: self.session_stream.clone(),
             sent: vec![(self.sent[at].0, true, false)],
             request: v1::ShareRequest {
                 partitions: vec![asked],
@@ -407,7 +407,7 @@ impl Prepared {
 }
 
 fn take_answer(
-    context: &Context,
+    context: &RequestContext,
     sent: Sent,
     answer: Result<v1::ShareResponse, CallError>,
     response: &mut Response,
@@ -452,7 +452,7 @@ fn take_answer(
 }
 
 /// Adds the leader to the outcomes that send the client to another broker (KIP-951).
-fn name_leaders(context: &Context, session: &mut ShareSession, response: &mut Response) {
+fn name_leaders(context: &RequestContext, session: &mut ShareSession, response: &mut Response) {
     let snapshot = context.services.cache.load();
     for (key, outcome) in &mut response.partitions {
         let mut errors = outcome.fetch_error.iter().chain(&outcome.acknowledge_error);

@@ -13,13 +13,13 @@ use super::share_exchange::{
 };
 use crate::authorization::needs::share_fetch::READ_TOPIC;
 use crate::error::ErrorCode;
-use crate::memory::fetch::FetchShare;
+use crate::memory::fetch::FetchMemory;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// The mode in which a member gets no more than `max_records` (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
@@ -30,10 +30,10 @@ const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the answer, and what it uses of the memory for fetched records.
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ShareFetchRequest,
-) -> (m::ShareFetchResponse, FetchShare) {
-    let mut memory = FetchShare::new(&context.services.memory.fetch);
+) -> (m::ShareFetchResponse, FetchMemory) {
+    let mut memory = FetchMemory::new(&context.services.memory.fetch);
     let max_wait = context.long_poll(request.max_wait_ms);
     let deadline = Instant::now() + max_wait.min(REFUSAL_WAIT_MAX);
     let answer = match read(&context, request, max_wait, &mut memory) {
@@ -68,10 +68,10 @@ pub async fn handle(
 }
 
 fn read(
-    context: &Context,
+    context: &RequestContext,
     request: m::ShareFetchRequest,
     max_wait: Duration,
-    memory: &mut FetchShare,
+    memory: &mut FetchMemory,
 ) -> Result<Request, Refusal> {
     check_support(context)?;
     let limits = [

@@ -11,10 +11,10 @@ use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ShareGroupDescribeRequest,
 ) -> m::ShareGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());

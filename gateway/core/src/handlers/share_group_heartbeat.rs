@@ -7,10 +7,10 @@ use crate::authorization::needs::share_group_heartbeat::DESCRIBE_TOPIC;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::ShareGroupHeartbeatRequest,
 ) -> m::ShareGroupHeartbeatResponse {
     let wire = v1::MemberHeartbeatRequest {

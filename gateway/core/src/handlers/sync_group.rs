@@ -8,13 +8,13 @@ use super::coordinator;
 use crate::error::group_error;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// A follower waits for the leader's assignment. The coordinator ends the wait after the
 /// session timeout, which Kafka limits to 30 minutes.
 const WAIT: Duration = Duration::from_secs(30 * 60);
 
-pub async fn handle(context: Context, request: m::SyncGroupRequest) -> m::SyncGroupResponse {
+pub async fn handle(context: RequestContext, request: m::SyncGroupRequest) -> m::SyncGroupResponse {
     let group = request.group_id.to_string();
     let wire = v1::SyncGroupRequest {
         raft_group_id: 0,

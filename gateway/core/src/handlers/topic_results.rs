@@ -7,7 +7,7 @@ use chronik_proto::v1;
 
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::protocol::messages::StrBytes;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Longest error message. Messages repeat parts of the request, and old versions cannot encode long strings.
 const MESSAGE_MAX_CHARS: usize = 1000;
@@ -64,7 +64,7 @@ pub fn over_quota() -> Outcome {
 
 /// Charges the quota for what the controllers did. `answer` has each topic's error and number of partitions.
 pub fn settle_quota(
-    context: &Context,
+    context: &RequestContext,
     answer: Result<impl Iterator<Item = (v1::AdminError, i32)>, &CallError>,
 ) {
     if !matches!(answer, Err(CallError::UnknownOutcome(_))) {

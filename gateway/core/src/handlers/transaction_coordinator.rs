@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 use tracing::debug;
 
 use super::coordinator::{
-    CALL_TIMEOUT, partition_of_transactional_id, replacement, unless_replaced,
+    COORDINATOR_TIMEOUT, partition_of_transactional_id, replacement, unless_replaced,
 };
 use crate::error::{ErrorCode, transaction_error};
 use crate::leader_router::BrokerLink;
@@ -36,13 +36,13 @@ const CONCURRENT_WAIT_MAX: Duration = Duration::from_millis(100);
 const CONCURRENT_RETRY_MIN: Duration = Duration::from_millis(1);
 
 /// What all answers about transactions have in common.
-pub trait TransactionAnswer {
+pub trait TransactionResponse {
     fn error(&self) -> TransactionError;
     /// The broker's clock; 0: the answer does not show it.
     fn clock_ms(&self) -> i64;
 }
 
-impl TransactionAnswer for v1::ProducerResponse {
+impl TransactionResponse for v1::ProducerResponse {
     fn error(&self) -> TransactionError {
         self.error()
     }
@@ -52,7 +52,7 @@ impl TransactionAnswer for v1::ProducerResponse {
     }
 }
 
-impl TransactionAnswer for v1::AddPartitionsResponse {
+impl TransactionResponse for v1::AddPartitionsResponse {
     fn error(&self) -> TransactionError {
         self.error()
     }
@@ -62,7 +62,7 @@ impl TransactionAnswer for v1::AddPartitionsResponse {
     }
 }
 
-impl TransactionAnswer for v1::DescribeTransactionsResponse {
+impl TransactionResponse for v1::DescribeTransactionsResponse {
     fn error(&self) -> TransactionError {
         let first = self.transactions.first();
         first.map_or(
@@ -76,7 +76,7 @@ impl TransactionAnswer for v1::DescribeTransactionsResponse {
     }
 }
 
-impl TransactionAnswer for v1::CommitTransactionOffsetsResponse {
+impl TransactionResponse for v1::CommitTransactionOffsetsResponse {
     /// A broker that does not coordinate the group says so in every result.
     fn error(&self) -> TransactionError {
         let first = self.results.first().map(v1::OffsetCommitResult::error);
@@ -120,7 +120,7 @@ pub async fn ask<A, F>(
     call: impl Fn(TransactionsClient<TracedChannel>, Addressed) -> F,
 ) -> Result<A, ErrorCode>
 where
-    A: TransactionAnswer,
+    A: TransactionResponse,
     F: Future<Output = Result<Response<A>, Status>>,
 {
     let mut refused = ErrorCode::CoordinatorNotAvailable;
@@ -130,7 +130,7 @@ where
         }
         let called = ask_broker(&link, partition.raft_group_id.0, arrived, &call);
         let is_replaced = replacement(services, partition, link.broker_id);
-        let answer = unless_replaced(CALL_TIMEOUT, is_replaced, called).await??;
+        let answer = unless_replaced(COORDINATOR_TIMEOUT, is_replaced, called).await??;
         match answer.error() {
             TransactionError::None => return Ok(answer),
             TransactionError::NotCoordinator => refused = ErrorCode::NotCoordinator,
@@ -147,7 +147,7 @@ async fn ask_broker<A, F>(
     call: &impl Fn(TransactionsClient<TracedChannel>, Addressed) -> F,
 ) -> Result<A, ErrorCode>
 where
-    A: TransactionAnswer,
+    A: TransactionResponse,
     F: Future<Output = Result<Response<A>, Status>>,
 {
     let mut calls = 0;

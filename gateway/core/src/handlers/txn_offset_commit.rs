@@ -19,7 +19,7 @@ use crate::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest
 use crate::protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version that adds the group's partition to the transaction.
 const ADDS_FROM: i16 = 5;
@@ -30,7 +30,7 @@ const LOADING_FROM: i16 = 2;
 type Results = HashMap<(String, i32), ErrorCode>;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     mut request: m::TxnOffsetCommitRequest,
 ) -> m::TxnOffsetCommitResponse {
     let denied = context.take_denied(READ_TOPIC, &mut request.topics, |topic| &topic.name);
@@ -81,7 +81,7 @@ fn known_offsets(
 }
 
 async fn commit(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     request: &m::TxnOffsetCommitRequest,
     offsets: Vec<v1::OffsetToCommit>,
@@ -134,7 +134,7 @@ async fn commit(
 }
 
 async fn send(
-    context: &Context,
+    context: &RequestContext,
     partition: &Partition,
     commit: &v1::CommitTransactionOffsetsRequest,
 ) -> Result<v1::CommitTransactionOffsetsResponse, ErrorCode> {

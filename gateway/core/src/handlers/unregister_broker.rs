@@ -4,10 +4,10 @@ use chronik_proto::v1;
 
 use super::topic_results::{call_outcome, outcome};
 use crate::protocol::messages as m;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::UnregisterBrokerRequest,
 ) -> m::UnregisterBrokerResponse {
     let wire = v1::UnregisterBrokerRequest {

@@ -12,7 +12,7 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::update_features_request::FeatureUpdateKey;
 use crate::protocol::messages::update_features_response::UpdatableFeatureResult;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version without a result for each feature.
 const ONE_RESULT_FROM: i16 = 2;
@@ -20,7 +20,7 @@ const ONE_RESULT_FROM: i16 = 2;
 const UPGRADE_TYPES: RangeInclusive<i8> = 1..=3;
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::UpdateFeaturesRequest,
 ) -> m::UpdateFeaturesResponse {
     let snapshot = context.services.cache.load();

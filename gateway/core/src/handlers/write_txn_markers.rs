@@ -12,7 +12,7 @@ use chronik_security::acl::CLUSTER;
 use super::resolve;
 use crate::authorization::needs::write_txn_markers::{ALTER_CLUSTER, CLUSTER_ACTION};
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
-use crate::leader_router::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
+use crate::leader_router::{LeaderResponse, PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
@@ -21,7 +21,7 @@ use crate::protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// A partition's answer. Brokers answer in the order of the request, without Raft groups.
 struct Marked {
@@ -29,7 +29,7 @@ struct Marked {
     result: v1::PartitionMarkerResult,
 }
 
-impl LeaderAnswer for Marked {
+impl LeaderResponse for Marked {
     fn raft_group_id(&self) -> u64 {
         self.raft_group_id
     }
@@ -44,7 +44,7 @@ impl LeaderAnswer for Marked {
 }
 
 pub async fn handle(
-    context: Context,
+    context: RequestContext,
     request: m::WriteTxnMarkersRequest,
 ) -> m::WriteTxnMarkersResponse {
     let snapshot = context.services.cache.load();
@@ -60,7 +60,7 @@ pub async fn handle(
 }
 
 async fn write(
-    context: &Context,
+    context: &RequestContext,
     snapshot: &Snapshot,
     marker: WritableTxnMarker,
 ) -> WritableTxnMarkerResult {
@@ -72,10 +72,10 @@ async fn write(
         let indexes = topic.partition_indexes.iter();
         indexes.filter_map(|index| find(&topic.name, *index).ok())
     });
-    let questions: Vec<Question<v1::PartitionMarker>> = partitions
-        .map(|partition| Question {
+    let partition_requests: Vec<PartitionRequest<v1::PartitionMarker>> = partitions
+        .map(|partition| PartitionRequest {
             partition: partition.clone(),
-            question: v1::PartitionMarker {
+            request: v1::PartitionMarker {
                 raft_group_id: partition.raft_group_id.0,
                 producer_id: marker.producer_id,
                 producer_epoch: marker.producer_epoch.into(),
@@ -89,8 +89,8 @@ async fn write(
     let router = &context.services.router;
     let answers = ask_leaders(
         router,
-        &questions,
-        ANSWER_TIMEOUT,
+        &partition_requests,
+        RESPONSE_TIMEOUT,
         |link, markers| async move {
             let groups: Vec<u64> = markers.iter().map(|marker| marker.raft_group_id).collect();
             let request = v1::WriteMarkersRequest { markers };

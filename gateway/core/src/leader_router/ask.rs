@@ -18,19 +18,19 @@ use super::{BrokerLink, LeaderRouter};
 use crate::error::CallError;
 
 /// How long a broker may take to answer a question that does not wait for anything.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What all answers about a partition have in common.
-pub trait LeaderAnswer {
+pub trait LeaderResponse {
     fn raft_group_id(&self) -> u64;
     fn error(&self) -> PartitionError;
     fn leader(&self) -> Option<&v1::Leader>;
 }
 
 /// For messages that have these fields. Some lack the leader.
-macro_rules! leader_answers {
+macro_rules! leader_responses {
     ($($message:ident $(with $leader:ident)?),*) => {$(
-        impl LeaderAnswer for v1::$message {
+        impl LeaderResponse for v1::$message {
             fn raft_group_id(&self) -> u64 {
                 self.raft_group_id
             }
@@ -46,7 +46,7 @@ macro_rules! leader_answers {
     )*};
 }
 
-leader_answers! {
+leader_responses! {
     PartitionDeleteRecordsResult with leader,
     PartitionEpochEndOffset,
     PartitionFetchResult with leader,
@@ -55,9 +55,9 @@ leader_answers! {
 }
 
 /// A request to the leader of one partition.
-pub struct Question<Q> {
+pub struct PartitionRequest<Q> {
     pub partition: Partition,
-    pub question: Q,
+    pub request: Q,
 }
 
 /// Requests for one broker, and the Raft groups that they are about.
@@ -65,9 +65,13 @@ type ToBroker<Q> = (Arc<BrokerLink>, Vec<Q>, Vec<u64>);
 
 /// Sends each request to its partition's leader, which may take up to `limit` to answer. Answers are keyed by Raft
 /// group; there is none for a partition without a known leader.
-pub async fn ask_leaders<Q: Clone, A: LeaderAnswer, F: Future<Output = Result<Vec<A>, Status>>>(
+pub async fn ask_leaders<
+    Q: Clone,
+    A: LeaderResponse,
+    F: Future<Output = Result<Vec<A>, Status>>,
+>(
     router: &LeaderRouter,
-    questions: &[Question<Q>],
+    requests: &[PartitionRequest<Q>],
     limit: Duration,
     ask: impl Fn(Arc<BrokerLink>, Vec<Q>) -> F,
 ) -> HashMap<u64, Result<A, CallError>> {
@@ -75,11 +79,7 @@ pub async fn ask_leaders<Q: Clone, A: LeaderAnswer, F: Future<Output = Result<Ve
     let mut asked: HashMap<u64, BrokerId> = HashMap::new();
     for _ in 0..2 {
         let mut by_broker: BTreeMap<BrokerId, ToBroker<Q>> = BTreeMap::new();
-        for Question {
-            partition,
-            question,
-        } in questions
-        {
+        for PartitionRequest { partition, request } in requests {
             let group = partition.raft_group_id.0;
             if is_settled(answers.get(&group)) {
                 continue;
@@ -93,11 +93,11 @@ pub async fn ask_leaders<Q: Clone, A: LeaderAnswer, F: Future<Output = Result<Ve
             let entry = by_broker
                 .entry(link.broker_id)
                 .or_insert_with(|| (link, Vec::new(), Vec::new()));
-            entry.1.push(question.clone());
+            entry.1.push(request.clone());
             entry.2.push(group);
         }
-        let calls = by_broker.into_values().map(|(link, questions, groups)| {
-            let call = timeout(limit, ask(link, questions));
+        let calls = by_broker.into_values().map(|(link, requests, groups)| {
+            let call = timeout(limit, ask(link, requests));
             async move { (groups, call.await) }
         });
         for (groups, outcome) in join_all(calls).await {
@@ -112,7 +112,7 @@ pub async fn ask_leaders<Q: Clone, A: LeaderAnswer, F: Future<Output = Result<Ve
 }
 
 /// Whether asking again would not help.
-fn is_settled<A: LeaderAnswer>(answer: Option<&Result<A, CallError>>) -> bool {
+fn is_settled<A: LeaderResponse>(answer: Option<&Result<A, CallError>>) -> bool {
     answer.is_some_and(|answer| {
         answer.as_ref().is_ok_and(|answer| {
             !matches!(
@@ -123,7 +123,7 @@ fn is_settled<A: LeaderAnswer>(answer: Option<&Result<A, CallError>>) -> bool {
     })
 }
 
-fn record<A: LeaderAnswer>(
+fn record<A: LeaderResponse>(
     router: &LeaderRouter,
     groups: Vec<u64>,
     outcome: Result<Vec<A>, CallError>,

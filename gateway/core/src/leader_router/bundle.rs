@@ -15,7 +15,7 @@ use tracing::debug;
 
 use super::grid::Grid;
 use super::link::Peer;
-use super::stream::{Opened, Session, Traffic};
+use super::stream::{BrokerStream, Opened, Traffic};
 
 /// A client that has this much under way, or has fetched this much at once, uses the streams for bulk.
 pub const BULK_BYTES: usize = 128 * 1024;
@@ -24,7 +24,7 @@ const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
 /// What selects the stream of a request.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Way {
+pub struct StreamKey {
     /// Of the client's connection.
     pub shard: usize,
     /// `None`: the broker's shards take turns.
@@ -32,10 +32,10 @@ pub struct Way {
     pub is_bulk: bool,
 }
 
-pub struct Bundle<T: Traffic> {
+pub struct StreamBundle<T: Traffic> {
     peer: Arc<Peer>,
     /// For the small requests of cell 0.
-    pub(super) first: Arc<Session<T>>,
+    pub(super) first: Arc<BrokerStream<T>>,
     /// `None` for a broker of release 0.1, which expects one stream from each gateway.
     grid: Option<Grid>,
     /// For each cell: small, bulk.
@@ -48,22 +48,22 @@ enum Slot<T: Traffic> {
     Closed,
     /// It is being opened, or has ended a moment ago.
     Pending,
-    Open(Arc<Session<T>>),
+    Open(Arc<BrokerStream<T>>),
 }
 
 /// Ends all streams of a bundle, and all waits for its window, when it is dropped.
-pub(super) struct Ending<T: Traffic>(Arc<Bundle<T>>);
+pub(super) struct Ending<T: Traffic>(Arc<StreamBundle<T>>);
 
-impl<T: Traffic> Bundle<T> {
+impl<T: Traffic> StreamBundle<T> {
     pub(super) fn new(
         peer: Arc<Peer>,
-        first: Arc<Session<T>>,
+        first: Arc<BrokerStream<T>>,
         broker_shards: Option<usize>,
     ) -> Self {
         let grid = broker_shards.map(|count| Grid::new(peer.shards.count(), count));
         let slots = (0..grid.map_or(0, Grid::cell_count))
             .map(|_| [Slot::Closed, Slot::Closed].map(Mutex::new));
-        Bundle {
+        StreamBundle {
             peer,
             first,
             grid,
@@ -80,12 +80,13 @@ impl<T: Traffic> Bundle<T> {
     }
 
     /// The result may change from one call to the next. Requests that must keep their order use `find`.
-    pub fn choose(self: &Arc<Self>, way: Way) -> Arc<Session<T>> {
-        self.further(way).unwrap_or_else(|| self.first.clone())
+    pub fn choose(self: &Arc<Self>, stream_key: StreamKey) -> Arc<BrokerStream<T>> {
+        self.further(stream_key)
+            .unwrap_or_else(|| self.first.clone())
     }
 
     /// The stream with this number, unless it has ended or belongs to another bundle.
-    pub fn find(&self, number: u64) -> Option<Arc<Session<T>>> {
+    pub fn find(&self, number: u64) -> Option<Arc<BrokerStream<T>>> {
         if number == self.first.number() {
             return Some(self.first.clone());
         }
@@ -98,24 +99,24 @@ impl<T: Traffic> Bundle<T> {
             })
     }
 
-    fn further(self: &Arc<Self>, way: Way) -> Option<Arc<Session<T>>> {
+    fn further(self: &Arc<Self>, stream_key: StreamKey) -> Option<Arc<BrokerStream<T>>> {
         let grid = self.grid?;
-        let column = match way.raft_group_id {
+        let column = match stream_key.raft_group_id {
             Some(group) => grid.column_of(group),
             // A plain count could give each row the same column every time.
             None => grid.column_of(self.turn.fetch_add(1, Ordering::Relaxed) as u64),
         };
-        let cell = grid.cell(way.shard, column);
-        if cell == 0 && !way.is_bulk {
+        let cell = grid.cell(stream_key.shard, column);
+        if cell == 0 && !stream_key.is_bulk {
             return None;
         }
-        match &mut *self.slots[cell][usize::from(way.is_bulk)].lock() {
+        match &mut *self.slots[cell][usize::from(stream_key.is_bulk)].lock() {
             Slot::Open(session) => return Some(session.clone()),
             Slot::Pending => return None,
             slot @ Slot::Closed => *slot = Slot::Pending,
         }
         let (own_shard, broker_shard) = grid.ends(cell);
-        let keep = self.clone().keep(cell, way.is_bulk, broker_shard);
+        let keep = self.clone().keep(cell, stream_key.is_bulk, broker_shard);
         self.peer.shards.spawn(
             own_shard,
             self.ended.clone().run_until_cancelled_owned(keep),
@@ -194,7 +195,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_is_idle_only_if_nothing_holds_it() {
         let (address, router) = (silent_broker().await, router());
-        let session: Arc<Session<ProduceTraffic>> = link_to(&router, address, 1).await;
+        let session: Arc<BrokerStream<ProduceTraffic>> = link_to(&router, address, 1).await;
         drop(router);
         while Arc::strong_count(&session) > 1 {
             tokio::task::yield_now().await;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::LeaderRouter;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(40);
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// ListOffsets for the log start reads nothing from the disk, and every release names the leader in its answer.
 const EARLIEST: i64 = -2;
 
@@ -89,7 +89,7 @@ impl LeaderRouter {
             read_committed: false,
             partitions: groups.into_iter().map(question).collect(),
         };
-        let Ok(Ok(answer)) = timeout(ANSWER_TIMEOUT, link.data().list_offsets(request)).await
+        let Ok(Ok(answer)) = timeout(RESPONSE_TIMEOUT, link.data().list_offsets(request)).await
         else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Keeps the first stream of one kind to a broker open, and with it a `Bundle`.
+//! Keeps the first stream of one kind to a broker open, and with it a `StreamBundle`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use uuid::Uuid;
 
-use super::bundle::{Bundle, Way};
-use super::stream::{Answer, Opened, Traffic};
+use super::bundle::{StreamBundle, StreamKey};
+use super::stream::{Opened, PendingResponse, Traffic};
 use crate::error::CallError;
 use crate::metrics::Metrics;
 
@@ -43,7 +43,7 @@ pub struct Link<T: Traffic> {
 
 enum State<T: Traffic> {
     Opening,
-    Up(Arc<Bundle<T>>),
+    Up(Arc<StreamBundle<T>>),
     Down,
 }
 
@@ -92,7 +92,7 @@ impl<T: Traffic> Link<T> {
     }
 
     /// Waits while the first stream is being opened.
-    pub async fn bundle(&self) -> Result<Arc<Bundle<T>>, CallError> {
+    pub async fn bundle(&self) -> Result<Arc<StreamBundle<T>>, CallError> {
         if matches!(*self.state.borrow(), State::Opening) {
             let mut state = self.state.clone();
             let settled = state.wait_for(|state| !matches!(state, State::Opening));
@@ -107,11 +107,11 @@ impl<T: Traffic> Link<T> {
     /// Queues the request that `make` returns for a request id. Waits while the broker is behind.
     pub async fn begin(
         &self,
-        way: Way,
+        stream_key: StreamKey,
         size_bytes: usize,
         make: impl FnOnce(u64) -> T::Request,
-    ) -> Result<Answer<T>, CallError> {
-        let session = self.bundle().await?.choose(way);
+    ) -> Result<PendingResponse<T>, CallError> {
+        let session = self.bundle().await?.choose(stream_key);
         session.begin(size_bytes, Vec::new(), make).await
     }
 }
@@ -168,7 +168,7 @@ impl<T: Traffic> Keeper<T> {
         self.warned = false;
         let common = opened.common(self.bytes_max);
         let mut reader = opened.start(peer, common, false);
-        let bundle = Arc::new(Bundle::new(
+        let bundle = Arc::new(StreamBundle::new(
             peer.clone(),
             reader.session.clone(),
             self.channel.peer_shards(),

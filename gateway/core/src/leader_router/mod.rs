@@ -36,10 +36,10 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 use uuid::Uuid;
 
-pub use ask::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
-pub use bundle::{BULK_BYTES, Bundle, Way};
-pub use stream::{Answer, Session};
-pub use window::Room;
+pub use ask::{LeaderResponse, PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
+pub use bundle::{BULK_BYTES, StreamBundle, StreamKey};
+pub use stream::{BrokerStream, PendingResponse};
+pub use window::PartitionPermit;
 
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
@@ -57,7 +57,7 @@ pub struct ProduceTraffic;
 
 impl Traffic for ProduceTraffic {
     type Request = v1::ProduceRequest;
-    type Answer = v1::ProduceResponse;
+    type Response = v1::ProduceResponse;
     type Joiner = ();
     const NAME: &'static str = "produce";
 
@@ -86,7 +86,7 @@ pub struct FetchTraffic;
 
 impl Traffic for FetchTraffic {
     type Request = v1::FetchRequest;
-    type Answer = v1::FetchResponse;
+    type Response = v1::FetchResponse;
     type Joiner = Joiner;
     const NAME: &'static str = "fetch";
 
@@ -417,7 +417,7 @@ mod tests {
     use tokio::task::yield_now;
     use tokio::time::{Duration, timeout};
 
-    use super::window::Window;
+    use super::window::InFlightWindow;
     use super::*;
     use crate::config::Limits;
     use crate::testing::{hint, live_broker, silent_broker};
@@ -427,7 +427,7 @@ mod tests {
         router: &LeaderRouter,
         address: std::net::SocketAddr,
         incarnation: u128,
-    ) -> Arc<Session<ProduceTraffic>> {
+    ) -> Arc<BrokerStream<ProduceTraffic>> {
         let mut broker = live_broker(1, address.to_string());
         broker.incarnation_id = Uuid::from_u128(incarnation);
         let mut image = ClusterImage::default();
@@ -485,7 +485,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_client_can_wait_for_records_of_the_same_broker() {
-        let window = Window::new(FETCH_REQUEST_BYTES_MAX);
+        let window = InFlightWindow::new(FETCH_REQUEST_BYTES_MAX);
         let clients = Limits::default().max_connections;
         let mut polls = Vec::with_capacity(clients);
         let all = async {

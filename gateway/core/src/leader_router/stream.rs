@@ -25,7 +25,7 @@ use tracing::{debug, info};
 use uuid::Uuid;
 
 use super::link::Peer;
-use super::window::{Place, Room, Window};
+use super::window::{InFlightWindow, PartitionPermit, WindowPermit};
 use crate::error::CallError;
 
 /// Most requests that wait for the socket. Their bytes are bounded by the window.
@@ -35,7 +35,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// A kind of requests that have streams of their own.
 pub trait Traffic: Sized + Send + Sync + 'static {
     type Request: Send + 'static;
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
     /// Collects the messages of unfinished answers.
     type Joiner: Default + Send;
     const NAME: &'static str;
@@ -44,10 +44,10 @@ pub trait Traffic: Sized + Send + Sync + 'static {
         channel: Channel,
         link_id: Uuid,
         requests: Requests<Self>,
-    ) -> BoxFuture<'static, Result<Response<Streaming<Self::Answer>>, Status>>;
+    ) -> BoxFuture<'static, Result<Response<Streaming<Self::Response>>, Status>>;
     /// The whole answer, if this is its last message.
-    fn join(joiner: &mut Self::Joiner, message: Self::Answer) -> Option<Self::Answer>;
-    fn request_id(answer: &Self::Answer) -> u64;
+    fn join(joiner: &mut Self::Joiner, message: Self::Response) -> Option<Self::Response>;
+    fn request_id(answer: &Self::Response) -> u64;
     /// The request that makes the broker answer `request_id` now, also if the answer is no longer needed.
     fn finish(request_id: u64) -> Option<Self::Request>;
 }
@@ -55,7 +55,7 @@ pub trait Traffic: Sized + Send + Sync + 'static {
 struct Queued<T: Traffic> {
     request: T::Request,
     /// Released when the request goes to the socket. Only for requests without an answer.
-    _place: Option<Place>,
+    _place: Option<WindowPermit>,
 }
 
 /// The queue, as the stream of requests to the broker.
@@ -78,14 +78,14 @@ impl<T: Traffic> Stream for Requests<T> {
 
 /// A request that the broker has not answered.
 struct Unanswered<T: Traffic> {
-    answer: oneshot::Sender<T::Answer>,
+    answer: oneshot::Sender<T::Response>,
     /// Held until the broker has answered, and no longer: a client that does not read its
     /// answers must not hold up others.
-    _place: Place,
+    _place: WindowPermit,
 }
 
 /// One opened stream.
-pub struct Session<T: Traffic> {
+pub struct BrokerStream<T: Traffic> {
     /// No other stream of the gateway has the same number.
     number: u64,
     queue: mpsc::Sender<Queued<T>>,
@@ -98,21 +98,21 @@ pub struct Session<T: Traffic> {
 
 /// What the streams of a bundle share.
 pub(super) struct Common {
-    pub window: Window,
+    pub window: InFlightWindow,
     /// The broker also answers requests with acks=0.
     has_receipts: bool,
     pub has_answered: AtomicBool,
 }
 
 /// A pending answer. Dropping it abandons the request.
-pub struct Answer<T: Traffic> {
+pub struct PendingResponse<T: Traffic> {
     request_id: u64,
-    session: Arc<Session<T>>,
-    answer: oneshot::Receiver<T::Answer>,
+    session: Arc<BrokerStream<T>>,
+    answer: oneshot::Receiver<T::Response>,
     answered: bool,
 }
 
-impl<T: Traffic> Session<T> {
+impl<T: Traffic> BrokerStream<T> {
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -127,12 +127,16 @@ impl<T: Traffic> Session<T> {
     }
 
     /// Takes a partition's room for a request that also goes to others. `None`: send this partition's records alone.
-    pub fn shared_room(&self, raft_group_id: u64, bytes: usize) -> Option<Room> {
+    pub fn shared_room(&self, raft_group_id: u64, bytes: usize) -> Option<PartitionPermit> {
         self.common.window.shared_room(raft_group_id, bytes)
     }
 
     /// A partition's room for a request that goes to no other. Waits while the partition is behind.
-    pub async fn room(&self, raft_group_id: u64, bytes: usize) -> Result<Room, CallError> {
+    pub async fn room(
+        &self,
+        raft_group_id: u64,
+        bytes: usize,
+    ) -> Result<PartitionPermit, CallError> {
         let room = self.common.window.room(raft_group_id, bytes).await;
         room.map_err(|_| CallError::Unreachable("broker"))
     }
@@ -142,9 +146,9 @@ impl<T: Traffic> Session<T> {
     pub async fn begin(
         self: Arc<Self>,
         size_bytes: usize,
-        rooms: Vec<Room>,
+        rooms: Vec<PartitionPermit>,
         make: impl FnOnce(u64) -> T::Request,
-    ) -> Result<Answer<T>, CallError> {
+    ) -> Result<PendingResponse<T>, CallError> {
         let unreachable = CallError::Unreachable("broker");
         let entered = self.common.window.enter(size_bytes, rooms).await;
         let place = entered.map_err(|_| unreachable.clone())?;
@@ -167,7 +171,7 @@ impl<T: Traffic> Session<T> {
                 _place: None,
             });
         }
-        Ok(Answer {
+        Ok(PendingResponse {
             request_id,
             session: self.clone(),
             answer,
@@ -220,7 +224,7 @@ impl<T: Traffic> Session<T> {
         self.unanswered.lock()
     }
 
-    fn answered(&self, answer: T::Answer) {
+    fn answered(&self, answer: T::Response) {
         self.common.has_answered.store(true, Ordering::Relaxed);
         let request_id = T::request_id(&answer);
         let request = self
@@ -234,8 +238,8 @@ impl<T: Traffic> Session<T> {
     }
 }
 
-impl<T: Traffic> Answer<T> {
-    pub async fn wait(&mut self) -> Result<T::Answer, CallError> {
+impl<T: Traffic> PendingResponse<T> {
+    pub async fn wait(&mut self) -> Result<T::Response, CallError> {
         let answer = (&mut self.answer).await;
         self.answered = true;
         answer.map_err(|_| CallError::UnknownOutcome("the stream to the broker broke".to_owned()))
@@ -248,7 +252,7 @@ impl<T: Traffic> Answer<T> {
     }
 }
 
-impl<T: Traffic> Drop for Answer<T> {
+impl<T: Traffic> Drop for PendingResponse<T> {
     fn drop(&mut self) {
         if self.answered {
             return;
@@ -260,13 +264,13 @@ impl<T: Traffic> Drop for Answer<T> {
 /// A stream that the broker has accepted.
 pub(super) struct Opened<T: Traffic> {
     queue: mpsc::Sender<Queued<T>>,
-    response: Response<Streaming<T::Answer>>,
+    response: Response<Streaming<T::Response>>,
 }
 
 /// Receives the answers of a session, and ends it when dropped.
 pub(super) struct Reader<'a, T: Traffic> {
-    pub session: Arc<Session<T>>,
-    answers: Streaming<T::Answer>,
+    pub session: Arc<BrokerStream<T>>,
+    answers: Streaming<T::Response>,
     peer: &'a Peer,
 }
 
@@ -289,7 +293,7 @@ impl<T: Traffic> Opened<T> {
         let announced: Option<usize> =
             announced.and_then(|bytes| bytes.to_str().ok()?.parse().ok());
         Arc::new(Common {
-            window: Window::new(announced.map_or(bytes_max, |bytes| bytes.min(bytes_max))),
+            window: InFlightWindow::new(announced.map_or(bytes_max, |bytes| bytes.min(bytes_max))),
             has_receipts: announced.is_some(),
             has_answered: AtomicBool::new(false),
         })
@@ -302,7 +306,7 @@ impl<T: Traffic> Opened<T> {
             stream = T::NAME,
             "stream to broker is open"
         );
-        let session = Arc::new(Session {
+        let session = Arc::new(BrokerStream {
             number: peer.streams.fetch_add(1, Ordering::Relaxed),
             queue: self.queue,
             unanswered: Mutex::new(Some(HashMap::new())),
@@ -352,7 +356,7 @@ impl<T: Traffic> Drop for Reader<'_, T> {
     }
 }
 
-impl<T: Traffic> fmt::Debug for Session<T> {
+impl<T: Traffic> fmt::Debug for BrokerStream<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} stream {}", T::NAME, self.number)
     }

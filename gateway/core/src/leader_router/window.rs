@@ -28,7 +28,7 @@ const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// A partition is slow if it has requests under way and none has ended for this long.
 const SLOW_AFTER: Duration = Duration::from_millis(200);
 
-pub struct Window {
+pub struct InFlightWindow {
     general: Bound,
     /// For partitions that answer. They give it back soon.
     reserve: Bound,
@@ -38,9 +38,9 @@ pub struct Window {
 }
 
 /// A request's share of the window, released when dropped.
-pub struct Place {
+pub struct WindowPermit {
     _taken: OwnedSemaphorePermit,
-    _rooms: Vec<Room>,
+    _rooms: Vec<PartitionPermit>,
 }
 
 /// The window is closed, because the first stream has broken.
@@ -142,16 +142,16 @@ impl Partitions {
 }
 
 /// A request's share of what may be under way into one partition, released when dropped.
-pub struct Room {
+pub struct PartitionPermit {
     partitions: Arc<Partitions>,
     raft_group_id: u64,
     taken: Option<OwnedSemaphorePermit>,
     under_way_since: Option<Instant>,
 }
 
-impl Room {
+impl PartitionPermit {
     /// Counts a request for the partition, which has no room yet.
-    fn waiting(partitions: &Arc<Partitions>, raft_group_id: u64) -> (Room, Bound) {
+    fn waiting(partitions: &Arc<Partitions>, raft_group_id: u64) -> (PartitionPermit, Bound) {
         let mut by_group = partitions.lock();
         let used = by_group.entry(raft_group_id).or_insert_with(|| Used {
             bound: Bound::new(partitions.units_max),
@@ -162,7 +162,7 @@ impl Room {
             extra_units: 0,
         });
         used.requests += 1;
-        let room = Room {
+        let room = PartitionPermit {
             partitions: partitions.clone(),
             raft_group_id,
             taken: None,
@@ -188,7 +188,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for PartitionPermit {
     fn drop(&mut self) {
         if let Entry::Occupied(mut used) = self.partitions.lock().entry(self.raft_group_id) {
             if let (Some(since), Some(taken)) = (self.under_way_since, &mut self.taken) {
@@ -202,15 +202,15 @@ impl Drop for Room {
     }
 }
 
-impl Window {
-    pub fn new(bytes_max: usize) -> Window {
+impl InFlightWindow {
+    pub fn new(bytes_max: usize) -> InFlightWindow {
         let units = bytes_max.div_ceil(UNIT_BYTES);
         let partitions = Partitions {
             by_group: Mutex::default(),
             units_max: units / PARTITION_SHARE,
         };
         let (reserve, small) = (units / RESERVE_SHARE, units / SMALL_SHARE);
-        Window {
+        InFlightWindow {
             general: Bound::new(units - reserve - small),
             reserve: Bound::new(reserve),
             small: Bound::new(small),
@@ -225,41 +225,49 @@ impl Window {
 
     /// Takes a partition's room for a request that also goes to others. The request keeps it until the slowest of them
     /// has answered. `None`: such requests have used their half, or the partition is slow.
-    pub fn shared_room(&self, raft_group_id: u64, bytes: usize) -> Option<Room> {
+    pub fn shared_room(&self, raft_group_id: u64, bytes: usize) -> Option<PartitionPermit> {
         if self.is_slow(raft_group_id) {
             return None;
         }
-        let (mut room, bound) = Room::waiting(&self.partitions, raft_group_id);
+        let (mut room, bound) = PartitionPermit::waiting(&self.partitions, raft_group_id);
         room.taken = Some(bound.take_of_first_half(bytes)?);
         Some(room)
     }
 
     /// Waits for a partition's room for a request that goes to no other. So no room is held in one partition while a
     /// request waits for another.
-    pub async fn room(&self, raft_group_id: u64, bytes: usize) -> Result<Room, Closed> {
+    pub async fn room(&self, raft_group_id: u64, bytes: usize) -> Result<PartitionPermit, Closed> {
         // Counted from here on, and given back even if this future is dropped while it waits.
-        let (mut room, bound) = Room::waiting(&self.partitions, raft_group_id);
+        let (mut room, bound) = PartitionPermit::waiting(&self.partitions, raft_group_id);
         room.taken = Some(bound.take(bytes).await?);
         Ok(room)
     }
 
     /// Waits until a request of this size fits into the window. `rooms`: what it has taken in its partitions.
-    pub async fn enter(&self, bytes: usize, mut rooms: Vec<Room>) -> Result<Place, Closed> {
+    pub async fn enter(
+        &self,
+        bytes: usize,
+        mut rooms: Vec<PartitionPermit>,
+    ) -> Result<WindowPermit, Closed> {
         let taken = self.take(bytes, &rooms).await?;
-        rooms.iter_mut().for_each(Room::get_under_way);
-        Ok(Place {
+        rooms.iter_mut().for_each(PartitionPermit::get_under_way);
+        Ok(WindowPermit {
             _taken: taken,
             _rooms: rooms,
         })
     }
 
-    async fn take(&self, bytes: usize, rooms: &[Room]) -> Result<OwnedSemaphorePermit, Closed> {
+    async fn take(
+        &self,
+        bytes: usize,
+        rooms: &[PartitionPermit],
+    ) -> Result<OwnedSemaphorePermit, Closed> {
         // Keeps its place in the queue while the loop looks again.
         let general = self.general.take(bytes);
         tokio::pin!(general);
         loop {
             let fits = units_of(bytes) <= self.reserve.units_max;
-            let may_use_reserve = fits && rooms.iter().all(Room::answers);
+            let may_use_reserve = fits && rooms.iter().all(PartitionPermit::answers);
             let is_small = bytes <= SMALL_BYTES_MAX && units_of(bytes) <= self.small.units_max;
             tokio::select! {
                 biased;
@@ -295,14 +303,18 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     /// Lets a request to one partition enter.
-    async fn enter(window: &Window, bytes: usize, raft_group_id: u64) -> Result<Place, Closed> {
+    async fn enter(
+        window: &InFlightWindow,
+        bytes: usize,
+        raft_group_id: u64,
+    ) -> Result<WindowPermit, Closed> {
         let room = window.room(raft_group_id, bytes).await?;
         window.enter(bytes, vec![room]).await
     }
 
     #[tokio::test]
     async fn a_slow_partition_leaves_capacity_for_the_others() {
-        let window = Window::new(8 * MIB);
+        let window = InFlightWindow::new(8 * MIB);
         let slow = enter(&window, MIB, 1).await.unwrap();
         let mut next = Box::pin(enter(&window, 1, 1));
         assert!(
@@ -332,7 +344,7 @@ mod tests {
 
     #[tokio::test]
     async fn stopped_partitions_leave_room_for_one_that_answers() {
-        let window = Window::new(64 * MIB);
+        let window = InFlightWindow::new(64 * MIB);
         // As much as fits into each of them, and nothing of it ends.
         let mut stopped = Vec::new();
         for group in 1..=200 {
@@ -358,7 +370,7 @@ mod tests {
 
     #[tokio::test]
     async fn requests_to_several_partitions_leave_room_for_those_to_one() {
-        let window = Window::new(8 * MIB);
+        let window = InFlightWindow::new(8 * MIB);
         let mut shared = Vec::new();
         while let Some(room) = window.shared_room(1, MIB / 8) {
             shared.push(room);
@@ -377,8 +389,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_share_of_a_partition_follows_its_round_trip() {
-        let window = Window::new(64 * MIB);
-        let (_room, bound) = Room::waiting(&window.partitions, 1);
+        let window = InFlightWindow::new(64 * MIB);
+        let (_room, bound) = PartitionPermit::waiting(&window.partitions, 1);
         let mut partitions = window.partitions.lock();
         let used = partitions.get_mut(&1).unwrap();
         let mut mebibytes = Vec::new();
@@ -400,14 +412,14 @@ mod tests {
 
     #[tokio::test]
     async fn an_oversized_request_is_sent_alone() {
-        let window = Window::new(MIB);
+        let window = InFlightWindow::new(MIB);
         let large = enter(&window, 100 * MIB, 1).now_or_never();
         assert!(large.is_some_and(|entered| entered.is_ok()));
     }
 
     #[tokio::test]
     async fn closing_ends_every_wait() {
-        let window = Window::new(8 * MIB);
+        let window = InFlightWindow::new(8 * MIB);
         let _first = enter(&window, MIB, 1).await;
         let mut waits = Box::pin(enter(&window, MIB, 1));
         assert!((&mut waits).now_or_never().is_none());

@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::{Connections, Listener};
 use crate::addresses::unbound_ports::Causes;
-use crate::addresses::{Form, Template};
+use crate::addresses::{AddressForm, Template};
 use crate::config::policy::Policy;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ impl BrokerPorts {
     pub fn plan(listeners: &mut [Listener]) -> Vec<Self> {
         let mut by_name = BTreeMap::new();
         for listener in listeners {
-            let Form::Ports(template) = &listener.form else {
+            let AddressForm::Ports(template) = &listener.form else {
                 continue;
             };
             let name = listener.endpoint.listener_name().to_owned();
@@ -116,7 +116,7 @@ impl BrokerPorts {
             socket: socket.map_err(|error| format!("cannot listen on {bound}: {error}"))?,
             bound,
             endpoint: self.endpoint.clone(),
-            form: Form::Ports(self.template.clone()),
+            form: AddressForm::Ports(self.template.clone()),
             broker_id: Some(broker_id),
             policy: self.policy.clone(),
         })

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::memory::ranked_pool::{Hold, RankedPool, Ticket};
+use crate::memory::ranked_pool::{MemoryReservation, RankedPool, Ticket};
 
 /// What every fetch may ask for. It is counted only when it has arrived, because most clients wait for new records. So
 /// little soon goes on to the socket.
@@ -22,15 +22,15 @@ const WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// What one fetch uses of the pool. Given back when dropped.
 #[derive(Debug)]
-pub struct FetchShare(Hold);
+pub struct FetchMemory(MemoryReservation);
 
 /// A client's place in the queue for memory. It lasts from one fetch to the next, until the client has got its batch.
 #[derive(Debug, Default)]
 pub struct QueuePlace(Mutex<Option<Ticket>>);
 
-impl FetchShare {
-    pub(crate) fn new(pool: &RankedPool) -> FetchShare {
-        FetchShare(pool.count(0))
+impl FetchMemory {
+    pub(crate) fn new(pool: &RankedPool) -> FetchMemory {
+        FetchMemory(pool.count(0))
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -86,7 +86,7 @@ mod tests {
     fn slow_clients_share_the_memory_and_idle_ones_use_none() {
         let memory = RankedPool::new(512 * MIB);
         let fetch = |wanted| {
-            let mut share = FetchShare::new(&memory);
+            let mut share = FetchMemory::new(&memory);
             (share.reserve(wanted), share)
         };
         let idle: Vec<_> = (0..10_000).map(|_| fetch(0)).collect();
@@ -101,13 +101,13 @@ mod tests {
     #[test]
     fn what_has_arrived_counts_instead_of_what_was_asked_for() {
         let memory = RankedPool::new(8 * MIB);
-        let mut large = FetchShare::new(&memory);
+        let mut large = FetchMemory::new(&memory);
         assert_eq!(large.reserve(50 * MIB), MIB);
         // A single batch that is larger than all of the memory.
         large.set(9 * MIB);
-        assert_eq!(FetchShare::new(&memory).reserve(MIB), ASKED_MIN_BYTES);
+        assert_eq!(FetchMemory::new(&memory).reserve(MIB), ASKED_MIN_BYTES);
         large.set(0);
-        assert_eq!(FetchShare::new(&memory).reserve(MIB), MIB);
+        assert_eq!(FetchMemory::new(&memory).reserve(MIB), MIB);
     }
 
     #[tokio::test]
@@ -115,7 +115,7 @@ mod tests {
         let memory = RankedPool::new(MIB);
         let full = memory.count(MIB);
         let fetch = async |place| {
-            let mut share = FetchShare::new(&memory);
+            let mut share = FetchMemory::new(&memory);
             let has_it = share.wait_for(2 * MIB, place, Instant::now()).await;
             (has_it, share)
         };

@@ -45,7 +45,7 @@ pub struct Ticket(u64);
 
 /// Bytes of a pool, until it is dropped.
 #[derive(Debug)]
-pub struct Hold {
+pub struct MemoryReservation {
     pool: RankedPool,
     held: Held,
 }
@@ -94,8 +94,8 @@ impl RankedPool {
     }
 
     /// Takes bytes at once, even if that overdraws the pool.
-    pub fn count(&self, bytes: usize) -> Hold {
-        Hold {
+    pub fn count(&self, bytes: usize) -> MemoryReservation {
+        MemoryReservation {
             pool: self.clone(),
             held: self.0.pool.count(bytes),
         }
@@ -120,7 +120,7 @@ impl Shared {
     }
 }
 
-impl Hold {
+impl MemoryReservation {
     pub(crate) fn pool(&self) -> &RankedPool {
         &self.pool
     }
@@ -167,7 +167,7 @@ impl Hold {
     }
 }
 
-impl Drop for Hold {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.resize(0);
     }

@@ -6,7 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use chronik_telemetry::trace::TraceContext;
 
-use super::Malformed;
+use super::MalformedRequest;
 use super::apis::Api;
 use super::messages::StrBytes;
 use super::wire::Reader;
@@ -15,11 +15,11 @@ use super::wire::Reader;
 pub const SIZE_PREFIX: usize = 4;
 
 /// The size that a frame announces, if it is within `limit`.
-pub fn frame_size(prefix: [u8; SIZE_PREFIX], limit: usize) -> Result<usize, Malformed> {
+pub fn frame_size(prefix: [u8; SIZE_PREFIX], limit: usize) -> Result<usize, MalformedRequest> {
     let size = i32::from_be_bytes(prefix);
-    let size = usize::try_from(size).map_err(|_| Malformed::NegativeFrame(size))?;
+    let size = usize::try_from(size).map_err(|_| MalformedRequest::NegativeFrame(size))?;
     if size > limit {
-        Err(Malformed::FrameTooLarge { size, limit })
+        Err(MalformedRequest::FrameTooLarge { size, limit })
     } else {
         Ok(size)
     }
@@ -36,7 +36,7 @@ pub struct RequestHeader {
 
 impl RequestHeader {
     /// Splits a frame (without its size) into header and body.
-    pub fn decode(frame: Bytes) -> Result<(RequestHeader, Bytes), Malformed> {
+    pub fn decode(frame: Bytes) -> Result<(RequestHeader, Bytes), MalformedRequest> {
         let mut reader = Reader::new(frame);
         let api_key = reader.i16()?;
         let api_version = reader.i16()?;
@@ -117,10 +117,13 @@ mod tests {
     #[test]
     fn sizes_are_checked() {
         assert_eq!(frame_size([0, 0, 0, 9], 10), Ok(9));
-        assert_eq!(frame_size([0xff; 4], 10), Err(Malformed::NegativeFrame(-1)));
+        assert_eq!(
+            frame_size([0xff; 4], 10),
+            Err(MalformedRequest::NegativeFrame(-1))
+        );
         assert!(matches!(
             frame_size([0, 0, 0, 11], 10),
-            Err(Malformed::FrameTooLarge {
+            Err(MalformedRequest::FrameTooLarge {
                 size: 11,
                 limit: 10
             })

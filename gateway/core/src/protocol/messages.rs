@@ -11,13 +11,13 @@ pub use kafka_wire_core::{ApiVersion, KafkaDecode, KafkaEncode, StrBytes, Uuid a
 
 use super::apis::Api;
 use super::frame::{Response, begin_response, finish_response};
-use super::{ErrorCodes, Malformed};
+use super::{ErrorCodes, MalformedRequest};
 
 /// Largest request other than Produce and SyncGroup. Decoded messages take several times the memory of their bytes.
 pub(crate) const REQUEST_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Decodes a request body. Bytes after the message are ignored, as in Apache Kafka.
-pub fn decode<M: KafkaDecode>(body: Bytes, version: i16) -> Result<M, Malformed> {
+pub fn decode<M: KafkaDecode>(body: Bytes, version: i16) -> Result<M, MalformedRequest> {
     decode_within(body, version, REQUEST_SIZE_MAX)
 }
 
@@ -26,14 +26,15 @@ pub(crate) fn decode_within<M: KafkaDecode>(
     body: Bytes,
     version: i16,
     max_bytes: usize,
-) -> Result<M, Malformed> {
+) -> Result<M, MalformedRequest> {
     if body.len() > max_bytes {
-        return Err(Malformed::FrameTooLarge {
+        return Err(MalformedRequest::FrameTooLarge {
             size: body.len(),
             limit: max_bytes,
         });
     }
-    let malformed = |error: kafka_wire_core::DecodeError| Malformed::Message(error.to_string());
+    let malformed =
+        |error: kafka_wire_core::DecodeError| MalformedRequest::Message(error.to_string());
     let mut decoder = Decoder::new(body, limits(max_bytes)).map_err(malformed)?;
     M::decode(&mut decoder, ApiVersion::new(version)).map_err(malformed)
 }

@@ -29,7 +29,7 @@ pub(crate) use frame::Response;
 
 /// Why bytes are not a valid request. Their connection is closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum MalformedRequest {
     #[error("frame size {0} is negative")]
     NegativeFrame(i32),
     #[error("frame of {size} bytes exceeds the limit of {limit}")]

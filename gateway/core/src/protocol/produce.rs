@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes};
 use chronik_types::record_batch::{BatchHeader, Compression};
 use uuid::Uuid;
 
-use super::Malformed;
+use super::MalformedRequest;
 use super::apis::Api;
 use super::frame::{Response, begin_response, finish_response};
 use super::messages::StrBytes;
@@ -61,7 +61,7 @@ impl PartitionProduce {
 }
 
 impl ProduceRequest {
-    pub fn decode(body: Bytes, version: i16) -> Result<ProduceRequest, Malformed> {
+    pub fn decode(body: Bytes, version: i16) -> Result<ProduceRequest, MalformedRequest> {
         let flexible = Api::Produce.is_flexible(version);
         let mut reader = Reader::new(body);
         let transactional_id = if version >= VERSION_MIN {
@@ -120,7 +120,7 @@ fn decode_topic(
     reader: &mut Reader,
     version: i16,
     partitions_left: &mut usize,
-) -> Result<TopicProduce, Malformed> {
+) -> Result<TopicProduce, MalformedRequest> {
     let flexible = Api::Produce.is_flexible(version);
     let topic = if version >= TOPIC_IDS_FROM {
         TopicKey::Id(reader.uuid()?)
@@ -128,12 +128,13 @@ fn decode_topic(
         TopicKey::Name(reader.string(flexible)?)
     };
     let count = reader.array(flexible, 5)?;
-    *partitions_left = partitions_left
-        .checked_sub(count)
-        .ok_or(Malformed::InvalidLength {
-            kind: "partitions",
-            length: i64::try_from(count).unwrap_or(i64::MAX),
-        })?;
+    *partitions_left =
+        partitions_left
+            .checked_sub(count)
+            .ok_or(MalformedRequest::InvalidLength {
+                kind: "partitions",
+                length: i64::try_from(count).unwrap_or(i64::MAX),
+            })?;
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
         let index = reader.i32()?;

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chronik_types::varint::{VARINT_BYTES_MAX, VarintError, get_uvarint, put_uvarint};
 use uuid::Uuid;
 
-use super::Malformed;
+use super::MalformedRequest;
 use super::messages::StrBytes;
 
 /// Reads primitives from the start of a frame.
@@ -28,27 +28,27 @@ impl Reader {
         self.bytes
     }
 
-    pub(super) fn i16(&mut self) -> Result<i16, Malformed> {
+    pub(super) fn i16(&mut self) -> Result<i16, MalformedRequest> {
         self.need(2)?;
         Ok(self.bytes.get_i16())
     }
 
-    pub(super) fn i32(&mut self) -> Result<i32, Malformed> {
+    pub(super) fn i32(&mut self) -> Result<i32, MalformedRequest> {
         self.need(4)?;
         Ok(self.bytes.get_i32())
     }
 
-    pub(super) fn uuid(&mut self) -> Result<Uuid, Malformed> {
+    pub(super) fn uuid(&mut self) -> Result<Uuid, MalformedRequest> {
         self.need(16)?;
         Ok(Uuid::from_u128(self.bytes.get_u128()))
     }
 
     /// An unsigned varint of at most five bytes.
-    pub(super) fn uvarint(&mut self) -> Result<u32, Malformed> {
+    pub(super) fn uvarint(&mut self) -> Result<u32, MalformedRequest> {
         match get_uvarint(&mut self.bytes, VARINT_BYTES_MAX) {
-            Ok(value) => u32::try_from(value).map_err(|_| Malformed::InvalidVarint),
-            Err(VarintError::Truncated) => Err(Malformed::Truncated { missing: 1 }),
-            Err(VarintError::TooLong) => Err(Malformed::InvalidVarint),
+            Ok(value) => u32::try_from(value).map_err(|_| MalformedRequest::InvalidVarint),
+            Err(VarintError::Truncated) => Err(MalformedRequest::Truncated { missing: 1 }),
+            Err(VarintError::TooLong) => Err(MalformedRequest::InvalidVarint),
         }
     }
 
@@ -57,9 +57,9 @@ impl Reader {
         &mut self,
         flexible: bool,
         element_size_min: usize,
-    ) -> Result<usize, Malformed> {
+    ) -> Result<usize, MalformedRequest> {
         let length = self.length(flexible)?;
-        let count = usize::try_from(length).map_err(|_| Malformed::InvalidLength {
+        let count = usize::try_from(length).map_err(|_| MalformedRequest::InvalidLength {
             kind: "array",
             length,
         })?;
@@ -69,7 +69,7 @@ impl Reader {
         if fits {
             Ok(count)
         } else {
-            Err(Malformed::InvalidLength {
+            Err(MalformedRequest::InvalidLength {
                 kind: "array",
                 length,
             })
@@ -77,7 +77,10 @@ impl Reader {
     }
 
     /// A byte field that may be null, as a slice of the frame.
-    pub(super) fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<Bytes>, Malformed> {
+    pub(super) fn nullable_bytes(
+        &mut self,
+        flexible: bool,
+    ) -> Result<Option<Bytes>, MalformedRequest> {
         let length = self.length(flexible)?;
         self.slice("bytes", length)
     }
@@ -85,7 +88,7 @@ impl Reader {
     pub(super) fn nullable_string(
         &mut self,
         flexible: bool,
-    ) -> Result<Option<StrBytes>, Malformed> {
+    ) -> Result<Option<StrBytes>, MalformedRequest> {
         let length = if flexible {
             self.length(true)?
         } else {
@@ -96,19 +99,19 @@ impl Reader {
         };
         StrBytes::try_from(bytes)
             .map(Some)
-            .map_err(|_| Malformed::NotUtf8("string"))
+            .map_err(|_| MalformedRequest::NotUtf8("string"))
     }
 
-    pub(super) fn string(&mut self, flexible: bool) -> Result<StrBytes, Malformed> {
+    pub(super) fn string(&mut self, flexible: bool) -> Result<StrBytes, MalformedRequest> {
         self.nullable_string(flexible)?
-            .ok_or(Malformed::InvalidLength {
+            .ok_or(MalformedRequest::InvalidLength {
                 kind: "string",
                 length: -1,
             })
     }
 
     /// Skips the tagged fields of a flexible version. The hand-written codecs use none of them.
-    pub(super) fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), Malformed> {
+    pub(super) fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), MalformedRequest> {
         if !flexible {
             return Ok(());
         }
@@ -123,7 +126,7 @@ impl Reader {
     }
 
     /// A length, or -1 for null. Compact lengths are stored plus one.
-    fn length(&mut self, flexible: bool) -> Result<i64, Malformed> {
+    fn length(&mut self, flexible: bool) -> Result<i64, MalformedRequest> {
         if flexible {
             Ok(i64::from(self.uvarint()?) - 1)
         } else {
@@ -131,20 +134,24 @@ impl Reader {
         }
     }
 
-    fn slice(&mut self, kind: &'static str, length: i64) -> Result<Option<Bytes>, Malformed> {
+    fn slice(
+        &mut self,
+        kind: &'static str,
+        length: i64,
+    ) -> Result<Option<Bytes>, MalformedRequest> {
         if length == -1 {
             return Ok(None);
         }
-        let size =
-            usize::try_from(length).map_err(|_| Malformed::InvalidLength { kind, length })?;
+        let size = usize::try_from(length)
+            .map_err(|_| MalformedRequest::InvalidLength { kind, length })?;
         self.need(size)?;
         Ok(Some(self.bytes.split_to(size)))
     }
 
-    fn need(&self, size: usize) -> Result<(), Malformed> {
+    fn need(&self, size: usize) -> Result<(), MalformedRequest> {
         match size.checked_sub(self.bytes.len()) {
             None | Some(0) => Ok(()),
-            Some(missing) => Err(Malformed::Truncated { missing }),
+            Some(missing) => Err(MalformedRequest::Truncated { missing }),
         }
     }
 }

@@ -10,7 +10,7 @@ use chronik_security::quota_index::QuotaIndex;
 use parking_lot::Mutex;
 use tokio::time::timeout_at;
 
-use super::{Quotas, Request, Throttle};
+use super::{QuotaThrottle, Quotas, Request};
 use crate::protocol::Api;
 
 /// A producer that ignores delays always has requests waiting. Their dates have to advance, or a coordinator would take
@@ -19,7 +19,7 @@ const PRODUCE_BACKDATING_MAX: Duration = Duration::from_secs(5);
 
 /// One per connection, owned by its reader.
 #[derive(Default)]
-pub struct Gate {
+pub struct QuotaGate {
     /// `None` until a quota applies to a request.
     pause: Option<Arc<Pause>>,
     /// When the request was read behind which others have been waiting ever since.
@@ -32,7 +32,7 @@ pub(super) struct Pause {
     quotas: Arc<QuotaIndex>,
 }
 
-impl Gate {
+impl QuotaGate {
     /// Whether a request has to go through `wait` and `passed`.
     pub fn is_in_use(&self) -> bool {
         self.pause.is_some() || self.has_backlog()
@@ -67,11 +67,16 @@ impl Gate {
     }
 
     /// Starts to count a request against its quotas.
-    pub fn throttle(&mut self, request: &Request<'_>, api: Api, size_bytes: usize) -> Throttle {
+    pub fn throttle(
+        &mut self,
+        request: &Request<'_>,
+        api: Api,
+        size_bytes: usize,
+    ) -> QuotaThrottle {
         let quotas = request.quotas.cache.quotas();
         self.pause.take_if(|pause| !pause.follows(quotas.as_ref()));
         let Some(quotas) = quotas else {
-            return Throttle::default();
+            return QuotaThrottle::default();
         };
         let new_pause = || {
             Arc::new(Pause {
@@ -79,7 +84,7 @@ impl Gate {
                 quotas: quotas.clone(),
             })
         };
-        Throttle::begin(request, api, size_bytes, &quotas, || {
+        QuotaThrottle::begin(request, api, size_bytes, &quotas, || {
             self.pause.get_or_insert_with(new_pause).clone()
         })
     }
@@ -97,7 +102,7 @@ mod tests {
 
     #[test]
     fn requests_behind_a_held_one_keep_its_date_until_the_socket_is_empty() {
-        let (mut gate, start) = (Gate::default(), Instant::now());
+        let (mut gate, start) = (QuotaGate::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let steps = [
             (0, false, 0),
@@ -110,7 +115,7 @@ mod tests {
             assert_eq!(gate.passed(at(read), has_backlog), at(earliest), "{read}");
         }
         assert!(!gate.is_in_use());
-        assert_eq!(Gate::produce_arrival(at(1), at(3)), at(1));
-        assert_eq!(Gate::produce_arrival(at(1), at(30)), at(25));
+        assert_eq!(QuotaGate::produce_arrival(at(1), at(3)), at(1));
+        assert_eq!(QuotaGate::produce_arrival(at(1), at(30)), at(25));
     }
 }

@@ -17,9 +17,9 @@ use chronik_security::principal::Principal;
 use chronik_security::quota::QuotaKey;
 
 use self::budgets::Budgets;
-pub use self::gate::Gate;
+pub use self::gate::QuotaGate;
 pub use self::responses::ThrottleTime;
-pub use self::throttle::Throttle;
+pub use self::throttle::QuotaThrottle;
 use crate::config::Config;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;

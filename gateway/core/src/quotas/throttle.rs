@@ -25,9 +25,9 @@ use crate::reply::Reply;
 /// disconnects before the refund.
 const ADVANCE_MAX: i32 = 10_000;
 
-/// Part of a request's `Context`. Does nothing if no quota applies.
+/// Part of a request's `RequestContext`. Does nothing if no quota applies.
 #[derive(Clone, Default)]
-pub struct Throttle(Option<Arc<Metered>>);
+pub struct QuotaThrottle(Option<Arc<Metered>>);
 
 struct Metered {
     quotas: Arc<Quotas>,
@@ -43,7 +43,7 @@ struct Metered {
     delay_ms: AtomicI32,
 }
 
-impl Throttle {
+impl QuotaThrottle {
     pub(super) fn begin(
         request: &Request<'_>,
         api: Api,

@@ -40,7 +40,7 @@ pub struct Forwarder {
 }
 
 /// The head of an answer, and its body.
-type Answer = (v1::RestResponse, Streaming<v1::RestResponse>);
+type ForwardedResponse = (v1::RestResponse, Streaming<v1::RestResponse>);
 
 impl Forwarder {
     pub fn new(services: Arc<Services>, document: Value) -> Self {
@@ -86,7 +86,7 @@ impl Forwarder {
         &self,
         mut request: v1::RestRequest,
         is_change: bool,
-    ) -> Result<Answer, ApiError> {
+    ) -> Result<ForwardedResponse, ApiError> {
         // Staying with the controller that answered last lets a client read its own writes.
         let controllers = self.services.controllers.controllers_for_downloads();
         let channels = controllers.in_turn();
@@ -223,7 +223,7 @@ pub async fn describe(
 }
 
 /// Has no time limit, because a restore can take hours. The connection's keep-alive detects a lost controller.
-async fn call(channel: Channel, request: v1::RestRequest) -> Result<Answer, Status> {
+async fn call(channel: Channel, request: v1::RestRequest) -> Result<ForwardedResponse, Status> {
     let mut stream = rpc::rest(channel).forward(request).await?.into_inner();
     let head = stream.message().await.ok().flatten();
     Ok((

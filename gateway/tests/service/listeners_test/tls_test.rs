@@ -54,7 +54,7 @@ impl Certificates {
         }
     }
 
-    pub async fn client(&self, gateway: &Running, own: Option<Order>) -> KafkaClient {
+    pub async fn client(&self, gateway: &RunningGateway, own: Option<Order>) -> KafkaClient {
         self.client_over(
             TcpStream::connect(gateway.kafka_addresses[OUTSIDE])
                 .await

@@ -7,7 +7,7 @@ use chronik_types::id::BrokerId;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::*;
-use chronik_gateway_core::CALL_TIMEOUT;
+use chronik_gateway_core::COORDINATOR_TIMEOUT;
 
 impl Cluster {
     /// Broker 2 takes over all groups and transactions.
@@ -37,7 +37,7 @@ async fn no_request_waits_for_a_frozen_coordinator_that_was_replaced() {
     let mut heartbeat = k::HeartbeatRequest::default();
     heartbeat.group_id = "g".into();
     let list = k::ListGroupsRequest::default();
-    let timeouts = Instant::now() + CALL_TIMEOUT;
+    let timeouts = Instant::now() + COORDINATOR_TIMEOUT;
     let (ended, beaten, listed, ()) = tokio::join!(
         async { cluster.client(0).await.call(&end(true), 3).await.error_code },
         async { cluster.client(0).await.call(&heartbeat, 3).await.error_code },

@@ -25,7 +25,7 @@ use super::{
 use crate::config::Config as GatewayConfig;
 use crate::handlers::api_versions::KAFKA_RELEASE;
 use crate::metadata_cache::Snapshot;
-use crate::services::{COORDINATOR_SEGMENT_BYTES, Context, Services, TRANSACTIONS_MIN_ISR};
+use crate::services::{COORDINATOR_SEGMENT_BYTES, RequestContext, Services, TRANSACTIONS_MIN_ISR};
 
 /// Settings of a service that does not answer within this time are left out.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -296,7 +296,7 @@ const FIXED: &[(&str, &str)] = &[
 ];
 
 /// Configs of one broker, or those that clients have set for all brokers.
-pub async fn configs(context: &Context, snapshot: &Snapshot, name: &str) -> Configs {
+pub async fn configs(context: &RequestContext, snapshot: &Snapshot, name: &str) -> Configs {
     let services = &context.services;
     if name == ALL_BROKERS {
         let all = changeable(&snapshot.image, None, &Values::default());

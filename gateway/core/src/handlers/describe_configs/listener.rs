@@ -8,7 +8,7 @@ use chronik_types::cluster_image::Broker;
 use super::Type;
 use super::broker::setting;
 use crate::metadata_cache::Snapshot;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// Name, type and documentation of the configs that only named listeners have.
 pub(super) const KNOWN: &[(&str, Type, &str)] = &[
@@ -34,7 +34,11 @@ pub(super) const KNOWN: &[(&str, Type, &str)] = &[
     ),
 ];
 
-pub fn settings(context: &Context, snapshot: &Snapshot, broker: &Broker) -> Vec<v1::Setting> {
+pub fn settings(
+    context: &RequestContext,
+    snapshot: &Snapshot,
+    broker: &Broker,
+) -> Vec<v1::Setting> {
     let Some(node) = context.origin.view(snapshot).node(broker.broker_id) else {
         return Vec::new();
     };

@@ -30,8 +30,8 @@ use crate::error::{CallError, ErrorCode};
 use crate::fetch_sessions::WantedPartition;
 use crate::fetch_sessions::at_brokers::{BrokerSession, BrokerSessions};
 use crate::handlers::resolve;
-use crate::leader_router::{Answer, BULK_BYTES, BrokerLink, FetchTraffic, Way};
-use crate::memory::fetch::{FetchShare, QueuePlace};
+use crate::leader_router::{BULK_BYTES, BrokerLink, FetchTraffic, PendingResponse, StreamKey};
+use crate::memory::fetch::{FetchMemory, QueuePlace};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::{PartitionFetched, TopicFetched};
 use crate::protocol::produce::TopicKey;
@@ -94,7 +94,7 @@ pub struct Retrieval<'a> {
     /// Only in the first round. Later ones name their partitions, and leave the sessions as they are.
     sessions: Option<BrokerSessions>,
     has_lost_session: bool,
-    memory: FetchShare,
+    memory: FetchMemory,
     /// The size up to which a broker's answer in this round needs no further memory.
     covered_bytes: usize,
     received_bytes: usize,
@@ -109,7 +109,7 @@ impl<'a> Retrieval<'a> {
     pub fn new(
         services: &'a Services,
         reading: Reading,
-        memory: FetchShare,
+        memory: FetchMemory,
         span: Option<Span>,
     ) -> Self {
         let traceparent = span.as_ref().map(|span| span.context().traceparent());
@@ -328,7 +328,7 @@ impl<'a> Retrieval<'a> {
         wait: Duration,
         min_bytes: usize,
         share: Share,
-    ) -> Result<Answer<FetchTraffic>, CallError> {
+    ) -> Result<PendingResponse<FetchTraffic>, CallError> {
         let in_32_bits = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let mut start = v1::FetchStart {
             max_wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
@@ -349,7 +349,7 @@ impl<'a> Retrieval<'a> {
             [only] if !is_bulk => Some(only.raft_group_id),
             _ => None,
         };
-        let way = Way {
+        let stream_key = StreamKey {
             shard: self.reading.shard,
             raft_group_id,
             is_bulk,
@@ -364,7 +364,7 @@ impl<'a> Retrieval<'a> {
             None => size_of_val(&start.partitions[..]),
         };
         link.fetch
-            .begin(way, size, |request_id| v1::FetchRequest {
+            .begin(stream_key, size, |request_id| v1::FetchRequest {
                 request_id,
                 kind: Some(v1::fetch_request::Kind::Start(start)),
             })
@@ -372,7 +372,11 @@ impl<'a> Retrieval<'a> {
     }
 
     /// Waits for the first broker's answer, ends the long polls at the others, and collects what all of them have.
-    async fn collect(&mut self, pending: Vec<(Asked, Answer<FetchTraffic>)>, deadline: Instant) {
+    async fn collect(
+        &mut self,
+        pending: Vec<(Asked, PendingResponse<FetchTraffic>)>,
+        deadline: Instant,
+    ) {
         let polls = Vec::from_iter(pending.iter().map(|(_, answer)| answer.finisher()));
         let asked = pending.iter().flat_map(|(one, _)| &one.places);
         let asked: Vec<usize> = asked.copied().collect();

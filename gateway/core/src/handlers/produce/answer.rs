@@ -4,7 +4,7 @@ use chronik_proto::v1;
 use chronik_types::id::BrokerId;
 
 use super::LEADERS_FROM;
-use crate::addresses::View;
+use crate::addresses::AddressView;
 use crate::error::{ErrorCode, produce_error};
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::produce_response::{
@@ -59,7 +59,7 @@ pub fn answered(
     response
 }
 
-pub fn node_endpoints(view: &View<'_>, leaders: Vec<BrokerId>) -> Vec<NodeEndpoint> {
+pub fn node_endpoints(view: &AddressView<'_>, leaders: Vec<BrokerId>) -> Vec<NodeEndpoint> {
     view.nodes(leaders)
         .into_iter()
         .map(|node| {

@@ -24,14 +24,14 @@ use self::confirm::Unconfirmed;
 use super::lane::{Position, Request, Route, Step};
 use super::lanes;
 use super::transaction::Transaction;
-use super::{Producing, root_span};
+use super::{ProduceState, root_span};
 use crate::error::{CallError, ErrorCode};
 use crate::handlers::resolve;
-use crate::leader_router::{Answer, BrokerLink, ProduceTraffic, Session};
+use crate::leader_router::{BrokerLink, BrokerStream, PendingResponse, ProduceTraffic};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::produce_response::PartitionProduceResponse;
 use crate::protocol::produce::{ProduceRequest, TopicKey};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// How often a request that waits for a broker checks whether that broker still leads.
 const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -81,7 +81,7 @@ pub struct Routed {
     stream: Option<Stream>,
 }
 
-type Stream = Arc<Session<ProduceTraffic>>;
+type Stream = Arc<BrokerStream<ProduceTraffic>>;
 
 /// The partitions that can be sent, by broker.
 type ByBroker = BTreeMap<BrokerId, (Arc<BrokerLink>, Vec<Routed>)>;
@@ -89,18 +89,18 @@ type ByBroker = BTreeMap<BrokerId, (Arc<BrokerLink>, Vec<Routed>)>;
 /// Partitions that were sent in one request.
 pub struct Sent {
     places: Vec<Place>,
-    answer: Answer<ProduceTraffic>,
+    answer: PendingResponse<ProduceTraffic>,
     deadline: Instant,
 }
 
 /// One produce request that is being handled.
 pub struct Delivery {
-    context: Context,
+    context: RequestContext,
     since: Instant,
     acks: i16,
     /// How long the brokers may take to commit the records.
     timeout_ms: u32,
-    producing: Arc<Producing>,
+    producing: Arc<ProduceState>,
     record_bytes: usize,
     is_bulk: bool,
     snapshot: Arc<Snapshot>,
@@ -112,7 +112,11 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(context: Context, producing: Arc<Producing>, request: &ProduceRequest) -> Delivery {
+    pub fn new(
+        context: RequestContext,
+        producing: Arc<ProduceState>,
+        request: &ProduceRequest,
+    ) -> Delivery {
         let snapshot = context.services.cache.load();
         let span = root_span(&context, request);
         let traceparent = span
@@ -131,7 +135,7 @@ impl Delivery {
             acks: request.acks,
             timeout_ms: u32::try_from(request.timeout_ms).unwrap_or(0),
             record_bytes,
-            is_bulk: producing.course.enter(record_bytes),
+            is_bulk: producing.stream_selector.enter(record_bytes),
             producing,
             snapshot,
             transaction: None,

@@ -24,7 +24,7 @@ const REFUSALS_MAX: u8 = 10;
 /// A request does not show whether its client had seen an error when it sent it. Only two things do: a new connection,
 /// and the sequence number of the failed batch.
 #[derive(Debug, Default)]
-pub struct Lane {
+pub struct ProduceLane {
     state: State,
     unanswered: usize,
     /// The node that the client takes for the leader: it acknowledged the last batch that `is_pinned`.
@@ -92,7 +92,7 @@ pub enum Step {
     RefuseAndEnd(ErrorCode),
 }
 
-impl Lane {
+impl ProduceLane {
     pub fn enter(&mut self, request: &Request) -> Step {
         let step = self.decide(request);
         self.unanswered += usize::from(step != Step::Wait);

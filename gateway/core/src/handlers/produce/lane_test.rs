@@ -72,7 +72,7 @@ struct Batch {
 struct Connection {
     broker: usize,
     unread: VecDeque<i32>,
-    lane: Lane,
+    lane: ProduceLane,
     /// Read and not answered: record, request and number.
     taken: VecDeque<(i32, Request, usize)>,
     answers: VecDeque<(i32, ErrorCode)>,
@@ -378,7 +378,7 @@ fn what_follows_a_failure_depends_on_the_error_and_the_batch() {
         ),
         (MessageTooLarge, first, second, Some(1), send),
     ] {
-        let (mut lane, failed) = (Lane::default(), request(failed, Some(1)));
+        let (mut lane, failed) = (ProduceLane::default(), request(failed, Some(1)));
         assert_eq!(lane.enter(&failed), send);
         lane.leave(&failed, code);
         let step = lane.enter(&request(next, leader_epoch));
@@ -404,7 +404,7 @@ fn no_batch_of_a_shared_producer_id_is_acknowledged_behind_one_that_is_sent_agai
             };
             request(Some(at), Some(1))
         });
-        let mut lane = Lane::default();
+        let mut lane = ProduceLane::default();
         for batch in &batches {
             assert!(matches!(lane.enter(batch), Step::Send { .. }));
         }
@@ -437,7 +437,7 @@ fn a_gap_is_reported_only_if_no_earlier_batch_has_failed() {
         (ErrorCode::None, gap),
         (gap, gap),
     ] {
-        let mut lane = Lane::default();
+        let mut lane = ProduceLane::default();
         for batch in &batches {
             assert!(matches!(lane.enter(batch), Step::Send { .. }));
         }
@@ -461,7 +461,7 @@ fn after_a_gap_no_later_batch_of_a_shared_producer_id_is_sent() {
         (0, position(0, i32::MAX), send),
     ] {
         let (mut lane, failed) = (
-            Lane::default(),
+            ProduceLane::default(),
             request(Some(position(0, refused)), Some(1)),
         );
         lane.enter(&failed);
@@ -473,7 +473,7 @@ fn after_a_gap_no_later_batch_of_a_shared_producer_id_is_sent() {
 
 #[test]
 fn with_acks_1_no_batch_passes_one_that_kafka_would_have_taken() {
-    let (mut lane, code) = (Lane::default(), ErrorCode::NotEnoughReplicas);
+    let (mut lane, code) = (ProduceLane::default(), ErrorCode::NotEnoughReplicas);
     let batch = Request {
         is_acks_all: false,
         ..request(None, Some(1))
@@ -485,7 +485,7 @@ fn with_acks_1_no_batch_passes_one_that_kafka_would_have_taken() {
 
 #[test]
 fn a_pinned_batch_does_not_follow_the_leader_to_another_node() {
-    let (mut lane, mut batch) = (Lane::default(), request(None, Some(1)));
+    let (mut lane, mut batch) = (ProduceLane::default(), request(None, Some(1)));
     batch.is_pinned = true;
     lane.enter(&batch);
     lane.leave(&batch, ErrorCode::None);
@@ -495,7 +495,7 @@ fn a_pinned_batch_does_not_follow_the_leader_to_another_node() {
 
 #[test]
 fn a_gateway_that_does_not_know_of_the_leader_refuses_only_so_often() {
-    let (mut lane, doubted) = (Lane::default(), request(None, None));
+    let (mut lane, doubted) = (ProduceLane::default(), request(None, None));
     let steps = (0..=REFUSALS_MAX).map(|_| {
         let step = lane.enter(&doubted);
         lane.leave(&doubted, NOT_LEADER);

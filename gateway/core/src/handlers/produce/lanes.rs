@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::lane::{Lane, Request, Step};
+use super::lane::{ProduceLane, Request, Step};
 use crate::error::ErrorCode;
 use crate::protocol::produce::TopicKey;
 
@@ -19,7 +19,7 @@ const LANES_MAX: usize = 100_000;
 pub type Key = (TopicKey, i32);
 
 #[derive(Debug, Default)]
-pub struct Lanes {
+pub struct ProduceLanes {
     table: Mutex<HashMap<Key, Entry>>,
     /// Cancelled when no further request of the connection may be read. The connection ends after the answers to those
     /// that were read, and the client sends all others again, in order.
@@ -30,13 +30,13 @@ pub struct Lanes {
 
 #[derive(Debug, Default)]
 struct Entry {
-    lane: Lane,
+    lane: ProduceLane,
     /// The last answer was a success, and requests have followed each other without a pause since.
     is_flowing: bool,
     is_awaited: bool,
 }
 
-impl Lanes {
+impl ProduceLanes {
     /// Adds a request, in the order of the connection.
     pub fn enter(&self, key: &Key, request: &Request) -> Step {
         let mut table = self.table.lock();
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn failures_in_ever_more_partitions_end_the_connection() {
-        let (lanes, code) = (Lanes::default(), ErrorCode::LeaderNotAvailable);
+        let (lanes, code) = (ProduceLanes::default(), ErrorCode::LeaderNotAvailable);
         let request = Request {
             position: None,
             is_acks_all: true,

@@ -11,7 +11,7 @@ use crate::error::{ErrorCode, produce_confirmation_error};
 use crate::handlers::transaction_coordinator::{Confirming, check_support};
 use crate::protocol::messages::StrBytes;
 use crate::protocol::produce::ProduceRequest;
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// First version that adds partitions to the transaction (KIP-890).
 const ADDS_FROM: i16 = 12;
@@ -35,7 +35,7 @@ impl Transaction {
     /// `None` if the request has no transactional batch.
     pub fn of(
         request: &ProduceRequest,
-        context: &Context,
+        context: &RequestContext,
         image: &ClusterImage,
     ) -> Result<Option<Transaction>, ErrorCode> {
         let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);

@@ -8,10 +8,10 @@ use chronik_types::id::BrokerId;
 
 use super::Retrieval;
 use crate::error::read_error;
-use crate::memory::fetch::FetchShare;
+use crate::memory::fetch::FetchMemory;
 use crate::metrics::{ErrorLabels, Metrics};
 use crate::protocol::fetch::{FetchResponse, PartitionFetched};
-use crate::services::Origin;
+use crate::services::ClientConnection;
 
 impl Retrieval<'_> {
     pub fn take_answers(&mut self, mut response: v1::FetchResponse) {
@@ -78,7 +78,7 @@ impl Retrieval<'_> {
     }
 
     /// The answer, and what its records use of the memory.
-    pub fn response(mut self, origin: &Origin) -> (FetchResponse, FetchShare) {
+    pub fn response(mut self, origin: &ClientConnection) -> (FetchResponse, FetchMemory) {
         let mut left = self.reading.max_bytes;
         let (view, mut leaders) = (origin.view(&self.snapshot), Vec::new());
         let (mut bytes, mut failed) = (0usize, 0u64);

@@ -4,7 +4,7 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 
 use crate::addresses::pooled::{MeantFor, Pool};
-use crate::services::Context;
+use crate::services::RequestContext;
 
 /// In this epoch, a partition has no former leader.
 const FIRST_LEADER_EPOCH: i32 = 1;
@@ -12,7 +12,7 @@ const FIRST_LEADER_EPOCH: i32 = 1;
 /// Whether a batch without sequence numbers must be refused, because `target` has another endpoint.
 pub fn refuses(
     meant_for: &MeantFor,
-    context: &Context,
+    context: &RequestContext,
     pool: &Pool<'_>,
     partition: &Partition,
     target: BrokerId,

@@ -29,7 +29,7 @@ impl Delivery {
             self.collect(again).await;
         }
         self.leave_lanes();
-        self.producing.course.leave(self.record_bytes);
+        self.producing.stream_selector.leave(self.record_bytes);
         match self.acks {
             0 => self.reply_to_acks_0(),
             _ => self.reply(),

@@ -14,7 +14,7 @@ use crate::error::{CallError, ErrorCode, produce_call_error};
 use crate::handlers::produce::GRACE;
 use crate::handlers::produce::lane::{Route, Step};
 use crate::handlers::produce::transaction::Transaction;
-use crate::leader_router::{BrokerLink, Room, Way};
+use crate::leader_router::{BrokerLink, PartitionPermit, StreamKey};
 
 /// Least time in which brokers may answer records with acks=0 or acks=1.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -96,14 +96,14 @@ impl Delivery {
             return;
         };
         for one in routed {
-            let way = Way {
+            let stream_key = StreamKey {
                 shard: self.context.origin.home.shard(),
                 raft_group_id: Some(self.topics[one.place.0].slots[one.place.1].raft_group_id),
                 is_bulk: self.is_bulk,
             };
             one.stream = Some(
                 self.producing
-                    .stream(&bundle, way, &self.key(one.place))
+                    .stream(&bundle, stream_key, &self.key(one.place))
                     .await,
             );
         }
@@ -156,7 +156,7 @@ impl Delivery {
         &mut self,
         session: &Stream,
         request: Vec<(Place, v1::PartitionProduce)>,
-        rooms: Vec<Room>,
+        rooms: Vec<PartitionPermit>,
     ) -> Option<Sent> {
         let (places, partitions): (Vec<Place>, Vec<v1::PartitionProduce>) =
             request.into_iter().unzip();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::Producing;
+use super::ProduceState;
 use super::lanes::Key;
-use crate::leader_router::{BULK_BYTES, Bundle, ProduceTraffic, Session, Way};
+use crate::leader_router::{BULK_BYTES, BrokerStream, ProduceTraffic, StreamBundle, StreamKey};
 
 /// A change of the stream can cost a round trip. So a connection keeps to bulk for this long, and waits this long
 /// before it tries a change again.
@@ -19,7 +19,7 @@ const STEADY_TIME: Duration = Duration::from_secs(10);
 const CHANGE_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub struct Course(Mutex<State>);
+pub struct StreamSelector(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -28,7 +28,7 @@ struct State {
     last_failed_change: Option<Instant>,
 }
 
-impl Course {
+impl StreamSelector {
     /// Counts a request until `leave`. Returns whether it is bulk.
     pub fn enter(&self, bytes: usize) -> bool {
         let mut state = self.0.lock();
@@ -44,15 +44,15 @@ impl Course {
     }
 }
 
-impl Producing {
+impl ProduceState {
     /// The stream for a lane's next request. If earlier ones are on a stream that has ended, the lane refuses it.
     pub(super) async fn stream(
         &self,
-        bundle: &Arc<Bundle<ProduceTraffic>>,
-        way: Way,
+        bundle: &Arc<StreamBundle<ProduceTraffic>>,
+        stream_key: StreamKey,
         key: &Key,
-    ) -> Arc<Session<ProduceTraffic>> {
-        let wanted = bundle.choose(way);
+    ) -> Arc<BrokerStream<ProduceTraffic>> {
+        let wanted = bundle.choose(stream_key);
         let other = self
             .lanes
             .stream(key)
@@ -60,7 +60,7 @@ impl Producing {
         let Some(former) = other.and_then(|number| bundle.find(number)) else {
             return wanted;
         };
-        if is_recent(self.course.0.lock().last_failed_change) {
+        if is_recent(self.stream_selector.0.lock().last_failed_change) {
             return former;
         }
         // A busy lane would never be idle by itself.
@@ -68,9 +68,9 @@ impl Producing {
             .await
             .is_ok()
         {
-            return bundle.choose(way);
+            return bundle.choose(stream_key);
         }
-        self.course.0.lock().last_failed_change = Some(Instant::now());
+        self.stream_selector.0.lock().last_failed_change = Some(Instant::now());
         former
     }
 }
@@ -85,14 +85,14 @@ mod tests {
 
     #[test]
     fn many_small_requests_are_bulk_too_and_that_lasts_for_a_while() {
-        let course = Course::default();
+        let stream_selector = StreamSelector::default();
         assert_eq!(
-            [BULK_BYTES / 2; 2].map(|bytes| course.enter(bytes)),
+            [BULK_BYTES / 2; 2].map(|bytes| stream_selector.enter(bytes)),
             [false, true]
         );
-        course.leave(BULK_BYTES);
-        assert!(course.enter(1));
-        course.0.lock().last_bulk = Some(Instant::now() - STEADY_TIME);
-        assert!(!course.enter(1));
+        stream_selector.leave(BULK_BYTES);
+        assert!(stream_selector.enter(1));
+        stream_selector.0.lock().last_bulk = Some(Instant::now() - STEADY_TIME);
+        assert!(!stream_selector.enter(1));
     }
 }
