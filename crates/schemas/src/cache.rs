@@ -128,7 +128,7 @@ mod tests {
         let mut request_count = 0;
         for number in 0..3000_u64 {
             let key = (100_000_000_000_000 + number * 299_999_999_977).to_be_bytes();
-            let (id, _) = crate::split(&key).unwrap();
+            let (id, _) = crate::split_schema_id(&key).unwrap();
             if cache.get(id, now).is_none() {
                 request_count += 1;
                 let (status, path) = (String::new(), String::new());

@@ -13,31 +13,47 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::DecodeError::{self, Refused, Unavailable};
-use crate::source::Source;
+use crate::source::SchemaSource;
 use crate::{Result, unusable};
 
 /// Most bytes of all answers for one schema.
 const SOURCE_BYTES_MAX: usize = 2 << 20;
 const REFERENCES_MAX: usize = 100;
-const FOREIGN_ANSWER: &str = "its answer is not that of a registry";
+const FOREIGN_RESPONSE: &str = "its answer is not that of a registry";
 
 /// The connection to one registry.
-pub struct Client {
+pub struct RegistryClient {
     http: reqwest::Client,
     url: Url,
     login: Option<(String, Secret)>,
 }
 
+/// Why a client cannot be made from its settings.
+#[derive(Debug, thiserror::Error)]
+pub enum RegistryClientError {
+    #[error("url is not like http://host:8081: {0}")]
+    MalformedUrl(String),
+    #[error("url must begin with http:// or https://")]
+    UnknownScheme,
+    #[error("url must not hold a login; set user and password-file")]
+    LoginInUrl,
+    #[error("ca-file needs a url with https")]
+    CaFileWithoutTls,
+    /// TLS or the HTTP client has failed, with these causes.
+    #[error("{0}")]
+    Setup(String),
+}
+
 /// One version of a subject.
-pub struct Version {
+pub struct SubjectVersion {
     pub id: u32,
     pub version: u32,
-    pub source: Source,
+    pub source: SchemaSource,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
+struct SchemaResponse {
     id: Option<i64>,
     version: Option<i64>,
     schema: String,
@@ -52,38 +68,39 @@ struct Reference {
     version: i32,
 }
 
-impl Client {
+impl RegistryClient {
     /// Does not connect yet. Errors do not repeat the URL, which may hold a password.
     pub fn new(
         url: &str,
         login: Option<(String, Secret)>,
         ca_file: Option<&Path>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RegistryClientError> {
         let url = Url::parse(url)
-            .map_err(|error| format!("url is not like http://host:8081: {error}"))?;
+            .map_err(|error| RegistryClientError::MalformedUrl(error.to_string()))?;
         let tls = match (url.scheme(), ca_file) {
-            ("https", _) => {
-                chronik_tls::client_config(ca_file, None).map_err(|error| causes(&error))?
-            }
+            ("https", _) => chronik_tls::client_config(ca_file, None)
+                .map_err(|error| RegistryClientError::Setup(causes(&error)))?,
             ("http", None) => chronik_tls::client_config_without_roots(),
-            ("http", Some(_)) => return Err("ca-file needs a url with https".to_owned()),
-            _ => return Err("url must begin with http:// or https://".to_owned()),
+            ("http", Some(_)) => return Err(RegistryClientError::CaFileWithoutTls),
+            _ => return Err(RegistryClientError::UnknownScheme),
         };
         if !url.username().is_empty() || url.password().is_some() {
-            return Err("url must not hold a login; set user and password-file".to_owned());
+            return Err(RegistryClientError::LoginInUrl);
         }
         let http = http_client::builder(&url, tls);
         Ok(Self {
-            http: http.build().map_err(|error| causes(&error))?,
+            http: http
+                .build()
+                .map_err(|error| RegistryClientError::Setup(causes(&error)))?,
             url,
             login,
         })
     }
 
     /// JSON is decoded without its schema, so its references are left out unless the source `is_for_encoding`.
-    pub(crate) async fn source(&self, id: u32, is_for_encoding: bool) -> Result<Source> {
+    pub(crate) async fn source(&self, id: u32, is_for_encoding: bool) -> Result<SchemaSource> {
         let mut bytes_left = SOURCE_BYTES_MAX;
-        let mut root: Answer = self
+        let mut root: SchemaResponse = self
             .get(&["schemas", "ids", &id.to_string()], None, &mut bytes_left)
             .await?;
         if !is_for_encoding && root.schema_type.as_deref() == Some("JSON") {
@@ -107,11 +124,11 @@ impl Client {
         &self,
         subject: &str,
         version: Option<u32>,
-    ) -> Result<Option<Version>> {
+    ) -> Result<Option<SubjectVersion>> {
         let mut bytes_left = SOURCE_BYTES_MAX;
         let wanted = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
         let root = self
-            .get::<Answer>(
+            .get::<SchemaResponse>(
                 &["subjects", subject, "versions", &wanted],
                 None,
                 &mut bytes_left,
@@ -122,17 +139,21 @@ impl Client {
         };
         let unsigned = |number: Option<i64>| u32::try_from(number?).ok();
         let (Some(id), Some(version)) = (unsigned(root.id), unsigned(root.version)) else {
-            return Err(Unavailable(FOREIGN_ANSWER.to_owned()));
+            return Err(Unavailable(FOREIGN_RESPONSE.to_owned()));
         };
         let source = self.with_references(root, bytes_left).await?;
-        Ok(Some(Version {
+        Ok(Some(SubjectVersion {
             id,
             version,
             source,
         }))
     }
 
-    async fn with_references(&self, root: Answer, mut bytes_left: usize) -> Result<Source> {
+    async fn with_references(
+        &self,
+        root: SchemaResponse,
+        mut bytes_left: usize,
+    ) -> Result<SchemaSource> {
         let format = root.schema_type.unwrap_or_else(|| "AVRO".to_owned());
         let mut wanted = VecDeque::from(root.references.unwrap_or_default());
         let (mut references, mut names) = (Vec::new(), HashSet::new());
@@ -151,7 +172,7 @@ impl Client {
                 )));
             }
             // Records outlive the soft deletion of their schemas.
-            let answer: Answer = self
+            let answer: SchemaResponse = self
                 .get(
                     &["subjects", &subject, "versions", &version.to_string()],
                     Some(("deleted", "true")),
@@ -161,7 +182,7 @@ impl Client {
             wanted.extend(answer.references.unwrap_or_default());
             references.push((name, answer.schema));
         }
-        Ok(Source {
+        Ok(SchemaSource {
             format,
             text: root.schema,
             references,
@@ -203,7 +224,7 @@ impl Client {
             *bytes_left = bytes_left.checked_sub(chunk.len()).ok_or_else(too_large)?;
             body.extend_from_slice(&chunk);
         }
-        serde_json::from_slice(&body).map_err(|_| Unavailable(FOREIGN_ANSWER.to_owned()))
+        serde_json::from_slice(&body).map_err(|_| Unavailable(FOREIGN_RESPONSE.to_owned()))
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Invariant: no digit is ever rounded.
 
-use crate::misfit::Fit;
-use crate::node::Node;
+use crate::encode_error::EncodeResult;
+use crate::node::JsonNode;
 
 /// About 150 digits. Longer decimals show as base64, because the conversion takes quadratic time.
 pub const BYTES_MAX: usize = 64;
@@ -18,9 +18,9 @@ pub struct Decimal {
 }
 
 impl Decimal {
-    pub fn of(node: &Node) -> Fit<Self> {
+    pub fn of(node: &JsonNode) -> EncodeResult<Self> {
         let parsed = match node {
-            Node::Number(text) => Self::parse(text),
+            JsonNode::Number(text) => Self::parse(text),
             _ => None,
         };
         parsed.ok_or_else(|| node.is_not(format!("a number of up to {DIGITS_MAX} digits")))

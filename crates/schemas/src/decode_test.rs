@@ -4,11 +4,11 @@ use chronik_types::varint::{put_uvarint, put_varint};
 
 use crate::DecodeError::{Mismatch, TooLarge};
 use crate::json::TOO_DEEP;
-use crate::source::Source;
-use crate::{Result, Schema, split};
+use crate::source::SchemaSource;
+use crate::{Result, Schema, split_schema_id};
 
 pub fn schema(format: &str, text: &str) -> Result<Schema> {
-    Schema::parse(Source {
+    Schema::parse(SchemaSource {
         format: format.to_owned(),
         text: text.to_owned(),
         references: Vec::new(),
@@ -25,7 +25,10 @@ fn proto3(text: &str, payload: &[u8]) -> Result<String> {
 
 #[test]
 fn only_the_wire_format_has_a_schema_id() {
-    assert_eq!(split(b"\0\0\0\x01\x02ab"), Some((258, &b"ab"[..])));
+    assert_eq!(
+        split_schema_id(b"\0\0\0\x01\x02ab"),
+        Some((258, &b"ab"[..]))
+    );
     for other in [
         &b""[..],
         b"\0\0\0\x01",
@@ -33,7 +36,7 @@ fn only_the_wire_format_has_a_schema_id() {
         b"\0\xff\0\0\0",
         &77u64.to_be_bytes(),
     ] {
-        assert_eq!(split(other), None, "{other:?}");
+        assert_eq!(split_schema_id(other), None, "{other:?}");
     }
 }
 

@@ -3,24 +3,26 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
-use crate::{Description, Encoder, Schema, Source, split};
+use crate::{Schema, SchemaDescription, SchemaEncoder, SchemaSource, split_schema_id};
 
-fn source(format: &str, text: &str) -> Source {
-    Source {
+fn source(format: &str, text: &str) -> SchemaSource {
+    SchemaSource {
         format: format.to_owned(),
         text: text.to_owned(),
         references: Vec::new(),
     }
 }
 
-fn encode(source: &Source, json: &str) -> Result<Vec<u8>, String> {
-    let encoded = Encoder::new(7, source.clone(), None).unwrap().encode(json);
+fn encode(source: &SchemaSource, json: &str) -> Result<Vec<u8>, String> {
+    let encoded = SchemaEncoder::new(7, source.clone(), None)
+        .unwrap()
+        .encode(json);
     let bytes = encoded.map_err(|misfit| misfit.to_string())?;
     assert_eq!(bytes[..5], [0, 0, 0, 0, 7]);
     Ok(bytes[5..].to_vec())
 }
 
-fn decode(source: &Source, payload: &[u8]) -> String {
+fn decode(source: &SchemaSource, payload: &[u8]) -> String {
     Schema::parse(source.clone())
         .unwrap()
         .decode(payload)
@@ -28,20 +30,20 @@ fn decode(source: &Source, payload: &[u8]) -> String {
 }
 
 #[track_caller]
-fn assert_both_ways(source: &Source, payload: &[u8], json: &str) {
+fn assert_both_ways(source: &SchemaSource, payload: &[u8], json: &str) {
     assert_eq!(decode(source, payload), json);
     assert_eq!(encode(source, json).as_deref(), Ok(payload), "{json}");
 }
 
 #[track_caller]
-fn assert_refused(source: &Source, cases: &[(&str, &str)]) {
+fn assert_refused(source: &SchemaSource, cases: &[(&str, &str)]) {
     for &(json, cause) in cases {
         let error = encode(source, json).unwrap_err();
         assert!(error.contains(cause), "{json}: {error}");
     }
 }
 
-fn logical(kind: &str, name: &str) -> Source {
+fn logical(kind: &str, name: &str) -> SchemaSource {
     source(
         "AVRO",
         &format!(r#"{{"type": "{kind}", "logicalType": "{name}"}}"#),
@@ -49,7 +51,7 @@ fn logical(kind: &str, name: &str) -> Source {
 }
 
 /// The schema of a record in `recorded.json`.
-fn recorded_source(answers: &Value, id: u32) -> Source {
+fn recorded_source(answers: &Value, id: u32) -> SchemaSource {
     let answer = &answers[format!("/schemas/ids/{id}")];
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let references = answer["references"].as_array().unwrap().iter().map(|one| {
@@ -60,7 +62,7 @@ fn recorded_source(answers: &Value, id: u32) -> Source {
         );
         (text(&one["name"]), text(&answers[path]["schema"]))
     });
-    Source {
+    SchemaSource {
         format: answer["schemaType"].as_str().unwrap_or("AVRO").to_owned(),
         text: text(&answer["schema"]),
         references: references.collect(),
@@ -78,21 +80,21 @@ fn records_of_confluents_serializers_are_encoded_to_the_same_bytes() {
         let bytes = BASE64_STANDARD
             .decode(case["base64"].as_str().unwrap())
             .unwrap();
-        let (id, payload) = split(&bytes).unwrap();
+        let (id, payload) = split_schema_id(&bytes).unwrap();
         let source = recorded_source(&recorded["answers"], id);
         let json = decode(&source, payload);
         assert_eq!(
             serde_json::from_str::<Value>(&json).unwrap(),
             case["decoded"]
         );
-        let mut encoder = Encoder::new(id, source, case["message"].as_str()).unwrap();
+        let mut encoder = SchemaEncoder::new(id, source, case["message"].as_str()).unwrap();
         assert_eq!(encoder.encode(&json).unwrap(), bytes, "{json}");
     }
 }
 
 #[test]
 fn an_encoded_descriptor_is_shown_as_text() {
-    let shown = Description::of(recorded_source(&recorded()["answers"], 5));
+    let shown = SchemaDescription::of(recorded_source(&recorded()["answers"], 5));
     assert_eq!(
         shown.messages,
         ["shop.Empty", "shop.Order", "shop.Order.Line"]
@@ -105,7 +107,7 @@ fn an_encoded_descriptor_is_shown_as_text() {
         assert!(shown.text.lines().any(|one| one == line), "{}", shown.text);
     }
     assert!(shown.references[0].1.contains("sint64 cents = 1;"));
-    assert!(Description::of(source("AVRO", "{")).error.is_some());
+    assert!(SchemaDescription::of(source("AVRO", "{")).error.is_some());
 }
 
 #[test]
@@ -283,7 +285,10 @@ fn protobuf_names_the_field_that_does_not_fit() {
     );
     assert_both_ways(&group, b"\0\x0b\x10\x05\x0c", r#"{"g":{"a":5}}"#);
     assert_refused(&group, &[(r#"{"g": {}}"#, "field g.a: it is required")]);
-    let error = Encoder::new(1, group, Some("N")).err().unwrap().to_string();
+    let error = SchemaEncoder::new(1, group, Some("N"))
+        .err()
+        .unwrap()
+        .to_string();
     assert!(error.contains("no message 'N', only: M"), "{error}");
 }
 

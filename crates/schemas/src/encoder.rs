@@ -4,15 +4,15 @@
 
 use prost_reflect::MessageDescriptor;
 
+use crate::encode_error::{EncodeError, WorkLimit, cut};
 use crate::json_schema::Validator;
-use crate::misfit::{Misfit, WorkLimit, cut};
-use crate::node::Node;
+use crate::node::JsonNode;
 use crate::schema::Parsed;
-use crate::source::Source;
+use crate::source::SchemaSource;
 use crate::{Result, Schema, avro, protobuf, unusable};
 
 /// Made for one request.
-pub struct Encoder {
+pub struct SchemaEncoder {
     id: u32,
     format: Format,
 }
@@ -25,7 +25,7 @@ enum Format {
 }
 
 /// A schema as people read it.
-pub struct Description {
+pub struct SchemaDescription {
     /// avro, protobuf or json.
     pub format: String,
     pub text: String,
@@ -37,9 +37,9 @@ pub struct Description {
     pub error: Option<String>,
 }
 
-impl Encoder {
+impl SchemaEncoder {
     /// `message` is the full or short name of a Protobuf message. Without it, the schema's first is used.
-    pub fn new(id: u32, source: Source, message: Option<&str>) -> Result<Self> {
+    pub fn new(id: u32, source: SchemaSource, message: Option<&str>) -> Result<Self> {
         let format = match (Schema::parse(source.clone())?.0, message) {
             (Parsed::Protobuf(file), _) => {
                 let mut all = protobuf::messages(&file);
@@ -65,8 +65,8 @@ impl Encoder {
         Ok(Self { id, format })
     }
 
-    pub fn encode(&mut self, json: &str) -> Result<Vec<u8>, Misfit> {
-        let (node, budget) = (Node::parse(json)?, WorkLimit::for_json(json));
+    pub fn encode(&mut self, json: &str) -> Result<Vec<u8>, EncodeError> {
+        let (node, budget) = (JsonNode::parse(json)?, WorkLimit::for_json(json));
         let mut out = vec![0];
         out.extend(self.id.to_be_bytes());
         match &mut self.format {
@@ -83,8 +83,8 @@ impl Encoder {
     }
 }
 
-impl Description {
-    pub fn of(source: Source) -> Self {
+impl SchemaDescription {
+    pub fn of(source: SchemaSource) -> Self {
         let parsed = Schema::parse(source.clone());
         let mut description = Self {
             format: source.format.to_lowercase(),

@@ -6,21 +6,21 @@ use std::cmp::Ordering;
 use std::collections::HashSet;
 
 use crate::decimal::Decimal;
-use crate::misfit::{Fit, Misfit, WorkLimit, cut};
-use crate::node::Node;
+use crate::encode_error::{EncodeError, EncodeResult, WorkLimit, cut};
+use crate::node::JsonNode;
 use crate::patterns::Patterns;
-use crate::source::Source;
+use crate::source::SchemaSource;
 use crate::{Result, unusable};
 
 /// A schema with its references, and the patterns that were compiled so far.
 pub struct Validator {
     /// By name. The first is the schema itself.
-    documents: Vec<(String, Node)>,
+    documents: Vec<(String, JsonNode)>,
     patterns: Patterns,
 }
 
 struct Check<'a> {
-    documents: &'a [(String, Node)],
+    documents: &'a [(String, JsonNode)],
     patterns: &'a mut Patterns,
     budget: WorkLimit,
 }
@@ -28,17 +28,17 @@ struct Check<'a> {
 /// A part of a schema.
 #[derive(Clone, Copy)]
 struct Rules<'a> {
-    node: &'a Node,
+    node: &'a JsonNode,
     /// Where its references begin.
-    document: &'a Node,
+    document: &'a JsonNode,
     depth: usize,
 }
 
 impl Validator {
-    pub fn new(source: Source) -> Result<Self> {
+    pub fn new(source: SchemaSource) -> Result<Self> {
         let mut documents = Vec::new();
         for (name, text) in std::iter::once((String::new(), source.text)).chain(source.references) {
-            documents.push((name, Node::parse(&text).map_err(unusable)?));
+            documents.push((name, JsonNode::parse(&text).map_err(unusable)?));
         }
         Ok(Self {
             documents,
@@ -46,7 +46,7 @@ impl Validator {
         })
     }
 
-    pub fn check(&mut self, value: &Node, budget: WorkLimit) -> Fit {
+    pub fn check(&mut self, value: &JsonNode, budget: WorkLimit) -> EncodeResult {
         let root = &self.documents[0].1;
         let mut check = Check {
             documents: &self.documents,
@@ -65,7 +65,7 @@ impl Validator {
 }
 
 impl<'a> Rules<'a> {
-    fn inner(self, node: &'a Node) -> Self {
+    fn inner(self, node: &'a JsonNode) -> Self {
         Self {
             node,
             depth: self.depth + 1,
@@ -79,11 +79,11 @@ impl<'a> Rules<'a> {
 }
 
 impl<'a> Check<'a> {
-    fn value(&mut self, rules: Rules<'a>, value: &Node) -> Fit {
+    fn value(&mut self, rules: Rules<'a>, value: &JsonNode) -> EncodeResult {
         self.budget.spend(1, rules.depth)?;
         let keywords = match rules.node {
-            Node::Bool(true) => return Ok(()),
-            Node::Bool(false) => return Err(Misfit::new("the schema does not allow it")),
+            JsonNode::Bool(true) => return Ok(()),
+            JsonNode::Bool(false) => return Err(EncodeError::new("the schema does not allow it")),
             node => node.members().map_err(broken)?,
         };
         self.budget.scan(keywords.len())?;
@@ -92,33 +92,33 @@ impl<'a> Check<'a> {
             self.value(target, value)?;
             // Up to draft 7, the keywords beside a reference do not count.
             let draft = rules.document.get("$schema");
-            if !matches!(draft, Some(Node::String(url)) if url.contains("/draft/20")) {
+            if !matches!(draft, Some(JsonNode::String(url)) if url.contains("/draft/20")) {
                 return Ok(());
             }
         }
         for (keyword, argument) in keywords {
             self.budget.spend(1, 0)?;
-            if let Node::Number(text) | Node::String(text) = value {
+            if let JsonNode::Number(text) | JsonNode::String(text) = value {
                 self.budget.scan(text.len())?;
             }
             self.combination(rules, keyword, argument, value)?;
             match value {
-                Node::Number(_) => number(rules.node, keyword, argument, value)?,
-                Node::String(text) => self.string(keyword, argument, text)?,
-                Node::Array(items) => self.array(rules, keyword, argument, items)?,
-                Node::Object(_) => self.object(rules, keyword, argument, value)?,
-                Node::Null | Node::Bool(_) => {}
+                JsonNode::Number(_) => number(rules.node, keyword, argument, value)?,
+                JsonNode::String(text) => self.string(keyword, argument, text)?,
+                JsonNode::Array(items) => self.array(rules, keyword, argument, items)?,
+                JsonNode::Object(_) => self.object(rules, keyword, argument, value)?,
+                JsonNode::Null | JsonNode::Bool(_) => {}
             }
         }
         match value {
-            Node::Array(items) => self.items(rules, items),
-            Node::Object(members) => self.members(rules, members),
+            JsonNode::Array(items) => self.items(rules, items),
+            JsonNode::Object(members) => self.members(rules, members),
             _ => Ok(()),
         }
     }
 
     /// Why the value does not fit, where that is no error yet.
-    fn attempt(&mut self, rules: Rules<'a>, value: &Node) -> Fit<Option<Misfit>> {
+    fn attempt(&mut self, rules: Rules<'a>, value: &JsonNode) -> EncodeResult<Option<EncodeError>> {
         match self.value(rules, value) {
             Err(misfit) if misfit.is_final => Err(misfit),
             outcome => Ok(outcome.err()),
@@ -130,12 +130,12 @@ impl<'a> Check<'a> {
         &mut self,
         rules: Rules<'a>,
         keyword: &str,
-        argument: &'a Node,
-        value: &Node,
-    ) -> Fit {
+        argument: &'a JsonNode,
+        value: &JsonNode,
+    ) -> EncodeResult {
         match keyword {
             "type" => {
-                if let Node::Array(names) = argument {
+                if let JsonNode::Array(names) = argument {
                     self.budget.spend(names.len(), 0)?;
                 }
                 has_type(argument, value)
@@ -162,7 +162,8 @@ impl<'a> Check<'a> {
                     .try_for_each(|one| self.value(rules.inner(one), value))
             }
             "anyOf" | "oneOf" => {
-                let (all, mut misfits) = (argument.items().map_err(broken)?, Vec::<Misfit>::new());
+                let (all, mut misfits) =
+                    (argument.items().map_err(broken)?, Vec::<EncodeError>::new());
                 for one in all {
                     match self.attempt(rules.inner(one), value)? {
                         None if keyword == "anyOf" => return Ok(()),
@@ -173,7 +174,7 @@ impl<'a> Check<'a> {
                     // The alternative that came furthest is most likely the intended one.
                     0 => Err(misfits
                         .into_iter()
-                        .max_by_key(Misfit::depth)
+                        .max_by_key(EncodeError::depth)
                         .unwrap_or_else(|| breaks(keyword))),
                     count => holds(count == 1, keyword),
                 }
@@ -188,7 +189,7 @@ impl<'a> Check<'a> {
                 next.map_or(Ok(()), |next| self.value(next, value))
             }
             "unevaluatedProperties" | "unevaluatedItems" | "$dynamicRef" | "$recursiveRef"
-                if !matches!(argument, Node::Bool(true)) =>
+                if !matches!(argument, JsonNode::Bool(true)) =>
             {
                 Err(broken(format!("`{keyword}` is not supported")))
             }
@@ -196,7 +197,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn string(&mut self, keyword: &str, argument: &Node, text: &str) -> Fit {
+    fn string(&mut self, keyword: &str, argument: &JsonNode, text: &str) -> EncodeResult {
         match keyword {
             "minLength" | "maxLength" => count(keyword, argument, text.chars().count()),
             "pattern" => {
@@ -204,7 +205,7 @@ impl<'a> Check<'a> {
                 if self.patterns.is_match(pattern, text)? {
                     return Ok(());
                 }
-                Err(Misfit::new(format!(
+                Err(EncodeError::new(format!(
                     "it does not match the pattern {argument}"
                 )))
             }
@@ -216,12 +217,12 @@ impl<'a> Check<'a> {
         &mut self,
         rules: Rules<'a>,
         keyword: &str,
-        argument: &'a Node,
-        items: &[Node],
-    ) -> Fit {
+        argument: &'a JsonNode,
+        items: &[JsonNode],
+    ) -> EncodeResult {
         match keyword {
             "minItems" | "maxItems" => count(keyword, argument, items.len()),
-            "uniqueItems" if matches!(argument, Node::Bool(true)) => {
+            "uniqueItems" if matches!(argument, JsonNode::Bool(true)) => {
                 let mut distinct = HashSet::new();
                 for item in items.iter().map(canonical) {
                     self.budget.spend(1 + item.len() / 16, 0)?;
@@ -246,10 +247,12 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn items(&mut self, rules: Rules<'a>, items: &[Node]) -> Fit {
+    fn items(&mut self, rules: Rules<'a>, items: &[JsonNode]) -> EncodeResult {
         let (first, rest) = match (rules.node.get("prefixItems"), rules.node.get("items")) {
-            (_, Some(Node::Array(first))) => (first.as_slice(), rules.node.get("additionalItems")),
-            (Some(Node::Array(first)), rest) => (first.as_slice(), rest),
+            (_, Some(JsonNode::Array(first))) => {
+                (first.as_slice(), rules.node.get("additionalItems"))
+            }
+            (Some(JsonNode::Array(first)), rest) => (first.as_slice(), rest),
             (_, rest) => (&[][..], rest),
         };
         for (index, item) in items.iter().enumerate() {
@@ -262,12 +265,18 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn object(&mut self, rules: Rules<'a>, keyword: &str, argument: &'a Node, value: &Node) -> Fit {
+    fn object(
+        &mut self,
+        rules: Rules<'a>,
+        keyword: &str,
+        argument: &'a JsonNode,
+        value: &JsonNode,
+    ) -> EncodeResult {
         match keyword {
             "minProperties" | "maxProperties" => count(keyword, argument, value.members()?.len()),
             "required" => self.require(argument, value),
             "propertyNames" => value.members()?.iter().try_for_each(|(name, _)| {
-                let checked = self.value(rules.inner(argument), &Node::String(name.clone()));
+                let checked = self.value(rules.inner(argument), &JsonNode::String(name.clone()));
                 checked.map_err(|misfit| misfit.in_field(name))
             }),
             "dependencies" | "dependentRequired" | "dependentSchemas" => {
@@ -275,7 +284,7 @@ impl<'a> Check<'a> {
                     self.budget.spend(1 + value.members()?.len() / 16, 0)?;
                     match (value.get(name), needed) {
                         (None, _) => {}
-                        (_, Node::Array(_)) => self.require(needed, value)?,
+                        (_, JsonNode::Array(_)) => self.require(needed, value)?,
                         _ => self.value(rules.inner(needed), value)?,
                     }
                 }
@@ -285,19 +294,19 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn require(&mut self, names: &Node, value: &Node) -> Fit {
+    fn require(&mut self, names: &JsonNode, value: &JsonNode) -> EncodeResult {
         for name in names.items().map_err(broken)? {
             self.budget.spend(1 + value.members()?.len() / 16, 0)?;
             let name = name.text().map_err(broken)?;
             if value.get(name).is_none() {
-                return Err(Misfit::new("it is required").in_field(name));
+                return Err(EncodeError::new("it is required").in_field(name));
             }
         }
         Ok(())
     }
 
-    fn members(&mut self, rules: Rules<'a>, members: &[(String, Node)]) -> Fit {
-        let listed = |keyword: &str| -> Fit<&'a [(String, Node)]> {
+    fn members(&mut self, rules: Rules<'a>, members: &[(String, JsonNode)]) -> EncodeResult {
+        let listed = |keyword: &str| -> EncodeResult<&'a [(String, JsonNode)]> {
             match rules.node.get(keyword) {
                 Some(node) => node.members().map_err(broken),
                 None => Ok(&[]),
@@ -327,12 +336,13 @@ impl<'a> Check<'a> {
     }
 
     /// A reference has the name or `$id` of a document, a JSON pointer, or both.
-    fn resolve(&mut self, from: Rules<'a>, reference: &str) -> Fit<Rules<'a>> {
+    fn resolve(&mut self, from: Rules<'a>, reference: &str) -> EncodeResult<Rules<'a>> {
         let missing = || broken(format!("the reference {:?} is not found", cut(reference)));
         let (wanted, pointer) = reference.split_once('#').unwrap_or((reference, ""));
         let documents = self.documents;
         let named = documents.iter().find(|(name, document)| {
-            name == wanted || matches!(document.get("$id"), Some(Node::String(id)) if id == wanted)
+            name == wanted
+                || matches!(document.get("$id"), Some(JsonNode::String(id)) if id == wanted)
         });
         let document = match named {
             _ if wanted.is_empty() => from.document,
@@ -344,11 +354,11 @@ impl<'a> Check<'a> {
             return Err(missing());
         }
         for step in steps {
-            if let Node::Object(members) = node {
+            if let JsonNode::Object(members) = node {
                 self.budget.scan(members.len() + step.len())?;
             }
             let next = match node {
-                Node::Array(items) => step
+                JsonNode::Array(items) => step
                     .parse::<usize>()
                     .ok()
                     .and_then(|index| items.get(index)),
@@ -363,23 +373,23 @@ impl<'a> Check<'a> {
     }
 }
 
-fn has_type(argument: &Node, value: &Node) -> Fit {
+fn has_type(argument: &JsonNode, value: &JsonNode) -> EncodeResult {
     let allowed = match argument {
-        Node::Array(all) => all.as_slice(),
+        JsonNode::Array(all) => all.as_slice(),
         one => std::slice::from_ref(one),
     };
-    let names: Fit<Vec<&str>> = allowed.iter().map(Node::text).collect();
+    let names: EncodeResult<Vec<&str>> = allowed.iter().map(JsonNode::text).collect();
     let names = names.map_err(broken)?;
     let fits = names.iter().any(|name| match (*name, value) {
-        ("integer", Node::Number(_)) => {
+        ("integer", JsonNode::Number(_)) => {
             Decimal::of(value).is_ok_and(|number| number.with_scale(0).is_some())
         }
-        ("null", Node::Null)
-        | ("boolean", Node::Bool(_))
-        | ("number", Node::Number(_))
-        | ("string", Node::String(_))
-        | ("array", Node::Array(_))
-        | ("object", Node::Object(_)) => true,
+        ("null", JsonNode::Null)
+        | ("boolean", JsonNode::Bool(_))
+        | ("number", JsonNode::Number(_))
+        | ("string", JsonNode::String(_))
+        | ("array", JsonNode::Array(_))
+        | ("object", JsonNode::Object(_)) => true,
         _ => false,
     });
     if fits {
@@ -388,11 +398,11 @@ fn has_type(argument: &Node, value: &Node) -> Fit {
     Err(value.is_not(format!("the type {}", cut(&names.join(" or ")))))
 }
 
-fn number(rules: &Node, keyword: &str, argument: &Node, value: &Node) -> Fit {
+fn number(rules: &JsonNode, keyword: &str, argument: &JsonNode, value: &JsonNode) -> EncodeResult {
     // In draft 4, a flag makes a limit exclusive.
-    let is_set = |flag: &str| matches!(rules.get(flag), Some(Node::Bool(true)));
+    let is_set = |flag: &str| matches!(rules.get(flag), Some(JsonNode::Bool(true)));
     let (passes, words): (fn(Ordering) -> bool, &str) = match keyword {
-        _ if !matches!(argument, Node::Number(_)) => return Ok(()),
+        _ if !matches!(argument, JsonNode::Number(_)) => return Ok(()),
         "minimum" if !is_set("exclusiveMinimum") => (Ordering::is_ge, "at least"),
         "maximum" if !is_set("exclusiveMaximum") => (Ordering::is_le, "at most"),
         "minimum" | "exclusiveMinimum" => (Ordering::is_gt, "more than"),
@@ -418,7 +428,7 @@ fn number(rules: &Node, keyword: &str, argument: &Node, value: &Node) -> Fit {
 }
 
 /// Both numbers times the same power of ten, if that makes them integers of 128 bits.
-fn common_scale(a: &Node, b: &Node) -> Option<(i128, i128)> {
+fn common_scale(a: &JsonNode, b: &JsonNode) -> Option<(i128, i128)> {
     let (a, b) = (Decimal::of(a).ok()?, Decimal::of(b).ok()?);
     let scale = a.scale.max(b.scale);
     Some((
@@ -427,7 +437,7 @@ fn common_scale(a: &Node, b: &Node) -> Option<(i128, i128)> {
     ))
 }
 
-fn count(keyword: &str, argument: &Node, found: usize) -> Fit {
+fn count(keyword: &str, argument: &JsonNode, found: usize) -> EncodeResult {
     let limit = argument.integer::<usize>().map_err(broken)?;
     let is_within = if keyword.starts_with("min") {
         found >= limit
@@ -437,22 +447,24 @@ fn count(keyword: &str, argument: &Node, found: usize) -> Fit {
     if is_within {
         return Ok(());
     }
-    Err(Misfit::new(format!(
+    Err(EncodeError::new(format!(
         "`{keyword}` is {limit}, and it has {found}"
     )))
 }
 
 /// A text that is the same for equal values.
-fn canonical(value: &Node) -> String {
+fn canonical(value: &JsonNode) -> String {
     match value {
-        Node::Null | Node::Bool(_) => value.to_string(),
-        Node::Number(text) => Decimal::of(value).map_or_else(|_| text.clone(), Decimal::shortest),
-        Node::String(text) => format!("{text:?}"),
-        Node::Array(items) => format!(
+        JsonNode::Null | JsonNode::Bool(_) => value.to_string(),
+        JsonNode::Number(text) => {
+            Decimal::of(value).map_or_else(|_| text.clone(), Decimal::shortest)
+        }
+        JsonNode::String(text) => format!("{text:?}"),
+        JsonNode::Array(items) => format!(
             "[{}]",
             Vec::from_iter(items.iter().map(canonical)).join(",")
         ),
-        Node::Object(members) => {
+        JsonNode::Object(members) => {
             let all = members
                 .iter()
                 .map(|(name, value)| format!("{name:?}:{}", canonical(value)));
@@ -463,7 +475,7 @@ fn canonical(value: &Node) -> String {
     }
 }
 
-fn holds(condition: bool, keyword: &str) -> Fit {
+fn holds(condition: bool, keyword: &str) -> EncodeResult {
     if condition {
         Ok(())
     } else {
@@ -471,11 +483,11 @@ fn holds(condition: bool, keyword: &str) -> Fit {
     }
 }
 
-fn breaks(keyword: &str) -> Misfit {
-    Misfit::new(format!("it breaks the schema's `{keyword}`"))
+fn breaks(keyword: &str) -> EncodeError {
+    EncodeError::new(format!("it breaks the schema's `{keyword}`"))
 }
 
 /// A fault of the schema, and not of the value.
-fn broken(cause: impl ToString) -> Misfit {
+fn broken(cause: impl ToString) -> EncodeError {
     unusable(cause).into()
 }

@@ -11,35 +11,35 @@ use serde::Deserializer as _;
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use crate::encode_error::{EncodeError, EncodeResult, cut};
 use crate::json::DEPTH_MAX;
-use crate::misfit::{Fit, Misfit, cut};
 
 const VALUES_MAX: usize = 1_000_000;
 
 #[derive(Debug)]
-pub enum Node {
+pub enum JsonNode {
     Null,
     Bool(bool),
     /// As it was written.
     Number(String),
     String(String),
-    Array(Vec<Node>),
-    Object(Vec<(String, Node)>),
+    Array(Vec<JsonNode>),
+    Object(Vec<(String, JsonNode)>),
 }
 
 /// Splits an array or an object, and counts down the values that may follow. The items of an array have no names.
 struct Parts<'a>(&'a mut usize);
 
-impl Node {
-    pub fn parse(text: &str) -> Fit<Self> {
+impl JsonNode {
+    pub fn parse(text: &str) -> EncodeResult<Self> {
         let raw: &RawValue = serde_json::from_str(text).map_err(not_json)?;
         let mut values_left = VALUES_MAX;
         Self::of(raw.get(), 0, &mut values_left)
     }
 
-    fn of(text: &str, depth: usize, values_left: &mut usize) -> Fit<Self> {
+    fn of(text: &str, depth: usize, values_left: &mut usize) -> EncodeResult<Self> {
         if depth > DEPTH_MAX {
-            return Err(Misfit::too_deep());
+            return Err(EncodeError::too_deep());
         }
         Ok(match text.as_bytes().first() {
             Some(b'n') => Self::Null,
@@ -57,7 +57,7 @@ impl Node {
                 }
                 let mut names = HashSet::new();
                 if let Some((name, _)) = members.iter().find(|one| !names.insert(one.0.clone())) {
-                    return Err(Misfit::new("it is given twice").in_field(name));
+                    return Err(EncodeError::new("it is given twice").in_field(name));
                 }
                 Self::Object(members)
             }
@@ -73,21 +73,21 @@ impl Node {
         members.iter().find(|one| one.0 == name).map(|one| &one.1)
     }
 
-    pub fn members(&self) -> Fit<&[(String, Self)]> {
+    pub fn members(&self) -> EncodeResult<&[(String, Self)]> {
         match self {
             Self::Object(members) => Ok(members),
             _ => Err(self.is_not("an object")),
         }
     }
 
-    pub fn items(&self) -> Fit<&[Self]> {
+    pub fn items(&self) -> EncodeResult<&[Self]> {
         match self {
             Self::Array(items) => Ok(items),
             _ => Err(self.is_not("an array")),
         }
     }
 
-    pub fn text(&self) -> Fit<&str> {
+    pub fn text(&self) -> EncodeResult<&str> {
         match self {
             Self::String(text) => Ok(text),
             _ => Err(self.is_not("a string")),
@@ -102,14 +102,14 @@ impl Node {
         }
     }
 
-    pub fn boolean(&self) -> Fit<bool> {
+    pub fn boolean(&self) -> EncodeResult<bool> {
         match self {
             Self::Bool(value) => Ok(*value),
             _ => Err(self.is_not("true or false")),
         }
     }
 
-    pub fn base64(&self) -> Fit<Vec<u8>> {
+    pub fn base64(&self) -> EncodeResult<Vec<u8>> {
         let decoded = self.text().ok().map(|text| BASE64_STANDARD.decode(text));
         decoded
             .and_then(Result::ok)
@@ -117,7 +117,7 @@ impl Node {
     }
 
     /// It may be in quotes, as programs write those that JavaScript would round.
-    pub fn integer<T: FromStr>(&self) -> Fit<T> {
+    pub fn integer<T: FromStr>(&self) -> EncodeResult<T> {
         let parsed = match self {
             Self::Number(text) | Self::String(text) => text.parse().ok(),
             _ => None,
@@ -133,7 +133,7 @@ impl Node {
     }
 
     /// Only what JSON has no number for is in quotes.
-    pub fn float<T: FromStr + Into<f64> + Copy>(&self) -> Fit<T> {
+    pub fn float<T: FromStr + Into<f64> + Copy>(&self) -> EncodeResult<T> {
         let parsed = match self {
             Self::Number(text) => text
                 .parse::<T>()
@@ -147,13 +147,13 @@ impl Node {
         parsed.ok_or_else(|| self.is_not(format!("a number of {} bits", 8 * size_of::<T>())))
     }
 
-    pub fn is_not(&self, expected: impl fmt::Display) -> Misfit {
-        Misfit::new(format!("expected {expected}, not {self}"))
+    pub fn is_not(&self, expected: impl fmt::Display) -> EncodeError {
+        EncodeError::new(format!("expected {expected}, not {self}"))
     }
 }
 
 /// Short enough for an error.
-impl fmt::Display for Node {
+impl fmt::Display for JsonNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str("null"),
@@ -199,7 +199,7 @@ impl<'de> Visitor<'de> for Parts<'_> {
     }
 }
 
-fn not_json(error: serde_json::Error) -> Misfit {
+fn not_json(error: serde_json::Error) -> EncodeError {
     let cause = error.to_string().replace(" line 1 column", " column");
-    Misfit::new(format!("it cannot be read as JSON: {cause}"))
+    EncodeError::new(format!("it cannot be read as JSON: {cause}"))
 }

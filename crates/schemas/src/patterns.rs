@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use regex::{Error, Regex, RegexBuilder};
 
-use crate::misfit::cut;
+use crate::encode_error::cut;
 use crate::{Result, unusable};
 
 /// A compiled pattern counts as the first of these sizes that it fits into.

@@ -11,22 +11,22 @@ use tracing::info;
 
 use crate::DecodeError::Unavailable;
 use crate::cache::Cache;
-use crate::source::Source;
-use crate::{Client, Result, Schema, Version};
+use crate::source::SchemaSource;
+use crate::{RegistryClient, Result, Schema, SubjectVersion};
 
 /// For a schema with all its references.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One per gateway.
-pub struct Registry {
-    client: Arc<Client>,
+pub struct CachedRegistry {
+    client: Arc<RegistryClient>,
     runtime: Handle,
     cache: Mutex<Cache>,
 }
 
-impl Registry {
+impl CachedRegistry {
     /// Requests run on `runtime`.
-    pub fn new(client: Client, runtime: Handle) -> Self {
+    pub fn new(client: RegistryClient, runtime: Handle) -> Self {
         Self {
             client: Arc::new(client),
             runtime,
@@ -43,15 +43,15 @@ impl Registry {
         if let Err(Unavailable(error)) = &source {
             info!(error, "the schema registry is unavailable");
         }
-        let size_bytes = source.as_ref().map_or(0, Source::size_bytes);
+        let size_bytes = source.as_ref().map_or(0, SchemaSource::size_bytes);
         let outcome = source.and_then(Schema::parse).map(Arc::new);
         let (mut cache, now) = (self.cache.lock(), Instant::now());
         cache.put(id, outcome.clone(), size_bytes, now);
         cache.get(id, now).unwrap_or(outcome)
     }
 
-    /// The schema with this id, for an `Encoder`.
-    pub async fn source(&self, id: u32) -> Result<Source> {
+    /// The schema with this id, for an `SchemaEncoder`.
+    pub async fn source(&self, id: u32) -> Result<SchemaSource> {
         in_time(self.client.source(id, true)).await
     }
 
@@ -61,12 +61,16 @@ impl Registry {
     }
 
     /// The given version of a subject, or else its latest. `None` if there is none.
-    pub async fn version(&self, subject: &str, version: Option<u32>) -> Result<Option<Version>> {
+    pub async fn version(
+        &self,
+        subject: &str,
+        version: Option<u32>,
+    ) -> Result<Option<SubjectVersion>> {
         in_time(self.client.version(subject, version)).await
     }
 
     /// Spawns the request, because a timer under `block_on` would panic when the runtime shuts down.
-    fn fetch(&self, id: u32) -> Result<Source> {
+    fn fetch(&self, id: u32) -> Result<SchemaSource> {
         let (client, (sender, answer)) = (self.client.clone(), oneshot::channel());
         self.runtime.spawn(async move {
             if let Ok(source) = timeout(FETCH_TIMEOUT, client.source(id, false)).await {

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::{Client, Registry};
+use crate::{CachedRegistry, RegistryClient};
 
 struct Server {
     runtime: Runtime,
@@ -106,10 +106,11 @@ impl Server {
         }
     }
 
-    fn registry(&self, password: &str, ca: &str) -> Registry {
+    fn registry(&self, password: &str, ca: &str) -> CachedRegistry {
         let login = ("reader".to_owned(), Secret::new(password));
-        let client = Client::new(&self.url, Some(login), Some(&self.folder.path().join(ca)));
-        Registry::new(client.unwrap(), self.runtime.handle().clone())
+        let client =
+            RegistryClient::new(&self.url, Some(login), Some(&self.folder.path().join(ca)));
+        CachedRegistry::new(client.unwrap(), self.runtime.handle().clone())
     }
 }
 
@@ -162,7 +163,10 @@ fn a_bad_url_is_not_repeated() {
         "localhost:8081/hidden",
         "hidden",
     ] {
-        let error = Client::new(url, None, None).err().unwrap();
+        let error = RegistryClient::new(url, None, None)
+            .err()
+            .unwrap()
+            .to_string();
         assert!(
             error.starts_with("url ") && !error.contains("hidden"),
             "{error}"

@@ -5,7 +5,7 @@ use prost_reflect::FileDescriptor;
 use serde::de::IgnoredAny;
 
 use crate::DecodeError::Mismatch;
-use crate::source::Source;
+use crate::source::SchemaSource;
 use crate::{Result, avro, protobuf, unusable};
 
 /// Shared by the cache and the searches that use it.
@@ -21,20 +21,20 @@ pub(crate) enum Parsed {
 
 /// The schema id and the payload, if the bytes begin like the wire format. Registries count from 1, so a small number
 /// in eight bytes, which is a common key, does not pass.
-pub fn split(bytes: &[u8]) -> Option<(u32, &[u8])> {
+pub fn split_schema_id(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
     let id = i32::from_be_bytes(*id);
     (id > 0).then_some((id.unsigned_abs(), payload))
 }
 
 impl Schema {
-    pub(crate) fn parse(source: Source) -> Result<Self> {
+    pub(crate) fn parse(source: SchemaSource) -> Result<Self> {
         // The Protobuf compiler trusts its input more than a gateway may.
         contain_panic(|| Self::parse_trusted(source))
             .unwrap_or_else(|| Err(unusable("its parser has panicked")))
     }
 
-    fn parse_trusted(source: Source) -> Result<Self> {
+    fn parse_trusted(source: SchemaSource) -> Result<Self> {
         Ok(Self(match &*source.format {
             "AVRO" => Parsed::Avro(avro::Types::parse(&source)?),
             "PROTOBUF" => Parsed::Protobuf(protobuf::compile(source)?),

@@ -2,7 +2,7 @@
 
 /// A schema as a registry returns it.
 #[derive(Debug, Clone)]
-pub struct Source {
+pub struct SchemaSource {
     /// The registry's `schemaType`.
     pub format: String,
     pub text: String,
@@ -10,7 +10,7 @@ pub struct Source {
     pub references: Vec<(String, String)>,
 }
 
-impl Source {
+impl SchemaSource {
     pub fn size_bytes(&self) -> usize {
         let references = self
             .references

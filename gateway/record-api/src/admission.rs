@@ -7,7 +7,7 @@ use chronik_gateway_core::feature::{ClientContext, GatewayHandle};
 use chronik_gateway_core::{FetchMemory, QuotaThrottle, RequiredRight};
 use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
-use chronik_schemas::{Client, Registry};
+use chronik_schemas::{CachedRegistry, RegistryClient};
 use chronik_security::principal::Principal;
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
@@ -52,9 +52,10 @@ impl RouteState {
     pub fn new(
         gateway: &GatewayHandle,
         metrics: Arc<RecordMetrics>,
-        client: Option<Client>,
+        client: Option<RegistryClient>,
     ) -> Self {
-        let registry = client.map(|client| Arc::new(Registry::new(client, Handle::current())));
+        let registry =
+            client.map(|client| Arc::new(CachedRegistry::new(client, Handle::current())));
         let [threads, reads, writes] =
             [THREADS, READS_MAX, WRITES_MAX].map(|count| Arc::new(Semaphore::new(count)));
         let decoder = Decoder {

@@ -4,7 +4,7 @@
 
 use chronik_rest::error::ApiError;
 use chronik_rest_types::{RecordFormat as Format, SchemaChoice};
-use chronik_schemas::{Encoder, Misfit, Node, Registry, Source};
+use chronik_schemas::{CachedRegistry, EncodeError, JsonNode, SchemaEncoder, SchemaSource};
 use ciborium_ll::{Header, simple};
 use rmp::encode as msgpack;
 
@@ -17,7 +17,7 @@ pub enum Chosen {
     Plain(Format),
     Schema {
         id: u32,
-        source: Source,
+        source: SchemaSource,
         message: Option<String>,
     },
 }
@@ -25,13 +25,13 @@ pub enum Chosen {
 /// For the keys or the values of one request.
 pub enum Encoding {
     Plain(Format),
-    Schema(Box<Encoder>),
+    Schema(Box<SchemaEncoder>),
 }
 
 impl Chosen {
     /// `part` is `key` or `value`.
     pub async fn find(
-        registry: Option<&Registry>,
+        registry: Option<&CachedRegistry>,
         topic: &str,
         part: &str,
         format: Option<Format>,
@@ -79,7 +79,7 @@ impl Chosen {
                 id,
                 source,
                 message,
-            } => Encoder::new(id, source, message.as_deref())
+            } => SchemaEncoder::new(id, source, message.as_deref())
                 .map(|encoder| Encoding::Schema(Box::new(encoder)))
                 .map_err(|error| format!("schema {id}: {error}")),
         }
@@ -88,19 +88,21 @@ impl Chosen {
 
 impl Encoding {
     pub fn encode(&mut self, text: String) -> Result<Vec<u8>, String> {
-        let cause = |misfit: Misfit| misfit.to_string();
+        let cause = |misfit: EncodeError| misfit.to_string();
         let mut out = Vec::new();
         match self {
             Self::Plain(Format::Text) => out = text.into_bytes(),
             Self::Schema(encoder) => out = encoder.encode(&text).map_err(cause)?,
             Self::Plain(Format::Json) => {
-                Node::parse(&text).map_err(cause)?;
+                JsonNode::parse(&text).map_err(cause)?;
                 out = text.into_bytes();
             }
             Self::Plain(Format::Msgpack) => {
-                put_msgpack(&Node::parse(&text).map_err(cause)?, &mut out)?
+                put_msgpack(&JsonNode::parse(&text).map_err(cause)?, &mut out)?
             }
-            Self::Plain(Format::Cbor) => put_cbor(&Node::parse(&text).map_err(cause)?, &mut out)?,
+            Self::Plain(Format::Cbor) => {
+                put_cbor(&JsonNode::parse(&text).map_err(cause)?, &mut out)?
+            }
             Self::Plain(format) => {
                 let parsed = formats::parse(*format, &text).ok().flatten();
                 out = parsed.ok_or_else(|| {
@@ -119,7 +121,7 @@ enum Number {
     Float(f64),
 }
 
-fn number(node: &Node, text: &str) -> Result<Number, String> {
+fn number(node: &JsonNode, text: &str) -> Result<Number, String> {
     let number = if text.contains(['.', 'e', 'E']) {
         node.float::<f64>().map(Number::Float)
     } else if text.starts_with('-') {
@@ -133,25 +135,25 @@ fn number(node: &Node, text: &str) -> Result<Number, String> {
 }
 
 /// Writing to a vector cannot fail, and a request is far smaller than 4 GiB.
-fn put_msgpack(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
+fn put_msgpack(node: &JsonNode, out: &mut Vec<u8>) -> Result<(), String> {
     let is_written = match node {
-        Node::Null => msgpack::write_nil(out).is_ok(),
-        Node::Bool(value) => msgpack::write_bool(out, *value).is_ok(),
-        Node::Number(text) => match number(node, text)? {
+        JsonNode::Null => msgpack::write_nil(out).is_ok(),
+        JsonNode::Bool(value) => msgpack::write_bool(out, *value).is_ok(),
+        JsonNode::Number(text) => match number(node, text)? {
             Number::Unsigned(number) => msgpack::write_uint(out, number).is_ok(),
             Number::Negative(number) => msgpack::write_sint(out, number).is_ok(),
             Number::Float(number) => msgpack::write_f64(out, number).is_ok(),
         },
-        Node::String(text) => msgpack::write_str(out, text).is_ok(),
-        Node::Array(items) => {
+        JsonNode::String(text) => msgpack::write_str(out, text).is_ok(),
+        JsonNode::Array(items) => {
             let is_begun = msgpack::write_array_len(out, items.len() as u32).is_ok();
             items.iter().try_for_each(|item| put_msgpack(item, out))?;
             is_begun
         }
-        Node::Object(members) => {
+        JsonNode::Object(members) => {
             let is_begun = msgpack::write_map_len(out, members.len() as u32).is_ok();
             for (name, value) in members {
-                put_msgpack(&Node::String(name.clone()), out)?;
+                put_msgpack(&JsonNode::String(name.clone()), out)?;
                 put_msgpack(value, out)?;
             }
             is_begun
@@ -161,12 +163,12 @@ fn put_msgpack(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
     Ok(())
 }
 
-fn put_cbor(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
+fn put_cbor(node: &JsonNode, out: &mut Vec<u8>) -> Result<(), String> {
     match node {
-        Node::Null => put_cbor_head(Header::Simple(simple::NULL), out),
-        Node::Bool(false) => put_cbor_head(Header::Simple(simple::FALSE), out),
-        Node::Bool(true) => put_cbor_head(Header::Simple(simple::TRUE), out),
-        Node::Number(text) => match number(node, text)? {
+        JsonNode::Null => put_cbor_head(Header::Simple(simple::NULL), out),
+        JsonNode::Bool(false) => put_cbor_head(Header::Simple(simple::FALSE), out),
+        JsonNode::Bool(true) => put_cbor_head(Header::Simple(simple::TRUE), out),
+        JsonNode::Number(text) => match number(node, text)? {
             Number::Unsigned(number) => put_cbor_head(Header::Positive(number), out),
             Number::Negative(number) => put_cbor_head(Header::Negative(!number as u64), out),
             // Always 64 bits, which `Header::Float` would shorten.
@@ -175,18 +177,18 @@ fn put_cbor(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
                 out.extend(number.to_be_bytes());
             }
         },
-        Node::String(text) => {
+        JsonNode::String(text) => {
             put_cbor_head(Header::Text(Some(text.len())), out);
             out.extend_from_slice(text.as_bytes());
         }
-        Node::Array(items) => {
+        JsonNode::Array(items) => {
             put_cbor_head(Header::Array(Some(items.len())), out);
             items.iter().try_for_each(|item| put_cbor(item, out))?;
         }
-        Node::Object(members) => {
+        JsonNode::Object(members) => {
             put_cbor_head(Header::Map(Some(members.len())), out);
             for (name, value) in members {
-                put_cbor(&Node::String(name.clone()), out)?;
+                put_cbor(&JsonNode::String(name.clone()), out)?;
                 put_cbor(value, out)?;
             }
         }

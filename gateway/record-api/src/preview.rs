@@ -11,7 +11,7 @@ use chronik_rest_types::{
     FormattedBytes, FoundRecord, RecordBytes, RecordFormat, RecordHeader, RecordSchema,
     RecordSearch,
 };
-use chronik_schemas::{DecodeError, Registry};
+use chronik_schemas::{CachedRegistry, DecodeError};
 use chronik_types::record_batch::{BatchHeader, Compression};
 
 use crate::formats;
@@ -31,7 +31,7 @@ const PREVIEW_HEADERS_MAX: usize = 200;
 
 #[derive(Clone)]
 pub struct Decoder {
-    pub registry: Option<Arc<Registry>>,
+    pub registry: Option<Arc<CachedRegistry>>,
     pub metrics: Arc<RecordMetrics>,
 }
 
@@ -69,7 +69,7 @@ pub struct Part<'a> {
 impl Decoder {
     /// `None` without a registry or a schema id. May block for the registry.
     pub fn decode(&self, bytes: &[u8]) -> Option<Decoded> {
-        let (id, payload) = chronik_schemas::split(bytes)?;
+        let (id, payload) = chronik_schemas::split_schema_id(bytes)?;
         let schema = self.registry.as_ref()?.schema(id);
         let format = schema.as_ref().ok().map(|schema| schema.format());
         let json = schema.and_then(|schema| schema.decode(payload));
@@ -95,7 +95,7 @@ impl Decoding {
     }
 
     fn part<'a>(&'a self, bytes: Option<&'a [u8]>, format: Option<RecordFormat>) -> Part<'a> {
-        let has_id = bytes.and_then(chronik_schemas::split).is_some();
+        let has_id = bytes.and_then(chronik_schemas::split_schema_id).is_some();
         let uses_registry =
             has_id && format.map_or(!self.is_raw, |one| one == RecordFormat::Registry);
         Part {
@@ -193,7 +193,7 @@ impl Part<'_> {
         let bytes = self.bytes?;
         let schema = self
             .decoder
-            .and(chronik_schemas::split(bytes))
+            .and(chronik_schemas::split_schema_id(bytes))
             .map(|(id, _)| RecordSchema {
                 id,
                 format: self

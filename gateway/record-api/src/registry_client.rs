@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use chronik_gateway_core::config::SchemaRegistryConfig;
-use chronik_schemas::Client;
+use chronik_schemas::{RegistryClient, RegistryClientError};
 use chronik_security::secret::{Secret, SecretError};
 
 /// What is wrong with the table.
@@ -16,11 +16,11 @@ pub enum RegistryConfigError {
     #[error("schema-registry.url is missing")]
     MissingUrl,
     #[error("schema-registry: {0}")]
-    Client(String),
+    Client(RegistryClientError),
 }
 
 /// Reads the files, but does not connect. `None`: no registry is configured.
-pub fn open(config: &SchemaRegistryConfig) -> Result<Option<Client>, RegistryConfigError> {
+pub fn open(config: &SchemaRegistryConfig) -> Result<Option<RegistryClient>, RegistryConfigError> {
     let login = match (&config.user, &config.password_file) {
         (Some(user), Some(file)) => {
             let password =
@@ -34,7 +34,7 @@ pub fn open(config: &SchemaRegistryConfig) -> Result<Option<Client>, RegistryCon
         _ => return Err(RegistryConfigError::IncompleteLogin),
     };
     match config.url.as_deref().filter(|url| !url.is_empty()) {
-        Some(url) => Client::new(url, login, config.ca_file.as_deref())
+        Some(url) => RegistryClient::new(url, login, config.ca_file.as_deref())
             .map(Some)
             .map_err(RegistryConfigError::Client),
         None if login.is_some() || config.ca_file.is_some() => Err(RegistryConfigError::MissingUrl),

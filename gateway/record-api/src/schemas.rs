@@ -11,7 +11,7 @@ use chronik_gateway_core::feature::rights::DESCRIBE_TOPIC;
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types::{Problem, ReferencedSchema, SchemaVersions, SubjectSchema, TopicSchemas};
-use chronik_schemas::{DecodeError, Description, Registry, Version};
+use chronik_schemas::{CachedRegistry, DecodeError, SchemaDescription, SubjectVersion};
 
 use crate::admission::{AdmittedRequest, RouteState, turn};
 
@@ -61,7 +61,7 @@ pub async fn describe_topic_schemas(
 
 async fn subject(
     admitted: &AdmittedRequest,
-    registry: &Registry,
+    registry: &CachedRegistry,
     subject: String,
     wanted: Option<u32>,
 ) -> Result<Option<SubjectSchema>, ApiError> {
@@ -78,12 +78,14 @@ async fn subject(
         .version(&subject, Some(number))
         .await
         .map_err(registry_error)?;
-    let Version {
+    let SubjectVersion {
         id,
         version,
         source,
     } = found.ok_or_else(missing)?;
-    let shown = admitted.compute(move || Description::of(source)).await?;
+    let shown = admitted
+        .compute(move || SchemaDescription::of(source))
+        .await?;
     let references = shown.references.into_iter();
     Ok(Some(SubjectSchema {
         subject,

@@ -10,8 +10,8 @@ use uuid::Uuid;
 use super::time::Time;
 use super::types::{Digits, Field, Type, Types, names_branches};
 use crate::decimal::{self, Decimal};
-use crate::misfit::{Fit, Misfit, WorkLimit};
-use crate::node::Node;
+use crate::encode_error::{EncodeError, EncodeResult, WorkLimit};
+use crate::node::JsonNode;
 
 /// Errors list no more symbols or branches.
 const LISTED_MAX: usize = 20;
@@ -26,7 +26,12 @@ struct Encoder<'a> {
     is_default: bool,
 }
 
-pub fn encode(types: &Types, node: &Node, budget: WorkLimit, out: &mut Vec<u8>) -> Fit {
+pub fn encode(
+    types: &Types,
+    node: &JsonNode,
+    budget: WorkLimit,
+    out: &mut Vec<u8>,
+) -> EncodeResult {
     // Confluent's serializers leave out the length if the whole schema is `bytes`.
     if let Type::Bytes {
         size: None,
@@ -46,11 +51,11 @@ pub fn encode(types: &Types, node: &Node, budget: WorkLimit, out: &mut Vec<u8>) 
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, of: &Type, node: &Node, depth: usize) -> Fit {
+    fn value(&mut self, of: &Type, node: &JsonNode, depth: usize) -> EncodeResult {
         self.budget.spend(1 + node.text_len(), depth)?;
         self.check_room(0)?;
         match of {
-            Type::Null if matches!(node, Node::Null) => {}
+            Type::Null if matches!(node, JsonNode::Null) => {}
             Type::Null => return Err(node.is_not("null")),
             Type::Boolean => self.out.push(node.boolean()?.into()),
             Type::Integer { is_long, time } => self.number(integer(node, *is_long, *time)?),
@@ -101,21 +106,26 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn record(&mut self, fields: &[Field], members: &[(String, Node)], depth: usize) -> Fit {
-        let mut given: HashMap<&str, &Node> = members
+    fn record(
+        &mut self,
+        fields: &[Field],
+        members: &[(String, JsonNode)],
+        depth: usize,
+    ) -> EncodeResult {
+        let mut given: HashMap<&str, &JsonNode> = members
             .iter()
             .map(|(name, node)| (name.as_str(), node))
             .collect();
         let values = Vec::from_iter(fields.iter().map(|field| given.remove(field.name.as_str())));
         if let Some(name) = given.keys().min() {
-            return Err(Misfit::new("the schema has no such field").in_field(name));
+            return Err(EncodeError::new("the schema has no such field").in_field(name));
         }
         for (field, value) in fields.iter().zip(values) {
             let was_default = self.is_default;
             self.is_default |= value.is_none();
             let written = match value.or(field.default.as_ref()) {
                 Some(node) => self.value(&field.of, node, depth + 1),
-                None => Err(Misfit::new("it is missing, and has no default")),
+                None => Err(EncodeError::new("it is missing, and has no default")),
             };
             self.is_default = was_default;
             written.map_err(|misfit| misfit.in_field(&field.name))?;
@@ -123,14 +133,14 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn branch(&mut self, branches: &[Type], node: &Node, depth: usize) -> Fit {
+    fn branch(&mut self, branches: &[Type], node: &JsonNode, depth: usize) -> EncodeResult {
         self.budget.scan(branches.len())?;
         let types = self.types;
         let names = || branches.iter().map(move |branch| types.name_of(branch));
         let (index, value) = match node {
-            Node::Null => (names().position(|name| name == "null"), node),
+            JsonNode::Null => (names().position(|name| name == "null"), node),
             _ if !names_branches(branches) => (names().position(|name| name != "null"), node),
-            Node::Object(members) if members.len() == 1 => {
+            JsonNode::Object(members) if members.len() == 1 => {
                 let (wanted, value) = (members[0].0.as_str(), &members[0].1);
                 (names().position(|name| name == wanted), value)
             }
@@ -148,7 +158,7 @@ impl Encoder<'_> {
         self.value(&branches[index], value, depth + 1)
     }
 
-    fn first_fit(&mut self, branches: &[Type], node: &Node, depth: usize) -> Fit {
+    fn first_fit(&mut self, branches: &[Type], node: &JsonNode, depth: usize) -> EncodeResult {
         let start = self.out.len();
         for (index, branch) in branches.iter().enumerate() {
             self.number(index as i64);
@@ -157,10 +167,15 @@ impl Encoder<'_> {
                 outcome => return outcome,
             }
         }
-        Err(Misfit::new("its default fits no branch of its union"))
+        Err(EncodeError::new("its default fits no branch of its union"))
     }
 
-    fn bytes(&mut self, node: &Node, size: Option<usize>, digits: Option<Digits>) -> Fit {
+    fn bytes(
+        &mut self,
+        node: &JsonNode,
+        size: Option<usize>,
+        digits: Option<Digits>,
+    ) -> EncodeResult {
         let bytes = if self.is_default {
             let bytes: Result<Vec<u8>, _> = node.text()?.chars().map(u8::try_from).collect();
             bytes.map_err(|_| node.is_not("bytes"))?
@@ -175,7 +190,7 @@ impl Encoder<'_> {
             None => self.sized(&bytes),
             Some(size) if size == bytes.len() => self.out.extend(bytes),
             Some(size) => {
-                return Err(Misfit::new(format!(
+                return Err(EncodeError::new(format!(
                     "it must have {size} bytes, not {}",
                     bytes.len()
                 )));
@@ -184,11 +199,12 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn check_room(&self, size: usize) -> Fit {
+    fn check_room(&self, size: usize) -> EncodeResult {
         if self.out.len().saturating_add(size) <= BYTES_MAX {
             return Ok(());
         }
-        let mut misfit = Misfit::new(format!("the encoded value has more than {BYTES_MAX} bytes"));
+        let mut misfit =
+            EncodeError::new(format!("the encoded value has more than {BYTES_MAX} bytes"));
         misfit.is_final = true;
         Err(misfit)
     }
@@ -209,9 +225,9 @@ impl Encoder<'_> {
     }
 }
 
-fn integer(node: &Node, is_long: bool, time: Option<Time>) -> Fit<i64> {
+fn integer(node: &JsonNode, is_long: bool, time: Option<Time>) -> EncodeResult<i64> {
     match (node, time) {
-        (Node::String(text), Some(time)) => time
+        (JsonNode::String(text), Some(time)) => time
             .number(text)
             .ok_or_else(|| node.is_not(format!("a text like \"{}\"", time.example()))),
         _ if is_long => node.integer::<i64>(),
@@ -221,10 +237,10 @@ fn integer(node: &Node, is_long: bool, time: Option<Time>) -> Fit<i64> {
 
 /// At least `size_min` bytes.
 fn decimal_bytes(
-    node: &Node,
+    node: &JsonNode,
     Digits { precision, scale }: Digits,
     size_min: usize,
-) -> Fit<Vec<u8>> {
+) -> EncodeResult<Vec<u8>> {
     if let Ok(bytes) = node.base64()
         && bytes.len() > decimal::BYTES_MAX
     {

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use serde_json::Value;
 
 use super::time::Time;
-use crate::node::Node;
-use crate::source::Source;
+use crate::node::JsonNode;
+use crate::source::SchemaSource;
 use crate::{Result, unusable};
 
 /// Each name repeats its namespace, so a long one would multiply the schema's size.
@@ -55,7 +55,7 @@ pub struct Digits {
 pub struct Field {
     pub name: String,
     pub of: Type,
-    pub default: Option<Node>,
+    pub default: Option<JsonNode>,
 }
 
 #[derive(Default)]
@@ -64,7 +64,7 @@ struct Parser {
 }
 
 impl Types {
-    pub fn parse(source: &Source) -> Result<Self> {
+    pub fn parse(source: &SchemaSource) -> Result<Self> {
         let mut parser = Parser::default();
         // serde_json limits the depth.
         let mut parse = |text| parser.parse(&serde_json::from_str(text).map_err(unusable)?, "");
@@ -171,7 +171,7 @@ impl Parser {
                     fields.push(Field {
                         name: text(field, "name")?.to_owned(),
                         of: self.parse(&field["type"], namespace)?,
-                        default: default.and_then(|text| Node::parse(&text).ok()),
+                        default: default.and_then(|text| JsonNode::parse(&text).ok()),
                     });
                 }
                 Type::Record(fields)

@@ -13,8 +13,8 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use super::wire::{DELIMITED, GROUP_END, GROUP_START, VARINT};
 use super::{DECIMAL, STRUCT_FILE, TIMESTAMP, WRAPPERS_FILE, wire_type};
 use crate::decimal::Decimal;
-use crate::misfit::{Fit, Misfit, WorkLimit};
-use crate::node::Node;
+use crate::encode_error::{EncodeError, EncodeResult, WorkLimit};
+use crate::node::JsonNode;
 use crate::unusable;
 
 /// The message that holds any JSON.
@@ -26,10 +26,10 @@ struct Encoder(WorkLimit);
 pub fn encode(
     of: &MessageDescriptor,
     indexes: &[usize],
-    node: &Node,
+    node: &JsonNode,
     budget: WorkLimit,
     out: &mut Vec<u8>,
-) -> Fit {
+) -> EncodeResult {
     // The first message has the empty path.
     let indexes = if matches!(indexes, [0]) {
         &indexes[..0]
@@ -47,18 +47,18 @@ impl Encoder {
     fn message(
         &mut self,
         of: &MessageDescriptor,
-        node: &Node,
+        node: &JsonNode,
         depth: usize,
         out: &mut Vec<u8>,
-    ) -> Fit {
+    ) -> EncodeResult {
         self.0.spend(1, depth)?;
         match (of.full_name(), node) {
-            (TIMESTAMP, Node::String(text)) => {
+            (TIMESTAMP, JsonNode::String(text)) => {
                 let refusal = |_| node.is_not("a text like \"2026-01-31T12:00:00Z\"");
                 out.extend(text.parse::<Timestamp>().map_err(refusal)?.encode_to_vec());
                 Ok(())
             }
-            (DECIMAL, Node::Number(_)) => {
+            (DECIMAL, JsonNode::Number(_)) => {
                 let number = Decimal::of(node)?;
                 put_field(out, 1, DELIMITED, &number.bytes());
                 for (field, value) in [(2, number.precision() as i64), (3, i64::from(number.scale))]
@@ -70,17 +70,17 @@ impl Encoder {
                 }
                 Ok(())
             }
-            (ANY_VALUE, Node::Null) => {
+            (ANY_VALUE, JsonNode::Null) => {
                 put_field(out, 1, VARINT, &[0]);
                 Ok(())
             }
             (ANY_VALUE, _) => {
                 let number = match node {
-                    Node::Null | Node::Number(_) => 2,
-                    Node::String(_) => 3,
-                    Node::Bool(_) => 4,
-                    Node::Object(_) => 5,
-                    Node::Array(_) => 6,
+                    JsonNode::Null | JsonNode::Number(_) => 2,
+                    JsonNode::String(_) => 3,
+                    JsonNode::Bool(_) => 4,
+                    JsonNode::Object(_) => 5,
+                    JsonNode::Array(_) => 6,
                 };
                 self.field(&numbered(of, number)?, node, depth, out)
             }
@@ -94,14 +94,14 @@ impl Encoder {
     fn fields(
         &mut self,
         of: &MessageDescriptor,
-        members: &[(String, Node)],
+        members: &[(String, JsonNode)],
         depth: usize,
         out: &mut Vec<u8>,
-    ) -> Fit {
+    ) -> EncodeResult {
         self.0.scan(of.fields().len())?;
         let (mut given, mut oneofs) = (BTreeMap::new(), HashMap::new());
         for (name, node) in members {
-            let refusal = |cause: String| Err(Misfit::new(cause).in_field(name));
+            let refusal = |cause: String| Err(EncodeError::new(cause).in_field(name));
             let Some(field) = of
                 .get_field_by_name(name)
                 .or_else(|| of.get_field_by_json_name(name))
@@ -110,7 +110,7 @@ impl Encoder {
             };
             let takes_null = !field.is_list()
                 && matches!(field.kind(), Kind::Message(kind) if kind.full_name() == ANY_VALUE);
-            if matches!(node, Node::Null) && !takes_null {
+            if matches!(node, JsonNode::Null) && !takes_null {
                 continue;
             }
             if let Some(oneof) = field.containing_oneof()
@@ -126,7 +126,7 @@ impl Encoder {
             field.cardinality() == Cardinality::Required && !given.contains_key(&field.number())
         };
         if let Some(field) = of.fields().find(is_missing) {
-            return Err(Misfit::new("it is required").in_field(field.name()));
+            return Err(EncodeError::new("it is required").in_field(field.name()));
         }
         for (field, name, node) in given.values() {
             self.field(field, node, depth, out)
@@ -138,10 +138,10 @@ impl Encoder {
     fn field(
         &mut self,
         field: &FieldDescriptor,
-        node: &Node,
+        node: &JsonNode,
         depth: usize,
         out: &mut Vec<u8>,
-    ) -> Fit {
+    ) -> EncodeResult {
         let kind = field.kind();
         if let (Kind::Message(pair), true) = (&kind, field.is_map()) {
             for (key, value) in node.members()? {
@@ -181,13 +181,13 @@ impl Encoder {
         &mut self,
         pair: &MessageDescriptor,
         key: &str,
-        value: &Node,
+        value: &JsonNode,
         depth: usize,
-    ) -> Fit<Vec<u8>> {
+    ) -> EncodeResult<Vec<u8>> {
         let (of_key, of_value) = (numbered(pair, 1)?, numbered(pair, 2)?);
         let key = match (of_key.kind(), key.parse::<bool>()) {
-            (Kind::Bool, Ok(key)) => Node::Bool(key),
-            _ => Node::String(key.to_owned()),
+            (Kind::Bool, Ok(key)) => JsonNode::Bool(key),
+            _ => JsonNode::String(key.to_owned()),
         };
         let mut entry = Vec::new();
         for (field, node) in [(of_key, &key), (of_value, value)] {
@@ -198,7 +198,7 @@ impl Encoder {
     }
 
     /// One value, without its tag and its length.
-    fn single(&mut self, kind: &Kind, node: &Node, depth: usize) -> Fit<Vec<u8>> {
+    fn single(&mut self, kind: &Kind, node: &JsonNode, depth: usize) -> EncodeResult<Vec<u8>> {
         let mut out = Vec::new();
         match kind {
             Kind::Message(of) => self.message(of, node, depth + 1, &mut out)?,
@@ -219,7 +219,9 @@ impl Encoder {
             Kind::Double => out.extend(node.float::<f64>()?.to_le_bytes()),
             Kind::Enum(values) => {
                 let number = match node {
-                    Node::String(name) => values.get_value_by_name(name).map(|one| one.number()),
+                    JsonNode::String(name) => {
+                        values.get_value_by_name(name).map(|one| one.number())
+                    }
                     _ => node.integer::<i32>().ok(),
                 };
                 let refusal = || node.is_not(format!("a value of {}", values.full_name()));
@@ -230,9 +232,9 @@ impl Encoder {
     }
 }
 
-fn numbered(of: &MessageDescriptor, number: u32) -> Fit<FieldDescriptor> {
+fn numbered(of: &MessageDescriptor, number: u32) -> EncodeResult<FieldDescriptor> {
     let missing = || {
-        Misfit::from(unusable(format!(
+        EncodeError::from(unusable(format!(
             "{} has no field {number}",
             of.full_name()
         )))

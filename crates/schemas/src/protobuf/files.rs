@@ -13,7 +13,7 @@ use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
 use super::built_in;
-use crate::source::Source;
+use crate::source::SchemaSource;
 use crate::{Result, unusable};
 
 const ROOT: &str = "(schema)";
@@ -24,7 +24,7 @@ const NAME_BYTES_MAX: usize = 512;
 /// The text of each file, by name.
 struct Files(HashMap<String, String>);
 
-pub fn compile(source: Source) -> Result<FileDescriptor> {
+pub fn compile(source: SchemaSource) -> Result<FileDescriptor> {
     let mut files = HashMap::<_, _>::from_iter(source.references);
     files.insert(ROOT.to_owned(), source.text);
     let mut compiler = Compiler::with_file_resolver(Files(files));

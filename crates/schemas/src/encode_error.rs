@@ -11,11 +11,11 @@ const STEPS_BASE: usize = 100_000;
 const STEPS_PER_BYTE: usize = 64;
 const SCANNED_PER_STEP: usize = 64;
 
-pub type Fit<T = ()> = Result<T, Misfit>;
+pub type EncodeResult<T = ()> = Result<T, EncodeError>;
 
 /// A value that does not fit its schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Misfit {
+pub struct EncodeError {
     /// Such as `.lines[0].price`. Empty for the value itself.
     path: String,
     cause: String,
@@ -26,7 +26,7 @@ pub struct Misfit {
 /// Defaults and references let a small schema ask for any amount of work.
 pub struct WorkLimit(usize);
 
-impl Misfit {
+impl EncodeError {
     pub(crate) fn new(cause: impl Into<String>) -> Self {
         Self {
             path: String::new(),
@@ -58,7 +58,7 @@ impl Misfit {
     }
 }
 
-impl From<DecodeError> for Misfit {
+impl From<DecodeError> for EncodeError {
     fn from(error: DecodeError) -> Self {
         Self {
             is_final: true,
@@ -67,7 +67,7 @@ impl From<DecodeError> for Misfit {
     }
 }
 
-impl fmt::Display for Misfit {
+impl fmt::Display for EncodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.path.strip_prefix('.').unwrap_or(&self.path) {
             "" => f.write_str(&self.cause),
@@ -76,7 +76,7 @@ impl fmt::Display for Misfit {
     }
 }
 
-impl std::error::Error for Misfit {}
+impl std::error::Error for EncodeError {}
 
 impl WorkLimit {
     pub fn for_json(text: &str) -> Self {
@@ -84,19 +84,19 @@ impl WorkLimit {
     }
 
     /// Pays for `steps` at this depth of the recursion.
-    pub fn spend(&mut self, steps: usize, depth: usize) -> Fit {
+    pub fn spend(&mut self, steps: usize, depth: usize) -> EncodeResult {
         if depth > DEPTH_MAX {
-            return Err(Misfit::too_deep());
+            return Err(EncodeError::too_deep());
         }
-        self.0 = self.0.checked_sub(steps).ok_or_else(|| Misfit {
+        self.0 = self.0.checked_sub(steps).ok_or_else(|| EncodeError {
             is_final: true,
-            ..Misfit::new("its schema asks for too much work")
+            ..EncodeError::new("its schema asks for too much work")
         })?;
         Ok(())
     }
 
     /// Pays for one pass over this many bytes or names.
-    pub fn scan(&mut self, count: usize) -> Fit {
+    pub fn scan(&mut self, count: usize) -> EncodeResult {
         self.spend(count / SCANNED_PER_STEP, 0)
     }
 }
