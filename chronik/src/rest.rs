@@ -43,13 +43,13 @@ pub enum Login {
 
 /// A controller's answer. It dereferences to its typed body.
 #[derive(Debug)]
-pub struct Answer<T> {
+pub struct RestResponse<T> {
     pub body: T,
     /// The JSON as it was sent, with the fields that `T` lacks. `Null` if the answer is empty.
     pub document: Value,
 }
 
-impl<T> Deref for Answer<T> {
+impl<T> Deref for RestResponse<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -57,7 +57,7 @@ impl<T> Deref for Answer<T> {
     }
 }
 
-impl<T: DeserializeOwned> Answer<T> {
+impl<T: DeserializeOwned> RestResponse<T> {
     pub fn read(document: Value) -> Result<Self, RestError> {
         let body = T::deserialize(&document).map_err(RestError::Unreadable)?;
         Ok(Self { body, document })
@@ -251,7 +251,7 @@ impl RestClient {
         self.exchange(Method::GET, path, None).await
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Answer<T>, RestError> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<RestResponse<T>, RestError> {
         self.request(Method::GET, path).await
     }
 
@@ -260,8 +260,8 @@ impl RestClient {
         &self,
         method: Method,
         path: &str,
-    ) -> Result<Answer<T>, RestError> {
-        Answer::read(self.exchange(method, path, None).await?)
+    ) -> Result<RestResponse<T>, RestError> {
+        RestResponse::read(self.exchange(method, path, None).await?)
     }
 
     /// Sends a request with a body.
@@ -270,8 +270,8 @@ impl RestClient {
         method: Method,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<Answer<T>, RestError> {
-        Answer::read(self.exchange(method, path, Some(&to_json(body))).await?)
+    ) -> Result<RestResponse<T>, RestError> {
+        RestResponse::read(self.exchange(method, path, Some(&to_json(body))).await?)
     }
 
     /// Requests a file. Returns the answer before its body is read.

@@ -13,7 +13,7 @@ use super::{Column, cell, client, read, show, table};
 use crate::access::Access;
 use crate::confirm::Consent;
 use crate::output::counted;
-use crate::rest::{Answer, with_query};
+use crate::rest::{RestResponse, with_query};
 use crate::usage::UsageError;
 use crate::watch::Reading;
 use rules::{Rules, principal};
@@ -186,7 +186,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn change(access: &Access, path: &str, rules: &Rules) -> anyhow::Result<Answer<Acls>> {
+async fn change(access: &Access, path: &str, rules: &Rules) -> anyhow::Result<RestResponse<Acls>> {
     let acls = rules.acls().map_err(UsageError)?;
     Ok(client(access)?
         .send(Method::POST, path, &AclChanges { acls })

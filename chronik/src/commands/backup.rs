@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::{cell, client, show};
 use crate::access::Access;
-use crate::rest::{Answer, to_json};
+use crate::rest::{RestResponse, to_json};
 use crate::usage::UsageError;
 use crate::{output, progress};
 
@@ -53,7 +53,7 @@ pub async fn run(access: &Access, to: &Path) -> anyhow::Result<()> {
         file: to.display().to_string(),
         label,
     };
-    let answer = Answer {
+    let answer = RestResponse {
         document: to_json(&body),
         body,
     };

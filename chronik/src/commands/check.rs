@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{cell, show};
 use crate::access::Access;
-use crate::rest::{Answer, RestError};
+use crate::rest::{RestError, RestResponse};
 use crate::watch::Reading;
 use crate::{progress, units};
 
@@ -85,7 +85,7 @@ impl Check {
         path: &str,
         (hold, hold_while): (Duration, Option<&str>),
         problems: fn(&T) -> &[HealthProblem],
-    ) -> anyhow::Result<Answer<T>> {
+    ) -> anyhow::Result<RestResponse<T>> {
         let mut client = super::client(access)?;
         let Some(wait) = self.wait else {
             return Ok(client.get(path).await?);
@@ -93,7 +93,7 @@ impl Check {
         let began = Instant::now();
         let mut deadline = began + wait;
         let spinner = progress::spinner(access, "checking");
-        let mut outcome: Result<Answer<T>, RestError> = client.get(path).await;
+        let mut outcome: Result<RestResponse<T>, RestError> = client.get(path).await;
         loop {
             let obstacle = match &outcome {
                 Ok(answer) => problems(answer).first().map(|first| cell(&first.detail)),

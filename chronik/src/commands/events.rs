@@ -10,7 +10,7 @@ use clap::Args;
 
 use super::{client, show};
 use crate::access::{Access, OutputFormat};
-use crate::rest::{Answer, RestClient, RestError, to_json, with_query};
+use crate::rest::{RestClient, RestError, RestResponse, to_json, with_query};
 use crate::{output, units};
 
 const EVENTS: &str = "/v1/events";
@@ -94,7 +94,7 @@ pub async fn run(command: EventsCommand) -> anyhow::Result<()> {
 }
 
 /// Waits out a failure of the controllers, which is when events matter most.
-async fn poll(client: &RestClient, path: &str) -> Result<Answer<Events>, RestError> {
+async fn poll(client: &RestClient, path: &str) -> Result<RestResponse<Events>, RestError> {
     let mut has_failed = false;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -56,7 +56,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::rest::Answer;
+    use crate::rest::RestResponse;
 
     #[test]
     fn the_form_of_each_listener_is_shown_if_it_is_known() {
@@ -68,7 +68,7 @@ mod tests {
                 {"listener": "outside", "form": "ports", "value": "lb:{9100+id}"},
             ]},
         ]});
-        let table = render(&Answer::<Gateways>::read(answer).unwrap().body);
+        let table = render(&RestResponse::<Gateways>::read(answer).unwrap().body);
         let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
         assert_eq!(
             Vec::from_iter(table.lines().skip(1).map(words)),

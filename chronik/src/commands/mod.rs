@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::access::{Access, OutputFormat};
 use crate::output::{self, Table};
-use crate::rest::{Answer, RestClient, to_json};
+use crate::rest::{RestClient, RestResponse, to_json};
 use crate::watch::Reading;
 
 pub mod acl;
@@ -61,7 +61,7 @@ fn client_with_timeout(access: &Access, timeout: Duration) -> anyhow::Result<Res
 /// Prints the answer as JSON, or as text that `table` makes of it.
 fn show<T>(
     access: &Access,
-    answer: &Answer<T>,
+    answer: &RestResponse<T>,
     table: impl FnOnce(&T) -> String,
 ) -> anyhow::Result<()> {
     match access.output {

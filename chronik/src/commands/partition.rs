@@ -7,12 +7,12 @@ use chronik_rest_types::{
 };
 use reqwest::Method;
 
-use super::moves::{self, Source};
+use super::moves::{self, MoveSource};
 use super::{Column, cell, client, show, table};
 use crate::access::Access;
 use crate::commands::arguments::PartitionCommand;
 use crate::output::{Table, counted};
-use crate::rest::{Answer, RestClient, RestError, with_query};
+use crate::rest::{RestClient, RestError, RestResponse, with_query};
 use crate::usage::UsageError;
 use crate::watch::Reading;
 
@@ -53,7 +53,7 @@ pub async fn run(command: PartitionCommand) -> anyhow::Result<()> {
                 .collect::<Result<_, _>>()?;
             let source = plan
                 .as_deref()
-                .map_or(Source::Arguments(given), Source::Plan);
+                .map_or(MoveSource::Arguments(given), MoveSource::Plan);
             moves::reassign(&access, source, &flags, consent).await
         }
         PartitionCommand::Reassignments { reading, wait } => {
@@ -87,7 +87,7 @@ pub async fn list(reading: &Reading, query: &PartitionQuery) -> anyhow::Result<(
 pub(super) async fn find(
     client: &RestClient,
     query: &PartitionQuery,
-) -> Result<Answer<Partitions>, RestError> {
+) -> Result<RestResponse<Partitions>, RestError> {
     client.get(&with_query("/v1/partitions", query)).await
 }
 
@@ -242,7 +242,7 @@ fn copied_percent(copy: &CopyProgress) -> Option<u64> {
 
 pub(super) fn show_results(
     access: &Access,
-    answer: &Answer<PartitionResults>,
+    answer: &RestResponse<PartitionResults>,
     done: &str,
 ) -> anyhow::Result<()> {
     show(access, answer, |answer| render_results(answer, done))?;

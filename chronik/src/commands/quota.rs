@@ -9,7 +9,7 @@ use reqwest::Method;
 use super::{Column, cell, client, read, show, table};
 use crate::access::Access;
 use crate::confirm::Consent;
-use crate::rest::Answer;
+use crate::rest::RestResponse;
 use crate::usage::UsageError;
 use crate::watch::Reading;
 
@@ -156,7 +156,7 @@ async fn alter(
     access: &Access,
     entity: &EntityFlags,
     values: Vec<(&str, Option<f64>)>,
-) -> anyhow::Result<Answer<AlteredQuota>> {
+) -> anyhow::Result<RestResponse<AlteredQuota>> {
     let change = entity
         .change(values)
         .map_err(|error| UsageError(error.to_string()))?;

@@ -24,7 +24,7 @@ use crate::access::{Access, OutputFormat};
 use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::progress;
-use crate::rest::{Answer, with_query};
+use crate::rest::{RestResponse, with_query};
 use crate::units::time;
 use crate::usage::UsageError;
 
@@ -133,15 +133,15 @@ pub(super) trait Plan: DeserializeOwned {
 
 /// The plan with only the chosen rows. They are chosen in the document, which keeps their unknown fields.
 pub(super) fn choose<P: Plan>(
-    plan: Answer<P>,
+    plan: RestResponse<P>,
     is_chosen: impl Fn(&P::Row) -> bool,
-) -> anyhow::Result<Answer<P>> {
-    let Answer { body, mut document } = plan;
+) -> anyhow::Result<RestResponse<P>> {
+    let RestResponse { body, mut document } = plan;
     if let Some(Value::Array(list)) = document.get_mut(P::LIST) {
         let mut rows = body.rows().iter();
         list.retain(|_| rows.next().is_some_and(&is_chosen));
     }
-    Ok(Answer::read(document)?)
+    Ok(RestResponse::read(document)?)
 }
 
 impl Steps {
@@ -150,13 +150,13 @@ impl Steps {
         &self,
         path: &str,
         is_chosen: impl Fn(&P::Row) -> bool,
-    ) -> anyhow::Result<Answer<P>> {
+    ) -> anyhow::Result<RestResponse<P>> {
         let plan = client(&self.access)?.get(path).await;
         choose(plan.context("cannot make a plan")?, is_chosen)
     }
 
     /// Returns whether the command goes on. If so, JSON output is left to the result.
-    fn show_plan<P: Plan>(&self, plan: &Answer<P>) -> anyhow::Result<bool> {
+    fn show_plan<P: Plan>(&self, plan: &RestResponse<P>) -> anyhow::Result<bool> {
         let goes_on = !self.dry_run && plan.has_work();
         if goes_on && self.access.output == OutputFormat::Json {
             plan.render().lines().for_each(output::note);
@@ -191,7 +191,7 @@ pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
     };
     let skip_offsets = command.skip_offsets.then_some(true);
     let path = with_query(PARTITIONS, &PartitionRecoveriesQuery { skip_offsets });
-    let plan: Answer<PartitionRecoveries> = steps.plan(&path, is_chosen).await?;
+    let plan: RestResponse<PartitionRecoveries> = steps.plan(&path, is_chosen).await?;
     let rows = &plan.partitions;
     for (one, text) in named.iter().zip(&command.partitions) {
         ensure!(
@@ -231,7 +231,7 @@ pub async fn topics(command: RecoverTopics) -> anyhow::Result<()> {
         return Err(UsageError("--as needs exactly one topic".to_owned()).into());
     }
     let is_chosen = |row: &ForgottenTopic| command.all || command.topics.contains(&row.name);
-    let plan: Answer<ForgottenTopics> = command.steps.plan(TOPICS, is_chosen).await?;
+    let plan: RestResponse<ForgottenTopics> = command.steps.plan(TOPICS, is_chosen).await?;
     let rows = &plan.topics;
     for name in &command.topics {
         ensure!(
@@ -279,7 +279,7 @@ pub async fn groups(command: RecoverGroups) -> anyhow::Result<()> {
         steps,
     } = command;
     let is_chosen = |row: &ForgottenGroup| all || groups.contains(&row.name);
-    let plan: Answer<ForgottenGroups> = steps.plan(GROUPS, is_chosen).await?;
+    let plan: RestResponse<ForgottenGroups> = steps.plan(GROUPS, is_chosen).await?;
     let names: Vec<_> = plan.groups.iter().map(|row| row.name.clone()).collect();
     for name in &groups {
         ensure!(
@@ -308,7 +308,7 @@ pub async fn delete_set_aside(
     DeleteSetAside { broker_id, steps }: DeleteSetAside,
 ) -> anyhow::Result<()> {
     let path = format!("/v1/recovery/set-aside/{broker_id}");
-    let plan: Answer<SetAsideFiles> = steps.plan(&path, |_| true).await?;
+    let plan: RestResponse<SetAsideFiles> = steps.plan(&path, |_| true).await?;
     if !steps.show_plan(&plan)? {
         return Ok(());
     }
@@ -336,7 +336,7 @@ pub async fn delete_kept_logs(command: DeleteKeptLogs) -> anyhow::Result<()> {
     } = command;
     let is_named = |row: &KeptLog| raft_group_ids.contains(&row.raft_group_id);
     let is_chosen = |row: &KeptLog| row.broker_id == broker_id && (all || is_named(row));
-    let plan: Answer<KeptLogs> = steps.plan(KEPT_LOGS, is_chosen).await?;
+    let plan: RestResponse<KeptLogs> = steps.plan(KEPT_LOGS, is_chosen).await?;
     ensure!(
         !plan.unreachable_brokers.contains(&broker_id),
         "broker {broker_id} is unreachable"

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::*;
 
 pub fn read<T: DeserializeOwned>(document: Value) -> T {
-    Answer::read(document).unwrap().body
+    RestResponse::read(document).unwrap().body
 }
 
 /// The first row of a table, with one blank between its cells.
@@ -79,7 +79,7 @@ fn fields_and_enum_values_of_later_releases_are_accepted() {
 #[test]
 fn the_json_of_a_plan_keeps_unknown_fields() {
     let file = |name: &str| json!({"name": name, "size_bytes": 1, "age_ms": 2});
-    let plan = Answer::read(json!({"files": [file("a"), file("b")], "more": 1})).unwrap();
+    let plan = RestResponse::read(json!({"files": [file("a"), file("b")], "more": 1})).unwrap();
     let chosen = recovery::choose::<SetAsideFiles>(plan, |file| file.name == "b").unwrap();
     assert_eq!(chosen.document, json!({"files": [file("b")], "more": 1}));
     assert_eq!(chosen.files.len(), 1);

@@ -10,13 +10,13 @@ use chronik_rest_types::{
 use reqwest::Method;
 use serde::de::IgnoredAny;
 
-use super::moves::{self, Source};
+use super::moves::{self, MoveSource};
 use super::{Column, cell, client, partition, read, show, table};
 use crate::access::{Access, OutputFormat};
 use crate::commands::arguments::topic::{DescribeTopic, TopicCommand};
 use crate::confirm::Consent;
 use crate::output::{self, counted};
-use crate::rest::{Answer, path_segment};
+use crate::rest::{RestResponse, path_segment};
 use crate::usage::UsageError;
 use crate::watch::Reading;
 
@@ -67,7 +67,7 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             consent,
         } => {
             let moves = spread(&access, &name, &brokers, replication_factor).await?;
-            moves::reassign(&access, Source::Arguments(moves), &flags, consent).await
+            moves::reassign(&access, MoveSource::Arguments(moves), &flags, consent).await
         }
         TopicCommand::AlterConfig {
             access,
@@ -330,7 +330,11 @@ async fn delete_topic(access: &Access, name: &str, consent: Consent) -> anyhow::
 }
 
 /// Prints the result of a change. The answer may be empty, but JSON output still has an object.
-pub(super) fn done<T>(access: &Access, answer: &Answer<T>, sentence: &str) -> anyhow::Result<()> {
+pub(super) fn done<T>(
+    access: &Access,
+    answer: &RestResponse<T>,
+    sentence: &str,
+) -> anyhow::Result<()> {
     if access.output == OutputFormat::Json && answer.document.is_null() {
         return output::print_line("{}");
     }

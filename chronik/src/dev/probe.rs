@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::process::Role;
 use super::secrets::{ADMIN, Secrets};
 use super::service_config::Service;
-use crate::rest::{Answer, http_client};
+use crate::rest::{RestResponse, http_client};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -63,5 +63,5 @@ impl Probe {
 
 pub async fn read<T: DeserializeOwned>(answer: Response) -> Option<T> {
     let document = answer.error_for_status().ok()?.json().await.ok()?;
-    Some(Answer::read(document).ok()?.body)
+    Some(RestResponse::read(document).ok()?.body)
 }

@@ -188,7 +188,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::rest::Answer;
+    use crate::rest::RestResponse;
 
     #[test]
     fn a_fenced_broker_is_not_ready() {
@@ -199,7 +199,7 @@ mod tests {
             })
         };
         let answer = json!({"brokers": [broker(1, false), broker(2, true)]});
-        let answer = Answer::read(answer).unwrap().body;
+        let answer = RestResponse::read(answer).unwrap().body;
         assert_eq!(unfenced_brokers(&answer), HashSet::from(["1".to_owned()]));
     }
 
@@ -211,8 +211,8 @@ mod tests {
             json!({"brokers": 3}),
             json!({"gateways": {}}),
         ] {
-            assert!(Answer::<Brokers>::read(answer.clone()).is_err());
-            assert!(Answer::<Gateways>::read(answer).is_err());
+            assert!(RestResponse::<Brokers>::read(answer.clone()).is_err());
+            assert!(RestResponse::<Gateways>::read(answer).is_err());
         }
     }
 }

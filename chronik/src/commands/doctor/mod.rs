@@ -22,7 +22,7 @@ use super::stats::STATS;
 use super::{cell, client, show};
 use crate::access::Access;
 use crate::output::{self, counted};
-use crate::rest::{Answer, RestClient};
+use crate::rest::{RestClient, RestResponse};
 use crate::screen::Screen;
 use crate::watch::Reading;
 use crate::{private_file, progress};
@@ -111,7 +111,7 @@ impl Doctor {
             None => check_cluster(access, &client(access)?).await,
         };
         let is_ok = count(&findings, Status::Problem) == 0;
-        let report = Answer {
+        let report = RestResponse {
             document: json!({"ok": is_ok, "findings": findings}),
             body: findings,
         };

@@ -20,7 +20,7 @@ use super::switch::{Switch, check_nothing_missing};
 use super::wait::Wait;
 use super::{matching, path, topics_path, views};
 use crate::output::{self, counted};
-use crate::rest::{Answer, RestClient, RestError};
+use crate::rest::{RestClient, RestError, RestResponse};
 use crate::target::Target;
 
 pub(super) const REVERSALS: &str = "/v1/mirror-reversals";
@@ -305,7 +305,7 @@ fn is_read_only(topic: &MirrorTopic) -> bool {
 }
 
 /// The body of the source's answer; `None` for 404.
-pub(super) fn if_found<T>(answer: Result<Answer<T>, RestError>) -> anyhow::Result<Option<T>> {
+pub(super) fn if_found<T>(answer: Result<RestResponse<T>, RestError>) -> anyhow::Result<Option<T>> {
     match answer {
         Err(RestError::Refused {
             status: StatusCode::NOT_FOUND,

@@ -15,13 +15,13 @@ use crate::commands::arguments::topic::key_value;
 use crate::commands::{client_with_timeout, show};
 use crate::output::counted;
 use crate::progress;
-use crate::rest::Answer;
+use crate::rest::RestResponse;
 
 /// The controller reads the whole source before it answers, and may create thousands of topics.
 const TIMEOUT_MIN_MS: u64 = 300_000;
 
 #[derive(Args)]
-struct Source {
+struct SourceFlags {
     /// Some Kafka addresses of the source, comma-separated. Controllers and brokers connect to it, not this command.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     source: Vec<String>,
@@ -33,7 +33,7 @@ struct Source {
 #[derive(Args)]
 pub struct Check {
     #[command(flatten)]
-    source: Source,
+    source: SourceFlags,
     /// Topics to check, comma-separated; * stands for any text. [default: all]
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     topics: Option<Vec<String>>,
@@ -75,7 +75,7 @@ pub struct Create {
     /// Name of the mirror.
     name: String,
     #[command(flatten)]
-    source: Source,
+    source: SourceFlags,
     /// Topics to copy, comma-separated; * stands for any text. Later topics that match are copied too.
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', required = true)]
     topics: Vec<String>,
@@ -123,7 +123,7 @@ impl Check {
             topics: self.topics.map(entries),
             exclude_topics: entries(self.exclude_topics),
         };
-        let check: Answer<MirrorCheck> =
+        let check: RestResponse<MirrorCheck> =
             send(&self.access, Method::POST, "/v1/mirror-checks", &body).await?;
         show(&self.access, &check, views::check)?;
         let blockers = check
@@ -152,7 +152,7 @@ impl Create {
             replication_factor: chosen.replication_factor.filter(|factor| *factor != -1),
             topic_configs: chosen.topic_configs.unwrap_or_default(),
         };
-        let mirror: Answer<Mirror> = send(&self.access, Method::POST, MIRRORS, &body).await?;
+        let mirror: RestResponse<Mirror> = send(&self.access, Method::POST, MIRRORS, &body).await?;
         show(&self.access, &mirror, views::created)
     }
 }
@@ -202,7 +202,7 @@ async fn send<T: DeserializeOwned>(
     method: Method,
     path: &str,
     body: &impl Serialize,
-) -> anyhow::Result<Answer<T>> {
+) -> anyhow::Result<RestResponse<T>> {
     let client = client_with_timeout(
         access,
         Duration::from_millis(access.timeout_ms.max(TIMEOUT_MIN_MS)),

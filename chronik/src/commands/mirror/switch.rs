@@ -17,7 +17,7 @@ use super::{path, views};
 use crate::access::Access;
 use crate::commands::{client_with_timeout, show};
 use crate::confirm::Consent;
-use crate::rest::{Answer, RestClient};
+use crate::rest::{RestClient, RestResponse};
 use crate::{output, progress};
 
 const NOT_COPIED: &str =
@@ -53,7 +53,7 @@ impl Switch {
     }
 
     /// Returns the result, or the plan if nothing was to be done.
-    async fn run(&self, route: &str, question: &str) -> anyhow::Result<Answer<MirrorSwitch>> {
+    async fn run(&self, route: &str, question: &str) -> anyhow::Result<RestResponse<MirrorSwitch>> {
         let (client, _) = self.connect().await?;
         if self.dry_run || !self.consent.yes {
             let plan = self.body(self.patterns(), true);
@@ -98,7 +98,7 @@ impl Switch {
         client: &RestClient,
         route: &str,
         body: &NewMirrorSwitch,
-    ) -> anyhow::Result<Answer<MirrorSwitch>> {
+    ) -> anyhow::Result<RestResponse<MirrorSwitch>> {
         let answer = self
             .post(client, &format!("{}/{route}", path(&self.name)), body)
             .await;
@@ -110,12 +110,12 @@ impl Switch {
         client: &RestClient,
         path: &str,
         body: &impl Serialize,
-    ) -> anyhow::Result<Answer<MirrorSwitch>> {
+    ) -> anyhow::Result<RestResponse<MirrorSwitch>> {
         let _spinner = progress::spinner(&self.access, "waiting for the partitions");
         Ok(through_outages(async || client.send(Method::POST, path, body).await).await?)
     }
 
-    pub(super) fn report(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
+    pub(super) fn report(&self, answer: &RestResponse<MirrorSwitch>) -> anyhow::Result<()> {
         show(&self.access, answer, views::switch)?;
         match answer.outcome.as_str() {
             "done" => {}

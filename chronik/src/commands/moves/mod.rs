@@ -22,7 +22,7 @@ use crate::access::Access;
 use crate::confirm::Consent;
 use crate::output::{self, Table, counted};
 use crate::private_file;
-use crate::rest::{Answer, RestClient, RestError};
+use crate::rest::{RestClient, RestError, RestResponse};
 
 #[derive(Args)]
 pub struct MoveFlags {
@@ -46,7 +46,7 @@ pub struct MoveFlags {
 }
 
 /// Where the moves come from.
-pub enum Source<'a> {
+pub enum MoveSource<'a> {
     Arguments(Vec<NewReassignment>),
     Plan(&'a Path),
 }
@@ -81,15 +81,15 @@ impl MoveFlags {
 /// Requests moves of replicas. Warns first, and asks on a terminal, if a partition would have fewer replicas.
 pub async fn reassign(
     access: &Access,
-    source: Source<'_>,
+    source: MoveSource<'_>,
     flags: &MoveFlags,
     consent: Consent,
 ) -> anyhow::Result<()> {
     flags.check_files()?;
     let client = client(access)?;
     let (partitions, is_plan) = match source {
-        Source::Arguments(moves) => (moves, false),
-        Source::Plan(path) => (plan::read(path)?, true),
+        MoveSource::Arguments(moves) => (moves, false),
+        MoveSource::Plan(path) => (plan::read(path)?, true),
     };
     let mut body = NewReassignments {
         partitions,
@@ -171,7 +171,7 @@ pub async fn rebalance(access: &Access, flags: &MoveFlags) -> anyhow::Result<()>
 async fn request(
     client: &RestClient,
     body: &NewReassignments,
-) -> anyhow::Result<Answer<PartitionResults>> {
+) -> anyhow::Result<RestResponse<PartitionResults>> {
     client
         .send(Method::POST, "/v1/reassignments", body)
         .await

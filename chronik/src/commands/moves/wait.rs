@@ -11,7 +11,7 @@ use chronik_rest_types::{Drain, DrainKind, NewReassignment, Reassignment, Reassi
 use super::{key, present};
 use crate::output::{self, counted};
 use crate::progress;
-use crate::rest::{Answer, RestClient, RestError};
+use crate::rest::{RestClient, RestError, RestResponse};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a controller may lag behind the one that took the request.
@@ -80,7 +80,7 @@ pub async fn for_drain(
     client: &RestClient,
     path: &str,
     begun: &Drain,
-) -> anyhow::Result<Answer<Drain>> {
+) -> anyhow::Result<RestResponse<Drain>> {
     let is_decommission = begun.drain == DrainKind::Replicas.into();
     let left = |drain: &Drain| {
         if is_decommission {

@@ -15,7 +15,7 @@ use super::{BROKERS, GATEWAYS, Order, STATS, TOPICS, first_page, number};
 use crate::access::{Access, OutputFormat};
 use crate::commands::{Column, cell, client, lag_cell, show, table};
 use crate::output::{Table, counted};
-use crate::rest::{Answer, with_query};
+use crate::rest::{RestResponse, with_query};
 use crate::screen::Screen;
 use crate::watch::{self, Watch};
 
@@ -107,7 +107,7 @@ impl Top {
     }
 }
 
-async fn fetch(access: &Access, order: Order) -> anyhow::Result<Answer<Overview>> {
+async fn fetch(access: &Access, order: Order) -> anyhow::Result<RestResponse<Overview>> {
     let client = client(access)?;
     let query = TopicStatsQuery {
         internal: Some(false),
@@ -131,7 +131,7 @@ async fn fetch(access: &Access, order: Order) -> anyhow::Result<Answer<Overview>
         client.document("/v1/cluster/health"),
         sampled
     )?;
-    Ok(Answer::read(json!({
+    Ok(RestResponse::read(json!({
         "cluster": cluster, "health": health, "stats": stats, "history": history, "topics": topics, "groups": groups,
     }))?)
 }

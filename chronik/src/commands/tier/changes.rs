@@ -16,7 +16,7 @@ use crate::access::Access;
 use crate::commands::{Column, cell, show, table};
 use crate::confirm::Consent;
 use crate::output;
-use crate::rest::Answer;
+use crate::rest::RestResponse;
 use crate::units::{bytes, time};
 
 #[derive(Args)]
@@ -143,7 +143,7 @@ impl Repair {
             dry_run,
         };
         if !self.change.dry_run && !self.change.consent.yes {
-            let plan: Answer<BucketRepair> = self.change.post(route, &body(true)).await?;
+            let plan: RestResponse<BucketRepair> = self.change.post(route, &body(true)).await?;
             if plan.changes.is_empty() {
                 return show(&self.change.access, &plan, render_repair);
             }
@@ -186,7 +186,7 @@ impl Change {
         route: &str,
         body: impl Fn(bool) -> B,
         render: impl Fn(&T) -> String,
-    ) -> anyhow::Result<Answer<T>> {
+    ) -> anyhow::Result<RestResponse<T>> {
         let answer = self.post(route, &body(self.dry_run)).await?;
         show(&self.access, &answer, render)?;
         if self.dry_run {
@@ -199,7 +199,7 @@ impl Change {
         &self,
         route: &str,
         body: &impl Serialize,
-    ) -> anyhow::Result<Answer<T>> {
+    ) -> anyhow::Result<RestResponse<T>> {
         let path = format!("/v1/tier/{route}");
         patiently(&self.access, async |client| {
             client.send(Method::POST, &path, body).await
