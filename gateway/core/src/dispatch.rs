@@ -96,77 +96,107 @@ pub fn other(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'stati
 }
 
 fn to_handler(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'static, Reply> {
-    macro_rules! answer {
+    macro_rules! start {
         (produce {; $($later:tt)*}) => {
-            std::future::ready(Reply::Close("produce is not dispatched here")).boxed()
+            return std::future::ready(Reply::Close("produce is not dispatched here")).boxed()
         };
         (fetch {; $($later:tt)*}) => {
-            fetch(context, body).boxed()
+            return fetch(context, body).boxed()
         };
         (share_fetch $rights:tt) => {
-            handle(
-                api,
-                context,
-                body,
-                handlers::share_fetch::handle,
-                gate!(share_fetch $rights),
-                |(answer, memory)| (answer, Some(memory)),
-            )
-            .boxed()
+            start!(share_fetch $rights, |(response, memory)| (response, Some(memory)))
         };
         ($handler:ident $rights:tt) => {
-            handle(api, context, body, handlers::$handler::handle, gate!($handler $rights), |answer| {
-                (answer, None)
-            })
-            .boxed()
+            start!($handler $rights, |response| (response, None))
+        };
+        ($handler:ident $rights:tt, $split:expr) => {
+            |api, context, body| {
+                start(api, context, body, handlers::$handler::handle, gate!($handler $rights), $split)
+            }
         };
     }
-    macro_rules! to_handler {
+    macro_rules! to_start {
         ($($name:ident $versions:tt $handler:ident $refusal:tt $rights:tt $difference:literal;)*) => {
-            match api { $(Api::$name => answer!($handler $rights),)* }
+            match api { $(Api::$name => start!($handler $rights),)* }
         };
     }
-    kafka_apis!(to_handler)
+    let start: Start = kafka_apis!(to_start);
+    handle(api, context, body, start).boxed()
 }
 
-/// `gate` returns the answer if the request is denied. `split` separates the answer from the memory of its records.
-async fn handle<Q, A, F>(
-    api: Api,
-    context: RequestContext,
-    body: Bytes,
-    handler: impl FnOnce(RequestContext, Q) -> F,
-    gate: fn(&RequestContext, &Q) -> Option<A>,
-    split: fn(F::Output) -> (A, Option<FetchMemory>),
-) -> Reply
-where
-    Q: KafkaDecode,
-    A: KafkaEncode + ErrorCodes + ThrottleTime,
-    F: Future,
-{
+/// `start` with the types of one API.
+type Start = fn(Api, RequestContext, Bytes) -> Result<StartedRequest, MalformedRequest>;
+
+/// A decoded request whose handler has not run yet.
+struct StartedRequest {
+    span: Option<Span>,
+    /// Resolves to the response, and the memory of its records.
+    response: BoxFuture<'static, (Box<dyn ResponseMessage>, Option<FetchMemory>)>,
+}
+
+/// The response of any API.
+trait ResponseMessage: ThrottleTime {
+    fn to_reply(&self, api: Api, version: i16, correlation_id: i32) -> Reply;
+}
+
+impl<A: KafkaEncode + ErrorCodes + ThrottleTime> ResponseMessage for A {
+    fn to_reply(&self, api: Api, version: i16, correlation_id: i32) -> Reply {
+        encode(api, version, correlation_id, self)
+    }
+}
+
+/// Not generic, so that it is compiled once for all APIs.
+async fn handle(api: Api, context: RequestContext, body: Bytes, start: Start) -> Reply {
     let (version, correlation_id) = (context.version, context.correlation_id);
-    let request = match m::decode_within::<Q>(body, version, request_max_bytes(api, &context)) {
-        Ok(request) => request,
+    let throttle = context.throttle.clone();
+    let StartedRequest { span, response } = match start(api, context, body) {
+        Ok(started) => started,
         Err(error) => return Reply::Malformed(error),
     };
-    let mut span = context.services.sampler.root(api.span_name());
-    if let Some(span) = &mut span {
-        span.attribute("client_id", context.client_id.clone());
-    }
     let trace = span.as_ref().map(Span::context);
-    let throttle = context.throttle.clone();
-    let (mut answer, memory) = match gate(&context, &request) {
-        Some(denied) => (denied, None),
-        None => split(within(trace, handler(context, request)).await),
-    };
-    answer.set_throttle_time_ms(throttle.time_ms());
+    let (mut response, memory) = within(trace, response).await;
     let trace = span.as_ref().map(Span::context);
-    match (encode(api, version, correlation_id, &answer), memory) {
+    response.set_throttle_time_ms(throttle.time_ms());
+    match (response.to_reply(api, version, correlation_id), memory) {
         (Reply::Send(response), Some(memory)) => {
             Reply::SendFetched(response.in_trace(trace), memory)
         }
         (Reply::Send(response), None) => Reply::Send(response.in_trace(trace)),
         (reply, _) => reply,
     }
+}
+
+/// `gate` returns the response if the request is denied. `split` separates the response from the memory of its records.
+fn start<Q, A, F>(
+    api: Api,
+    context: RequestContext,
+    body: Bytes,
+    handler: fn(RequestContext, Q) -> F,
+    gate: fn(&RequestContext, &Q) -> Option<A>,
+    split: fn(F::Output) -> (A, Option<FetchMemory>),
+) -> Result<StartedRequest, MalformedRequest>
+where
+    Q: KafkaDecode + Send + 'static,
+    A: ResponseMessage + Send + 'static,
+    F: Future + Send + 'static,
+{
+    let request = m::decode_within::<Q>(body, context.version, request_max_bytes(api, &context))?;
+    let span = root_span(api, &context);
+    let denied = gate(&context, &request);
+    let response = Box::pin(async move {
+        let (response, memory) = match denied {
+            Some(denied) => (denied, None),
+            None => split(handler(context, request).await),
+        };
+        (Box::new(response) as Box<dyn ResponseMessage>, memory)
+    });
+    Ok(StartedRequest { span, response })
+}
+
+fn root_span(api: Api, context: &RequestContext) -> Option<Span> {
+    let mut span = context.services.sampler.root(api.span_name())?;
+    span.attribute("client_id", context.client_id.clone());
+    Some(span)
 }
 
 /// A SyncGroup has the assignments of a whole group, so it may be as large as the record that stores them.

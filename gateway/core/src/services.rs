@@ -330,7 +330,12 @@ impl Services {
     }
 
     /// Waits, within bounds, until the image shows what a controller knows, such as a change that it has confirmed.
-    pub async fn wait_for_image(&self, condition: impl Fn(&Snapshot) -> bool) {
+    pub async fn wait_for_image(&self, condition: impl Fn(&Snapshot) -> bool + Sync) {
+        self.wait_for_condition(&condition).await;
+    }
+
+    /// Outside `wait_for_image`, which is compiled for each caller.
+    async fn wait_for_condition(&self, condition: &(dyn Fn(&Snapshot) -> bool + Sync)) {
         if timeout(IMAGE_WAIT, self.cache.wait_until(condition))
             .await
             .is_err()

@@ -3,6 +3,7 @@
 //!
 //! Invariant: a group or transactional id stays in its partition, because its state is there.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use chronik_proto::v1::groups_client::GroupsClient;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use futures::future::{Either, select};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status};
 
@@ -103,9 +105,18 @@ where
 /// unknown.
 pub async fn unless_replaced<T>(
     wait: Duration,
-    is_replaced: impl Fn() -> bool,
+    is_replaced: impl Fn() -> bool + Sync,
     call: impl Future<Output = T>,
 ) -> Result<T, ErrorCode> {
+    // The call is polled first.
+    match select(pin!(call), pin!(until_replaced(wait, &is_replaced))).await {
+        Either::Left((response, _)) => Ok(response),
+        Either::Right(_) => Err(ErrorCode::CoordinatorNotAvailable),
+    }
+}
+
+/// Waits at most for `wait`. Outside `unless_replaced`, which is compiled for each call.
+async fn until_replaced(wait: Duration, is_replaced: &(dyn Fn() -> bool + Sync)) {
     let replaced = async {
         sleep(REPLACED_CHECK_INTERVAL).await;
         while !is_replaced() {
@@ -114,11 +125,7 @@ pub async fn unless_replaced<T>(
         // A broker that hands over in order has a moment to answer.
         sleep(REPLACED_CHECK_INTERVAL).await;
     };
-    tokio::select! {
-        biased;
-        answer = call => Ok(answer),
-        _ = timeout(wait, replaced) => Err(ErrorCode::CoordinatorNotAvailable),
-    }
+    let _ = timeout(wait, replaced).await;
 }
 
 /// For `unless_replaced`: whether the partition has got a new leader, other than the broker that was asked. The one

@@ -4,7 +4,7 @@
 //! Invariant: decoding is bounded by `limits()`, and the library reserves no memory for counts from the wire.
 
 use bytes::{Bytes, BytesMut};
-use kafka_wire_core::{DecodeLimits, Decoder};
+use kafka_wire_core::{DecodeError, DecodeLimits, Decoder};
 
 pub use kafka_wire::*;
 pub use kafka_wire_core::{ApiVersion, KafkaDecode, KafkaEncode, StrBytes, Uuid as WireUuid};
@@ -27,16 +27,23 @@ pub(crate) fn decode_within<M: KafkaDecode>(
     version: i16,
     max_bytes: usize,
 ) -> Result<M, MalformedRequest> {
+    let mut decoder = decoder(body, max_bytes)?;
+    M::decode(&mut decoder, ApiVersion::new(version)).map_err(malformed)
+}
+
+/// Outside `decode_within`, which is compiled for each API.
+fn decoder(body: Bytes, max_bytes: usize) -> Result<Decoder, MalformedRequest> {
     if body.len() > max_bytes {
         return Err(MalformedRequest::FrameTooLarge {
             size: body.len(),
             limit: max_bytes,
         });
     }
-    let malformed =
-        |error: kafka_wire_core::DecodeError| MalformedRequest::Message(error.to_string());
-    let mut decoder = Decoder::new(body, limits(max_bytes)).map_err(malformed)?;
-    M::decode(&mut decoder, ApiVersion::new(version)).map_err(malformed)
+    Decoder::new(body, limits(max_bytes)).map_err(malformed)
+}
+
+fn malformed(error: DecodeError) -> MalformedRequest {
+    MalformedRequest::Message(error.to_string())
 }
 
 /// A response that the message library cannot encode: a bug in the handler that built it.
