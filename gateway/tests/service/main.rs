@@ -51,7 +51,6 @@ use testing::batch_with_headers;
 use testing::fakes::broker::{FakeBroker, ProduceMode};
 use testing::fakes::controller::FakeController;
 use testing::kafka_client::KafkaClient;
-use testing::requests;
 
 struct Cluster {
     brokers: Vec<FakeBroker>,

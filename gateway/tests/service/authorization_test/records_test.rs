@@ -2,7 +2,7 @@
 
 use super::samples::Sample;
 use super::*;
-use crate::testing::gateway_test::fetch_test::fetch;
+use crate::fetch_test::fetch;
 use crate::testing::transactional_batch;
 
 async fn produced(client: &mut KafkaClient, request: &k::ProduceRequest, version: i16) -> i16 {
