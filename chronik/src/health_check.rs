@@ -94,7 +94,7 @@ fn port_of(command: Command) -> anyhow::Result<HttpPort> {
             service,
             command: None,
         }) => {
-            let config = service.load().map_err(anyhow::Error::msg)?;
+            let config = chronik_gateway::config::load(service).map_err(anyhow::Error::msg)?;
             ("the gateway", config.http_listen, config.http_tls)
         }
         _ => bail!("the first process runs neither a service nor `chronik dev`"),

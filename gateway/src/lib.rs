@@ -17,6 +17,11 @@ pub use chronik_gateway_core::{RunningGateway, broker_address};
 /// The gateway's settings and flags.
 pub mod config {
     pub use chronik_gateway_core::config::{Args, Config};
+
+    /// Reads the settings from all sources, and validates those of the core and of all features.
+    pub fn load(args: Args) -> Result<Config, String> {
+        args.load(&crate::features())
+    }
 }
 
 /// Runs a gateway as this process, until it ends or is asked to stop.

@@ -10,11 +10,10 @@ fn load(listeners: &str, rest: &str) -> Result<Config, String> {
         format!("controllers = ['c:1']\nlisteners = [{listeners}]\n{rest}"),
     )
     .unwrap();
-    Args {
+    chronik_gateway::config::load(Args {
         config: Some(file.path().to_owned()),
         ..Args::default()
-    }
-    .load(&[])
+    })
 }
 
 #[test]
