@@ -1,0 +1,83 @@
+//! The addresses under which clients see brokers (decision 0036).
+//!
+//! Invariant: outside `pooled`, the address of a broker follows from the settings and its id alone. So no two nodes
+//! share an address, and none moves when a gateway starts or stops.
+
+pub mod pooled;
+mod template;
+pub mod unbound_ports;
+mod view;
+
+use std::fmt;
+use std::sync::Arc;
+
+use chronik_types::id::BrokerId;
+
+pub use template::Template;
+pub use view::AddressView;
+
+const ONE_NODE: &str = "one-node";
+
+/// How a listener presents the brokers: its entry in `broker-addresses`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum AddressForm {
+    /// Each broker has a port.
+    Ports(Arc<Template>),
+    /// Each broker has a host name, and all have one port.
+    Names(Arc<Template>),
+    /// One node stands for all brokers.
+    OneNode,
+    /// Without an entry: the brokers are spread over the endpoints of the gateways that run.
+    #[default]
+    Pooled,
+}
+
+/// The host and port that a value of `broker-addresses` gives a broker. `None`: brokers have no addresses of their own.
+pub fn broker_address(value: &str, broker_id: i32) -> Result<Option<(String, u16)>, String> {
+    let (AddressForm::Ports(template) | AddressForm::Names(template)) = AddressForm::parse(value)?
+    else {
+        return Ok(None);
+    };
+    let port = template.port(BrokerId(broker_id));
+    let port = port.ok_or_else(|| format!("'{value}' gives this broker no valid port"))?;
+    Ok(Some((template.host(BrokerId(broker_id)), port)))
+}
+
+impl AddressForm {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text == ONE_NODE {
+            return Ok(Self::OneNode);
+        }
+        let template = Arc::new(Template::parse(text)?);
+        Ok(match template.has_port_per_broker() {
+            true => Self::Ports(template),
+            false => Self::Names(template),
+        })
+    }
+
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Ports(_) => "ports",
+            Self::Names(_) => "names",
+            Self::OneNode => ONE_NODE,
+            Self::Pooled => "pooled",
+        }
+    }
+
+    pub fn template(&self) -> Option<&Template> {
+        match self {
+            Self::Ports(template) | Self::Names(template) => Some(template),
+            Self::OneNode | Self::Pooled => None,
+        }
+    }
+}
+
+impl fmt::Display for AddressForm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ports(template) | Self::Names(template) => template.fmt(f),
+            Self::OneNode => f.write_str(ONE_NODE),
+            Self::Pooled => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The gateway's session with the controllers, and the cluster images that it gets from them. The modules below
+//! have what it reports to them, whether they are present, and the producer ids that they hand out.
+//!
+//! Invariant: while no controller is reachable, the gateway continues with the last image.
+
+pub mod address_report;
+pub mod presence;
+pub mod producer_ids;
+pub mod sample;
+pub mod security_report;
+
+use std::sync::Arc;
+
+use chronik_client::{ClusterView, Member, Registered, SecurityReporter, Sessions};
+use chronik_oauth::Provider;
+use chronik_proto::v1;
+use chronik_rest::bearer;
+use chronik_service::memory::Meter;
+use chronik_types::cluster_image::Gateway;
+use chronik_types::cluster_level::ClusterLevel;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tracing::{info, warn};
+
+use self::address_report::Reporter;
+use self::sample::Sampler;
+use crate::config::AclMode;
+use crate::metadata_cache::MetadataCache;
+use crate::metrics::Metrics;
+
+pub use chronik_client::ControllerClient;
+
+/// Registered while the process runs, and removed from the image when the gateway stops.
+pub struct GatewayMember {
+    pub own: Gateway,
+    /// Empty without a REST port.
+    pub rest_url: String,
+    pub offsets_topic: v1::OffsetsTopic,
+    pub security: SecurityReporter,
+    pub provider: Option<Provider>,
+    pub addresses: Reporter,
+    pub cache: Arc<MetadataCache>,
+    pub sampler: Sampler,
+    pub memory: Meter,
+}
+
+impl GatewayMember {
+    fn security_report(&self) -> v1::SecurityReport {
+        v1::SecurityReport {
+            oauth_keys: self.provider.as_ref().map(bearer::key_report),
+            took_possible_id_token: self
+                .provider
+                .as_ref()
+                .is_some_and(Provider::took_possible_id_token),
+            ..self.security.report(self.cache.load().image.revision)
+        }
+    }
+
+    /// The error sends all calls of this gateway on to the next controller.
+    fn check_history<T>(&self, answer: &tonic::Response<T>) -> Result<(), Status> {
+        let revision = chronik_client::rpc::revision_of(answer);
+        if revision.is_some_and(|revision| revision < self.cache.load().image.restored_at()) {
+            return Err(Status::unavailable(
+                "the controller is from before the last restore",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Member for GatewayMember {
+    /// Gateway id and incarnation identify the session.
+    type Session = ();
+
+    const CHECKS_PASSWORDS: bool = true;
+
+    async fn register(
+        &self,
+        mut controller: Sessions,
+        _cluster_id: String,
+    ) -> Result<Registered<()>, Status> {
+        let own = &self.own;
+        let v1::Gateway {
+            endpoints,
+            named_endpoints,
+            ..
+        } = own.into();
+        let request = v1::RegisterGatewayRequest {
+            gateway_id: own.gateway_id.clone(),
+            incarnation_id: chronik_proto::uuid_bytes(own.incarnation_id),
+            rack: own.rack.clone(),
+            rest_url: self.rest_url.clone(),
+            offsets_topic: Some(self.offsets_topic),
+            endpoints,
+            named_endpoints,
+            addresses: Some(self.addresses.report(&self.cache.load().image)),
+            transaction_version: own.transaction_version,
+            level_max: ClusterLevel::TOP.0,
+            build: Some(chronik_client::own_build()),
+        };
+        let answer = controller.register_gateway(request).await?;
+        self.check_history(&answer)?;
+        let answer = answer.into_inner();
+        let (gateway_id, registered_as) = (&own.gateway_id, &answer.registered_as);
+        if registered_as.is_empty() || registered_as == gateway_id {
+            info!(gateway_id, "gateway registered");
+        } else {
+            warn!(
+                gateway_id,
+                registered_as,
+                "another gateway with this gateway-id is registered; give each gateway an id of its own"
+            );
+        }
+        Ok(Registered {
+            session: (),
+            cluster_id: answer.cluster_id,
+            heartbeat_interval_ms: answer.heartbeat_interval_ms,
+        })
+    }
+
+    async fn heartbeat(
+        &self,
+        mut controller: Sessions,
+        _session: (),
+        leaves: bool,
+    ) -> Result<bool, Status> {
+        let sample = self.sampler.take();
+        let request = v1::GatewayHeartbeatRequest {
+            gateway_id: self.own.gateway_id.clone(),
+            incarnation_id: chronik_proto::uuid_bytes(self.own.incarnation_id),
+            sample: Some(sample),
+            memory: Some(chronik_client::memory_health(&self.memory)),
+            addresses: Some(self.addresses.report(&self.cache.load().image)),
+            leaving: leaves,
+            rest_url: self.rest_url.clone(),
+            offsets_topic: Some(self.offsets_topic),
+            security: Some(self.security_report()),
+            has_named_endpoints: self.own.named_listeners().next().is_some(),
+            transaction_version: self.own.transaction_version,
+            level_max: ClusterLevel::TOP.0,
+            build: Some(chronik_client::own_build()),
+        };
+        let answer = controller.gateway_heartbeat(request).await?;
+        self.check_history(&answer)?;
+        self.sampler.delivered(&sample);
+        Ok(!answer.get_ref().expired)
+    }
+}
+
+/// Makes every new image from the controllers the current one, until `stop`.
+pub async fn follow_image(
+    mut view: watch::Receiver<ClusterView>,
+    cache: Arc<MetadataCache>,
+    metrics: Arc<Metrics>,
+    stop: CancellationToken,
+) {
+    loop {
+        tokio::select! {
+            _ = view.changed() => {}
+            () = stop.cancelled() => return,
+        }
+        let now = view.borrow_and_update().clone();
+        store_image(&now, &cache, &metrics);
+    }
+}
+
+/// Starts with the saved image, unless it may lack ACLs that this gateway has to enforce.
+pub fn store_saved_image(
+    view: &ClusterView,
+    acls: AclMode,
+    cache: &MetadataCache,
+    metrics: &Metrics,
+) {
+    if view.is_complete() || acls != AclMode::Enforce {
+        store_image(view, cache, metrics);
+    } else if view.image.revision > 0 {
+        warn!(
+            "ignored the saved cluster image: it is of a cluster level without ACLs; waiting for a controller"
+        );
+    }
+}
+
+/// Makes the image of `view` the current one. Does nothing if it already is.
+fn store_image(view: &ClusterView, cache: &MetadataCache, metrics: &Metrics) {
+    metrics.controller_connected.set(view.connected.into());
+    let (image, current) = (&view.image, cache.load());
+    let is_new = |known: &str, revision| known != image.cluster_id || revision != image.revision;
+    // The level differs within one revision if an earlier release has saved the current image.
+    if is_new(&current.image.cluster_id, current.image.revision)
+        || current.image.level() != image.level()
+    {
+        let revision = i64::try_from(image.revision).unwrap_or(i64::MAX);
+        metrics.image_revision.set(revision);
+        cache.store(image.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::facts::Fact;
+
+    use super::*;
+
+    #[test]
+    fn acls_are_never_enforced_by_an_image_that_an_earlier_release_saved() {
+        for (acls, is_used) in [(AclMode::Enforce, false), (AclMode::Log, true)] {
+            let cache = MetadataCache::new(Gateway {
+                gateway_id: "g".to_owned(),
+                incarnation_id: uuid::Uuid::nil(),
+                rack: None,
+                endpoints: Vec::new(),
+                transaction_version: 0,
+            });
+            let (mut view, metrics) = (
+                ClusterView::default(),
+                Metrics::new(&mut Default::default()),
+            );
+            let saved = Arc::make_mut(&mut view.image);
+            (saved.cluster_id, saved.revision) = ("ours".to_owned(), 9);
+            store_saved_image(&view, acls, &cache, &metrics);
+            assert_eq!(cache.load().is_known(), is_used);
+            Arc::make_mut(&mut view.image).set_fact(Fact::Level(ClusterLevel::V0_2));
+            store_saved_image(&view, acls, &cache, &metrics);
+            assert_eq!(cache.load().image, view.image);
+        }
+    }
+}

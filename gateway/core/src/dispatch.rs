@@ -1,0 +1,299 @@
+//! Checks the rights that a request needs as a whole, and passes it to the handler of its API.
+//!
+//! Invariant: every advertised version of an API has a handler. Any other version is answered with
+//! UNSUPPORTED_VERSION if the API's response has a field for it; otherwise the connection ends.
+
+mod all_topics;
+mod expansion;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_security::acl::CLUSTER;
+use chronik_telemetry::trace::{Span, within};
+use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tracing::error;
+
+use self::all_topics::concerns_all_topics;
+use crate::authorization::{denial, needs};
+use crate::error::ErrorCode;
+use crate::handlers;
+use crate::handlers::produce::ProduceState;
+use crate::memory::fetch::FetchMemory;
+use crate::protocol::apis::kafka_apis;
+use crate::protocol::fetch::FetchResponse;
+use crate::protocol::messages::{self as m, KafkaDecode, KafkaEncode};
+use crate::protocol::produce::{ProduceRequest, VERSION_MIN, refuse_old_version};
+use crate::protocol::{Api, ErrorCodes, MalformedRequest};
+use crate::quotas::ThrottleTime;
+use crate::reply::Reply;
+use crate::services::RequestContext;
+
+/// Starts a produce request. When this returns, the request is on its way to the brokers.
+/// The returned future resolves to the answer.
+pub async fn produce(
+    context: RequestContext,
+    producing: Arc<ProduceState>,
+    body: Bytes,
+) -> Result<BoxFuture<'static, Reply>, MalformedRequest> {
+    let (version, correlation_id) = (context.version, context.correlation_id);
+    if !Api::Produce.supports(version) {
+        return Err(MalformedRequest::UnsupportedVersion {
+            api: Api::Produce.name(),
+            version,
+        });
+    }
+    let request = ProduceRequest::decode(body, version)?;
+    expansion::check_produce(&request)?;
+    if version < VERSION_MIN {
+        let code = ErrorCode::UnsupportedVersion.code();
+        let reply = match request.acks {
+            0 => Reply::Close("produce version is not supported, and acks=0 has no answer"),
+            _ => Reply::Send(refuse_old_version(&request, version, correlation_id, code)),
+        };
+        return Ok(std::future::ready(reply).boxed());
+    }
+    Ok(handlers::produce::begin(context, producing, request).await)
+}
+
+/// Makes the check of the rights before the semicolon in a row of the table.
+macro_rules! gate {
+    ($handler:ident {$(; $($later:tt)*)?}) => {
+        |_, _| None
+    };
+    ($handler:ident {$right:ident}) => {
+        |context, request| denial::check(context, request, needs::$handler::$right, Some(CLUSTER))
+    };
+    ($handler:ident {$($right:ident($field:ident)),+ $(; $($later:tt)*)?}) => {
+        |context, request| {
+            let asked = [$((needs::$handler::$right, denial::name_in(&request.$field))),+];
+            asked.into_iter().find_map(|(need, name)| denial::check(context, request, need, name))
+        }
+    };
+}
+
+/// Handles any other request. Its handler does not run before the future is polled.
+pub fn other(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'static, Reply> {
+    if !api.supports(context.version) {
+        return std::future::ready(unsupported(api, &context)).boxed();
+    }
+    if let Err(error) = expansion::check(api, body.clone(), context.version) {
+        return std::future::ready(Reply::Malformed(error)).boxed();
+    }
+    if concerns_all_topics(api, context.version, &body)
+        && context.services.cache.load().image.is_large()
+    {
+        let (lane, reply) = (
+            context.services.all_topics_lane.clone(),
+            to_handler(api, context, body),
+        );
+        return async move { lane.run(|| true, reply).await }.boxed();
+    }
+    to_handler(api, context, body)
+}
+
+fn to_handler(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'static, Reply> {
+    macro_rules! start {
+        (produce {; $($later:tt)*}) => {
+            return std::future::ready(Reply::Close("produce is not dispatched here")).boxed()
+        };
+        (fetch {; $($later:tt)*}) => {
+            return fetch(context, body).boxed()
+        };
+        (share_fetch $rights:tt) => {
+            start!(share_fetch $rights, |(response, memory)| (response, Some(memory)))
+        };
+        ($handler:ident $rights:tt) => {
+            start!($handler $rights, |response| (response, None))
+        };
+        ($handler:ident $rights:tt, $split:expr) => {
+            |api, context, body| {
+                start(api, context, body, handlers::$handler::handle, gate!($handler $rights), $split)
+            }
+        };
+    }
+    macro_rules! to_start {
+        ($($name:ident $versions:tt $handler:ident $refusal:tt $rights:tt $difference:literal;)*) => {
+            match api { $(Api::$name => start!($handler $rights),)* }
+        };
+    }
+    let start: Start = kafka_apis!(to_start);
+    handle(api, context, body, start).boxed()
+}
+
+/// `start` with the types of one API.
+type Start = fn(Api, RequestContext, Bytes) -> Result<StartedRequest, MalformedRequest>;
+
+/// A decoded request whose handler has not run yet.
+struct StartedRequest {
+    span: Option<Span>,
+    /// Resolves to the response, and the memory of its records.
+    response: BoxFuture<'static, (Box<dyn ResponseMessage>, Option<FetchMemory>)>,
+}
+
+/// The response of any API.
+trait ResponseMessage: ThrottleTime {
+    fn to_reply(&self, api: Api, version: i16, correlation_id: i32) -> Reply;
+}
+
+impl<A: KafkaEncode + ErrorCodes + ThrottleTime> ResponseMessage for A {
+    fn to_reply(&self, api: Api, version: i16, correlation_id: i32) -> Reply {
+        encode(api, version, correlation_id, self)
+    }
+}
+
+/// Not generic, so that it is compiled once for all APIs.
+async fn handle(api: Api, context: RequestContext, body: Bytes, start: Start) -> Reply {
+    let (version, correlation_id) = (context.version, context.correlation_id);
+    let throttle = context.throttle.clone();
+    let StartedRequest { span, response } = match start(api, context, body) {
+        Ok(started) => started,
+        Err(error) => return Reply::Malformed(error),
+    };
+    let trace = span.as_ref().map(Span::context);
+    let (mut response, memory) = within(trace, response).await;
+    let trace = span.as_ref().map(Span::context);
+    response.set_throttle_time_ms(throttle.time_ms());
+    match (response.to_reply(api, version, correlation_id), memory) {
+        (Reply::Send(response), Some(memory)) => {
+            Reply::SendFetched(response.in_trace(trace), memory)
+        }
+        (Reply::Send(response), None) => Reply::Send(response.in_trace(trace)),
+        (reply, _) => reply,
+    }
+}
+
+/// `gate` returns the response if the request is denied. `split` separates the response from the memory of its records.
+fn start<Q, A, F>(
+    api: Api,
+    context: RequestContext,
+    body: Bytes,
+    handler: fn(RequestContext, Q) -> F,
+    gate: fn(&RequestContext, &Q) -> Option<A>,
+    split: fn(F::Output) -> (A, Option<FetchMemory>),
+) -> Result<StartedRequest, MalformedRequest>
+where
+    Q: KafkaDecode + Send + 'static,
+    A: ResponseMessage + Send + 'static,
+    F: Future + Send + 'static,
+{
+    let request = m::decode_within::<Q>(body, context.version, request_max_bytes(api, &context))?;
+    let span = root_span(api, &context);
+    let denied = gate(&context, &request);
+    let response = Box::pin(async move {
+        let (response, memory) = match denied {
+            Some(denied) => (denied, None),
+            None => split(handler(context, request).await),
+        };
+        (Box::new(response) as Box<dyn ResponseMessage>, memory)
+    });
+    Ok(StartedRequest { span, response })
+}
+
+fn root_span(api: Api, context: &RequestContext) -> Option<Span> {
+    let mut span = context.services.sampler.root(api.span_name())?;
+    span.attribute("client_id", context.client_id.clone());
+    Some(span)
+}
+
+/// A SyncGroup has the assignments of a whole group, so it may be as large as the record that stores them.
+fn request_max_bytes(api: Api, context: &RequestContext) -> usize {
+    if api != Api::SyncGroup {
+        return m::REQUEST_SIZE_MAX;
+    }
+    let snapshot = context.services.cache.load();
+    let topic = snapshot.image.topic_by_name(CONSUMER_OFFSETS);
+    let stored_max = topic.map_or(0, |topic| {
+        effective_number(&topic.configs, MAX_MESSAGE_BYTES)
+    });
+    m::REQUEST_SIZE_MAX.max(usize::try_from(stored_max).unwrap_or(0))
+}
+
+async fn fetch(context: RequestContext, body: Bytes) -> Reply {
+    let (version, correlation_id) = (context.version, context.correlation_id);
+    match m::decode::<m::FetchRequest>(body, version) {
+        Ok(request) => {
+            let throttle_time_ms = context.throttle.time_ms();
+            let (mut answer, memory, trace) = handlers::fetch::handle(context, request).await;
+            answer.throttle_time_ms = throttle_time_ms;
+            Reply::SendFetched(
+                answer.encode(version, correlation_id).in_trace(trace),
+                memory,
+            )
+        }
+        Err(error) => Reply::Malformed(error),
+    }
+}
+
+fn encode<A: KafkaEncode + ErrorCodes>(
+    api: Api,
+    version: i16,
+    correlation_id: i32,
+    answer: &A,
+) -> Reply {
+    match m::encode(api, version, correlation_id, answer) {
+        Ok(response) => Reply::Send(response),
+        Err(error) => unencodable(&error),
+    }
+}
+
+/// A bug in the gateway. The client must not wait for ever. Outside `encode`, which is compiled for each API.
+fn unencodable(error: &dyn std::fmt::Display) -> Reply {
+    error!(%error, "cannot encode a response");
+    Reply::Close("the response cannot be encoded")
+}
+
+/// Refuses a version that is not supported, in the format of the nearest one that is. A response without
+/// an error code of its own would look like success, so the connection ends instead, as in Apache Kafka.
+fn unsupported(api: Api, context: &RequestContext) -> Reply {
+    let (min, max) = api.versions();
+    let version = context.version.clamp(min, max);
+    let id = context.correlation_id;
+    let code = ErrorCode::UnsupportedVersion.code();
+    let close = || {
+        Reply::Malformed(MalformedRequest::UnsupportedVersion {
+            api: api.name(),
+            version: context.version,
+        })
+    };
+    macro_rules! refusal {
+        ([]) => {
+            close()
+        };
+        ([$response:ident]) => {
+            encode(
+                api,
+                version,
+                id,
+                &message!(m::$response { error_code: code }),
+            )
+        };
+        ([$response:ident since $first:literal]) => {
+            match version >= $first {
+                true => refusal!([$response]),
+                false => close(),
+            }
+        };
+    }
+    if api == Api::ApiVersions {
+        return encode(api, 0, id, &handlers::api_versions::unsupported());
+    }
+    if api == Api::Fetch && version >= 7 {
+        let answer = FetchResponse {
+            error_code: code,
+            ..Default::default()
+        };
+        return Reply::Send(answer.encode(version, id));
+    }
+    macro_rules! to_refusal {
+        ($($name:ident $versions:tt $handler:ident $refusal:tt $rights:tt $difference:literal;)*) => {
+            match api {
+                $(Api::$name => refusal!($refusal),)*
+            }
+        };
+    }
+    kafka_apis!(to_refusal)
+}

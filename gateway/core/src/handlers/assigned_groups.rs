@@ -1,0 +1,181 @@
+//! What the APIs of consumer groups (KIP-848) and share groups (KIP-932) have in common: the calls to their
+//! coordinators.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_client::rpc::TracedChannel;
+use chronik_proto::v1;
+use chronik_proto::v1::GroupError;
+use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::TopicId;
+use tonic::{Response, Status};
+use uuid::Uuid;
+
+use super::coordinator::{COORDINATOR_TIMEOUT, ask_at};
+use super::share_exchange::Refusal;
+use crate::authorization::needs::RequiredRight;
+use crate::error::{ErrorCode, group_error};
+use crate::leader_router::BrokerLink;
+use crate::metadata_cache::Snapshot;
+use crate::protocol::messages::{self as m, StrBytes, WireUuid};
+use crate::services::RequestContext;
+
+/// A broker of an earlier version would skip the records of these groups, and a gateway would not list them.
+pub fn check_support(context: &RequestContext) -> Result<(), Refusal> {
+    let image = &context.services.cache.load().image;
+    match image.level() >= ClusterLevel::V0_1 || image.brokers.is_empty() {
+        true => Ok(()),
+        false => {
+            let why = "this type of group can be used once the whole cluster has been upgraded";
+            Err((ErrorCode::UnsupportedVersion, Some(why.into())))
+        }
+    }
+}
+
+/// Sends a request to a group's coordinator. `error_of` returns an answer's error, and its message if it has one.
+pub async fn ask<A, F>(
+    context: &RequestContext,
+    group: &str,
+    call: impl Fn(AssignedGroupsClient<TracedChannel>, v1::GroupRef) -> F,
+    error_of: impl Fn(&A) -> (GroupError, &str),
+) -> Result<A, Refusal>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
+    check_support(context)?;
+    if group.is_empty() {
+        return Err((ErrorCode::InvalidGroupId, None));
+    }
+    let call = |link: &BrokerLink, raft_group_id| {
+        let consumer_group = group.to_owned();
+        call(
+            link.assigned_groups(),
+            v1::GroupRef {
+                raft_group_id,
+                consumer_group,
+            },
+        )
+    };
+    let answer = ask_at(
+        &context.services,
+        group,
+        COORDINATOR_TIMEOUT,
+        call,
+        |answer| error_of(answer).0,
+    )
+    .await;
+    let answer = answer.map_err(|code| (code, None))?;
+    match error_of(&answer) {
+        (GroupError::None, _) => Ok(answer),
+        (error, message) => Err((
+            group_error(error),
+            (!message.is_empty()).then(|| message.to_owned().into()),
+        )),
+    }
+}
+
+/// Adds what the gateway knows of the client to a heartbeat, and sends it.
+pub async fn heartbeat(
+    context: &RequestContext,
+    group: &str,
+    of_topics: RequiredRight,
+    mut request: v1::MemberHeartbeatRequest,
+) -> Result<v1::MemberHeartbeatResponse, Refusal> {
+    for name in request.topics.iter().flat_map(|topics| &topics.names) {
+        context
+            .authorize(of_topics, name)
+            .map_err(|code| (code, None))?;
+    }
+    if group.is_empty() {
+        return Err((
+            ErrorCode::InvalidRequest,
+            Some("GroupId can't be empty.".into()),
+        ));
+    }
+    request.client_id = context.client_id.clone();
+    request.client_host = format!("/{}", context.origin.client_host);
+    let call = |mut client: AssignedGroupsClient<TracedChannel>, group: v1::GroupRef| {
+        let request = v1::MemberHeartbeatRequest {
+            raft_group_id: group.raft_group_id,
+            consumer_group: group.consumer_group,
+            ..request.clone()
+        };
+        async move { client.member_heartbeat(request).await }
+    };
+    ask(context, group, call, |answer| {
+        (answer.error(), &answer.error_message)
+    })
+    .await
+}
+
+/// Returns the group, and the snapshot in which the client may describe all its assigned topics.
+pub async fn describe(
+    context: &RequestContext,
+    group: &str,
+    kind: v1::GroupKind,
+    [of_group, of_topics]: [RequiredRight; 2],
+) -> Result<(v1::DescribeAssignedGroupResponse, Arc<Snapshot>), Refusal> {
+    context
+        .authorize(of_group, group)
+        .map_err(|code| (code, None))?;
+    let call = |mut client: AssignedGroupsClient<TracedChannel>, group| async move {
+        let request = v1::DescribeAssignedGroupRequest {
+            group: Some(group),
+            kind: kind.into(),
+        };
+        client.describe_assigned_group(request).await
+    };
+    let described = ask(context, group, call, |answer| {
+        (answer.error(), &answer.error_message)
+    })
+    .await?;
+    let snapshot = context.services.cache.load();
+    let sets = described.members.iter().flat_map(|member| {
+        // The description of a share group has no targets.
+        let target = member
+            .target
+            .as_ref()
+            .filter(|_| kind == v1::GroupKind::Consumer);
+        member.assignment.iter().chain(target)
+    });
+    let ids: BTreeSet<TopicId> = sets
+        .flat_map(|set| &set.topics)
+        .map(|one| topic_id(&one.topic_id))
+        .collect();
+    for topic in ids.into_iter().filter_map(|id| snapshot.image.topic(id)) {
+        let why = "The group has described topic(s) that the client is not authorized to describe.";
+        context
+            .authorize(of_topics, &topic.name)
+            .map_err(|code| (code, Some(why.into())))?;
+    }
+    Ok((described, snapshot))
+}
+
+pub fn topic_names(names: Option<Vec<StrBytes>>) -> Option<v1::TopicNames> {
+    let names = names?.into_iter().map(StrBytes::into_string).collect();
+    Some(v1::TopicNames { names })
+}
+
+/// An id that does not have 16 bytes is that of no topic.
+pub fn topic_id(bytes: &[u8]) -> TopicId {
+    TopicId(Uuid::from_slice(bytes).unwrap_or_default())
+}
+
+/// Id, name and partitions of the topics that still exist.
+pub fn named(
+    snapshot: &Snapshot,
+    set: Option<v1::PartitionSet>,
+) -> impl Iterator<Item = (WireUuid, StrBytes, Vec<i32>)> {
+    set.into_iter()
+        .flat_map(|set| set.topics)
+        .filter_map(|one| {
+            let topic = snapshot.image.topic(topic_id(&one.topic_id))?;
+            Some((
+                m::wire_uuid(topic.topic_id.0),
+                (&*topic.name).into(),
+                one.partitions,
+            ))
+        })
+}

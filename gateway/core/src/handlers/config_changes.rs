@@ -1,0 +1,289 @@
+//! Changes of configs, for both APIs that make them. Clients can change the configs of topics, brokers and
+//! groups, and subscriptions to client metrics.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use chronik_proto::v1;
+use chronik_proto::v1::config_change::Operation;
+use chronik_security::audit::{self, Event};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::group_config::{self, Ranges};
+use chronik_types::resource_configs::ResourceKind;
+use chronik_types::{broker_config, client_metrics, topic_config};
+
+use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC, authorize};
+use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome, shortened};
+use crate::authorization::needs::RequiredRight;
+use crate::error::{CallError, ErrorCode};
+use crate::metadata_cache::Snapshot;
+use crate::protocol::messages::StrBytes;
+use crate::services::{RequestContext, Services};
+
+/// Kafka's number for the operation that sets a config.
+pub const SET: i8 = 0;
+
+/// A resource of a request, with the changes of its configs.
+pub struct Resource {
+    /// Type and name.
+    pub identity: Identity,
+    pub configs: Vec<Config>,
+    /// Whether configs that the request does not name return to their defaults.
+    pub resets_others: bool,
+}
+
+pub type Identity = (i8, StrBytes);
+
+pub struct Config {
+    pub name: StrBytes,
+    pub operation: i8,
+    pub value: Option<StrBytes>,
+}
+
+/// Makes the changes, and waits until the image shows them. Returns an outcome for each entry, in order.
+/// As in Apache Kafka, a resource that is named more than once is refused each time.
+pub async fn alter(
+    context: &RequestContext,
+    needs: [RequiredRight; 3],
+    resources: Vec<Resource>,
+    validate_only: bool,
+) -> Vec<(Identity, Outcome)> {
+    let services = &context.services;
+    let level = services.cache.load().image.level();
+    let mut topics = Vec::new();
+    let mut counts: HashMap<Identity, usize> = HashMap::new();
+    for resource in &resources {
+        *counts.entry(resource.identity.clone()).or_default() += 1;
+    }
+    // `None`: the controllers decide, about all topics together.
+    let mut decided: Vec<Option<Outcome>> = Vec::with_capacity(resources.len());
+    for resource in &resources {
+        let (resource_type, name) = &resource.identity;
+        // Before the changes are validated, so that a denied client learns nothing from that.
+        let allowed = authorize(context, needs, *resource_type, name);
+        let allowed = allowed.map_err(|code| (code, code.denial_message()));
+        let asked = allowed.and_then(|()| changes(resource, level));
+        let is_sent = matches!(asked, Ok(Changes::OfTopic(_) | Changes::OfOther(..)));
+        if is_sent && !validate_only && counts[&resource.identity] == 1 {
+            record(context, resource);
+        }
+        decided.push(match asked {
+            _ if counts[&resource.identity] > 1 => Some(named_twice()),
+            Ok(Changes::None) => Some((ErrorCode::None, None)),
+            Ok(Changes::OfTopic(changes)) => {
+                topics.push(changes);
+                None
+            }
+            Ok(Changes::OfOther(kind, changes)) => {
+                Some(alter_other(services, kind, name, changes, validate_only).await)
+            }
+            Err(why) => Some(why),
+        });
+    }
+    let mut outcome_of = by_name(alter_topics(services, topics, validate_only).await);
+    resources
+        .into_iter()
+        .zip(decided)
+        .map(|(resource, decided)| {
+            let (_, name) = &resource.identity;
+            let outcome = decided.unwrap_or_else(|| outcome_of(name));
+            (resource.identity, outcome)
+        })
+        .collect()
+}
+
+/// The line of the ACL decision names no config. Values stay out, as one may be a misplaced secret.
+fn record(context: &RequestContext, resource: &Resource) {
+    let (resource_type, name) = &resource.identity;
+    let mut names = Vec::from_iter(resource.configs.iter().map(|config| &*config.name));
+    if resource.resets_others {
+        names.push("(all others reset)");
+    }
+    context.services.audit.record_whole(&Event {
+        principal: context.principal.as_str(),
+        host: &context.origin.client_host,
+        listener: context.origin.listener_name(),
+        action: "change-configs",
+        resource_type: match *resource_type {
+            TOPIC => "TOPIC",
+            GROUP => "GROUP",
+            BROKER => "BROKER",
+            _ => "CLIENT_METRICS",
+        },
+        resource: &format!("{} {}", &**name, names.join(",")),
+        outcome: audit::Outcome::Allowed,
+        ..Event::default()
+    });
+}
+
+async fn alter_topics(
+    services: &Services,
+    topics: Vec<v1::TopicConfigChanges>,
+    validate_only: bool,
+) -> Result<v1::TopicResults, CallError> {
+    if topics.is_empty() {
+        return Ok(v1::TopicResults::default());
+    }
+    let request = v1::AlterTopicConfigsRequest {
+        topics: topics.clone(),
+        validate_only,
+    };
+    let answer = services.controllers.alter_topic_configs(request).await?;
+    let is_done =
+        |result: &&v1::TopicResult| !validate_only && result.error() == v1::AdminError::None;
+    let done: HashSet<&String> = answer
+        .topics
+        .iter()
+        .filter(is_done)
+        .map(|result| &result.name)
+        .collect();
+    let is_changed = |topic: &&v1::TopicConfigChanges| done.contains(&topic.name);
+    let changed: Vec<_> = topics.iter().filter(is_changed).collect();
+    let canonical = |name: &str, value: &str| topic_config::canonical(name, value).ok();
+    services
+        .wait_for_image(|s| {
+            changed.iter().all(|topic| {
+                let known = s.image.topic_by_name(&topic.name);
+                known.is_none_or(|known| are_shown(&known.configs, &topic.changes, canonical))
+            })
+        })
+        .await;
+    Ok(answer)
+}
+
+async fn alter_other(
+    services: &Services,
+    kind: ResourceKind,
+    name: &str,
+    changes: Vec<v1::ConfigChange>,
+    validate_only: bool,
+) -> Outcome {
+    let request = v1::AlterResourceConfigsRequest {
+        kind: v1::ResourceKind::from(kind).into(),
+        name: name.to_owned(),
+        changes: changes.clone(),
+        validate_only,
+    };
+    let outcome = match services.controllers.alter_resource_configs(request).await {
+        Ok(answer) => outcome(answer.error(), &answer.error_message),
+        Err(error) => return call_outcome(&error),
+    };
+    if outcome.0 == ErrorCode::None && !validate_only {
+        let canonical = |name: &str, value: &str| match kind {
+            ResourceKind::Broker => broker_config::canonical(name, value).ok(),
+            ResourceKind::ClientMetrics => client_metrics::canonical(name, value).ok(),
+            ResourceKind::Group => group_config::canonical(name, value, Ranges::Wide).ok(),
+            ResourceKind::DeletedTopic
+            | ResourceKind::Cluster
+            | ResourceKind::DeletedGroups
+            | ResourceKind::Role
+            | ResourceKind::GroupRole
+            | ResourceKind::Credentials
+            | ResourceKind::Acl
+            | ResourceKind::Quota
+            | ResourceKind::Mirror
+            | ResourceKind::MirrorTopic
+            | ResourceKind::Logouts
+            | ResourceKind::Partition => None,
+        };
+        let is_shown = |s: &Snapshot| {
+            are_shown(
+                s.image.resource_configs.get(kind, name),
+                &changes,
+                canonical,
+            )
+        };
+        services.wait_for_image(is_shown).await;
+    }
+    outcome
+}
+
+/// Whether the configs of a resource show the changes. List operations are not checked.
+fn are_shown(
+    configs: &BTreeMap<String, String>,
+    changes: &[v1::ConfigChange],
+    canonical: impl Fn(&str, &str) -> Option<String>,
+) -> bool {
+    let is_shown = |change: &v1::ConfigChange| {
+        let canonical = |value: &str| canonical(&change.name, value);
+        match change.operation() {
+            Operation::Set => configs
+                .get(&change.name)
+                .is_some_and(|value| canonical(value) == canonical(&change.value)),
+            Operation::Delete => !configs.contains_key(&change.name),
+            Operation::ResetOthers => configs
+                .keys()
+                .all(|name| changes.iter().any(|change| change.name == *name)),
+            Operation::Append | Operation::Subtract => true,
+        }
+    };
+    changes.iter().all(is_shown)
+}
+
+/// What the controllers have to decide about a resource.
+enum Changes {
+    None,
+    OfTopic(v1::TopicConfigChanges),
+    OfOther(ResourceKind, Vec<v1::ConfigChange>),
+}
+
+fn changes(resource: &Resource, level: ClusterLevel) -> Result<Changes, Outcome> {
+    let mut changes = Vec::with_capacity(resource.configs.len() + 1);
+    let mut seen = HashSet::new();
+    for config in &resource.configs {
+        if !seen.insert(&config.name) {
+            return Err(refused(format!(
+                "the request names config {} twice",
+                &*config.name
+            )));
+        }
+        changes.push(change(config)?);
+    }
+    if resource.resets_others {
+        changes.push(v1::ConfigChange {
+            operation: Operation::ResetOthers.into(),
+            ..Default::default()
+        });
+    }
+    let (resource_type, name) = &resource.identity;
+    let name = name.to_string();
+    // kafka-reassign-partitions deletes its throttles from all brokers. That works with old controllers, too.
+    let is_never_set = |change: &v1::ConfigChange| {
+        let is_too_new =
+            level < ClusterLevel::V0_1 && broker_config::new_in_0_3(&change.name).is_some();
+        change.operation() == Operation::Delete
+            && (is_too_new || broker_config::key(&change.name).is_err())
+    };
+    match *resource_type {
+        TOPIC if name.is_empty() => Err(refused("the topic has no name".to_owned())),
+        TOPIC => Ok(Changes::OfTopic(v1::TopicConfigChanges { name, changes })),
+        CLIENT_METRICS => Ok(Changes::OfOther(ResourceKind::ClientMetrics, changes)),
+        GROUP => Ok(Changes::OfOther(ResourceKind::Group, changes)),
+        BROKER if changes.iter().all(is_never_set) => Ok(Changes::None),
+        BROKER => Ok(Changes::OfOther(ResourceKind::Broker, changes)),
+        other => Err(refused(format!("resource type {other} has no configs"))),
+    }
+}
+
+fn change(config: &Config) -> Result<v1::ConfigChange, Outcome> {
+    let operation = match config.operation {
+        SET => Operation::Set,
+        1 => Operation::Delete,
+        2 => Operation::Append,
+        3 => Operation::Subtract,
+        other => return Err(refused(format!("unknown config operation {other}"))),
+    };
+    let value = match &config.value {
+        Some(value) => value.to_string(),
+        None if operation == Operation::Delete => String::new(),
+        None => return Err(refused(format!("config {} has no value", &*config.name))),
+    };
+    Ok(v1::ConfigChange {
+        name: config.name.to_string(),
+        operation: operation.into(),
+        value,
+    })
+}
+
+fn refused(why: String) -> Outcome {
+    (ErrorCode::InvalidRequest, Some(shortened(&why)))
+}

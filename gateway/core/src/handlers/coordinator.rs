@@ -1,0 +1,165 @@
+//! Finds the partitions that consumer groups and transactional ids belong to, and sends requests to the coordinators of
+//! groups: the leaders of their partitions of `__consumer_offsets`.
+//!
+//! Invariant: a group or transactional id stays in its partition, because its state is there.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::call_error;
+use chronik_client::rpc::TracedChannel;
+use chronik_proto::v1::GroupError;
+use chronik_proto::v1::groups_client::GroupsClient;
+use chronik_types::cluster_image::Partition;
+use chronik_types::id::BrokerId;
+use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use futures::future::{Either, select};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Response, Status};
+
+use crate::error::{ErrorCode, group_call_error, group_error};
+use crate::leader_router::BrokerLink;
+use crate::metadata_cache::Snapshot;
+use crate::services::Services;
+
+/// Longest wait for a call that the coordinator answers without waiting for other members.
+pub const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a call that waits checks whether its broker is still the coordinator.
+const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+pub fn partition_of_group(snapshot: &Snapshot, group: &str) -> Result<Partition, ErrorCode> {
+    if snapshot.image.is_restoring_offsets(group) {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
+    let partition = snapshot.image.partition_of_group(group);
+    partition.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
+}
+
+pub fn partition_of_transactional_id(
+    snapshot: &Snapshot,
+    transactional_id: &str,
+) -> Result<Partition, ErrorCode> {
+    let partition = snapshot
+        .image
+        .partition_of_transactional_id(transactional_id);
+    partition.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
+}
+
+/// Like `ask_at`, for the service `Groups`.
+pub async fn ask<A, F>(
+    services: &Arc<Services>,
+    group: &str,
+    wait: Duration,
+    call: impl Fn(GroupsClient<TracedChannel>, u64) -> F,
+    error_of: impl Fn(&A) -> GroupError,
+) -> Result<A, ErrorCode>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
+    let call = |link: &BrokerLink, raft_group_id| call(link.groups(), raft_group_id);
+    ask_at(services, group, wait, call, error_of).await
+}
+
+/// Sends a request to the coordinator of a group. A broker that answers NOT_COORDINATOR has done nothing, so the
+/// request then goes to the other replicas: the image may be out of date, or no controller may be up.
+pub async fn ask_at<A, F>(
+    services: &Arc<Services>,
+    group: &str,
+    wait: Duration,
+    call: impl Fn(&BrokerLink, u64) -> F,
+    error_of: impl Fn(&A) -> GroupError,
+) -> Result<A, ErrorCode>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
+    let snapshot = services.cache.load();
+    let partition = partition_of_group(&snapshot, group)?;
+    let mut refused = ErrorCode::CoordinatorNotAvailable;
+    for link in services.router.candidates(&partition) {
+        if !link.is_usable() {
+            continue;
+        }
+        let called = call(&link, partition.raft_group_id.0);
+        let is_replaced = replacement(services, &partition, link.broker_id);
+        let answer = match unless_replaced(wait, is_replaced, called).await? {
+            Ok(answer) => answer.into_inner(),
+            // An older broker does not support the call. Another one may lead the partition.
+            Err(status) if status.code() == Code::Unimplemented => {
+                refused = ErrorCode::UnsupportedVersion;
+                continue;
+            }
+            Err(status) => return Err(group_call_error(&call_error(&status))),
+        };
+        if error_of(&answer) != GroupError::NotCoordinator {
+            return Ok(answer);
+        }
+        if refused != ErrorCode::UnsupportedVersion {
+            refused = group_error(GroupError::NotCoordinator);
+        }
+    }
+    Err(refused)
+}
+
+/// Waits for a call, but not for a broker that hangs while another one has taken over. After an error, the outcome is
+/// unknown.
+pub async fn unless_replaced<T>(
+    wait: Duration,
+    is_replaced: impl Fn() -> bool + Sync,
+    call: impl Future<Output = T>,
+) -> Result<T, ErrorCode> {
+    // The call is polled first.
+    match select(pin!(call), pin!(until_replaced(wait, &is_replaced))).await {
+        Either::Left((response, _)) => Ok(response),
+        Either::Right(_) => Err(ErrorCode::CoordinatorNotAvailable),
+    }
+}
+
+/// Waits at most for `wait`. Outside `unless_replaced`, which is compiled for each call.
+async fn until_replaced(wait: Duration, is_replaced: &(dyn Fn() -> bool + Sync)) {
+    let replaced = async {
+        sleep(REPLACED_CHECK_INTERVAL).await;
+        while !is_replaced() {
+            sleep(REPLACED_CHECK_INTERVAL).await;
+        }
+        // A broker that hands over in order has a moment to answer.
+        sleep(REPLACED_CHECK_INTERVAL).await;
+    };
+    let _ = timeout(wait, replaced).await;
+}
+
+/// For `unless_replaced`: whether the partition has got a new leader, other than the broker that was asked. The one
+/// that is known already does not count, because that knowledge may be out of date.
+pub fn replacement(
+    services: &Services,
+    partition: &Partition,
+    asked: BrokerId,
+) -> impl Fn() -> bool {
+    let before = services.router.leader(partition);
+    move || {
+        let snapshot = services.cache.load();
+        let leader = [CONSUMER_OFFSETS, TRANSACTION_STATE]
+            .into_iter()
+            .filter_map(|name| {
+                snapshot
+                    .image
+                    .topic_by_name(name)?
+                    .partition(partition.partition)
+            })
+            .find(|now| now.raft_group_id == partition.raft_group_id)
+            .inspect(|now| services.router.inquire(now))
+            .and_then(|now| services.router.leader(now));
+        leader != before && leader.is_some_and(|leader| leader.broker_id != asked)
+    }
+}
+
+/// Like `replacement`, for a call to all coordinators that a broker has in a topic.
+pub fn replacement_of_all(services: &Services, topic: &str, asked: BrokerId) -> impl Fn() -> bool {
+    let leads_any = move || {
+        let snapshot = services.cache.load();
+        let topic = snapshot.image.topic_by_name(topic);
+        topic.is_some_and(|topic| topic.partitions.iter().any(|one| one.leader == Some(asked)))
+    };
+    let led_any = leads_any();
+    move || led_any && !leads_any()
+}

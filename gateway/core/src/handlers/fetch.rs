@@ -1,0 +1,146 @@
+//! Fetch, versions 4 to 18. In a fetch session (`fetch_sessions`), a request contains only changes, and a response only
+//! partitions with something new. `retrieval` reads the records.
+//!
+//! Invariant: the answer contains every requested partition, in the order of the request,
+//! except those for which a fetch session has nothing new. A throttled answer contains none.
+
+mod retrieval;
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use chronik_security::acl::CLUSTER;
+use chronik_telemetry::trace::{Span, TraceContext};
+use chronik_types::topic_name;
+
+use self::retrieval::{Reading, Retrieval};
+use super::resolve;
+use crate::authorization::needs::fetch::{CLUSTER_ACTION, READ_TOPIC};
+use crate::error::ErrorCode;
+use crate::fetch_sessions::{FINAL_EPOCH, SessionRequest, WantedPartition};
+use crate::memory::fetch::FetchMemory;
+use crate::protocol::Api;
+use crate::protocol::fetch::FetchResponse;
+use crate::protocol::messages::{self as m, StrBytes, WireUuid};
+use crate::protocol::produce::TopicKey;
+use crate::services::RequestContext;
+
+/// First version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 13;
+const READ_COMMITTED: i8 = 1;
+
+/// Returns the answer, what it uses of the memory for fetched records, and its trace.
+pub async fn handle(
+    context: RequestContext,
+    mut request: m::FetchRequest,
+) -> (FetchResponse, FetchMemory, Option<TraceContext>) {
+    let services = &context.services;
+    let memory = FetchMemory::new(&services.memory.fetch);
+    let session = session_request(&mut request, &context);
+    let fetch = match services.fetch_sessions.begin(session, Instant::now()) {
+        Ok(fetch) => fetch,
+        Err(code) => {
+            let refused = FetchResponse {
+                error_code: code.code(),
+                ..FetchResponse::default()
+            };
+            return (refused, memory, None);
+        }
+    };
+    if context.throttle.time_ms() > 0 {
+        return (fetch.unanswered(), memory, None);
+    }
+    let span = root_span(&context, fetch.partitions.len());
+    let trace = span.as_ref().map(Span::context);
+    let mut retrieval = Retrieval::new(services, reading(&context, &request), memory, span);
+    // A client that poses as a broker needs the right of one, and no other.
+    let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
+    let of_replica = is_replica.then(|| context.authorize(CLUSTER_ACTION, CLUSTER));
+    retrieval.add(&fetch.partitions, |snapshot, key| match of_replica {
+        Some(decided) => decided.map_err(|_| ErrorCode::TopicAuthorizationFailed),
+        None => resolve::authorize(&context, READ_TOPIC, snapshot, key),
+    });
+    let at_brokers = fetch.at_brokers.clone();
+    retrieval.run(&context.origin.fetch_place, at_brokers).await;
+    let last = &context.origin.last_fetched_bytes;
+    last.store(retrieval.largest_answer_bytes(), Ordering::Relaxed);
+    let large = &context.origin.fetched_large_batches;
+    large.store(retrieval.has_large_batches(), Ordering::Relaxed);
+    let (mut response, memory) = retrieval.response(&context.origin);
+    let sessions = &services.fetch_sessions;
+    sessions.finish(fetch, &mut response, Instant::now());
+    (response, memory, trace)
+}
+
+fn reading(context: &RequestContext, request: &m::FetchRequest) -> Reading {
+    let config = &context.services.config;
+    let positive = |number: i32| usize::try_from(number).unwrap_or(0);
+    let max_bytes = positive(request.max_bytes)
+        .min(config.limits.fetch_max_bytes)
+        .min(context.throttle.fetch_max_bytes());
+    // Traffic between racks (zones) costs money. From the gateway to the client it is the same wherever the
+    // gateway reads, so the gateway's rack counts. A gateway without a rack is taken to be near its clients.
+    let client_rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty());
+    let rack = config.rack.as_deref().or(client_rack);
+    Reading {
+        max_wait: context.long_poll(request.max_wait_ms),
+        min_bytes: positive(request.min_bytes).min(max_bytes),
+        max_bytes,
+        last_bytes: context.origin.last_fetched_bytes.load(Ordering::Relaxed),
+        shard: context.origin.home.shard(),
+        had_large_batches: context.origin.fetched_large_batches.load(Ordering::Relaxed),
+        read_committed: request.isolation_level == READ_COMMITTED,
+        rack: rack.map(str::to_owned),
+    }
+}
+
+fn session_request(request: &mut m::FetchRequest, context: &RequestContext) -> SessionRequest {
+    let uses_topic_ids = context.version >= TOPIC_IDS_FROM;
+    // Sessions are bounded by their number of partitions, so they must not keep names of any length.
+    let mut topics = request.topics.iter();
+    if !uses_topic_ids && topics.any(|topic| topic_name::check(&topic.topic).is_err()) {
+        request.session_epoch = FINAL_EPOCH;
+    }
+    let may_be_kept = request.session_epoch != FINAL_EPOCH;
+    let key = |name: StrBytes, id: WireUuid| match (uses_topic_ids, may_be_kept) {
+        (true, _) => TopicKey::Id(m::uuid(id)),
+        // Copy the name: the original is a slice that would keep the whole request in memory.
+        (false, true) => TopicKey::Name((&*name).into()),
+        (false, false) => TopicKey::Name(name),
+    };
+    let mut partitions = Vec::new();
+    for topic in std::mem::take(&mut request.topics) {
+        let key = key(topic.topic, topic.topic_id);
+        let wanted = topic.partitions.iter().map(|partition| WantedPartition {
+            topic: key.clone(),
+            index: partition.partition,
+            fetch_offset: partition.fetch_offset,
+            max_bytes: partition.partition_max_bytes,
+            current_leader_epoch: partition.current_leader_epoch,
+            last_fetched_epoch: partition.last_fetched_epoch,
+            sent: None,
+        });
+        partitions.extend(wanted);
+    }
+    let mut forgotten = Vec::new();
+    for topic in std::mem::take(&mut request.forgotten_topics_data) {
+        let key = key(topic.topic, topic.topic_id);
+        forgotten.extend(topic.partitions.iter().map(|index| (key.clone(), *index)));
+    }
+    SessionRequest {
+        principal: context.principal.clone(),
+        session_id: request.session_id,
+        epoch: request.session_epoch,
+        uses_topic_ids,
+        partitions,
+        forgotten,
+    }
+}
+
+fn root_span(context: &RequestContext, partition_count: usize) -> Option<Span> {
+    let mut span = context.services.sampler.root(Api::Fetch.span_name())?;
+    let partition_count = i64::try_from(partition_count).unwrap_or(i64::MAX);
+    span.attribute("client_id", context.client_id.clone());
+    span.attribute("partitions", partition_count);
+    Some(span)
+}

@@ -1,0 +1,44 @@
+//! IncrementalAlterConfigs, versions 0 and 1.
+
+use super::config_changes::{Config, Resource, alter};
+use crate::authorization::needs::incremental_alter_configs::{
+    ALTER_CONFIGS_CLUSTER, ALTER_CONFIGS_GROUP, ALTER_CONFIGS_TOPIC,
+};
+use crate::protocol::messages as m;
+use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use crate::services::RequestContext;
+
+pub async fn handle(
+    context: RequestContext,
+    request: m::IncrementalAlterConfigsRequest,
+) -> m::IncrementalAlterConfigsResponse {
+    let resources = request.resources.into_iter().map(|resource| {
+        let configs = resource.configs.into_iter().map(|config| Config {
+            name: config.name,
+            operation: config.config_operation,
+            value: config.value,
+        });
+        Resource {
+            identity: (resource.resource_type, resource.resource_name),
+            configs: configs.collect(),
+            resets_others: false,
+        }
+    });
+    let needs = [
+        ALTER_CONFIGS_TOPIC,
+        ALTER_CONFIGS_GROUP,
+        ALTER_CONFIGS_CLUSTER,
+    ];
+    let outcomes = alter(&context, needs, resources.collect(), request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(identity, (code, message))| {
+        message!(AlterConfigsResourceResponse {
+            error_code: code.code(),
+            error_message: message,
+            resource_type: identity.0,
+            resource_name: identity.1,
+        })
+    });
+    message!(m::IncrementalAlterConfigsResponse {
+        responses: responses.collect()
+    })
+}

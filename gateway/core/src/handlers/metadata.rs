@@ -1,0 +1,321 @@
+//! Metadata, versions 0 to 13: the nodes that the client sees, and topics as the image has them.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use chronik_security::acl::{CLUSTER, ResourceType};
+use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::topic_name;
+use chronik_types::topic_name::CONSUMER_OFFSETS;
+
+use super::resolve;
+use crate::addresses::AddressView;
+use crate::authorization::needs::metadata::{
+    CREATE_CLUSTER, CREATE_TOPIC, DESCRIBE_CLUSTER, DESCRIBE_TOPIC,
+};
+use crate::error::ErrorCode;
+use crate::metadata_cache::Snapshot;
+use crate::protocol::messages::metadata_request::MetadataRequestTopic;
+use crate::protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use crate::protocol::messages::{self as m, StrBytes};
+use crate::protocol::produce::TopicKey;
+use crate::services::{CREATION_WAIT, RequestContext, Services};
+
+/// First version that may name topics by id. The two before it have the field, but no way to answer for an unknown id.
+const TOPIC_IDS_FROM: i16 = 12;
+
+pub async fn handle(context: RequestContext, request: m::MetadataRequest) -> m::MetadataResponse {
+    let services = &context.services;
+    let version = context.version;
+    if version < TOPIC_IDS_FROM && request.topics.iter().flatten().any(is_by_id) {
+        return refused(request);
+    }
+    // A gateway that has just started may not have received the brokers yet (see `broker_nodes`).
+    services
+        .wait_for_image(|snapshot| !snapshot.image.brokers.is_empty())
+        .await;
+    let mut wanted = wanted_topics(&request, version);
+    let mut denied = Vec::new();
+    if let Some(keys) = &mut wanted {
+        let snapshot = services.cache.load();
+        let is_denied = |key: &mut TopicKey| {
+            resolve::authorize(&context, DESCRIBE_TOPIC, &snapshot, key).is_err()
+        };
+        denied.extend(keys.extract_if(.., is_denied));
+    }
+    let may_create = request.allow_auto_topic_creation || version < 4;
+    let mut failed = HashMap::new();
+    if may_create && let Some(keys) = &wanted {
+        create_missing(&context, keys, &mut failed).await;
+    }
+    await_leaders(services, wanted.as_deref()).await;
+    let snapshot = services.cache.load();
+    let alive = alive(services, &snapshot.image);
+    let mut topics = describe_topics(&context, &snapshot, &alive, wanted, &failed);
+    let denial = ErrorCode::TopicAuthorizationFailed;
+    topics.extend(denied.iter().map(|key| unknown(key, denial)));
+    if request.include_topic_authorized_operations {
+        for topic in &mut topics {
+            if let Some(name) = &topic.name
+                && topic.error_code != denial.code()
+            {
+                topic.topic_authorized_operations =
+                    context.authorized_operations(ResourceType::Topic, name);
+            }
+        }
+    }
+    let mut response = message!(m::MetadataResponse {
+        brokers: broker_nodes(&context, &snapshot, &alive),
+        cluster_id: snapshot
+            .is_known()
+            .then(|| snapshot.image.cluster_id.as_str().into()),
+        controller_id: context.origin.view(&snapshot).controller_id(),
+        topics: topics,
+    });
+    if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
+        response.cluster_authorized_operations = context.cluster_operations(DESCRIBE_CLUSTER);
+    }
+    response
+}
+
+/// `failed` has the errors of the topics that could not be created.
+fn describe_topics(
+    context: &RequestContext,
+    snapshot: &Snapshot,
+    alive: &BTreeSet<BrokerId>,
+    wanted: Option<Vec<TopicKey>>,
+    failed: &HashMap<TopicKey, ErrorCode>,
+) -> Vec<MetadataResponseTopic> {
+    let (services, view) = (&context.services, context.origin.view(snapshot));
+    let answer = |topic: &Arc<Topic>| describe(services, &view, alive, topic, context.version);
+    let is_shown = |topic: &&Arc<Topic>| context.may(DESCRIBE_TOPIC, &topic.name);
+    let Some(keys) = wanted else {
+        let all = all_topics(snapshot).into_iter();
+        return all.filter(is_shown).map(answer).collect();
+    };
+    let one = |key| match resolve::topic(snapshot, key) {
+        Ok(topic) if is_shown(&topic) => answer(topic),
+        // Its id was still unknown when the request was authorized.
+        Ok(_) => unknown(key, ErrorCode::TopicAuthorizationFailed),
+        Err(missing) => {
+            let code = failed.get(key).copied();
+            unknown(key, code.or_else(|| invalid_name(key)).unwrap_or(missing))
+        }
+    };
+    keys.iter().map(one).collect()
+}
+
+/// Brokers that can serve. While the controllers are absent, a broker that has come back stays fenced, but may lead.
+pub fn alive(services: &Services, image: &ClusterImage) -> BTreeSet<BrokerId> {
+    let is_back = |id| services.presence.is_absent() && services.router.is_hinted(id);
+    let brokers = image
+        .brokers
+        .values()
+        .filter(|broker| !broker.fenced || is_back(broker.broker_id));
+    brokers.map(|broker| broker.broker_id).collect()
+}
+
+/// Java's admin client sends an empty name beside an id, so the id counts if there is one.
+fn is_by_id(topic: &MetadataRequestTopic) -> bool {
+    topic.name.is_none() || !m::uuid(topic.topic_id).is_nil()
+}
+
+fn refused(request: m::MetadataRequest) -> m::MetadataResponse {
+    let topics = request.topics.into_iter().flatten().map(|topic| {
+        message!(MetadataResponseTopic {
+            error_code: ErrorCode::InvalidRequest.code(),
+            name: Some(topic.name.unwrap_or_default()),
+            topic_id: topic.topic_id,
+        })
+    });
+    message!(m::MetadataResponse {
+        topics: topics.collect()
+    })
+}
+
+/// The requested topics, each once; `None` for all topics.
+fn wanted_topics(request: &m::MetadataRequest, version: i16) -> Option<Vec<TopicKey>> {
+    let topics = request.topics.as_ref()?;
+    if version == 0 && topics.is_empty() {
+        return None;
+    }
+    let key = |topic: &MetadataRequestTopic| match &topic.name {
+        Some(name) if !is_by_id(topic) => TopicKey::Name(name.clone()),
+        _ => TopicKey::Id(m::uuid(topic.topic_id)),
+    };
+    let mut seen = HashSet::new();
+    let keys = topics.iter().map(key);
+    Some(keys.filter(|key| seen.insert(key.clone())).collect())
+}
+
+/// Waits, within bounds, until existing topics have leaders. `keys` is `None` for all topics.
+async fn await_leaders(services: &Services, keys: Option<&[TopicKey]>) {
+    let wanted = |image: &ClusterImage| match keys {
+        None => image.topics.keys().copied().collect(),
+        Some(keys) => keys.iter().filter_map(|key| id_of(image, key)).collect(),
+    };
+    let led = services.first_leaders.wait(&services.cache, wanted);
+    services.presence.unless_absent(led).await;
+}
+
+fn id_of(image: &ClusterImage, key: &TopicKey) -> Option<TopicId> {
+    match key {
+        TopicKey::Name(name) => image.topic_by_name(name).map(|topic| topic.topic_id),
+        TopicKey::Id(id) => Some(TopicId(*id)),
+    }
+}
+
+/// The error for a topic name that can never exist. Clients do not retry it.
+fn invalid_name(key: &TopicKey) -> Option<ErrorCode> {
+    let TopicKey::Name(name) = key else {
+        return None;
+    };
+    topic_name::check(name)
+        .is_err()
+        .then_some(ErrorCode::InvalidTopic)
+}
+
+async fn create_missing(
+    context: &RequestContext,
+    keys: &[TopicKey],
+    failed: &mut HashMap<TopicKey, ErrorCode>,
+) {
+    let services = &context.services;
+    let began = Instant::now();
+    for key in keys {
+        let TopicKey::Name(name) = key else { continue };
+
+        if services.cache.load().image.topic_by_name(name).is_some() {
+            continue;
+        }
+        // The topics of coordinators do not depend on the setting. Without it, a missing right is no error.
+        let is_internal =
+            [CONSUMER_OFFSETS, topic_name::TRANSACTION_STATE].contains(&name.as_str());
+        let has_right = || context.may(CREATE_CLUSTER, CLUSTER) || context.may(CREATE_TOPIC, name);
+        if !(services.config.auto_create_topics_enable || is_internal && has_right()) {
+            continue;
+        }
+        let allowed = context.authorize_unless(CREATE_CLUSTER, CREATE_TOPIC, name);
+        let created = if let Some(code) = allowed.err().or(invalid_name(key)) {
+            Err(code)
+        } else if &**name == CONSUMER_OFFSETS {
+            services.ensure_offsets_topic().await
+        } else if &**name == topic_name::TRANSACTION_STATE {
+            services.ensure_transactions_topic().await
+        } else if began.elapsed() < CREATION_WAIT && context.throttle.admits_mutation(1) {
+            let created = services.auto_create(name).await;
+            let topic = created.iter().filter_map(|s| s.image.topic_by_name(name));
+            context
+                .throttle
+                .settle_mutations(topic.map(|topic| topic.partitions.len() as i32));
+            created
+        } else {
+            // The client's next request creates the rest.
+            Err(ErrorCode::LeaderNotAvailable)
+        };
+        if let Err(code) = created {
+            failed.insert(key.clone(), code);
+        }
+    }
+}
+
+fn all_topics(snapshot: &Snapshot) -> Vec<&Arc<Topic>> {
+    let mut topics: Vec<&Arc<Topic>> = snapshot.image.topics.values().collect();
+    topics.sort_by_cached_key(|&topic| &*topic.name);
+    topics
+}
+
+/// The live brokers or, if there are none, all brokers. Their addresses are those of gateways, so they still work.
+/// After an answer that names topics but no broker, librdkafka may have no address left, and never asks again.
+fn broker_nodes(
+    context: &RequestContext,
+    snapshot: &Snapshot,
+    alive: &BTreeSet<BrokerId>,
+) -> Vec<MetadataResponseBroker> {
+    let listed = snapshot.image.brokers.keys().copied();
+    let listed = listed.filter(|id| alive.is_empty() || alive.contains(id));
+    let nodes = context.origin.view(snapshot).nodes(listed).into_iter();
+    let nodes = nodes.map(|node| {
+        message!(MetadataResponseBroker {
+            node_id: node.broker_id,
+            host: node.host.into(),
+            port: i32::from(node.port),
+            rack: node.rack.map(StrBytes::from),
+        })
+    });
+    nodes.collect()
+}
+
+fn unknown(key: &TopicKey, code: ErrorCode) -> MetadataResponseTopic {
+    let mut topic = message!(MetadataResponseTopic {
+        error_code: code.code()
+    });
+    match key {
+        TopicKey::Name(name) => topic.name = Some(name.clone()),
+        TopicKey::Id(id) => {
+            // From version 12 on, a topic that was requested by an unknown id has no name.
+            topic.name = None;
+            topic.topic_id = m::wire_uuid(*id);
+        }
+    }
+    topic
+}
+
+fn describe(
+    services: &Services,
+    view: &AddressView<'_>,
+    alive: &BTreeSet<BrokerId>,
+    topic: &Topic,
+    version: i16,
+) -> MetadataResponseTopic {
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|partition| {
+            let mut answer = describe_partition(services, view, alive, partition);
+            if version < 5 {
+                answer.offline_replicas.clear();
+            }
+            answer
+        })
+        .collect();
+    message!(MetadataResponseTopic {
+        name: Some((&*topic.name).into()),
+        topic_id: m::wire_uuid(topic.topic_id.0),
+        is_internal: topic.is_internal(),
+        partitions: partitions,
+    })
+}
+
+/// A partition, with the node of the leader that the gateway would send requests to.
+pub fn describe_partition(
+    services: &Services,
+    view: &AddressView<'_>,
+    alive: &BTreeSet<BrokerId>,
+    partition: &Partition,
+) -> MetadataResponsePartition {
+    let leader = services
+        .router
+        .leader(partition)
+        .filter(|l| alive.contains(&l.broker_id));
+    let replicas = partition.replicas.iter().map(|replica| replica.broker_id);
+    let mut answer = message!(MetadataResponsePartition {
+        partition_index: partition.partition.0,
+        leader_id: leader.map_or(-1, |leader| view.node_id(leader.broker_id).0),
+        leader_epoch: leader.map_or(partition.leader_epoch.0, |leader| leader.leader_epoch),
+        replica_nodes: replicas.clone().map(|id| id.0).collect(),
+        isr_nodes: partition.isr.iter().map(|id| id.0).collect(),
+        offline_replicas: replicas
+            .filter(|id| !alive.contains(id))
+            .map(|id| id.0)
+            .collect(),
+    });
+    if leader.is_none() {
+        answer.error_code = ErrorCode::LeaderNotAvailable.code();
+    }
+    answer
+}

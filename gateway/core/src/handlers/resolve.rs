@@ -1,0 +1,71 @@
+//! Looks up topics, partitions and brokers of a request in the cluster image.
+
+use std::sync::Arc;
+
+use chronik_types::cluster_image::{Partition, Topic};
+use chronik_types::id::{BrokerId, TopicId};
+
+use crate::authorization::needs::RequiredRight;
+use crate::error::ErrorCode;
+use crate::metadata_cache::Snapshot;
+use crate::protocol::produce::TopicKey;
+use crate::services::RequestContext;
+
+pub fn topic<'a>(snapshot: &'a Snapshot, key: &TopicKey) -> Result<&'a Arc<Topic>, ErrorCode> {
+    match key {
+        TopicKey::Name(name) => snapshot
+            .image
+            .topic_by_name(name)
+            .ok_or(ErrorCode::UnknownTopicOrPartition),
+        TopicKey::Id(id) => snapshot
+            .image
+            .topic(TopicId(*id))
+            .ok_or(ErrorCode::UnknownTopicId),
+    }
+}
+
+/// Authorizes a topic of a request. A denied name gets the same error whether its topic exists or not. An unknown id
+/// has no name to decide on, and passes: the caller has to look it up in the same snapshot.
+pub fn authorize(
+    context: &RequestContext,
+    need: RequiredRight,
+    snapshot: &Snapshot,
+    key: &TopicKey,
+) -> Result<(), ErrorCode> {
+    match key {
+        _ if !context.checks_acls() => Ok(()),
+        TopicKey::Name(name) => context.authorize(need, name),
+        TopicKey::Id(_) => {
+            topic(snapshot, key).map_or(Ok(()), |topic| context.authorize(need, &topic.name))
+        }
+    }
+}
+
+pub fn authorized_topic<'a>(
+    context: &RequestContext,
+    need: RequiredRight,
+    snapshot: &'a Snapshot,
+    key: &TopicKey,
+) -> Result<&'a Arc<Topic>, ErrorCode> {
+    authorize(context, need, snapshot, key)?;
+    topic(snapshot, key)
+}
+
+pub fn partition(topic: &Topic, index: i32) -> Result<&Partition, ErrorCode> {
+    topic
+        .partition(index.into())
+        .ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+pub fn has_partition(snapshot: &Snapshot, name: &str, index: i32) -> bool {
+    let topic = snapshot.image.topic_by_name(name);
+    topic.is_some_and(|topic| partition(topic, index).is_ok())
+}
+
+/// The live brokers for which the connection of a request answers.
+pub fn live_brokers_here(context: &RequestContext, snapshot: &Snapshot) -> Vec<BrokerId> {
+    let mut brokers = context.origin.view(snapshot).brokers_here();
+    let alive = super::metadata::alive(&context.services, &snapshot.image);
+    brokers.retain(|id| alive.contains(id));
+    brokers
+}

@@ -1,0 +1,147 @@
+//! Sends requests about several partitions to their leaders, by unary calls. If a broker does not answer or no longer
+//! leads the partition, the request is sent once more, to another broker. So it must be safe to repeat.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::call_error;
+use chronik_proto::v1;
+use chronik_proto::v1::PartitionError;
+use chronik_types::cluster_image::Partition;
+use chronik_types::id::BrokerId;
+use futures::future::join_all;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::{BrokerLink, LeaderRouter};
+use crate::error::CallError;
+
+/// How long a broker may take to answer a question that does not wait for anything.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What all answers about a partition have in common.
+pub trait LeaderResponse {
+    fn raft_group_id(&self) -> u64;
+    fn error(&self) -> PartitionError;
+    fn leader(&self) -> Option<&v1::Leader>;
+}
+
+/// For messages that have these fields. Some lack the leader.
+macro_rules! leader_responses {
+    ($($message:ident $(with $leader:ident)?),*) => {$(
+        impl LeaderResponse for v1::$message {
+            fn raft_group_id(&self) -> u64 {
+                self.raft_group_id
+            }
+
+            fn error(&self) -> PartitionError {
+                self.error()
+            }
+
+            fn leader(&self) -> Option<&v1::Leader> {
+                None$(.or(self.$leader.as_ref()))?
+            }
+        }
+    )*};
+}
+
+leader_responses! {
+    PartitionDeleteRecordsResult with leader,
+    PartitionEpochEndOffset,
+    PartitionFetchResult with leader,
+    PartitionListOffsetsResult with leader,
+    PartitionProducers
+}
+
+/// A request to the leader of one partition.
+pub struct PartitionRequest<Q> {
+    pub partition: Partition,
+    pub request: Q,
+}
+
+/// Requests for one broker, and the Raft groups that they are about.
+type ToBroker<Q> = (Arc<BrokerLink>, Vec<Q>, Vec<u64>);
+
+/// Sends each request to its partition's leader, which may take up to `limit` to answer. Answers are keyed by Raft
+/// group; there is none for a partition without a known leader.
+pub async fn ask_leaders<
+    Q: Clone,
+    A: LeaderResponse,
+    F: Future<Output = Result<Vec<A>, Status>>,
+>(
+    router: &LeaderRouter,
+    requests: &[PartitionRequest<Q>],
+    limit: Duration,
+    ask: impl Fn(Arc<BrokerLink>, Vec<Q>) -> F,
+) -> HashMap<u64, Result<A, CallError>> {
+    let mut answers = HashMap::new();
+    let mut asked: HashMap<u64, BrokerId> = HashMap::new();
+    for _ in 0..2 {
+        let mut by_broker: BTreeMap<BrokerId, ToBroker<Q>> = BTreeMap::new();
+        for PartitionRequest { partition, request } in requests {
+            let group = partition.raft_group_id.0;
+            if is_settled(answers.get(&group)) {
+                continue;
+            }
+            let Some(link) = router.target(partition) else {
+                continue;
+            };
+            if asked.insert(group, link.broker_id) == Some(link.broker_id) {
+                continue;
+            }
+            let entry = by_broker
+                .entry(link.broker_id)
+                .or_insert_with(|| (link, Vec::new(), Vec::new()));
+            entry.1.push(request.clone());
+            entry.2.push(group);
+        }
+        let calls = by_broker.into_values().map(|(link, requests, groups)| {
+            let call = timeout(limit, ask(link, requests));
+            async move { (groups, call.await) }
+        });
+        for (groups, outcome) in join_all(calls).await {
+            let outcome = match outcome {
+                Ok(answered) => answered.map_err(|status| call_error(&status)),
+                Err(_) => Err(CallError::UnknownOutcome("no answer in time".to_owned())),
+            };
+            record(router, groups, outcome, &mut answers);
+        }
+    }
+    answers
+}
+
+/// Whether asking again would not help.
+fn is_settled<A: LeaderResponse>(answer: Option<&Result<A, CallError>>) -> bool {
+    answer.is_some_and(|answer| {
+        answer.as_ref().is_ok_and(|answer| {
+            !matches!(
+                answer.error(),
+                PartitionError::NotLeader | PartitionError::UnknownPartition
+            )
+        })
+    })
+}
+
+fn record<A: LeaderResponse>(
+    router: &LeaderRouter,
+    groups: Vec<u64>,
+    outcome: Result<Vec<A>, CallError>,
+    answers: &mut HashMap<u64, Result<A, CallError>>,
+) {
+    match outcome {
+        Ok(results) => {
+            for result in results {
+                if let Some(leader) = result.leader() {
+                    router.note_leader(result.raft_group_id(), leader);
+                }
+                answers.insert(result.raft_group_id(), Ok(result));
+            }
+        }
+        Err(error) => {
+            for group in groups {
+                answers.insert(group, Err(error.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! Accepts client connections, and takes each through its listener's steps: PROXY header, TLS, login.
+//!
+//! Invariant: until a connection has passed them, it has one deadline, and does not count towards `max-connections`.
+
+mod broker_ports;
+mod limits;
+mod pending;
+mod proxy;
+
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd as _;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow};
+use chronik_security::principal::Principal;
+use chronik_service::tls::warn_if_open;
+use chronik_telemetry::log_limit::LogLimit;
+use chronik_tls::{Reason, Stream};
+use chronik_types::cluster_image::Endpoint;
+use chronik_types::connection_limits::ConnectionLimits;
+use chronik_types::id::BrokerId;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use crate::addresses::AddressForm;
+use crate::config::policy::{Policies, Policy};
+use crate::config::{AclMode, Config};
+use crate::connection::attempt::Attempt;
+use crate::connection::{Connection, End, until_drained};
+use crate::quotas;
+use crate::services::{ClientConnection, Services};
+use crate::shard_balancer::HomeShard;
+use limits::{Exceeded, Limits};
+use pending::{Pending, Place};
+
+pub use broker_ports::BrokerPorts;
+
+/// What a socket holds beyond the bytes that are in the network.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
+
+/// A bound socket, and the endpoint that clients use for its listener.
+pub struct Listener {
+    socket: TcpListener,
+    pub bound: SocketAddr,
+    pub endpoint: Endpoint,
+    form: AddressForm,
+    /// The id that has this port.
+    broker_id: Option<BrokerId>,
+    policy: Arc<Policy>,
+}
+
+/// What all listeners of a gateway share.
+pub struct Connections {
+    services: Arc<Services>,
+    limits: Limits,
+    pending: Pending,
+    tracker: TaskTracker,
+    /// Makes connections answer the requests that they have read, and then end.
+    drain: CancellationToken,
+    /// Ends connections at once.
+    stop: CancellationToken,
+    refused_log: LogLimit,
+}
+
+/// A connection that was just accepted.
+struct Arrival {
+    /// The TCP peer, until a PROXY header names another address.
+    client: SocketAddr,
+    home: HomeShard,
+    endpoint: Endpoint,
+    form: AddressForm,
+    broker_id: Option<BrokerId>,
+    policy: Arc<Policy>,
+}
+
+pub async fn bind_all(config: &Config, policies: &Policies) -> anyhow::Result<Vec<Listener>> {
+    let forms = config.address_forms().map_err(|why| anyhow!(why))?;
+    let mut listeners = Vec::with_capacity(config.listeners.len());
+    for entry in config.listener_addresses().map_err(|why| anyhow!(why))? {
+        let socket = TcpListener::bind(entry.listen)
+            .await
+            .with_context(|| format!("cannot listen on {}", entry.listen))?;
+        let bound = socket.local_addr()?;
+        if !entry.authenticates() {
+            warn_if_open(
+                "listeners",
+                bound,
+                "use a named listener with the protocol SASL_SSL",
+            );
+        }
+        let mut endpoint = entry.endpoint;
+        if endpoint.port == 0 {
+            endpoint.port = bound.port();
+        }
+        let policy = policies.of(&endpoint);
+        listeners.push(Listener {
+            socket,
+            bound,
+            form: forms[endpoint.listener_name()].clone(),
+            broker_id: None,
+            endpoint,
+            policy,
+        });
+    }
+    Ok(listeners)
+}
+
+impl Connections {
+    pub fn new(
+        services: Arc<Services>,
+        tracker: TaskTracker,
+        drain: CancellationToken,
+        stop: CancellationToken,
+    ) -> Self {
+        let limits = &services.config.limits;
+        Self {
+            limits: Limits::new(limits.max_connections),
+            pending: Pending::new(
+                limits.max_pending_logins,
+                services.metrics.listeners.pending_logins.clone(),
+            ),
+            services,
+            tracker,
+            drain,
+            stop,
+            refused_log: LogLimit::default(),
+        }
+    }
+
+    /// Accepts connections until `drain`.
+    pub async fn accept(self: Arc<Self>, listener: Listener) {
+        let of_listener = self
+            .services
+            .metrics
+            .listeners
+            .connections(listener.endpoint.listener_name());
+        while let Some(accepted) = self
+            .drain
+            .run_until_cancelled(listener.socket.accept())
+            .await
+        {
+            // The connection's shard registers the socket again.
+            let accepted = accepted.and_then(|(socket, client)| Ok((socket.into_std()?, client)));
+            let (socket, client) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    // Usually the process has run out of file descriptors. That passes when connections close.
+                    warn!(%error, "cannot accept a connection");
+                    sleep(Duration::from_millis(100)).await;
+                    continue;
+                }
+            };
+            if self
+                .within_limits(client.ip(), |set| self.limits.check(set, None))
+                .is_err()
+            {
+                continue;
+            }
+            self.keep_to_rate().await;
+            let (this, of_listener) = (self.clone(), of_listener.clone());
+            let home = self.services.shard_balancer.next_home();
+            let mut arrival = Arrival {
+                client,
+                home: home.clone(),
+                endpoint: listener.endpoint.clone(),
+                form: listener.form.clone(),
+                broker_id: listener.broker_id,
+                policy: listener.policy.clone(),
+            };
+            let connection = self.tracker.track_future(async move {
+                this.services.metrics.connections.inc();
+                of_listener.inc();
+                let end = tokio::select! {
+                    end = this.serve(socket, &mut arrival) => end,
+                    () = this.stop.cancelled() => End::Drain,
+                };
+                end.report(
+                    &this.services,
+                    arrival.endpoint.listener_name(),
+                    arrival.client.ip(),
+                );
+                of_listener.dec();
+                this.services.metrics.connections.dec();
+            });
+            self.services
+                .shard_balancer
+                .spawn(home, Box::pin(connection));
+        }
+    }
+
+    /// Further connections wait in the listener's backlog meanwhile.
+    async fn keep_to_rate(&self) {
+        let delay = {
+            let snapshot = self.services.cache.load();
+            let set = ConnectionLimits::of(&snapshot.image.resource_configs);
+            self.limits.delay(set, Instant::now())
+        };
+        if !delay.is_zero() {
+            self.drain.run_until_cancelled(sleep(delay)).await;
+        }
+    }
+
+    /// Runs a check with the current limits, and reports a refusal.
+    fn within_limits<T>(
+        &self,
+        client: IpAddr,
+        check: impl FnOnce(ConnectionLimits<'_>) -> Result<T, Exceeded>,
+    ) -> Result<T, End> {
+        let snapshot = self.services.cache.load();
+        check(ConnectionLimits::of(&snapshot.image.resource_configs)).map_err(|limit| {
+            self.services.metrics.connections_refused.inc();
+            if let Some(left_out) = self.refused_log.admit(Instant::now()) {
+                warn!(left_out, limit, %client, "too many connections");
+            }
+            End::NoAnswer("too many connections")
+        })
+    }
+
+    /// Both stages are boxed, so that a connection holds only the memory of its present one.
+    async fn serve(&self, socket: std::net::TcpStream, arrival: &mut Arrival) -> End {
+        let connection = match Box::pin(self.admit_in_time(socket, arrival)).await {
+            Ok(connection) => connection,
+            Err(end) => return end,
+        };
+        let client = arrival.client.ip();
+        let _permit = match self.within_limits(client, |set| self.limits.enter(set, client)) {
+            Ok(permit) => permit,
+            Err(end) => return end,
+        };
+        Box::pin(connection.serve(self.drain.clone())).await
+    }
+
+    async fn admit_in_time(
+        &self,
+        socket: std::net::TcpStream,
+        arrival: &mut Arrival,
+    ) -> Result<Connection, End> {
+        let socket = TcpStream::from_std(socket)?;
+        // Otherwise small answers wait for the client's delayed acknowledgements.
+        socket.set_nodelay(true)?;
+        // Otherwise the socket takes bytes in steps of over 1 MB, and a slow consumer looks stuck.
+        chronik_os::limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX)?;
+        let (mut place, evicted) = self.pending.enter(arrival.client.ip());
+        let drained = until_drained(&self.drain, self.services.config.limits.drain_grace());
+        tokio::select! {
+            biased;
+            admitted = self.admit(socket, arrival, &mut place) => admitted,
+            _ = evicted => Err(End::Evicted),
+            () = sleep(Duration::from_millis(self.services.config.limits.login_timeout_ms)) => {
+                Err(if self.lacks_image(&arrival.policy) { End::NoImage } else { End::LoginTimeout })
+            }
+            () = drained => Err(End::Drain),
+        }
+    }
+
+    async fn admit(
+        &self,
+        mut socket: TcpStream,
+        arrival: &mut Arrival,
+        place: &mut Place<'_>,
+    ) -> Result<Connection, End> {
+        let (services, policy) = (&self.services, &arrival.policy);
+        let mut host = None;
+        if !policy.proxies.is_empty() {
+            (arrival.client, host) =
+                proxy::read_client(&mut socket, arrival.client, &policy.proxies).await?;
+            place.update(arrival.client.ip(), false);
+        }
+        let client = arrival.client.ip();
+        self.within_limits(client, |set| self.limits.check(set, Some(client)))?;
+        if !quotas::admits_connection(&services.quotas, client.to_canonical()).await {
+            return Err(End::NoAnswer("connection_creation_rate is exceeded"));
+        }
+        if policy.tls.is_some() || policy.has_sasl() {
+            // Not `readable`: tokio assumes that of every socket that it has just accepted.
+            if socket.peek(&mut [0]).await? == 0 {
+                return Err(End::Eof);
+            }
+            place.update(arrival.client.ip(), true);
+        }
+        // Clients take a denial as final, so none is decided without users and ACLs.
+        if self.lacks_image(policy) {
+            services.admission.until_fresh(true).await;
+            services
+                .cache
+                .wait_until(|snapshot| snapshot.is_known())
+                .await;
+        }
+        let origin = Arc::new(ClientConnection {
+            home: arrival.home.clone(),
+            form: arrival.form.clone(),
+            broker_id: arrival.broker_id.map_or_else(OnceLock::new, OnceLock::from),
+            ..ClientConnection::new(arrival.endpoint.clone(), arrival.client)
+        });
+        origin.note_host(host.as_deref());
+        Box::pin(self.authenticate(socket, origin, policy)).await
+    }
+
+    fn lacks_image(&self, policy: &Policy) -> bool {
+        let services = &self.services;
+        let is_needed = policy.has_sasl() || services.acl_mode == AclMode::Enforce;
+        !services.admission.is_fresh() || is_needed && !services.cache.load().is_known()
+    }
+
+    async fn authenticate(
+        &self,
+        socket: TcpStream,
+        origin: Arc<ClientConnection>,
+        policy: &Arc<Policy>,
+    ) -> Result<Connection, End> {
+        let services = &self.services;
+        let attempt = |mechanism| Attempt {
+            services,
+            origin: &origin,
+            mechanism,
+        };
+        let refuse_certificate = |why: String| {
+            attempt("certificate").refuse(None, &why);
+            End::LoginFailed
+        };
+        let stream = match &policy.tls {
+            None => Stream::Plain(socket),
+            Some(tls) => tls
+                .accept(socket)
+                .await
+                .map_err(|error| match error.reason {
+                    Reason::NoCertificate
+                    | Reason::Expired
+                    | Reason::UnknownCa
+                    | Reason::BadCertificate => refuse_certificate(error.to_string()),
+                    _ => End::NoAnswer("the TLS handshake failed"),
+                })?,
+        };
+        origin.note_host(stream.server_name());
+        if policy.has_sasl() {
+            return Connection::log_in(stream, services.clone(), origin, policy.clone()).await;
+        }
+        let (principal, attempt) = match stream.peer() {
+            Some(certificate) => (
+                policy.principal(certificate).map_err(refuse_certificate)?,
+                attempt("certificate"),
+            ),
+            None => (Principal::anonymous(), attempt("none")),
+        };
+        if attempt.admit(&principal, false).is_err() {
+            return Err(End::LoginFailed);
+        }
+        Ok(Connection::new(stream, services.clone(), origin, principal))
+    }
+}

@@ -1,0 +1,186 @@
+//! The latest cluster image, and what is computed once per image.
+//!
+//! Invariant: `load` never waits, not even while a new image is stored.
+
+pub mod first_leaders;
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use chronik_security::access::Access;
+use chronik_security::quota_index::QuotaIndex;
+use chronik_types::cluster_image::{ClusterImage, Gateway};
+use chronik_types::resource_configs::ResourceKind;
+use tokio::sync::watch;
+
+use crate::addresses::pooled::EndpointPools;
+use crate::client_metrics::subscriptions::Subscriptions;
+
+/// A cluster image, and what is computed from it.
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    pub image: Arc<ClusterImage>,
+    pub endpoints: EndpointPools,
+    pub subscriptions: Arc<Subscriptions>,
+    pub access: Access,
+    /// `None` if no quota is set.
+    pub quotas: Option<Arc<QuotaIndex>>,
+}
+
+impl Snapshot {
+    /// Whether any image has been received yet.
+    pub fn is_known(&self) -> bool {
+        !self.image.cluster_id.is_empty()
+    }
+
+    fn updated_quotas(&self, next: &ClusterImage) -> Option<Arc<QuotaIndex>> {
+        let resources = &next.resource_configs;
+        if resources.has_same(ResourceKind::Quota, &self.image.resource_configs) {
+            return self.quotas.clone();
+        }
+        let has_quotas = !resources.of(ResourceKind::Quota).is_empty();
+        has_quotas.then(|| Arc::new(QuotaIndex::new(resources)))
+    }
+}
+
+/// Holds the latest snapshot. Only the controller client writes it.
+#[derive(Debug)]
+pub struct MetadataCache {
+    current: ArcSwap<Snapshot>,
+    changed: watch::Sender<u64>,
+    users_changed: watch::Sender<()>,
+    own: Gateway,
+    advertised_rack: Option<String>,
+}
+
+impl MetadataCache {
+    pub fn new(own: Gateway) -> Self {
+        Self {
+            current: ArcSwap::default(),
+            changed: watch::Sender::new(0),
+            users_changed: watch::Sender::default(),
+            own,
+            advertised_rack: None,
+        }
+    }
+
+    /// Advertises only the gateways of this rack. `None`: all.
+    #[must_use]
+    pub fn with_advertised_rack(self, advertised_rack: Option<String>) -> Self {
+        Self {
+            advertised_rack,
+            ..self
+        }
+    }
+
+    pub fn load(&self) -> Arc<Snapshot> {
+        self.current.load_full()
+    }
+
+    pub fn quotas(&self) -> Option<Arc<QuotaIndex>> {
+        self.current.load().quotas.clone()
+    }
+
+    /// Notifies of every new image.
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Notifies only of images in which roles or credentials may differ.
+    pub fn subscribe_to_users(&self) -> watch::Receiver<()> {
+        self.users_changed.subscribe()
+    }
+
+    pub fn store(&self, image: impl Into<Arc<ClusterImage>>) {
+        let image = image.into();
+        let before = self.current.load();
+        let same_mapping = before.is_known()
+            && before.image.brokers == image.brokers
+            && before.image.gateways == image.gateways;
+        let endpoints = if same_mapping {
+            before.endpoints.clone()
+        } else {
+            EndpointPools::new(&image, &self.own, self.advertised_rack.as_deref())
+        };
+        let subscribed = image.resource_configs.of(ResourceKind::ClientMetrics);
+        let subscriptions = match before
+            .image
+            .resource_configs
+            .of(ResourceKind::ClientMetrics)
+            == subscribed
+        {
+            true => before.subscriptions.clone(),
+            false => Arc::new(Subscriptions::new(subscribed)),
+        };
+        let is_same = |kind| {
+            before
+                .image
+                .resource_configs
+                .has_same(kind, &image.resource_configs)
+        };
+        let has_same_users = is_same(ResourceKind::Role) && is_same(ResourceKind::Credentials);
+        let revision = image.revision;
+        self.current.store(Arc::new(Snapshot {
+            quotas: before.updated_quotas(&image),
+            access: before.access.updated(&image.resource_configs),
+            image,
+            endpoints,
+            subscriptions,
+        }));
+        if !has_same_users {
+            self.users_changed.send_replace(());
+        }
+        self.changed.send_replace(revision);
+    }
+
+    /// Waits until `condition` holds for the current snapshot, and returns that snapshot.
+    pub async fn wait_until(&self, condition: impl Fn(&Snapshot) -> bool) -> Arc<Snapshot> {
+        let mut changed = self.subscribe();
+        loop {
+            changed.mark_unchanged();
+            let snapshot = self.load();
+            if condition(&snapshot) {
+                return snapshot;
+            }
+            // Cannot fail: `self` keeps the sender alive.
+            if changed.changed().await.is_err() {
+                return snapshot;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn own() -> Gateway {
+        Gateway {
+            gateway_id: "g".to_owned(),
+            incarnation_id: Uuid::nil(),
+            rack: None,
+            endpoints: Vec::new(),
+            transaction_version: 0,
+        }
+    }
+
+    #[tokio::test]
+    async fn waiters_see_the_image_they_wait_for() {
+        let cache = MetadataCache::new(own());
+        let image = |revision| ClusterImage {
+            cluster_id: "c".to_owned(),
+            revision,
+            ..ClusterImage::default()
+        };
+        let wait = cache.wait_until(|snapshot| snapshot.image.revision >= 2);
+        let change = async {
+            cache.store(image(1));
+            tokio::task::yield_now().await;
+            cache.store(image(2));
+        };
+        let (snapshot, ()) = tokio::join!(wait, change);
+        assert_eq!(snapshot.image.revision, 2);
+    }
+}
