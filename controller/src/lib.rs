@@ -1,67 +1,22 @@
 //! Chronik's controller. The controllers keep the cluster's metadata in one Raft group and
 //! serve it to brokers and gateways over gRPC, and to operators over REST.
 //!
-//! Invariant: every change of the metadata is a command, and becomes visible only after a
-//! majority of the controllers has it on disk.
+//! This crate puts the parts together, and is the only one that names the features.
 
-// The metadata, its commands, and the settings.
-pub mod census;
-pub mod command;
-pub mod config;
-pub mod events;
-pub mod identity;
-pub mod limits;
-mod partition_state;
-pub mod refused;
-pub mod state;
-mod state_hash;
-
-// Rules and plans, which call no other process.
-pub mod apply;
-pub mod liveness;
-pub mod mirror_configs;
-pub mod placement;
-mod rules;
-pub mod sample;
-pub mod visible;
-
-// The database and Raft.
-pub mod db;
-pub mod error;
-pub mod image_feed;
-mod peers;
-pub mod raft;
-
-// What all services of a controller share.
-pub mod controller;
-pub mod metrics;
-pub mod mirror_syncs;
-
-// What a controller does.
-pub mod admin;
-pub mod backup;
-mod broker_calls;
-mod history;
-mod members;
-pub mod mirror;
-mod recovery;
-pub mod sampler;
-pub mod scheduler;
-pub mod security;
-pub mod tier;
-mod upgrade;
-
-// The leader's loop, and the servers.
-pub mod leader;
-pub mod rest;
-pub mod rpc;
-mod stalls;
-
+mod features;
 mod program;
-#[cfg(test)]
-mod testing;
 
 pub use program::run;
+
+/// The settings, for the program and the manual.
+pub mod config {
+    pub use chronik_controller_metadata::config::{Args, Config, MEMORY_NEEDS};
+}
+
+/// The topic configs that a mirror copies.
+pub use chronik_controller_metadata::mirror_configs::COPIED as MIRRORED_CONFIGS;
+#[cfg(feature = "testing")]
+pub use features::{metric_examples, rest_description, rest_router};
 
 use std::io;
 use std::time::Duration;
@@ -69,10 +24,17 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use chronik_client::names::Names;
 use chronik_client::rpc::OwnCluster;
+use chronik_controller_core::controller::security::Security;
+use chronik_controller_core::controller::{Controller, lanes};
+use chronik_controller_core::members::readiness;
+use chronik_controller_core::metrics::Metrics;
+use chronik_controller_core::{backup, leader, rpc, sampler, security, stalls};
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::peers::Peers;
+use chronik_controller_metadata::raft::joining::{Joining, open_database};
 use chronik_rest::console::Console;
 use chronik_service::http::{self, Health};
 use chronik_service::process::ServiceConfig;
-use chronik_tier::Bucket;
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
 use futures::FutureExt;
@@ -81,14 +43,6 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-
-use crate::config::Config;
-use crate::controller::security::Security;
-use crate::controller::{Controller, lanes};
-use crate::members::readiness;
-use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::raft::joining::{Joining, open_database};
 
 /// Longest wait for each task when the process stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -190,28 +144,21 @@ async fn start_parts(
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
     feed.events().keep_at_most(config.events_max);
     feed.events().count_in(&metrics.events);
-    let bucket = Bucket::open(
-        &config.bucket,
-        metrics.bucket_requests.clone(),
-        feed.level.clone(),
-    )
-    .context("cannot start threads")?;
-    let controller = Controller::new(
-        config.clone(),
-        node.clone(),
-        feed,
-        peers,
-        metrics,
-        bucket,
-        security,
-    );
+    let controller = Controller::new(config.clone(), node.clone(), feed, peers, metrics, security);
+    let features = features::open(&controller, &mut registry)?;
     let (rpc_address, rest_address) = (config.rpc_listen, config.rest_listen);
-    let rest = rest::router(controller.clone(), registry.into(), health.clone())?
-        .layer(axum::Extension(console));
+    let rest = chronik_controller_admin_api::router(
+        controller.clone(),
+        features.clone(),
+        registry.into(),
+        health.clone(),
+    )?
+    .layer(axum::Extension(console));
 
     let rpc = rpc::serve(
         listeners.rpc,
         controller.clone(),
+        features.clone(),
         node.rpc(),
         rest.clone(),
         stop.clone(),
@@ -231,7 +178,7 @@ async fn start_parts(
             cluster.names().learn(&image);
         }
     });
-    let leader = leader::run(controller.clone(), stop.clone());
+    let leader = leader::run(controller.clone(), features, stop.clone());
     tasks.spawn("leader", async move {
         leader.await;
         Ok(())

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use chronik_controller_core::backup;
+use chronik_controller_metadata::config::{Args, Config, ENV_PREFIX, Task};
 use chronik_rest::console::Console;
 use chronik_service::process::Program;
-
-use crate::backup;
-use crate::config::{Args, Config, ENV_PREFIX, Task};
 
 /// Runs a controller until it ends or is stopped by a signal. If `args` name a task, runs that instead.
 pub fn run(args: Args, console: Console) -> ExitCode {

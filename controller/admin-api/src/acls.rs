@@ -8,7 +8,12 @@ use std::str::FromStr;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use chronik_rest_types::{AclQuery, AclQuestion, PageQuery, Problem};
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::security;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{AclQuery, AclQuestion, PageQuery};
 use chronik_security::access::{self, Access, Decision};
 use chronik_security::acl::{ANY_USER, Acl, UnknownName, WILDCARD};
 use chronik_security::acl_filter::{AclFilter, PatternFilter};
@@ -17,17 +22,12 @@ use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, Principal, Source, h
 use chronik_security::user::{Role, check_source};
 use chronik_types::resource_configs::ResourceConfigs;
 
-use super::error::{ApiError, JsonBody, QueryOf};
-use super::guard::Caller;
-use super::page::page_of;
-use super::users::describe_group;
-use super::{Api, dto};
-use crate::security;
+use crate::api::Api;
+use crate::users::describe_group;
 
 /// ACLs, by resource.
 #[utoipa::path(get, path = "/v1/acls", tag = "security", params(AclQuery, PageQuery),
-    responses((status = 200, body = dto::Acls),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Acls)))]
 pub async fn list_acls(
     State(api): State<Api>,
     QueryOf(query): QueryOf<AclQuery>,
@@ -62,11 +62,7 @@ pub async fn list_acls(
 
 /// Adds ACLs. One that exists already is no error.
 #[utoipa::path(post, path = "/v1/acls", tag = "security", request_body = dto::AclChanges,
-    responses((status = 200, body = dto::Acls, description = "The ACLs as they are stored"),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Acls, description = "The ACLs as they are stored")))]
 pub async fn add_acls(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -82,11 +78,7 @@ pub async fn add_acls(
 
 /// Removes exactly these ACLs. One that does not exist is no error. One that a mirror copies is refused.
 #[utoipa::path(post, path = "/v1/acls/delete", tag = "security", request_body = dto::AclChanges,
-    responses((status = 200, body = dto::Acls, description = "The ACLs that were removed"),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Acls, description = "The ACLs that were removed")))]
 pub async fn remove_acls(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -105,9 +97,7 @@ pub async fn remove_acls(
 
 /// Whether a principal may do something through Kafka's protocol, and why.
 #[utoipa::path(get, path = "/v1/acls/explain", tag = "security", params(AclQuestion),
-    responses((status = 200, body = dto::AclExplanation),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::AclExplanation)))]
 pub async fn explain_acls(
     State(api): State<Api>,
     QueryOf(question): QueryOf<AclQuestion>,

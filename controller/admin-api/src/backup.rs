@@ -7,15 +7,14 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use chronik_client::rpc::REVISION_HEADER;
-use chronik_rest_types::Problem;
+use chronik_controller_core::admin::quorum::confirm_current;
+use chronik_controller_core::backup;
+use chronik_rest::error::ApiError;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Api;
-use super::error::ApiError;
-use crate::admin::quorum::confirm_current;
-use crate::backup;
+use crate::api::Api;
 
 const BACKUP_ID: &str = "chronik-backup-id";
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -31,9 +30,7 @@ const STALL_MAX: Duration = Duration::from_secs(30);
     responses(
         (status = 200, body = String, content_type = "application/vnd.sqlite3", headers(
             ("chronik-revision" = u64, description = "Revision of the metadata in the backup"),
-            ("chronik-backup-id" = String, description = "Id of this backup"))),
-        (status = 500, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+            ("chronik-backup-id" = String, description = "Id of this backup")))))]
 pub async fn backup_cluster(State(api): State<Api>) -> Result<Response, ApiError> {
     let controller = &api.controller;
     let current = confirm_current(controller).await;

@@ -5,10 +5,19 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::placement::plan::DRAIN_TASK;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_core::sampler::{self, Query};
+use chronik_controller_metadata::command::decision::{Decision, PolicyChange};
+use chronik_controller_metadata::limits::{TOPICS_MAX, check_count};
+use chronik_controller_metadata::placement_policy::Task;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::v1::config_change::Operation;
-use chronik_rest_types::{Problem, ProblemKind};
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types as dto;
+use chronik_rest_types::ProblemKind;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
@@ -16,22 +25,14 @@ use chronik_types::resource_configs::ALL_BROKERS;
 use chronik_types::topic_config::LEADER_RACKS;
 use tonic::{Request, Status};
 
-use super::error::{ApiError, JsonBody};
-use super::health::problem;
-use super::{Api, dto};
-use crate::command::decision::{Decision, PolicyChange};
-use crate::limits::{TOPICS_MAX, check_count};
-use crate::placement::plan::{DRAIN_TASK, Task};
-use crate::rpc::decisions::DecisionsRpc;
-use crate::sampler::{self, Query};
+use crate::api::Api;
 
 /// How long the health check waits for the leading controller, whose silence it reports anyway.
 const HEALTH_WAIT: Duration = Duration::from_secs(1);
 
 /// What the balancer moves, and what it cannot move and why.
 #[utoipa::path(get, path = "/v1/balancer", tag = "placement",
-    responses((status = 200, body = dto::Balancer),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Balancer)))]
 pub async fn describe_balancer(State(api): State<Api>) -> Result<Json<dto::Balancer>, ApiError> {
     // Waits for an election that is under way.
     api.controller
@@ -42,17 +43,12 @@ pub async fn describe_balancer(State(api): State<Api>) -> Result<Json<dto::Balan
 
 /// Changes the balancer's mode, the topics that it leaves alone, or the default racks of leaders.
 #[utoipa::path(patch, path = "/v1/balancer", tag = "placement", request_body = dto::BalancerChange,
-    responses((status = 200, body = dto::Balancer),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Balancer)))]
 pub async fn alter_balancer(
     State(api): State<Api>,
     JsonBody(wanted): JsonBody<dto::BalancerChange>,
 ) -> Result<Json<dto::Balancer>, ApiError> {
-    let image = super::placement::current_image(&api).await?;
+    let image = crate::placement::current_image(&api).await?;
     let level = image.require_level(ClusterLevel::V0_2, "the balancer");
     level.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
     let change = PolicyChange {

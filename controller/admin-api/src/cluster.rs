@@ -3,15 +3,18 @@
 
 use axum::Json;
 use axum::extract::State;
-use chronik_rest_types::{PageQuery, Problem};
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::sample::memory::Findings;
+use chronik_rest::error::{ApiError, PathOf, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::PageQuery;
 use chronik_types::id::BrokerId;
 use chronik_types::members::MemberId;
 
-use super::error::{ApiError, PathOf, QueryOf};
-use super::health::{self, survey::Survey};
-use super::page::page_of;
-use super::{Api, convert, dto};
-use crate::sample::memory::Findings;
+use crate::api::Api;
+use crate::convert;
+use crate::health::{self, memory};
+use crate::survey::Survey;
 
 /// Overview of the cluster.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
@@ -41,8 +44,7 @@ pub async fn describe_cluster(State(api): State<Api>) -> Json<dto::Cluster> {
 
 /// All controllers.
 #[utoipa::path(get, path = "/v1/controllers", tag = "cluster", params(PageQuery),
-    responses((status = 200, body = dto::Controllers),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Controllers)))]
 pub async fn list_controllers(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
@@ -77,8 +79,7 @@ pub async fn list_controllers(
 
 /// All registered brokers.
 #[utoipa::path(get, path = "/v1/brokers", tag = "cluster", params(PageQuery),
-    responses((status = 200, body = dto::Brokers),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Brokers)))]
 pub async fn list_brokers(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
@@ -94,8 +95,7 @@ pub async fn list_brokers(
 /// One broker, with its disk and its problems.
 #[utoipa::path(get, path = "/v1/brokers/{broker_id}", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
-    responses((status = 200, body = dto::Broker),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Broker)))]
 pub async fn describe_broker(
     State(api): State<Api>,
     PathOf(broker_id): PathOf<i32>,
@@ -108,14 +108,17 @@ pub async fn describe_broker(
         .ok_or_else(|| ApiError::not_found(format!("broker {broker_id} is not registered")))?;
     let report = survey.reports.get(&BrokerId(broker_id));
     let mut problems = health::brokers::problems(&survey);
-    problems.extend(Findings::default().with_brokers(&survey).problem());
+    problems.extend(memory::stalled_pools(&memory::with_brokers(
+        Findings::default(),
+        &survey,
+    )));
     Ok(Json(dto::Broker {
         disk: report
             .and_then(|one| one.disk)
-            .map(crate::sample::convert::disk),
+            .map(chronik_controller_core::sample::convert::disk),
         wal_disk: report
             .and_then(|one| one.wal_disk)
-            .map(crate::sample::convert::disk),
+            .map(chronik_controller_core::sample::convert::disk),
         problems,
         ..broker
     }))
@@ -123,14 +126,13 @@ pub async fn describe_broker(
 
 /// All live gateways.
 #[utoipa::path(get, path = "/v1/gateways", tag = "cluster", params(PageQuery),
-    responses((status = 200, body = dto::Gateways),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Gateways)))]
 pub async fn list_gateways(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Gateways>, ApiError> {
     let image = api.controller.image();
-    let urls = crate::rpc::rest::gateway_urls(&api.controller)
+    let urls = chronik_controller_core::rpc::rest::gateway_urls(&api.controller)
         .await
         .unwrap_or_default();
     let gateways = Vec::from_iter(

@@ -8,18 +8,18 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use chronik_rest_types::{NewController, Problem};
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_metadata::command::decision::Decision;
+use chronik_controller_metadata::raft::check_addresses;
+use chronik_rest::error::{ApiError, JsonBody, PathOf};
+use chronik_rest_types::NewController;
 use chronik_types::cluster_image::Controller as Addresses;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
 use tonic::{Code, Status};
 
-use super::Api;
-use super::error::{ApiError, JsonBody, PathOf};
-use crate::command::decision::Decision;
-use crate::controller::Controller;
-use crate::raft::check_addresses;
-use crate::rpc::decisions::DecisionsRpc;
+use crate::api::Api;
 
 /// Pause before the request goes to the next leader.
 const RETRY: Duration = Duration::from_millis(100);
@@ -27,10 +27,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Makes a controller a member. It need not run yet, and votes once it has caught up.
 #[utoipa::path(put, path = "/v1/controllers/{id}", tag = "cluster",
     params(("id" = u64, Path, description = "Id of the controller")), request_body = NewController,
-    responses((status = 204, description = "The controller is a member"),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204, description = "The controller is a member")))]
 pub async fn add_controller(
     State(api): State<Api>,
     PathOf(id): PathOf<u64>,
@@ -48,10 +45,7 @@ pub async fn add_controller(
 /// Removes a controller, unless no majority of the remaining voters is up. A leader hands over first.
 #[utoipa::path(delete, path = "/v1/controllers/{id}", tag = "cluster",
     params(("id" = u64, Path, description = "Id of the controller")),
-    responses((status = 204, description = "The controller is not a member, or no longer"),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204, description = "The controller is not a member, or no longer")))]
 pub async fn remove_controller(
     State(api): State<Api>,
     PathOf(id): PathOf<u64>,

@@ -1,12 +1,10 @@
-//! Converts the image, gRPC messages and the bucket's contents to the answers of the REST API.
+//! Converts the image and gRPC messages to the answers of the REST API.
 
+use chronik_controller_core::sample::convert::is_tiered;
 use chronik_proto::v1;
+use chronik_rest_types as dto;
 use chronik_types::connection_limits::ConnectionLimits;
 use chronik_types::{cluster_image as image, topic_config};
-
-use super::dto;
-use crate::sample::convert::is_tiered;
-use crate::tier::contents::{Contents, Report};
 
 pub fn topic_summary(image: &image::ClusterImage, topic: &image::Topic) -> dto::TopicSummary {
     dto::TopicSummary {
@@ -149,90 +147,5 @@ pub fn cluster_settings(
         reassignment_bytes_per_second: settings.reassignment_bytes_per_second,
         leader_balance_enable: settings.leader_balance_enable,
         connection_limits: ConnectionLimits::of(&image.resource_configs).configs(),
-    }
-}
-
-/// `known` is None if no leader has answered.
-pub fn tier_partition(partition: i32, known: Option<&v1::TierPartition>) -> dto::TierPartition {
-    let unknown = v1::TierPartition {
-        log_start_offset: -1,
-        local_start_offset: -1,
-        bucket_end_offset: -1,
-        high_watermark: -1,
-        failure: "no leader answers".to_owned(),
-        ..Default::default()
-    };
-    let known = known.unwrap_or(&unknown);
-    dto::TierPartition {
-        partition,
-        log_start_offset: known.log_start_offset,
-        local_start_offset: known.local_start_offset,
-        bucket_end_offset: known.bucket_end_offset,
-        high_watermark: known.high_watermark,
-        local_bytes: known.local_bytes,
-        bucket_bytes: known.bucket_bytes,
-        waiting_bytes: known.waiting_bytes,
-        waiting_ms: known.waiting_ms,
-        failure: Some(known.failure.clone()).filter(|failure| !failure.is_empty()),
-    }
-}
-
-pub fn bucket_contents(contents: Contents) -> dto::BucketContents {
-    let backups = contents.backups.into_iter().map(|one| dto::BucketBackup {
-        name: one.name,
-        cluster_id: one.cluster_id,
-        created_ms: one.created_ms,
-        topic_count: one.topic_count,
-        group_count: one.group_count,
-    });
-    let topics = contents.topics.into_iter().map(|one| dto::BucketTopic {
-        topic_id: one.topic_id.0,
-        name: one.name,
-        cluster_id: one.cluster_id,
-        partition_count: one.partition_count,
-        size_bytes: one.size_bytes,
-    });
-    let damaged = contents.damaged.iter().map(ToString::to_string).collect();
-    dto::BucketContents {
-        backups: backups.collect(),
-        topics: topics.collect(),
-        damaged,
-    }
-}
-
-pub fn tier_check(report: Report) -> dto::TierCheck {
-    let problems = report
-        .problems
-        .into_iter()
-        .map(|(topic, partition, detail)| dto::TierProblem {
-            topic,
-            partition,
-            detail,
-        });
-    dto::TierCheck {
-        partition_count: report.partition_count,
-        object_count: report.object_count,
-        problems: problems.collect(),
-        orphan_count: report.orphans.len(),
-        orphan_bytes: report.orphans.iter().map(|orphan| orphan.size_bytes).sum(),
-    }
-}
-
-pub fn mounted_topic(topic: v1::TopicFromBucket) -> dto::MountedTopic {
-    dto::MountedTopic {
-        name: topic.name,
-        partition_count: topic.partition_count,
-        outcome: topic.outcome,
-        warnings: None,
-        size_bytes: topic.size_bytes,
-    }
-}
-
-pub fn left_out_topic(topic: v1::LeftOutTopic) -> dto::LeftOutTopic {
-    dto::LeftOutTopic {
-        topic_id: topic.topic_id,
-        name: topic.name,
-        reason: topic.reason,
-        damaged: topic.is_damaged,
     }
 }

@@ -4,20 +4,20 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use chronik_rest_types::{EventQuery, PageQuery, Problem};
+use chronik_controller_core::page::page_of;
+use chronik_controller_metadata::events::{CATEGORIES, SECURITY, SEVERITIES};
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{EventQuery, PageQuery};
 use chronik_security::user::Role;
 
-use super::error::{ApiError, QueryOf};
-use super::guard::Caller;
-use super::page::page_of;
-use super::parameters::one_of;
-use super::{Api, dto};
-use crate::events::{CATEGORIES, SECURITY, SEVERITIES};
+use crate::api::Api;
+use crate::parameters::one_of;
 
 /// The latest changes of the cluster, newest first. Those of users, ACLs and quotas are only for administrators.
 #[utoipa::path(get, path = "/v1/events", tag = "cluster", params(EventQuery, PageQuery),
-    responses((status = 200, body = dto::Events),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Events)))]
 pub async fn list_events(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,

@@ -8,10 +8,15 @@ use std::sync::Arc;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use chronik_controller_core::admin::quorum::confirm_current;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::security::find_user;
 use chronik_oauth::TokenError;
-pub use chronik_rest::Caller;
+use chronik_rest::Caller;
 use chronik_rest::audit::AuditLine;
+use chronik_rest::error::ApiError;
 use chronik_rest::login::{Login, LoginError, Logins};
+use chronik_rest::sign_on::Flow;
 use chronik_rest::token::Token;
 use chronik_rest::{Forwarded, Need, bearer, peer, session, sign_on};
 use chronik_security::secret::Secret;
@@ -19,14 +24,11 @@ use chronik_security::user::Role;
 use chronik_service::http::Visit;
 use chronik_service::http_guard::HttpGuard;
 use chronik_service::tls::warn_if_open;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::ResourceKind;
+use tonic::Status;
 
-use super::error::ApiError;
-use super::routes::Needs;
-use super::session::flow;
-use crate::admin::quorum::confirm_current;
-use crate::controller::Controller;
-use crate::security::find_user;
+use crate::needs::Needs;
 
 const BACKUP_PATH: &str = "/v1/cluster/backup";
 
@@ -38,7 +40,7 @@ pub struct Guard {
     controller: Controller,
     port: HttpGuard,
     /// Shared with the route for logouts, which checks its token itself.
-    pub logins: Arc<Logins>,
+    logins: Arc<Logins>,
     needs: Needs,
 }
 
@@ -55,7 +57,7 @@ enum Refusal {
 }
 
 impl Guard {
-    pub fn new(controller: Controller, needs: Needs) -> std::io::Result<Self> {
+    pub fn new(controller: Controller, logins: Arc<Logins>, needs: Needs) -> std::io::Result<Self> {
         let config = controller.config();
         let listed = config
             .controllers
@@ -75,11 +77,10 @@ impl Guard {
         if !config.security.rest_login {
             warn_if_open("rest-listen", config.rest_listen, "set security.rest-login");
         }
-        let logins = Logins::new(controller.metrics().security.limited_logins.clone());
         Ok(Self {
             controller,
             port,
-            logins: Arc::new(logins),
+            logins,
             needs,
         })
     }
@@ -308,4 +309,14 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     let response = next.run(request).await;
     line.finish(response.status());
     response
+}
+
+pub fn flow(controller: &Controller) -> Result<&Flow, ApiError> {
+    let flow = controller.security().sign_on.as_ref();
+    let flow = flow.ok_or_else(|| Status::failed_precondition(NOT_SET_UP))?;
+    let allowed = controller
+        .image()
+        .require_level(ClusterLevel::V0_3, "single sign-on");
+    allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
+    Ok(flow)
 }

@@ -8,28 +8,20 @@ pub(super) mod brokers;
 pub(super) mod controllers;
 mod gateways;
 pub(super) mod may_stop;
-mod memory;
+pub(super) mod memory;
 mod oauth_keys;
-pub(super) mod survey;
-
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::health::{HealthFindings, problem};
+use chronik_rest_types::{self as dto, PartitionState, ProblemKind};
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
-use chronik_types::topic_name::CONSUMER_OFFSETS;
+use futures::future::join_all;
 
-use self::survey::Survey;
-use super::Api;
-use super::dto::{self, PartitionState, ProblemKind};
-use crate::sample::memory::Findings;
-
-/// Most names that one problem shows; the API's lists have all.
-const NAMES_SHOWN: usize = 5;
-/// Longest wait for the answer of a broker or another controller.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::api::Api;
+use crate::survey::{ANSWER_TIMEOUT, Survey};
 
 /// Whether the cluster works as it should.
 ///
@@ -39,29 +31,29 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory, reports, keys) = tokio::join!(
+    let (mut problems, survey, unaccounted, of_features, blocked, memory, reports, keys) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
-        super::recovery::problems(&api.controller),
-        super::mirrors::health(&api),
-        super::balancer::warnings(&api),
-        crate::tier::health::findings(&api.controller),
-        Findings::of_gateways(&api.controller),
+        crate::recovery::problems(&api.controller),
+        join_all(api.features.iter().map(|feature| feature.health())),
+        crate::balancer::warnings(&api),
+        memory::of_gateways(&api.controller),
         gateways::reports(&api.controller),
         oauth_keys::reports(&api.controller)
     );
-    let ((keys, keys_unknown), (stalled, mirrors)) = (keys, mirrors);
-    let memory = memory.with_brokers(&survey);
+    let (keys, keys_unknown) = keys;
+    let of_features = HealthFindings::from_iter(of_features);
+    let memory = memory::with_brokers(memory, &survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
     problems.extend(broker_ports::unbound_in(&reports));
     problems.extend(gateways::cut_off(&reports, &survey));
-    problems.extend(memory.problem());
+    problems.extend(memory::stalled_pools(&memory));
     problems.extend(oauth_keys::missing(&keys));
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);
-    problems.extend(offsets_restoring(&survey.image, tier.offsets_failure));
-    problems.extend(stalled);
+    problems.extend(of_features.recovery_problems);
+    problems.extend(of_features.problems);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
     warnings.extend(two_replicas(&survey.image));
     warnings.extend(upgrade_not_finalized(&survey.image));
@@ -70,21 +62,13 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         count: 1,
         detail: "retention and compaction are paused since the restore (see `chronik topic recover --all`)".to_owned(),
     }));
-    warnings.extend(mirrors);
+    warnings.extend(of_features.warnings);
     warnings.extend(brokers::files_set_aside(&survey));
     warnings.extend(blocked);
-    warnings.extend(memory.warning());
+    warnings.extend(memory::over_budget(&memory));
     warnings.extend(oauth_keys::outdated(&keys));
     warnings.extend(keys_unknown);
-    let what = "partitions whose uploads or reads from the bucket fail";
-    problems.extend(problem(ProblemKind::TierFailing, what, &tier.failing));
-    let (what, cause) = (
-        "failing backups to the bucket",
-        tier.backup_failure.as_slice(),
-    );
-    problems.extend(problem(ProblemKind::BackupsFailing, what, cause));
-    let what = "topics with objects that nothing accounts for, kept until `chronik tier purge`";
-    warnings.extend(problem(ProblemKind::ObjectsKept, what, &tier.unaccounted));
+    warnings.extend(of_features.cleanup_warnings);
     Json(dto::ClusterHealth {
         healthy: problems.is_empty(),
         problems,
@@ -151,15 +135,6 @@ fn partition_problems(survey: &Survey) -> Vec<dto::HealthProblem> {
     states.into_iter().filter_map(in_state).collect()
 }
 
-fn offsets_restoring(image: &ClusterImage, cause: Option<String>) -> Option<dto::HealthProblem> {
-    let indexes = image.facts.restoring_offsets.keys();
-    let names = Vec::from_iter(indexes.map(|index| format!("{CONSUMER_OFFSETS}-{index}")));
-    let what = "partitions whose groups wait for their offsets from the bucket";
-    let mut found = problem(ProblemKind::OffsetsRestoring, what, &names)?;
-    found.detail.extend(cause.map(|cause| format!("; {cause}")));
-    Some(found)
-}
-
 fn upgrade_not_finalized(image: &ClusterImage) -> Option<dto::HealthProblem> {
     let (level, top) = (image.level(), ClusterLevel::TOP);
     (level < top && !image.cluster_id.is_empty()).then(|| dto::HealthProblem {
@@ -211,24 +186,6 @@ fn partition_names(
 fn internal_last(mut names: Vec<(bool, String)>) -> Vec<String> {
     names.sort_unstable();
     names.into_iter().map(|(_, name)| name).collect()
-}
-
-/// One line for all that have a problem. `None` if nothing has it.
-pub(super) fn problem(
-    kind: ProblemKind,
-    what: &str,
-    names: &[String],
-) -> Option<dto::HealthProblem> {
-    let shown = &names[..names.len().min(NAMES_SHOWN)];
-    let more = match names.len() - shown.len() {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    (!names.is_empty()).then(|| dto::HealthProblem {
-        kind: kind.into(),
-        count: names.len(),
-        detail: format!("{what}: {}{more}", shown.join(", ")),
-    })
 }
 
 #[cfg(test)]

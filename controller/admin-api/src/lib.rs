@@ -4,19 +4,19 @@
 //! gRPC requests, so any controller accepts them. What a write returns includes its effect.
 
 mod acls;
+mod api;
 mod backup;
 mod balancer;
 mod cluster;
 mod controllers;
-pub(crate) mod convert;
+mod convert;
 mod events;
 mod groups;
 mod guard;
-pub(crate) mod health;
-mod mirrors;
+mod health;
+mod needs;
 mod offsets;
 mod operations;
-mod page;
 mod parameters;
 mod placement;
 mod quotas;
@@ -25,7 +25,7 @@ mod routes;
 mod security;
 mod session;
 mod stats;
-mod tier;
+mod survey;
 mod topics;
 mod transactions;
 mod upgrade;
@@ -41,100 +41,47 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
+use chronik_controller_core::admin::service::AdminRpc;
+use chronik_controller_core::controller::{Controller, lanes};
+use chronik_controller_core::feature::Features;
+use chronik_controller_core::route_table::RouteTable;
 use chronik_rest::login::Logins;
-use chronik_rest::{BODY_BYTES_MAX, console, error, openapi, work_queue};
-use chronik_rest_types as dto;
-use chronik_security::change::{Actor, Batch, Change, Done, Via};
+use chronik_rest::openapi::QueryParameters;
+use chronik_rest::work_queue::WorkQueue;
+use chronik_rest::{BODY_BYTES_MAX, console, error, openapi};
 use chronik_service::http::Health;
-use chronik_types::cluster_image::ClusterImage;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
-use crate::admin::service::AdminRpc;
-use crate::controller::{Controller, lanes};
-use error::ApiError;
-use guard::{Caller, Guard};
-use openapi::QueryParameters;
-use work_queue::WorkQueue;
+use crate::api::Api;
+use crate::guard::Guard;
 
-/// State that all handlers share.
-#[derive(Clone)]
-pub struct Api {
-    controller: Controller,
-    admin: AdminRpc,
-    /// One permit for each backup that may run at the same time.
-    backups: Arc<Semaphore>,
-    slow_work: WorkQueue,
-    logins: Arc<Logins>,
-}
-
-impl Api {
-    /// The image with everything that `response` confirms, also if this controller lags behind. A route that shows what
-    /// it has changed reads from here.
-    async fn image_after<T>(
-        &self,
-        response: &tonic::Response<T>,
-    ) -> Result<Arc<ClusterImage>, ApiError> {
-        let image = self.controller.image_after(response).await;
-        image.ok_or_else(ApiError::not_shown)
-    }
-
-    /// Succeeds only when this controller's own image has the changes, because it checks logins against that image.
-    async fn change_security(
-        &self,
-        caller: &Caller,
-        changes: Vec<Change>,
-    ) -> Result<Vec<Done>, ApiError> {
-        for change in &changes {
-            change
-                .check_level(&self.controller.image())
-                .map_err(crate::error::refusal)?;
-        }
-        let batch = Batch::new(
-            Actor::new(&caller.principal, &caller.host, Via::Rest),
-            changes,
-        );
-        let changed = crate::security::change(&self.controller, batch).await?;
-        let done = changed.accepted()?;
-        let revision = changed.image.ok_or_else(ApiError::not_shown)?.revision;
-        let is_applied = self
-            .controller
-            .reaches(revision, self.controller.config().leader_wait())
-            .await;
-        is_applied.then_some(done).ok_or_else(ApiError::not_shown)
-    }
-
-    async fn run_aside<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, ApiError> {
-        let done = self.slow_work.run(work).await;
-        done.ok_or_else(|| ApiError::unavailable("too many requests are waiting"))
-    }
-}
-
-/// What `/openapi.json` answers.
-#[cfg(feature = "testing")]
-pub fn description() -> serde_json::Value {
-    let (_, _, document) = routes::all();
+/// The document of `/openapi.json`, with these routes of features.
+pub fn description(of_features: Vec<RouteTable<()>>) -> serde_json::Value {
+    let (_, _, document) = routes::merge(routes::table().without_handlers(), of_features);
     document
 }
 
 /// Everything on the REST port. Fails if the password of `/metrics` cannot be read.
 pub fn router(
     controller: Controller,
+    features: Features,
     registry: Arc<Registry>,
     health: Health,
 ) -> std::io::Result<Router> {
-    let (router, needs, document) = routes::all();
-    let guard = Arc::new(Guard::new(controller.clone(), needs)?);
+    let of_features = features.iter().map(|one| one.rest_routes()).collect();
+    let limited_logins = controller.metrics().security.limited_logins.clone();
+    let logins = Arc::new(Logins::new(limited_logins));
     let api = Api {
         controller: controller.clone(),
+        features,
         admin: AdminRpc::new(controller.clone()),
         backups: Arc::new(Semaphore::new(backup::BACKUPS_MAX)),
         slow_work: WorkQueue::default(),
-        logins: guard.logins.clone(),
+        logins: logins.clone(),
     };
+    let (router, needs, document) = routes::merge(routes::table().with_state(api), of_features);
+    let guard = Arc::new(Guard::new(controller.clone(), logins, needs)?);
     let parameters = QueryParameters::of(&document);
     let checked = middleware::from_fn(move |request, next| {
         openapi::refuse_unknown_parameters(parameters.clone(), request, next)
@@ -144,7 +91,6 @@ pub fn router(
     // As a tree of values, it would take megabytes.
     let document = Bytes::from(document.to_string());
     Ok(router
-        .with_state(api)
         .layer(middleware::from_fn_with_state(controller.clone(), in_lane))
         .layer(checked)
         .route(

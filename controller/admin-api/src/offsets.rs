@@ -4,23 +4,22 @@ use std::collections::HashMap;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::sample::distance;
+use chronik_controller_core::sampler::describe_replicas;
 use chronik_proto::v1::DescribedReplica;
-use chronik_rest_types::{PageQuery, Problem};
+use chronik_rest::error::{ApiError, PathOf, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::PageQuery;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
-use super::error::{ApiError, PathOf, QueryOf};
-use super::page::page_of;
-use super::{Api, dto};
-use crate::sample::distance;
-use crate::sampler::describe_replicas;
+use crate::api::Api;
 
 /// Offsets and sizes of a topic's partitions, with each replica's lag and Raft positions.
 #[utoipa::path(get, path = "/v1/topics/{name}/offsets", tag = "topics",
     params(("name" = String, Path, description = "Topic name"), PageQuery),
-    responses((status = 200, body = dto::TopicOffsets),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::TopicOffsets)))]
 pub async fn list_offsets(
     State(api): State<Api>,
     PathOf(name): PathOf<String>,
@@ -90,10 +89,10 @@ fn offsets(
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{image, partition_mut};
     use chronik_proto::v1::SampledLog;
 
     use super::*;
-    use crate::testing::{image, partition_mut};
 
     #[test]
     fn lag_is_measured_against_the_newest_leader() {

@@ -8,25 +8,22 @@ use axum::http::StatusCode;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::v1::config_change::Operation;
-use chronik_rest_types::Problem;
+use chronik_rest::error::{ApiError, JsonBody, PathOf};
+use chronik_rest_types as dto;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::connection_limits;
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ALL_BROKERS;
 use tonic::Request;
 
-use super::error::{ApiError, JsonBody, PathOf};
-use super::{Api, convert, dto};
+use crate::api::Api;
+use crate::convert;
 
 /// Starts to move leadership off a broker, and for a decommission all replicas.
 #[utoipa::path(post, path = "/v1/brokers/{broker_id}/drain", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
     request_body = dto::NewDrain,
-    responses((status = 200, body = dto::Drain),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Drain)))]
 pub async fn drain_broker(
     State(api): State<Api>,
 
@@ -43,8 +40,7 @@ pub async fn drain_broker(
 /// What is left to do for a drain.
 #[utoipa::path(get, path = "/v1/brokers/{broker_id}/drain", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
-    responses((status = 200, body = dto::Drain),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Drain)))]
 pub async fn describe_drain(
     State(api): State<Api>,
     PathOf(broker_id): PathOf<i32>,
@@ -55,10 +51,7 @@ pub async fn describe_drain(
 /// Ends a drain: the broker may lead and hold replicas again. Unfinished moves off the broker are cancelled.
 #[utoipa::path(delete, path = "/v1/brokers/{broker_id}/drain", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
-    responses((status = 200, body = dto::Drain),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Drain)))]
 pub async fn end_drain(
     State(api): State<Api>,
 
@@ -70,11 +63,7 @@ pub async fn end_drain(
 /// Removes a broker from the cluster. It has to be stopped and must hold no replicas.
 #[utoipa::path(delete, path = "/v1/brokers/{broker_id}", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
-    responses((status = 204),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub async fn unregister_broker(
     State(api): State<Api>,
 
@@ -98,10 +87,7 @@ pub async fn describe_settings(State(api): State<Api>) -> Json<dto::ClusterSetti
 /// Changes settings of the whole cluster. Those that the request does not name keep their values.
 #[utoipa::path(patch, path = "/v1/cluster/settings", tag = "cluster",
     request_body = dto::ClusterSettingsChange,
-    responses((status = 200, body = dto::ClusterSettings),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::ClusterSettings)))]
 pub async fn alter_settings(
     State(api): State<Api>,
 

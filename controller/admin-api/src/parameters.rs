@@ -3,10 +3,9 @@
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use chronik_proto::v1::AdminError;
+use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types::{ID_IN_QUERY, IdQuery};
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
-
-use super::error::{ApiError, PathOf, QueryOf};
 
 /// The limit of Kafka's record formats.
 const ID_BYTES_MAX: usize = i16::MAX as usize;

@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::placement::plan::{Conditions, balance};
+use chronik_controller_core::scheduler::run::conditions;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
-use chronik_rest_types::{CancelQuery, PageQuery, PartitionQuery, Problem};
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{CancelQuery, PageQuery, PartitionQuery};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::BrokerId;
 use tonic::{Request, Response};
 
-use super::error::{ApiError, JsonBody, QueryOf};
-use super::health::survey::Survey;
-use super::page::page_of;
-use super::{Api, convert, dto};
-use crate::placement::plan::{Conditions, balance};
-use crate::scheduler::run::conditions;
+use crate::api::Api;
+use crate::convert;
+use crate::survey::Survey;
 
 const TIMEOUT_MS: u32 = 10_000;
 
 /// Partitions of all topics, or only those of one topic, on one broker or in one state that needs attention.
 #[utoipa::path(get, path = "/v1/partitions", tag = "placement",
     params(PartitionQuery, PageQuery),
-    responses((status = 200, body = dto::Partitions),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Partitions)))]
 pub async fn list_partitions(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PartitionQuery>,
@@ -80,9 +80,7 @@ pub async fn list_partitions(
 
 /// Requested moves of replicas that are not finished, with their progress.
 #[utoipa::path(get, path = "/v1/reassignments", tag = "placement", params(PageQuery),
-    responses((status = 200, body = dto::Reassignments),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Reassignments)))]
 pub async fn list_reassignments(
     State(api): State<Api>,
 
@@ -101,12 +99,7 @@ pub async fn list_reassignments(
 /// Requests moves of replicas. Each partition has its own result; the moves continue in the background.
 #[utoipa::path(post, path = "/v1/reassignments", tag = "placement",
     request_body = dto::NewReassignments,
-    responses((status = 200, body = dto::PartitionResults),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::PartitionResults)))]
 pub async fn alter_reassignments(
     State(api): State<Api>,
 
@@ -130,11 +123,7 @@ pub async fn alter_reassignments(
 
 /// Cancels moves of replicas: all, those of a topic, or one. The partitions return to their original replicas.
 #[utoipa::path(delete, path = "/v1/reassignments", tag = "placement", params(CancelQuery),
-    responses((status = 200, body = dto::PartitionResults),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::PartitionResults)))]
 pub async fn cancel_reassignments(
     State(api): State<Api>,
 
@@ -176,12 +165,7 @@ pub async fn cancel_reassignments(
 /// Makes preferred leaders take over at once, for the given partitions or for all.
 #[utoipa::path(post, path = "/v1/leader-elections", tag = "placement",
     request_body = dto::NewElections,
-    responses((status = 200, body = dto::PartitionResults),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::PartitionResults)))]
 pub async fn elect_leaders(
     State(api): State<Api>,
 
@@ -211,11 +195,7 @@ pub async fn elect_leaders(
 ///
 /// Plans as the balancer does, but all at once and also for excluded topics. Requests the moves unless it is a dry run.
 #[utoipa::path(post, path = "/v1/rebalance", tag = "placement", request_body = dto::NewRebalance,
-    responses((status = 200, body = dto::Rebalance),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Rebalance)))]
 pub async fn rebalance(
     State(api): State<Api>,
 

@@ -2,19 +2,19 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use chronik_rest_types::{PageQuery, Problem};
+use chronik_controller_core::page::page_of;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::PageQuery;
 use chronik_security::change::Change;
 use chronik_security::quota::{Entity, InvalidQuota, Quota, QuotaChange, QuotaKey};
 
-use super::error::{ApiError, JsonBody, QueryOf};
-use super::guard::Caller;
-use super::page::page_of;
-use super::{Api, dto};
+use crate::api::Api;
 
 /// Quotas, by entity.
 #[utoipa::path(get, path = "/v1/quotas", tag = "security", params(PageQuery),
-    responses((status = 200, body = dto::Quotas),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Quotas)))]
 pub async fn list_quotas(
     State(api): State<Api>,
     QueryOf(page): QueryOf<PageQuery>,
@@ -33,11 +33,7 @@ pub async fn list_quotas(
 
 /// Sets and removes quotas of one entity.
 #[utoipa::path(patch, path = "/v1/quotas", tag = "security", request_body = dto::QuotaChange,
-    responses((status = 200, body = dto::AlteredQuota),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::AlteredQuota)))]
 pub async fn alter_quota(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,

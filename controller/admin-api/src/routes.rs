@@ -1,28 +1,22 @@
-//! The table of all routes, by the role that they need. The router, the guard, OpenAPI and the manual come from it.
-//!
-//! Invariant: a route that is not in this table is for administrators only.
-
-use std::collections::HashMap;
+//! The table of the core's routes, by the role that they need. The router, the guard, OpenAPI and the manual come from
+//! it and from the tables of the features.
 
 use axum::Router;
-use axum::http::Method;
-use chronik_rest::{Need, console};
-use chronik_rest_types::PartitionState;
+use chronik_controller_core::route_table::{RouteNeeds, RouteTable};
+use chronik_rest::{Need, openapi};
+use chronik_rest_types::{PartitionState, Problem};
 use chronik_security::user::Role;
-use chronik_service::http_guard::PROBES;
 use serde_json::Value;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{
-    Api, acls, backup, balancer, cluster, controllers, events, groups, health, mirrors, offsets,
-    openapi, operations, placement, quotas, recovery, security, session, stats, tier, topics,
-    transactions, upgrade, users,
+use crate::api::Api;
+use crate::needs::Needs;
+use crate::{
+    acls, backup, balancer, cluster, controllers, events, groups, health, offsets, operations,
+    placement, quotas, recovery, security, session, stats, topics, transactions, upgrade, users,
 };
-
-/// The need of each route, by its method in lower case and its path template.
-pub struct Needs(HashMap<(String, String), Need>);
 
 #[derive(OpenApi)]
 #[openapi(
@@ -30,8 +24,9 @@ pub struct Needs(HashMap<(String, String), Need>);
         title = "Chronik controller",
         description = "Admin API of a Chronik cluster. Any controller accepts any request."
     ),
-    // Only a query parameter uses `PartitionState`, and that does not add its schema.
-    components(schemas(PartitionState)),
+    // Only a query parameter uses `PartitionState`, and that does not add its schema. `openapi::document` adds the
+    // errors that routes share, which refer to `Problem`.
+    components(schemas(PartitionState, Problem)),
     tags(
         (name = "cluster", description = "Controllers, brokers, gateways"),
         (name = "topics", description = "Topics, partitions, configs"),
@@ -47,32 +42,9 @@ pub struct Needs(HashMap<(String, String), Need>);
 )]
 struct ApiDoc;
 
-impl Needs {
-    /// `route` is the path template that the router has matched.
-    pub fn of(&self, method: &Method, route: Option<&str>) -> Need {
-        match route {
-            None | Some("/openapi.json") => Need::Login,
-            Some("/metrics") => Need::Metrics,
-            Some(path) if PROBES.contains(&path) || console::is_file(path) => Need::Nothing,
-            Some(path) => {
-                // The router answers HEAD with the handler of GET.
-                let method = if method == Method::HEAD {
-                    "get"
-                } else {
-                    method.as_str()
-                };
-                let listed = self.0.get(&(method.to_ascii_lowercase(), path.to_owned()));
-                listed.copied().unwrap_or(Need::Role(Role::Administer))
-            }
-        }
-    }
-}
-
-/// The routes below `/v1`, their needs, and their OpenAPI description as JSON.
-pub fn all() -> (Router<Api>, Needs, Value) {
-    let mut router = OpenApiRouter::with_openapi(ApiDoc::openapi());
-    let mut needs = HashMap::new();
-    for (need, routes) in [
+/// The core's routes below `/v1`.
+pub fn table() -> RouteTable<Api> {
+    RouteTable::new(vec![
         (
             Need::Nothing,
             OpenApiRouter::default()
@@ -92,10 +64,17 @@ pub fn all() -> (Router<Api>, Needs, Value) {
         (Need::Role(Role::Read), read()),
         (Need::Role(Role::Operate), operate()),
         (Need::Role(Role::Administer), administer()),
-    ] {
-        let found = openapi::methods_and_paths(routes.get_openapi());
-        needs.extend(found.into_iter().map(|route| (route, need)));
+    ])
+}
+
+/// All routes below `/v1`, their needs, and their OpenAPI description as JSON.
+pub fn merge(own: RouteTable<()>, of_features: Vec<RouteTable<()>>) -> (Router, Needs, Value) {
+    let mut router = OpenApiRouter::with_openapi(ApiDoc::openapi());
+    let mut needs = RouteNeeds::new();
+    for table in std::iter::once(own).chain(of_features) {
+        let (routes, their_needs) = table.into_parts();
         router = router.merge(routes);
+        needs.extend(their_needs);
     }
     let (router, description) = router.split_for_parts();
     let mut document = openapi::document(&description);
@@ -140,15 +119,10 @@ fn read() -> OpenApiRouter<Api> {
         .routes(routes!(placement::list_reassignments))
         .routes(routes!(balancer::describe_balancer))
         .routes(routes!(upgrade::describe_upgrade))
-        .routes(routes!(tier::describe_tier))
-        .routes(routes!(mirrors::list_mirrors))
-        .routes(routes!(mirrors::describe_mirror))
-        .routes(routes!(mirrors::list_mirror_topics))
-        .routes(routes!(mirrors::describe_mirror_readiness))
         .routes(routes!(quotas::list_quotas))
 }
 
-/// Daily work on topics, groups and brokers, and searches of disks and the bucket. None of it reads records.
+/// Daily work on topics, groups and brokers, and searches of disks. None of it reads records.
 fn operate() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(operations::alter_settings))
@@ -175,13 +149,9 @@ fn operate() -> OpenApiRouter<Api> {
         .routes(routes!(recovery::groups::list_forgotten_groups))
         .routes(routes!(recovery::set_aside::list_set_aside))
         .routes(routes!(recovery::kept_logs::list_kept_logs))
-        .routes(routes!(mirrors::promote_mirror))
-        .routes(routes!(mirrors::fail_over_mirror))
-        .routes(routes!(tier::check_tier))
 }
 
-/// Rights and credentials, other clusters' topics, and recoveries. A topic that is mounted or recovered under a new
-/// name escapes its ACLs.
+/// Rights and credentials, and recoveries. A topic that is recovered under a new name escapes its ACLs.
 fn administer() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(
@@ -208,14 +178,4 @@ fn administer() -> OpenApiRouter<Api> {
         .routes(routes!(recovery::groups::recover_groups))
         .routes(routes!(recovery::set_aside::delete_set_aside))
         .routes(routes!(recovery::kept_logs::delete_kept_logs))
-        .routes(routes!(mirrors::create_mirror))
-        .routes(routes!(mirrors::alter_mirror, mirrors::delete_mirror))
-        .routes(routes!(mirrors::reverse_mirror))
-        .routes(routes!(mirrors::check_mirror_source))
-        .routes(routes!(tier::list_bucket))
-        .routes(routes!(tier::mount_topic))
-        .routes(routes!(tier::restore_cluster))
-        .routes(routes!(tier::take_topics_back))
-        .routes(routes!(tier::rebuild_manifests))
-        .routes(routes!(tier::purge_topic))
 }

@@ -2,20 +2,19 @@
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::security::{findings, members};
+use chronik_controller_metadata::limits::off_thread;
 use chronik_proto::v1;
-use chronik_rest_types::{Problem, SecurityListener, SecurityMember, SecurityStatus};
+use chronik_rest::error::ApiError;
+use chronik_rest_types::{SecurityListener, SecurityMember, SecurityStatus};
 use chronik_security::change::security_revision;
 use chronik_types::clock::now_ms;
 
-use super::Api;
-use super::error::ApiError;
-use crate::limits::off_thread;
-use crate::security::{findings, members};
+use crate::api::Api;
 
 /// What is still open and how to close it, by what each member runs with.
 #[utoipa::path(get, path = "/v1/cluster/security", tag = "cluster",
-    responses((status = 200, body = SecurityStatus),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = SecurityStatus)))]
 pub async fn describe_security(State(api): State<Api>) -> Result<Json<SecurityStatus>, ApiError> {
     let (members, image) = (members(&api.controller).await?, api.controller.image());
     let status = off_thread(move || {

@@ -6,9 +6,15 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use chronik_controller_core::admin::quorum::confirm_current;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::security::find_user;
 use chronik_oauth::TokenError;
+use chronik_rest::Caller;
+use chronik_rest::error::ApiError;
 use chronik_rest::sign_on::{self, Flow};
 use chronik_rest::{Forwarded, session};
+use chronik_rest_types as dto;
 use chronik_security::change::Change;
 use chronik_security::logout::Session;
 use chronik_security::principal::{Principal, Source};
@@ -17,12 +23,8 @@ use chronik_security::session::{Token, is_current};
 use chronik_types::cluster_level::ClusterLevel;
 use tonic::Status;
 
-use super::error::ApiError;
-use super::guard::{Caller, NewToken, requires_login};
-use super::{Api, dto};
-use crate::admin::quorum::confirm_current;
-use crate::controller::Controller;
-use crate::security::find_user;
+use crate::api::Api;
+use crate::guard::{NewToken, flow, requires_login};
 
 const NOT_SET_UP: &str = "single sign-on needs the table [sso] on all controllers";
 
@@ -92,16 +94,6 @@ pub async fn finish_sign_on(
     request: Request,
 ) -> impl IntoResponse {
     (cookie(&api, &request), identity(&api, &caller, &request))
-}
-
-pub fn flow(controller: &Controller) -> Result<&Flow, ApiError> {
-    let flow = controller.security().sign_on.as_ref();
-    let flow = flow.ok_or_else(|| Status::failed_precondition(NOT_SET_UP))?;
-    let allowed = controller
-        .image()
-        .require_level(ClusterLevel::V0_3, "single sign-on");
-    allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
-    Ok(flow)
 }
 
 /// Succeeds only if the token is no longer valid.

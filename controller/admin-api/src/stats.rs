@@ -4,16 +4,18 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chronik_rest_types::{GroupQuery, HistoryQuery, PageQuery, Problem, TopicStatsQuery};
+use chronik_controller_core::sample::Subject;
+use chronik_controller_core::sampler::{self, Query};
+use chronik_controller_core::visible::Visible;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{GroupQuery, HistoryQuery, PageQuery, TopicStatsQuery};
 use chronik_types::id::{BrokerId, TopicId};
 
-use super::error::{ApiError, QueryOf};
-use super::guard::Caller;
-use super::visible::hidden;
-use super::{Api, dto};
-use crate::sample::Subject;
-use crate::sampler::{self, Query};
-use crate::visible::Visible;
+use crate::api::Api;
+use crate::visible::hidden;
+use crate::visible::visible_to;
 
 /// Rates, sizes and free space of the cluster, its brokers and its gateways.
 #[utoipa::path(get, path = "/v1/stats", tag = "stats", responses((status = 200, body = dto::Stats)))]
@@ -23,9 +25,7 @@ pub async fn describe_stats(State(api): State<Api>) -> Result<Response, ApiError
 
 /// Topics with their sizes, rates and lag.
 #[utoipa::path(get, path = "/v1/stats/topics", tag = "stats", params(TopicStatsQuery, PageQuery),
-    responses((status = 200, body = dto::TopicStatsList),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::TopicStatsList)))]
 pub async fn list_topic_stats(
     State(api): State<Api>,
     QueryOf(query): QueryOf<TopicStatsQuery>,
@@ -39,16 +39,14 @@ pub async fn list_topic_stats(
 
 /// Groups of all types, with their lag. Without a role: the groups and topics that ACLs let the user describe.
 #[utoipa::path(get, path = "/v1/groups", tag = "groups", params(GroupQuery, PageQuery),
-    responses((status = 200, body = dto::Groups),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Groups)))]
 pub async fn list_groups(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     QueryOf(query): QueryOf<GroupQuery>,
     QueryOf(page): QueryOf<PageQuery>,
 ) -> Result<Response, ApiError> {
-    let visible = Visible::to(&api, caller).await?;
+    let visible = visible_to(&api, caller).await?;
     if let Some(name) = &query.topic {
         if !visible.topic(name) {
             return Err(hidden("topic", name));
@@ -67,9 +65,7 @@ pub async fn list_groups(
 ///
 /// A group that no sample has shown yet has no points.
 #[utoipa::path(get, path = "/v1/stats/history", tag = "stats", params(HistoryQuery),
-    responses((status = 200, body = dto::History),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::History)))]
 pub async fn describe_history(
     State(api): State<Api>,
     QueryOf(query): QueryOf<HistoryQuery>,

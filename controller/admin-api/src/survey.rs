@@ -7,19 +7,20 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_client::rpc::{self, Channel};
+use chronik_controller_core::broker_calls::call_each_broker;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::sample::soundness::Fault;
+use chronik_controller_metadata::partition_state;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types::PartitionState;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId};
-use futures::future::join_all;
+use futures::future::BoxFuture;
 use tonic::Code;
 
-use super::ANSWER_TIMEOUT;
-use crate::controller::Controller;
-use crate::partition_state;
-use crate::sample::soundness::Fault;
-
+/// Longest wait for the answer of a broker or another controller.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A list of brokers waits this long for their versions.
 const VERSION_TIMEOUT: Duration = Duration::from_millis(500);
 /// More than a hand-over or the opening of a new replica usually takes.
@@ -41,13 +42,15 @@ pub struct Survey {
 
 impl Survey {
     /// Asks twice if the first answers may only show a change in progress.
-    pub async fn take(controller: &Controller) -> Self {
-        let first = Self::take_once(controller).await;
-        if !first.unreachable.is_empty() || first.is_settled() {
-            return first;
-        }
-        tokio::time::sleep(SECOND_LOOK_AFTER).await;
-        Self::take_once(controller).await
+    pub fn take(controller: &Controller) -> BoxFuture<'_, Self> {
+        Box::pin(async move {
+            let first = Self::take_once(controller).await;
+            if !first.unreachable.is_empty() || first.is_settled() {
+                return first;
+            }
+            tokio::time::sleep(SECOND_LOOK_AFTER).await;
+            Self::take_once(controller).await
+        })
     }
 
     async fn take_once(controller: &Controller) -> Self {
@@ -178,26 +181,20 @@ async fn ask_live(
     request: v1::DescribeHealthRequest,
     limit: Duration,
 ) -> Vec<(BrokerId, Answer)> {
-    let mut calls = Vec::new();
-    for broker in brokers.into_iter().filter(|broker| !broker.fenced) {
-        calls.push(async move {
-            let answer = tokio::time::timeout(limit, ask(controller, broker, request)).await;
-            (
-                broker.broker_id,
-                answer.unwrap_or_else(|_| Err("no answer in time".to_owned())),
-            )
-        });
-    }
-    join_all(calls).await
+    let call = |broker, channel| async move {
+        let answer = tokio::time::timeout(limit, ask(broker, channel, request)).await;
+        answer.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    };
+    let answers = call_each_broker(controller, brokers, call).await;
+    let invalid = || Err("invalid address".to_owned());
+    let answers = answers.into_iter();
+    answers
+        .map(|(id, answer)| (id, answer.unwrap_or_else(invalid)))
+        .collect()
 }
 
-async fn ask(
-    controller: &Controller,
-    broker: &Broker,
-    request: v1::DescribeHealthRequest,
-) -> Answer {
-    let channel = controller.brokers().get(&broker.rpc_address);
-    let mut client = rpc::broker_health(channel.ok_or("invalid address")?);
+async fn ask(broker: &Broker, channel: Channel, request: v1::DescribeHealthRequest) -> Answer {
+    let mut client = rpc::broker_health(channel);
     let mut answer = client.describe_health(request).await;
     if answer.is_err() {
         // The connection may have been one to the broker's previous process.

@@ -4,31 +4,33 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::visible::Visible;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::{uuid_bytes, v1};
-use chronik_rest_types::{PageQuery, Problem, TopicIdQuery};
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, PathOf, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{PageQuery, TopicIdQuery};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::topic_config::{TOPIC_CONFIGS, described};
 use tonic::Request;
 
-use super::error::{ApiError, JsonBody, PathOf, QueryOf};
-use super::guard::Caller;
-use super::page::page_of;
-use super::{Api, convert, dto};
-use crate::visible::Visible;
+use crate::api::Api;
+use crate::convert;
+use crate::visible::visible_to;
 
 const TIMEOUT_MS: u32 = 10_000;
 
 /// All topics, by name. Without a role: those that ACLs let the user describe.
 #[utoipa::path(get, path = "/v1/topics", tag = "topics", params(PageQuery),
-    responses((status = 200, body = dto::Topics),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Topics)))]
 pub async fn list_topics(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Topics>, ApiError> {
-    let visible = Visible::to(&api, caller).await?;
+    let visible = visible_to(&api, caller).await?;
     let image = api.controller.image();
     let topics = image
         .topics
@@ -48,11 +50,7 @@ pub async fn list_topics(
 /// Creates a topic, and answers when its partitions have leaders.
 #[utoipa::path(post, path = "/v1/topics", tag = "topics", request_body = dto::NewTopic,
     responses((status = 201, body = dto::Topic),
-        (status = 200, description = "The request is valid and was only checked"),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+        (status = 200, description = "The request is valid and was only checked")))]
 pub async fn create_topic(
     State(api): State<Api>,
 
@@ -87,8 +85,7 @@ pub async fn create_topic(
 /// One topic with its partitions.
 #[utoipa::path(get, path = "/v1/topics/{name}", tag = "topics",
     params(("name" = String, Path, description = "Topic name")),
-    responses((status = 200, body = dto::Topic),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Topic)))]
 pub async fn describe_topic(
     State(api): State<Api>,
     PathOf(name): PathOf<String>,
@@ -99,8 +96,7 @@ pub async fn describe_topic(
 /// All configs of a topic, with their values and where those come from.
 #[utoipa::path(get, path = "/v1/topics/{name}/configs", tag = "topics",
     params(("name" = String, Path, description = "Topic name")),
-    responses((status = 200, body = dto::TopicConfigList),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::TopicConfigList)))]
 pub async fn describe_configs(
     State(api): State<Api>,
     PathOf(name): PathOf<String>,
@@ -133,11 +129,7 @@ pub async fn describe_configs(
 /// Deletes a topic and its records.
 #[utoipa::path(delete, path = "/v1/topics/{name}", tag = "topics",
     params(("name" = String, Path, description = "Topic name"), TopicIdQuery),
-    responses((status = 204),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub async fn delete_topic(
     State(api): State<Api>,
 
@@ -173,11 +165,7 @@ pub async fn delete_topic(
 #[utoipa::path(patch, path = "/v1/topics/{name}/configs", tag = "topics",
     params(("name" = String, Path, description = "Topic name")),
     request_body = dto::ConfigChanges,
-    responses((status = 200, body = dto::Topic),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Topic)))]
 pub async fn alter_configs(
     State(api): State<Api>,
 
@@ -222,11 +210,7 @@ pub async fn alter_configs(
 #[utoipa::path(post, path = "/v1/topics/{name}/partitions", tag = "topics",
     params(("name" = String, Path, description = "Topic name")),
     request_body = dto::NewPartitions,
-    responses((status = 200, body = dto::Topic),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Topic)))]
 pub async fn add_partitions(
     State(api): State<Api>,
 

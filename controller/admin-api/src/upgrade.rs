@@ -2,25 +2,24 @@
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_core::upgrade::{blockers, has_old_controller, members};
+use chronik_controller_metadata::command::decision::Decision;
 use chronik_proto::v1;
 use chronik_proto::v1::decisions_server::Decisions;
-use chronik_rest_types::{Problem, UpgradeMember, UpgradeStatus};
+use chronik_rest::error::ApiError;
+use chronik_rest_types::{UpgradeMember, UpgradeStatus};
 use chronik_types::cluster_level::ClusterLevel;
 use tonic::{Code, Request, Status};
 
-use super::Api;
-use super::error::ApiError;
-use crate::command::decision::Decision;
-use crate::rpc::decisions::DecisionsRpc;
-use crate::upgrade::{blockers, has_old_controller, members};
+use crate::api::Api;
 
 /// The version of the releases that report none.
 const UNREPORTED_VERSION: &str = "0.1.0";
 
 /// The cluster level, and the version and highest level of each member.
 #[utoipa::path(get, path = "/v1/cluster/upgrade", tag = "cluster",
-    responses((status = 200, body = UpgradeStatus),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = UpgradeStatus)))]
 pub async fn describe_upgrade(State(api): State<Api>) -> Result<Json<UpgradeStatus>, ApiError> {
     let leader = DecisionsRpc(api.controller.clone());
     let request = Request::new(v1::DescribeLevelsRequest {});
@@ -50,9 +49,7 @@ pub async fn describe_upgrade(State(api): State<Api>) -> Result<Json<UpgradeStat
 
 /// Raises the cluster level. From then on, no service can go back to an earlier release.
 #[utoipa::path(post, path = "/v1/cluster/upgrade/finalize", tag = "cluster",
-    responses((status = 200, body = UpgradeStatus),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = UpgradeStatus)))]
 pub async fn finalize_upgrade(State(api): State<Api>) -> Result<Json<UpgradeStatus>, ApiError> {
     let leader = DecisionsRpc(api.controller.clone());
     leader

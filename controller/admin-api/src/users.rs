@@ -7,7 +7,11 @@ use std::collections::BTreeSet;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use chronik_rest_types::{NO_ROLE, PageQuery, Problem};
+use chronik_controller_core::page::page_of;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, PathOf, PrivateBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{NO_ROLE, PageQuery};
 use chronik_security::change::{Change, RoleChange, UserChange};
 use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::principal::Source;
@@ -15,15 +19,11 @@ use chronik_security::secret::Secret;
 use chronik_security::user::{Role, User, logins};
 use chronik_types::cluster_image::ClusterImage;
 
-use super::error::{ApiError, JsonBody, PathOf, PrivateBody, QueryOf};
-use super::guard::Caller;
-use super::page::page_of;
-use super::{Api, dto};
+use crate::api::Api;
 
 /// All users, by name.
 #[utoipa::path(get, path = "/v1/users", tag = "security", params(PageQuery),
-    responses((status = 200, body = dto::Users),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Users)))]
 pub async fn list_users(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
@@ -43,11 +43,7 @@ pub async fn list_users(
 
 /// Creates a user.
 #[utoipa::path(post, path = "/v1/users", tag = "security", request_body = dto::NewUser,
-    responses((status = 201, body = dto::User),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = dto::User)))]
 pub async fn create_user(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -72,8 +68,7 @@ pub async fn create_user(
 /// One user.
 #[utoipa::path(get, path = "/v1/users/{name}", tag = "security",
     params(("name" = String, Path, description = "User name")),
-    responses((status = 200, body = dto::User),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::User)))]
 pub async fn describe_user(
     State(api): State<Api>,
     PathOf(name): PathOf<String>,
@@ -84,12 +79,7 @@ pub async fn describe_user(
 /// Changes a user's role, password or logins.
 #[utoipa::path(patch, path = "/v1/users/{name}", tag = "security", request_body = dto::UserChange,
     params(("name" = String, Path, description = "User name")),
-    responses((status = 200, body = dto::User),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::User)))]
 pub async fn alter_user(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -115,11 +105,7 @@ pub async fn alter_user(
 /// Deletes a user, which ends its connections. Its ACLs and quotas stay.
 #[utoipa::path(delete, path = "/v1/users/{name}", tag = "security",
     params(("name" = String, Path, description = "User name")),
-    responses((status = 204),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub async fn delete_user(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -133,8 +119,7 @@ pub async fn delete_user(
 
 /// The groups that have a role, by name.
 #[utoipa::path(get, path = "/v1/group-roles", tag = "security", params(PageQuery),
-    responses((status = 200, body = dto::GroupRoles),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::GroupRoles)))]
 pub async fn list_group_roles(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
@@ -154,11 +139,7 @@ pub async fn list_group_roles(
 /// Gives a role to all clients whose tokens name the group.
 #[utoipa::path(put, path = "/v1/group-roles/{name}", tag = "security", request_body = dto::NewGroupRole,
     params(("name" = String, Path, description = "The group as tokens name it")),
-    responses((status = 200, body = dto::GroupRole),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::GroupRole)))]
 pub async fn set_group_role(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -180,11 +161,7 @@ pub async fn set_group_role(
 /// Takes its role from a group. Its ACLs stay.
 #[utoipa::path(delete, path = "/v1/group-roles/{name}", tag = "security",
     params(("name" = String, Path, description = "The group as tokens name it")),
-    responses((status = 204),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub async fn delete_group_role(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,

@@ -2,41 +2,39 @@
 //!
 //! Invariant: the decision is the one that gateways make for Kafka clients. Where gateways differ, the stricter counts.
 
+use chronik_controller_core::security;
+use chronik_controller_core::visible::{Limits, Visible};
+use chronik_rest::Caller;
+use chronik_rest::error::ApiError;
 use chronik_security::access::Access;
 use chronik_security::principal::host_text;
 
-use super::Api;
-use super::error::ApiError;
-use super::guard::Caller;
-use crate::security;
-use crate::visible::{Limits, Visible};
+use crate::api::Api;
 
-impl Visible {
-    pub(super) async fn to(api: &Api, caller: Caller) -> Result<Self, ApiError> {
-        if caller.role.is_some() {
-            return Ok(Self::default());
-        }
-        let members = security::members(&api.controller).await?;
-        let gateways = members.iter().filter(|member| member.role == "gateway");
-        let allow_if_no_acl = gateways
-            .map(|one| {
-                one.report
-                    .as_ref()
-                    .is_some_and(|report| report.allow_everyone_if_no_acl_found)
-            })
-            .min()
-            .unwrap_or(false);
-        let image = api.controller.image();
-        let access = api
-            .run_aside(move || Access::new(&image.resource_configs))
-            .await?;
-        Ok(Self::within(Limits {
-            access,
-            host: caller.host.parse().map(host_text).unwrap_or_default(),
-            principal: caller.principal,
-            allow_if_no_acl,
-        }))
+pub async fn visible_to(api: &Api, caller: Caller) -> Result<Visible, ApiError> {
+    if caller.role.is_some() {
+        return Ok(Visible::default());
     }
+    let members = security::members(&api.controller).await?;
+    let gateways = members.iter().filter(|member| member.role == "gateway");
+    let allow_if_no_acl = gateways
+        .map(|one| {
+            one.report
+                .as_ref()
+                .is_some_and(|report| report.allow_everyone_if_no_acl_found)
+        })
+        .min()
+        .unwrap_or(false);
+    let image = api.controller.image();
+    let access = api
+        .run_aside(move || Access::new(&image.resource_configs))
+        .await?;
+    Ok(Visible::within(Limits {
+        access,
+        host: caller.host.parse().map(host_text).unwrap_or_default(),
+        principal: caller.principal,
+        allow_if_no_acl,
+    }))
 }
 
 /// The answer for a name that the caller may not see, whether it exists or not.

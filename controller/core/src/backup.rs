@@ -9,18 +9,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::db::backup::{self, BackupLabel};
+use chronik_controller_metadata::db::{DbError, FILE_NAME, private};
+use chronik_controller_metadata::identity::NodeId;
+use chronik_controller_metadata::raft;
+use chronik_controller_metadata::state::{PendingRestore, State, StateDump};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::stored::is_about_members;
+use futures::future::BoxFuture;
 use uuid::Uuid;
 
-use crate::config::Config;
-use crate::db::backup::{self, BackupLabel};
-use crate::db::{DbError, FILE_NAME, private};
-use crate::identity::NodeId;
-use crate::raft;
 use crate::security::restores::revived_rights;
-use crate::state::{PendingRestore, State, StateDump};
 
 /// Temporary files of a restore: the copy of the backup, and the new database.
 const COPY_NAME: &str = "restore-backup.tmp";
@@ -48,38 +49,45 @@ pub enum OutgoingError {
 }
 
 /// Writes the state into a new file in `folder`, unlinks the file, and returns it open.
-pub async fn write(folder: &Path, dump: &StateDump) -> Result<Outgoing, OutgoingError> {
-    let backup_id = Uuid::new_v4();
-    let path = folder.join(format!("{OUTGOING_PREFIX}{backup_id}{OUTGOING_SUFFIX}"));
-    let label = BackupLabel {
-        backup_id,
-        created_at_ms: now_ms(),
-    };
-    let written = backup::write(&path, dump, &label).await;
-    let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
-    // An open file stays readable after it is removed.
-    let removed = fs::remove_file(&path);
-    written?;
-    let io = |source| OutgoingError::Io {
-        path: path.clone(),
-        source,
-    };
-    let (size_bytes, file) = opened.map_err(io)?;
-    removed.map_err(io)?;
-    Ok(Outgoing {
-        file,
-        size_bytes,
-        backup_id,
-        revision: dump.revision,
+pub fn write<'a>(
+    folder: &'a Path,
+    dump: &'a StateDump,
+) -> BoxFuture<'a, Result<Outgoing, OutgoingError>> {
+    Box::pin(async move {
+        let backup_id = Uuid::new_v4();
+        let path = folder.join(format!("{OUTGOING_PREFIX}{backup_id}{OUTGOING_SUFFIX}"));
+        let label = BackupLabel {
+            backup_id,
+            created_at_ms: now_ms(),
+        };
+        let written = backup::write(&path, dump, &label).await;
+        let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
+        // An open file stays readable after it is removed.
+        let removed = fs::remove_file(&path);
+        written?;
+        let io = |source| OutgoingError::Io {
+            path: path.clone(),
+            source,
+        };
+        let (size_bytes, file) = opened.map_err(io)?;
+        removed.map_err(io)?;
+        Ok(Outgoing {
+            file,
+            size_bytes,
+            backup_id,
+            revision: dump.revision,
+        })
     })
 }
 
 /// Makes a backup from a controller's data folder, for when the controllers have no leader.
-pub async fn of_folder(folder: &Path) -> anyhow::Result<Outgoing> {
-    let dump = backup::read_folder(folder)
-        .await
-        .with_context(|| format!("cannot read the database in {}", folder.display()))?;
-    Ok(write(folder, &dump).await?)
+pub fn of_folder(folder: &Path) -> BoxFuture<'_, anyhow::Result<Outgoing>> {
+    Box::pin(async move {
+        let dump = backup::read_folder(folder)
+            .await
+            .with_context(|| format!("cannot read the database in {}", folder.display()))?;
+        Ok(write(folder, &dump).await?)
+    })
 }
 
 /// Removes outgoing backups that a killed process left behind.
@@ -110,22 +118,25 @@ pub struct Restored {
 }
 
 /// Makes the data folder of a controller from a backup, or from the database of a stopped controller.
-pub async fn restore(config: &Config, from: &Path) -> anyhow::Result<Restored> {
-    let folder = &config.data_dir;
-    fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    remove_unfinished(folder)?;
-    if let Some(name) = any_entry(folder)? {
-        bail!(
-            "data folder {} is not empty, it holds {name}: a restore never overwrites; move the \
-             folder away first",
-            folder.display()
-        );
-    }
-    let result = restore_into(config, from).await;
-    result.map_err(|error| match remove_unfinished(folder) {
-        Ok(()) => error,
-        // The copy of the backup, and the unfinished database.
-        Err(left) => anyhow!("{error:#}; and files are left behind: {left:#}"),
+pub fn restore<'a>(config: &'a Config, from: &'a Path) -> BoxFuture<'a, anyhow::Result<Restored>> {
+    Box::pin(async move {
+        let folder = &config.data_dir;
+        fs::create_dir_all(folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
+        remove_unfinished(folder)?;
+        if let Some(name) = any_entry(folder)? {
+            bail!(
+                "data folder {} is not empty, it holds {name}: a restore never overwrites; move the \
+                 folder away first",
+                folder.display()
+            );
+        }
+        let result = restore_into(config, from).await;
+        result.map_err(|error| match remove_unfinished(folder) {
+            Ok(()) => error,
+            // The copy of the backup, and the unfinished database.
+            Err(left) => anyhow!("{error:#}; and files are left behind: {left:#}"),
+        })
     })
 }
 

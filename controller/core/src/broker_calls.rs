@@ -1,4 +1,4 @@
-//! Calls to the leaders of partitions, for the routes of groups and transactions.
+//! Calls to the leaders of partitions, and to all live brokers.
 //!
 //! Invariant: 503 means that nothing was changed, so callers may repeat the request. A change that gets no answer ends
 //! in 504.
@@ -11,9 +11,9 @@ use axum::http::StatusCode;
 use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::{self, PartitionError};
 use chronik_rest::error::ApiError;
-use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
-use futures::future::join_all;
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
@@ -21,6 +21,8 @@ use crate::controller::Controller;
 
 /// For one call, and also for all its attempts: a call that timed out may still arrive, so it is not repeated.
 const WAIT: Duration = Duration::from_secs(8);
+/// How long a broker may take for a call that is not repeated.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// In place of a time in `offsets_at`.
 pub const LOG_START: i64 = -2;
@@ -40,13 +42,10 @@ impl Leader {
         image: &ClusterImage,
         partition: &Partition,
     ) -> Option<Self> {
-        let broker = image
-            .brokers
-            .get(&partition.leader?)
-            .filter(|broker| !broker.fenced)?;
+        let broker = image.brokers.get(&partition.leader?)?;
         Some(Self {
             broker_id: broker.broker_id,
-            channel: controller.brokers().get(&broker.rpc_address)?,
+            channel: controller.live_broker_channel(broker)?,
         })
     }
 
@@ -124,26 +123,30 @@ pub fn by_leader<'a>(
 }
 
 /// The first offset at or after a time, or -1. A partition is left out unless its leader answers in the image's epoch.
-pub async fn offsets_at(
-    controller: &Controller,
-    image: &ClusterImage,
-    partitions: &[&Partition],
+pub fn offsets_at<'a>(
+    controller: &'a Controller,
+    image: &'a ClusterImage,
+    partitions: &'a [&'a Partition],
     timestamp: i64,
-) -> Offsets {
-    let leaders = by_leader(controller, image, partitions).into_iter();
-    let calls = leaders.map(|(leader, led)| leader.list_offsets(led, timestamp, false));
-    join_all(calls).await.into_iter().flatten().collect()
+) -> BoxFuture<'a, Offsets> {
+    Box::pin(async move {
+        let leaders = by_leader(controller, image, partitions).into_iter();
+        let calls = leaders.map(|(leader, led)| leader.list_offsets(led, timestamp, false));
+        join_all(calls).await.into_iter().flatten().collect()
+    })
 }
 
 /// Like `offsets_at`, for the offsets below which no transaction is open.
-pub async fn last_stable_offsets(
-    controller: &Controller,
-    image: &ClusterImage,
-    partitions: &[&Partition],
-) -> Offsets {
-    let leaders = by_leader(controller, image, partitions).into_iter();
-    let calls = leaders.map(|(leader, led)| leader.list_offsets(led, HIGH_WATERMARK, true));
-    join_all(calls).await.into_iter().flatten().collect()
+pub fn last_stable_offsets<'a>(
+    controller: &'a Controller,
+    image: &'a ClusterImage,
+    partitions: &'a [&'a Partition],
+) -> BoxFuture<'a, Offsets> {
+    Box::pin(async move {
+        let leaders = by_leader(controller, image, partitions).into_iter();
+        let calls = leaders.map(|(leader, led)| leader.list_offsets(led, HIGH_WATERMARK, true));
+        join_all(calls).await.into_iter().flatten().collect()
+    })
 }
 
 /// Repeats an attempt that ends in 503, for as long as a failover takes.
@@ -175,6 +178,57 @@ pub fn conflict(detail: impl Into<String>) -> ApiError {
 
 fn is_unavailable(error: &ApiError) -> bool {
     error.0.status == StatusCode::SERVICE_UNAVAILABLE.as_u16()
+}
+
+/// Calls those of `brokers` that are not fenced, all at once, and returns the results in their order. `None`: the
+/// broker's address is invalid. The time limit is up to `call`.
+pub fn call_each_broker<'a, T, F>(
+    controller: &Controller,
+    brokers: impl IntoIterator<Item = &'a Broker>,
+    call: impl Fn(&'a Broker, Channel) -> F,
+) -> BoxFuture<'a, Vec<(BrokerId, Option<T>)>>
+where
+    T: Send + 'a,
+    F: Future<Output = T> + Send + 'a,
+{
+    let mut calls = Vec::new();
+    for broker in brokers.into_iter().filter(|broker| !broker.fenced) {
+        let channel = controller.live_broker_channel(broker);
+        let call = OptionFuture::from(channel.map(|channel| call(broker, channel)));
+        calls.push(async move { (broker.broker_id, call.await) });
+    }
+    Box::pin(join_all(calls))
+}
+
+/// The responses of the live brokers that send one within `RESPONSE_TIMEOUT`.
+pub async fn call_live_brokers<'a, T, F>(
+    controller: &Controller,
+    image: &'a ClusterImage,
+    call: impl Fn(Channel) -> F,
+) -> Vec<T>
+where
+    T: Send + 'a,
+    F: Future<Output = Result<Response<T>, Status>> + Send + 'a,
+{
+    let in_time = |_, channel| response_in_time(call(channel));
+    let calls = call_each_broker(controller, image.brokers.values(), in_time);
+    let results = calls.await.into_iter();
+    results
+        .filter_map(|(_, response)| response.flatten())
+        .collect()
+}
+
+/// `None`: the call failed, or took longer than `RESPONSE_TIMEOUT`.
+pub async fn response_in_time<T>(
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Option<T> {
+    Some(
+        timeout(RESPONSE_TIMEOUT, call)
+            .await
+            .ok()?
+            .ok()?
+            .into_inner(),
+    )
 }
 
 #[cfg(test)]

@@ -1,51 +1,44 @@
-//! What all services of a controller share: the Raft node, the cluster image, the sessions,
-//! and forwarding to the leader.
+//! What all services of a controller share: the Raft node, the cluster image and the sessions.
 //!
 //! Invariant: only the leader decides on writes, and only after it has applied its own
 //! first command. By then it has applied everything that was committed before.
 
-pub(crate) mod lanes;
+pub mod forwarding;
+pub mod lanes;
 pub(crate) mod member_levels;
 pub mod security;
 pub mod short_passwords;
-pub mod tier_work;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use chronik_client::image_at;
 use chronik_client::rpc::{self, Channel, Channels, REVISION_HEADER};
+use chronik_controller_metadata::command::{Command, Outcome};
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::image_feed::ImageFeed;
+use chronik_controller_metadata::peers::Peers;
+use chronik_controller_metadata::raft::caught_up::CaughtUp;
+use chronik_controller_metadata::raft::{NO_MEMBER, ProposeError, RaftNode};
+use chronik_controller_metadata::rules;
 use chronik_oauth::Provider;
 use chronik_security::audit::AuditLog;
-use chronik_tier::Bucket;
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{Broker, ClusterImage};
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
-use crate::command::{Command, Outcome};
-use crate::config::Config;
 use crate::controller::lanes::Lanes;
 use crate::controller::member_levels::MemberLevels;
 use crate::controller::security::Security;
-use crate::controller::tier_work::TierWork;
-use crate::error;
-use crate::image_feed::ImageFeed;
 use crate::liveness::Liveness;
 use crate::metrics::{Metrics, Readings};
-use crate::mirror_syncs::Syncs;
-use crate::peers::Peers;
 use crate::placement::moves::Moves;
-use crate::raft::caught_up::CaughtUp;
-use crate::raft::{NO_MEMBER, ProposeError, RaftNode};
-use crate::rules;
 use crate::sample::Samples;
 
-/// Metadata key of a forwarded request, which is not forwarded again.
-const FORWARDED: &str = "chronik-forwarded";
 /// How long a request waits for this controller to apply its change, before it asks the leader for the result.
 const APPLY_WAIT: Duration = Duration::from_secs(1);
 
@@ -72,8 +65,6 @@ struct Inner {
     feed: ImageFeed,
     peers: Peers,
     brokers: Channels,
-    bucket: Option<Bucket>,
-    tier: TierWork,
     samples: Samples,
     lanes: Lanes,
     security: Security,
@@ -85,24 +76,10 @@ struct Inner {
     behind: Mutex<Option<String>>,
     /// Held while the cluster's settings are read, changed and written, so that no change undoes another.
     settings: tokio::sync::Mutex<()>,
-    /// Held while changes of mirror topics are planned and proposed.
-    mirror_turn: tokio::sync::Mutex<()>,
     /// All controllers know the rules of this release. Only of use while this controller leads.
     rules_known: AtomicBool,
     role: watch::Sender<Role>,
     metrics: Metrics,
-}
-
-/// Where a request is decided.
-pub enum Route {
-    Local,
-    Remote(Remote),
-}
-
-/// The leader, as a follower reaches it.
-pub struct Remote {
-    channel: Channel,
-    timeout: Duration,
 }
 
 impl Controller {
@@ -112,7 +89,6 @@ impl Controller {
         feed: ImageFeed,
         peers: Peers,
         metrics: Metrics,
-        bucket: Option<Bucket>,
         security: Security,
     ) -> Self {
         let liveness = Mutex::new(Liveness::new(config.session_timeout()));
@@ -123,8 +99,6 @@ impl Controller {
             feed,
             brokers: Channels::new(peers.cluster().clone()),
             peers,
-            bucket,
-            tier: TierWork::default(),
             samples: Samples::default(),
             lanes: Lanes::default(),
             security,
@@ -135,7 +109,6 @@ impl Controller {
             behind: Mutex::default(),
             admission: tokio::sync::RwLock::default(),
             settings: tokio::sync::Mutex::default(),
-            mirror_turn: tokio::sync::Mutex::default(),
             rules_known: AtomicBool::new(false),
             role,
             metrics,
@@ -179,24 +152,19 @@ impl Controller {
         &self.inner.peers
     }
 
-    /// Connections to brokers, for the tier, health checks and recovery.
-    pub fn brokers(&self) -> &Channels {
-        &self.inner.brokers
-    }
-
-    pub fn bucket(&self) -> Option<&Bucket> {
-        self.inner.bucket.as_ref()
-    }
-
-    pub fn tier(&self) -> &TierWork {
-        &self.inner.tier
+    /// `None`: the broker is fenced, or its address is invalid.
+    pub fn live_broker_channel(&self, broker: &Broker) -> Option<Channel> {
+        match broker.fenced {
+            true => None,
+            false => self.inner.brokers.get(&broker.rpc_address),
+        }
     }
 
     pub fn samples(&self) -> &Samples {
         &self.inner.samples
     }
 
-    pub(crate) fn lanes(&self) -> &Lanes {
+    pub fn lanes(&self) -> &Lanes {
         &self.inner.lanes
     }
 
@@ -252,14 +220,6 @@ impl Controller {
         self.inner.settings.lock().await
     }
 
-    pub async fn mirror_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.inner.mirror_turn.lock().await
-    }
-
-    pub fn mirror_syncs(&self) -> &Syncs {
-        &self.inner.metrics.mirror_syncs
-    }
-
     pub fn set_rules_known(&self, are_known: bool) {
         self.inner.rules_known.store(are_known, Ordering::Release);
     }
@@ -278,49 +238,21 @@ impl Controller {
 
     /// Proposes a command and waits until it is applied. Succeeds only on the leader, and only if the cluster has
     /// the level that the command needs.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
-        let command = match self.are_rules_known() {
-            true => command,
-            false => rules::hold_back(command),
-        };
-        let behind = self.behind().clone();
-        let result = match (behind, self.feed().level.allow(&command, "this change")) {
-            (Some(why), _) => Err(ProposeError::Behind(why)),
-            (None, Ok(())) => self.inner.node.propose(&command).await,
-            (None, Err(too_low)) => Err(too_low.into()),
-        };
-        self.inner.metrics.proposed(&result);
-        result
-    }
-
-    /// Where `request` is decided; waits for a leader if none is known. `extra` is the time
-    /// that the request itself may take.
-    pub async fn route<T>(&self, request: &Request<T>, extra: Duration) -> Result<Route, Status> {
-        self.require_membership()?;
-        let forwarded = request.metadata().contains_key(FORWARDED);
-        let mut roles = self.inner.role.subscribe();
-        let wait = self.inner.config.leader_wait();
-        let known = tokio::time::timeout(wait, roles.wait_for(|role| *role != Role::Waiting)).await;
-        let role = match known {
-            Ok(Ok(role)) => *role,
-            _ => return Err(Status::unavailable("the controllers have no leader")),
-        };
-        match role {
-            Role::Leader => Ok(Route::Local),
-            Role::Follower { .. } if forwarded => Err(Status::unavailable(
-                "this controller is no longer the leader",
-            )),
-            Role::Follower { leader } => match self.inner.peers.channel(leader) {
-                Some(channel) => {
-                    let timeout = wait + self.inner.config.write_timeout() + extra;
-                    Ok(Route::Remote(Remote { channel, timeout }))
-                }
-                None => Err(Status::unavailable(format!(
-                    "controller {leader}, which leads, has no address"
-                ))),
-            },
-            Role::Waiting => Err(Status::unavailable("the controllers have no leader")),
-        }
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+        Box::pin(async move {
+            let command = match self.are_rules_known() {
+                true => command,
+                false => rules::hold_back(command),
+            };
+            let behind = self.behind().clone();
+            let result = match (behind, self.feed().level.allow(&command, "this change")) {
+                (Some(why), _) => Err(ProposeError::Behind(why)),
+                (None, Ok(())) => self.inner.node.propose(&command).await,
+                (None, Err(too_low)) => Err(too_low.into()),
+            };
+            self.inner.metrics.proposed(&result);
+            result
+        })
     }
 
     /// A controller outside the group has no current metadata, and sends its callers on.
@@ -349,61 +281,45 @@ impl Controller {
     /// The image that `response` is based on, or a later one, so that a request can show what it has changed. If this
     /// controller lags behind, the leader sends what is missing. `None`: it did not do so in time.
     pub async fn image_after<T>(&self, response: &Response<T>) -> Option<Arc<ClusterImage>> {
-        let revision = revision_of(response);
-        if self.reaches(revision, APPLY_WAIT).await {
-            return Some(self.image());
-        }
-        let Role::Follower { leader } = *self.inner.role.borrow() else {
-            return None;
-        };
-        let channel = self.inner.peers.channel(leader)?;
-        let known = ClusterImage::clone(&self.image());
-        let sent = image_at(channel, known, revision);
-        match tokio::time::timeout(self.inner.config.leader_wait(), sent).await {
-            Ok(Ok(image)) => Some(Arc::new(image)),
-            Ok(Err(error)) => {
-                tracing::warn!(%error, revision, "this controller lags behind and cannot show a change");
-                None
+        self.image_at(revision_of(response)).await
+    }
+
+    fn image_at(&self, revision: u64) -> BoxFuture<'_, Option<Arc<ClusterImage>>> {
+        Box::pin(async move {
+            if self.reaches(revision, APPLY_WAIT).await {
+                return Some(self.image());
             }
-            Err(_) => None,
-        }
+            let Role::Follower { leader } = *self.inner.role.borrow() else {
+                return None;
+            };
+            let channel = self.inner.peers.channel(leader)?;
+            let known = ClusterImage::clone(&self.image());
+            let sent = image_at(channel, known, revision);
+            match tokio::time::timeout(self.inner.config.leader_wait(), sent).await {
+                Ok(Ok(image)) => Some(Arc::new(image)),
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, revision, "this controller lags behind and cannot show a change");
+                    None
+                }
+                Err(_) => None,
+            }
+        })
     }
 
     /// Whether this controller applies the revision within the limit.
-    pub async fn reaches(&self, revision: u64, limit: Duration) -> bool {
-        let mut images = self.inner.feed.subscribe();
-        let reached = images.wait_for(|image| image.revision >= revision);
-        let reached = tokio::time::timeout(limit, reached).await;
-        matches!(reached, Ok(Ok(_)))
+    pub fn reaches(&self, revision: u64, limit: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let mut images = self.inner.feed.subscribe();
+            let reached = images.wait_for(|image| image.revision >= revision);
+            let reached = tokio::time::timeout(limit, reached).await;
+            matches!(reached, Ok(Ok(_)))
+        })
     }
 }
 
 /// The revision that an answer is based on; 0 if it names none.
 pub(crate) fn revision_of<T>(response: &Response<T>) -> u64 {
     rpc::revision_of(response).unwrap_or(0)
-}
-
-impl Remote {
-    /// Forwards a request to the leader. If the leader may have received it and sends no
-    /// answer, the result is DEADLINE_EXCEEDED: the outcome is unknown.
-    pub async fn call<Req, Resp, F, Fut>(
-        self,
-        mut request: Request<Req>,
-        call: F,
-    ) -> Result<Response<Resp>, Status>
-    where
-        F: FnOnce(Channel, Request<Req>) -> Fut,
-        Fut: Future<Output = Result<Response<Resp>, Status>>,
-    {
-        request
-            .metadata_mut()
-            .insert(FORWARDED, MetadataValue::from_static("1"));
-        match tokio::time::timeout(self.timeout, call(self.channel, request)).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(status)) => Err(error::forwarded(status)),
-            Err(_) => Err(error::unknown_outcome()),
-        }
-    }
 }
 
 /// The clock that sessions use.

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
+use chronik_controller_metadata::apply::RESTORE_STEP;
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::error;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
 use tonic::Status;
 use uuid::Uuid;
 
-use crate::apply::RESTORE_STEP;
-use crate::command::Command;
 use crate::controller::Controller;
-use crate::error;
 
 /// A follower may apply a change, and send it to a broker, a moment before the leader applies it.
 const APPLY_WAIT: Duration = Duration::from_millis(100);

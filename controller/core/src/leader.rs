@@ -4,18 +4,20 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use chronik_controller_metadata::command::{BecomeLeader, Command};
+use chronik_controller_metadata::raft::Leadership;
 use chronik_telemetry::step::Step;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
+use futures::future::{BoxFuture, join_all};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::admin::quorum::watch_progress;
-use crate::command::{BecomeLeader, Command};
 use crate::controller::{Controller, Role};
+use crate::feature::Features;
 use crate::liveness::Expired;
 use crate::members::{self, reach};
-use crate::raft::Leadership;
 use crate::upgrade::rule_check;
 
 /// Pause between two attempts to take over: right after an election the leader may not have its lease yet.
@@ -24,33 +26,39 @@ const TAKE_OVER_RETRY: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_millis(300);
 
 /// Runs until `stop`.
-pub async fn run(controller: Controller, stop: CancellationToken) {
-    let mut leadership = controller.node().leadership();
-    loop {
-        let current = *leadership.borrow_and_update();
-        let (role, term) = match current {
-            Leadership::Unknown => (Role::Waiting, None),
-            Leadership::Remote { controller_id } => (
-                Role::Follower {
-                    leader: controller_id,
-                },
-                None,
-            ),
-            Leadership::Local { term } => (Role::Waiting, Some(term)),
-        };
-        set_role(&controller, role);
-        // Brokers and restored controllers show the next leader their revisions again.
-        *controller.behind() = None;
-        tokio::select! {
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead(&controller, term) => {}
-            () = stop.cancelled() => return,
+pub fn run(
+    controller: Controller,
+    features: Features,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut leadership = controller.node().leadership();
+        loop {
+            let current = *leadership.borrow_and_update();
+            let (role, term) = match current {
+                Leadership::Unknown => (Role::Waiting, None),
+                Leadership::Remote { controller_id } => (
+                    Role::Follower {
+                        leader: controller_id,
+                    },
+                    None,
+                ),
+                Leadership::Local { term } => (Role::Waiting, Some(term)),
+            };
+            set_role(&controller, role);
+            // Brokers and restored controllers show the next leader their revisions again.
+            *controller.behind() = None;
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = lead(&controller, &features, term) => {}
+                () = stop.cancelled() => return,
+            }
         }
-    }
+    })
 }
 
 /// Takes over and leads until dropped. Without a `term` this controller does not lead, and the call never returns.
-async fn lead(controller: &Controller, term: Option<u64>) {
+async fn lead(controller: &Controller, features: &Features, term: Option<u64>) {
     let Some(term) = term else {
         return std::future::pending().await;
     };
@@ -96,8 +104,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
         members::record_addresses(controller),
         crate::scheduler::run::run(controller),
         watch_progress(controller),
-        crate::tier::run(controller),
-        crate::mirror::run(controller),
+        join_all(features.iter().map(|feature| feature.lead())),
         rule_check::watch(controller, unsure)
     );
 }

@@ -7,12 +7,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use chronik_controller_metadata::command::{BrokerSession, GatewaySession};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::BrokerId;
 use uuid::Uuid;
-
-use crate::command::{BrokerSession, GatewaySession};
 
 /// Time between two calls of `Liveness::pulse`.
 pub const PULSE_INTERVAL: Duration = Duration::from_millis(200);
@@ -258,8 +257,9 @@ impl Expired {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{broker_mut, image};
+
     use super::*;
-    use crate::testing::{broker_mut, image};
 
     const TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -8,12 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use chronik_controller_metadata::census::{Census, STATES};
+use chronik_controller_metadata::command::Outcome;
+use chronik_controller_metadata::events::EventCounts;
+use chronik_controller_metadata::raft::ProposeError;
 use chronik_rest::observe::RestMetrics;
 use chronik_rest_types::PartitionState;
 use chronik_security::audit::AuditLog;
 use chronik_service::tls::ProcessTls;
 use chronik_telemetry::metrics::{ProposalFailure, RaftState};
-use chronik_tier::bucket::Requests;
 use chronik_types::cluster_image::ClusterImage;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -22,13 +25,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use self::node::NodeMetrics;
-use crate::census::{Census, STATES};
-use crate::command::Outcome;
-use crate::events::EventCounts;
 use crate::metrics::balancer::BalancerMetrics;
 use crate::metrics::security::SecurityMetrics;
-use crate::mirror_syncs::Syncs;
-use crate::raft::ProposeError;
 use crate::sample::metrics::SampleMetrics;
 
 /// Commands that this controller proposed; `result`: applied, not_leader, unknown, failed.
@@ -55,9 +53,6 @@ pub const PARTITIONS: &str = "chronik_controller_partitions";
 pub const REASSIGNMENTS: &str = "chronik_controller_reassignments";
 /// Log entries that the replicas being filled still lack, in total. Only the leader reports it.
 pub const REASSIGNMENT_LAG: &str = "chronik_controller_reassignment_lag_entries";
-pub const BUCKET_REQUESTS: &str = "chronik_controller_tier_requests";
-pub const BUCKET_UNACCOUNTED: &str = "chronik_controller_tier_unaccounted_topics";
-pub const BUCKET_BACKUP_TIME: &str = "chronik_controller_tier_backup_timestamp_seconds";
 
 type NumberGauge = Gauge<u64, AtomicU64>;
 
@@ -85,13 +80,9 @@ pub struct Metrics {
     pub events: EventCounts,
     pub watchers: Gauge,
     pub full_images: Counter,
-    pub bucket_requests: Requests,
-    pub bucket_backup_time: Gauge,
-    pub bucket_unaccounted: Gauge,
     pub sample: SampleMetrics,
     pub security: SecurityMetrics,
     pub rest: RestMetrics,
-    pub mirror_syncs: Syncs,
     is_leader: NumberGauge,
     revision: NumberGauge,
     brokers: Family<StateLabel, NumberGauge>,
@@ -159,21 +150,6 @@ impl Metrics {
             "Registered brokers, by state",
             metrics.brokers.clone(),
         );
-        registry.register(
-            BUCKET_REQUESTS,
-            "Requests to the bucket",
-            metrics.bucket_requests.clone(),
-        );
-        registry.register(
-            BUCKET_BACKUP_TIME,
-            "When this controller, as leader, last found the backup in the bucket up to date",
-            metrics.bucket_backup_time.clone(),
-        );
-        registry.register(
-            BUCKET_UNACCOUNTED,
-            "Topics in the bucket that nothing accounts for; valid on the leader",
-            metrics.bucket_unaccounted.clone(),
-        );
         registry.register(GATEWAYS, "Registered gateways", metrics.gateways.clone());
         registry.register(TOPICS, "Topics", metrics.topics.clone());
         registry.register(
@@ -194,7 +170,6 @@ impl Metrics {
         metrics.balancer.register(&mut registry);
         metrics.sample.register(&mut registry);
         metrics.security.register(&mut registry);
-        metrics.mirror_syncs.register(&mut registry);
         metrics
             .rest
             .register(&mut registry, "controller", "/v1/cluster");
@@ -213,16 +188,14 @@ impl Metrics {
                 .inc();
         }
         metrics.sample.add_examples();
-        metrics.mirror_syncs.add_examples();
         metrics.broker_heartbeat();
         metrics.gateway_heartbeat();
-        chronik_tier::bucket::add_examples(&metrics.bucket_requests);
         for state in ["active", "fenced"] {
             set_count(&metrics.brokers, state, 0);
         }
         metrics.observe_partitions(&Census::default());
         metrics.node.add_examples();
-        crate::events::EventLog::default().count_in(&metrics.events);
+        chronik_controller_metadata::events::EventLog::default().count_in(&metrics.events);
         Arc::into_inner(registry).expect("no other owner")
     }
 

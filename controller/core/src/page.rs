@@ -5,9 +5,8 @@
 //! because a page starts after an item and not at an index.
 
 use axum::http::StatusCode;
+use chronik_rest::error::ApiError;
 use chronik_rest_types::PageQuery;
-
-use super::error::ApiError;
 
 /// Sort key of an item: its name, then its number.
 pub type Place = (String, i64);

@@ -1,5 +1,6 @@
 //! Notices when this controller has not run: its worker was busy, or the process got no CPU time.
 
+use futures::future::BoxFuture;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -7,22 +8,24 @@ use crate::controller::{Controller, now};
 use crate::liveness::PULSE_INTERVAL;
 
 /// Runs until `stop`.
-pub async fn watch(controller: Controller, stop: CancellationToken) {
-    loop {
-        let last = now();
-        controller.liveness().pulse(last);
-        if stop
-            .run_until_cancelled(sleep(PULSE_INTERVAL))
-            .await
-            .is_none()
-        {
-            return;
+pub fn watch(controller: Controller, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            let last = now();
+            controller.liveness().pulse(last);
+            if stop
+                .run_until_cancelled(sleep(PULSE_INTERVAL))
+                .await
+                .is_none()
+            {
+                return;
+            }
+            let stall = last.elapsed().saturating_sub(PULSE_INTERVAL);
+            controller
+                .metrics()
+                .node
+                .stall_seconds
+                .observe(stall.as_secs_f64());
         }
-        let stall = last.elapsed().saturating_sub(PULSE_INTERVAL);
-        controller
-            .metrics()
-            .node
-            .stall_seconds
-            .observe(stall.as_secs_f64());
-    }
+    })
 }

@@ -7,15 +7,15 @@ pub(crate) mod rule_check;
 
 use std::time::Duration;
 
+use chronik_controller_metadata::command::Founding;
+use chronik_controller_metadata::raft;
 use chronik_proto::v1;
 use chronik_types::cluster_level::ClusterLevel;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use uuid::Uuid;
 
-use crate::command::Founding;
 use crate::controller::Controller;
 use crate::controller::member_levels::{Support, processes};
-use crate::raft;
 
 /// How often the first leader asks for the levels of controllers that do not answer, and the pause in between.
 const FOUNDING_ATTEMPTS: usize = 10;
@@ -23,25 +23,27 @@ const FOUNDING_PAUSE: Duration = Duration::from_millis(200);
 
 /// All controllers, brokers and gateways. Only the leader has the levels of the last two, which are left out while
 /// `has_old_controller`.
-pub async fn members(controller: &Controller) -> Vec<v1::MemberLevel> {
-    let member = |role: &str, id, support: Option<Support>| v1::MemberLevel {
-        role: role.to_owned(),
-        id,
-        level_max: support.as_ref().map(|support| support.level_max.0),
-        build: support.and_then(|support| support.build),
-    };
-    let controllers = controller_levels(controller).await.into_iter();
-    let mut members: Vec<_> = controllers
-        .map(|(id, support)| member("controller", id.to_string(), support))
-        .collect();
-    if has_old_controller(&members) {
-        return members;
-    }
-    let (image, levels) = (controller.image(), controller.member_levels());
-    let others =
-        processes(&image).map(|(role, id, process)| member(role, id, levels.of(process).cloned()));
-    members.extend(others);
-    members
+pub fn members(controller: &Controller) -> BoxFuture<'_, Vec<v1::MemberLevel>> {
+    Box::pin(async move {
+        let member = |role: &str, id, support: Option<Support>| v1::MemberLevel {
+            role: role.to_owned(),
+            id,
+            level_max: support.as_ref().map(|support| support.level_max.0),
+            build: support.and_then(|support| support.build),
+        };
+        let controllers = controller_levels(controller).await.into_iter();
+        let mut members: Vec<_> = controllers
+            .map(|(id, support)| member("controller", id.to_string(), support))
+            .collect();
+        if has_old_controller(&members) {
+            return members;
+        }
+        let (image, levels) = (controller.image(), controller.member_levels());
+        let others = processes(&image)
+            .map(|(role, id, process)| member(role, id, levels.of(process).cloned()));
+        members.extend(others);
+        members
+    })
 }
 
 /// A controller before 0.2 drops the level from the registrations and heartbeats that it forwards.

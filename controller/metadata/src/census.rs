@@ -210,11 +210,11 @@ fn named_by(partition: &Partition) -> Vec<BrokerId> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{broker_mut, configs, image, topic_mut};
     use chronik_types::resource_configs::ALL_BROKERS;
     use chronik_types::resource_configs::Resource;
 
     use super::*;
-    use crate::testing::{broker_mut, configs, image, topic_mut};
 
     #[test]
     fn unchanged_partitions_count_by_the_present_brokers_and_configs() {

@@ -10,6 +10,7 @@ pub mod mirror;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use chronik_types::cluster_image::Partition;
 use chronik_types::cluster_image::{
     ClusterSettings, Controller, Drain, Gateway, ReassignmentCause,
 };
@@ -373,3 +374,14 @@ pub enum ReportOutcome {
 }
 
 pub type PartitionKey = (TopicId, PartitionIndex);
+
+impl PartitionAt {
+    /// Names the partition at its present epoch.
+    pub fn of(topic_id: TopicId, partition: &Partition) -> Self {
+        Self {
+            topic_id,
+            partition: partition.partition,
+            partition_epoch: partition.partition_epoch,
+        }
+    }
+}

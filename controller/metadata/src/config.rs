@@ -306,7 +306,7 @@ mod tests {
     fn the_sample_file_is_valid() {
         let example = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../deploy/config/controller.toml"
+            "/../../deploy/config/controller.toml"
         );
         let config: Config = chronik_service::config::load(
             Some(std::path::Path::new(example)),

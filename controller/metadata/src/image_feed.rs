@@ -13,6 +13,7 @@ use chronik_proto::v1::{self, WatchEvent};
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::resource_configs::ResourceKind;
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -201,27 +202,29 @@ impl ImageFeed {
 
     /// Encodes the image at `wanted` or a later revision. All watchers that wait meanwhile share the next result, so
     /// any number of them that connect at once cost two encodings. `None` if this controller is stopping.
-    pub async fn image_event(
+    pub fn image_event(
         &self,
         wanted: Arc<ClusterImage>,
         with_credentials: bool,
-    ) -> Option<EncodedImage> {
-        let mut encoded = self.encoded[usize::from(with_credentials)].lock().await;
-        if encoded
-            .as_ref()
-            .is_none_or(|(revision, _)| *revision < wanted.revision)
-        {
-            let image = std::cmp::max_by_key(wanted, self.image(), |image| image.revision);
-            let encode = if with_credentials {
-                WatchEvent::of_image
-            } else {
-                WatchEvent::of_image_without_credentials
-            };
-            *encoded = off_thread(move || (image.revision, encode(&image)))
-                .await
-                .ok();
-        }
-        encoded.clone()
+    ) -> BoxFuture<'_, Option<EncodedImage>> {
+        Box::pin(async move {
+            let mut encoded = self.encoded[usize::from(with_credentials)].lock().await;
+            if encoded
+                .as_ref()
+                .is_none_or(|(revision, _)| *revision < wanted.revision)
+            {
+                let image = std::cmp::max_by_key(wanted, self.image(), |image| image.revision);
+                let encode = if with_credentials {
+                    WatchEvent::of_image
+                } else {
+                    WatchEvent::of_image_without_credentials
+                };
+                *encoded = off_thread(move || (image.revision, encode(&image)))
+                    .await
+                    .ok();
+            }
+            encoded.clone()
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, History> {

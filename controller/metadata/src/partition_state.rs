@@ -44,11 +44,12 @@ pub fn preferred_leader(partition: &Partition) -> Option<BrokerId> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::testing::{broker_ids, broker_mut, configs, image, topic_mut};
     use PartitionState::{
         AtMinIsr, NotPreferredLeader, Offline, Reassigning, UnderMinIsr, UnderReplicated,
     };
+    use chronik_controller_fixtures::{broker_ids, broker_mut, configs, image, topic_mut};
+
+    use super::*;
 
     fn check(isr: &[i32], leader: Option<i32>, min: &str, expected: &[PartitionState]) {
         check_without(&[3], isr, leader, min, expected);

@@ -1,11 +1,12 @@
-//! What operators have chosen: the balancer's mode, the topics that it leaves alone, and the racks of leaders.
+//! What operators have chosen: the balancer's mode, the topics that it leaves alone, and the racks of leaders. Also
+//! the tasks of the balancer, which a stored move names as its cause.
 //!
 //! Invariant: none of it is stored below `ClusterLevel::V0_2`, and only topics that exist are excluded.
 
 use std::collections::BTreeSet;
 
 use chronik_rest_types::BalancerMode;
-use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, ReassignmentCause};
 use chronik_types::cluster_level::{ClusterLevel, LevelTooLow};
 use chronik_types::facts::{self, Fact};
 use chronik_types::id::TopicId;
@@ -98,5 +99,53 @@ impl<'a> LeaderRacks<'a> {
             image.require_level(ClusterLevel::V0_2, LEADER_RACKS)?;
         }
         Ok(())
+    }
+}
+
+/// What a move is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Task {
+    Heal,
+    Racks,
+    Disk,
+    Spread,
+    Leaders,
+    Traffic,
+}
+
+impl Task {
+    pub const ALL: [Self; 6] = [
+        Self::Heal,
+        Self::Racks,
+        Self::Disk,
+        Self::Spread,
+        Self::Leaders,
+        Self::Traffic,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Heal => "heal",
+            Self::Racks => "racks",
+            Self::Disk => "disk",
+            Self::Spread => "spread",
+            Self::Leaders => "leaders",
+            Self::Traffic => "traffic",
+        }
+    }
+
+    pub fn cause(self) -> ReassignmentCause {
+        match self {
+            Self::Heal => ReassignmentCause::Heal,
+            Self::Racks => ReassignmentCause::Racks,
+            Self::Disk => ReassignmentCause::Disk,
+            Self::Spread | Self::Leaders | Self::Traffic => ReassignmentCause::Spread,
+        }
+    }
+
+    /// `None` unless the balancer is moving the partition.
+    pub fn of(partition: &Partition) -> Option<Self> {
+        let cause = partition.reassignment.as_ref()?.cause;
+        Self::ALL.into_iter().find(|task| task.cause() == cause)
     }
 }

@@ -2,6 +2,7 @@
 
 use chronik_proto::v1;
 use chronik_service::config::shortened;
+use chronik_tier::TierError;
 
 use crate::command::TopicRefusal;
 use crate::limits;
@@ -45,5 +46,11 @@ impl From<TopicRefusal> for Refused {
                 "another request changed the topic: try again",
             ),
         }
+    }
+}
+
+impl From<TierError> for Refused {
+    fn from(error: TierError) -> Refused {
+        Refused::new(v1::AdminError::BucketFailed, error.to_string())
     }
 }

@@ -97,11 +97,13 @@ fn crc(value: &impl Serialize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{
+        broker_mut, configs, image, partition_mut, topic_id, topic_mut,
+    };
     use chronik_types::facts::Fact;
     use chronik_types::id::BrokerId;
 
     use super::*;
-    use crate::testing::{broker_mut, configs, image, partition_mut, topic_id, topic_mut};
 
     #[test]
     fn the_hash_shows_each_change_and_does_not_depend_on_earlier_images() {

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::off_thread;
 use chronik_kafka_client::Metadata;
 use chronik_security::acl::{
     ANY_USER, Acl, Operation, PatternType, Permission, ResourceType, WILDCARD,
@@ -18,13 +20,11 @@ use chronik_types::mirror::{Mirror, MirrorState};
 use chronik_types::resource_configs::ResourceKind;
 use tonic::Status;
 
-use super::findings::{Findings, Severity};
-use super::patterns::Filter;
-use super::source::{Source, unreadable};
-use super::{member, members};
-use crate::controller::Controller;
-use crate::error;
-use crate::limits::off_thread;
+use crate::controller::MirrorController;
+use crate::findings::{Findings, Severity};
+use crate::patterns::Filter;
+use crate::source::{Source, unreadable};
+use crate::{member, members};
 
 pub const USERS_MISSING: &str =
     "passwords cannot be copied: create these users here, unless they need none";
@@ -64,7 +64,11 @@ struct Scope<'a> {
 struct ByPrincipal<'a>(BTreeMap<&'a str, Vec<&'a Acl>>);
 
 /// After an error, a DENY may be missing here.
-pub async fn copy(controller: &Controller, source: &Source, dry_run: bool) -> Result<Plan, Status> {
+pub async fn copy(
+    controller: &MirrorController,
+    source: &Source,
+    dry_run: bool,
+) -> Result<Plan, Status> {
     if !source.mirror.copies_acls {
         return Ok(Plan::default());
     }
@@ -83,7 +87,9 @@ pub async fn copy(controller: &Controller, source: &Source, dry_run: bool) -> Re
             validate_only: dry_run,
             ..Batch::new(Actor::controller(), chunk.to_vec())
         };
-        for result in crate::security::change_here(controller, batch, false).await? {
+        for result in
+            chronik_controller_core::security::change_here(controller, batch, false).await?
+        {
             result.map_err(error::refusal)?;
         }
     }

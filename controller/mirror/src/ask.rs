@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_controller_core::controller::forwarding::LeaderRoute;
+use chronik_controller_core::controller::lanes;
+use chronik_controller_core::leader_call;
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::MESSAGE_BYTES_MAX;
 use chronik_proto::v1;
 use chronik_proto::v1::mirror_admin_server::MirrorAdmin;
 use chronik_rest_types as dto;
@@ -12,11 +16,9 @@ use chronik_types::cluster_level::ClusterLevel;
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
-use super::stop::{Switch, timeout_of};
-use super::{check, promote, reverse, settings};
-use crate::controller::{Controller, Route, lanes};
-use crate::error;
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::controller::MirrorController;
+use crate::stop::{Switch, timeout_of};
+use crate::{check, promote, reverse, settings};
 
 /// For reading the source, besides the waits that a request asks for.
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -36,11 +38,11 @@ pub enum Ask {
     Readiness(String, Option<Vec<String>>),
 }
 
-pub struct MirrorRpc(pub Controller);
+pub struct MirrorRpc(pub MirrorController);
 
 /// On any controller.
 pub async fn ask(
-    controller: &Controller,
+    controller: &MirrorController,
     ask: &Ask,
 ) -> Result<Response<v1::MirrorAdminResponse>, Status> {
     let request = Request::new(v1::MirrorAdminRequest { ask: json(ask)? });
@@ -63,10 +65,11 @@ impl MirrorAdmin for MirrorRpc {
         let route = self.0.route(&request, limit).await?;
         let allowed = self.0.image().require_level(ClusterLevel::V0_2, "a mirror");
         let allowed = allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()));
-        if let Route::Remote(remote) = route {
-            let call =
-                |channel, request| async { rpc::mirror_admin(channel).ask_leader(request).await };
-            return match remote.call(request, call).await {
+        if let LeaderRoute::Remote(remote) = route {
+            return match remote
+                .call(request, leader_call!(mirror_admin, ask_leader))
+                .await
+            {
                 // The leader is of an earlier release.
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
                     allowed.and(Err(status))
@@ -76,7 +79,8 @@ impl MirrorAdmin for MirrorRpc {
         }
         allowed?;
         let step = server_step(&request, "controller.mirror");
-        let work = lanes::run(&self.0, lanes::Kind::Upkeep, |own| async move {
+        let own = self.0.clone();
+        let work = lanes::run(&self.0, lanes::Kind::Upkeep, |_| async move {
             answer(&own, ask).await
         });
         match tokio::time::timeout(limit, step.run(work)).await {
@@ -91,9 +95,9 @@ impl MirrorAdmin for MirrorRpc {
     }
 }
 
-async fn answer(controller: &Controller, ask: Ask) -> Result<String, Status> {
+async fn answer(controller: &MirrorController, ask: Ask) -> Result<String, Status> {
     match ask {
-        Ask::Syncs => json(&controller.mirror_syncs().all()),
+        Ask::Syncs => json(&controller.syncs().all()),
         Ask::Create(request) => json(&settings::create(controller, request).await?),
         Ask::Alter(name, change) => json(&settings::alter(controller, &name, change).await?),
         Ask::Delete(name) => json(&settings::delete(controller, &name).await?),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_controller_metadata::mirror_configs::COPIED;
 use chronik_kafka_client::{Error, Group, Metadata, SourceConfigs};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, TWO_REPLICAS};
@@ -12,15 +13,15 @@ use chronik_types::resource_configs::{ALL_BROKERS, Configs};
 use chronik_types::topic_config;
 use tonic::Status;
 
-use super::acls::{USERS_MISSING, is_for_clients, lacks_user};
-use super::findings::Findings;
-use super::findings::Severity::{Blocker, Info, Warning};
-use super::patterns::Filter;
-use super::source::{Source, is_internal};
-use super::topics::{self, Plan};
-use super::{formats, patterns, settings};
-use crate::controller::Controller;
-use crate::mirror_configs::{COPIED, TIMESTAMP_DIFFERENCE};
+use crate::acls::{USERS_MISSING, is_for_clients, lacks_user};
+use crate::configs::TIMESTAMP_DIFFERENCE;
+use crate::controller::MirrorController;
+use crate::findings::Findings;
+use crate::findings::Severity::{Blocker, Info, Warning};
+use crate::patterns::Filter;
+use crate::source::{Source, is_internal};
+use crate::topics::{self, Plan};
+use crate::{formats, patterns, settings};
 
 /// Settings of a broker that clients notice.
 const NOTICED: [&str; 10] = [
@@ -42,7 +43,7 @@ const TOMBSTONES_MS_MIN: i64 = 10_000;
 const TOMBSTONES_MS_SAFE: i64 = 3_600_000;
 
 pub async fn check(
-    controller: &Controller,
+    controller: &MirrorController,
     request: dto::NewMirrorCheck,
 ) -> Result<dto::MirrorCheck, Status> {
     let mirror = Mirror {
@@ -102,7 +103,7 @@ pub async fn check(
 }
 
 async fn check_topics(
-    controller: &Controller,
+    controller: &MirrorController,
     source: &Source,
     metadata: &Metadata,
 ) -> Result<Findings, Status> {
@@ -356,7 +357,11 @@ mod tests {
         ] {
             let configs = [("cleanup.policy", policy), ("delete.retention.ms", kept_ms)];
             let mut findings = Findings::default();
-            check_tombstones("t", &crate::testing::configs(&configs), &mut findings);
+            check_tombstones(
+                "t",
+                &chronik_controller_fixtures::configs(&configs),
+                &mut findings,
+            );
             let found = String::from_iter(findings.list().into_iter().map(|one| one.severity));
             assert_eq!(found, expected, "{policy} {kept_ms}");
         }
@@ -396,7 +401,7 @@ mod tests {
             ),
         ] {
             let configs = SourceConfigs {
-                effective: crate::testing::configs(&[(name, value)]),
+                effective: chronik_controller_fixtures::configs(&[(name, value)]),
                 set: vec![name.to_owned()],
             };
             let mut findings = Findings::default();

@@ -9,7 +9,7 @@ use chronik_rest_types::MirrorFinding;
 use chronik_service::config::shortened;
 use tonic::Status;
 
-use crate::mirror_syncs::BLOCKER;
+use crate::syncs::BLOCKER;
 
 pub const SOURCE_UNREADABLE: &str = "source-unreadable";
 

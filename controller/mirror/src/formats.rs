@@ -11,9 +11,9 @@ use chronik_types::epoch::LeaderEpoch;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
-use super::findings::Findings;
-use super::findings::Severity::{Blocker, Warning};
-use super::source::Source;
+use crate::findings::Findings;
+use crate::findings::Severity::{Blocker, Warning};
+use crate::source::Source;
 
 const TIME_MAX: Duration = Duration::from_secs(15);
 const MEMORY_BYTES: usize = 16 << 20;

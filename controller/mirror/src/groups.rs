@@ -6,6 +6,9 @@
 
 use std::collections::{HashMap, HashSet};
 
+use chronik_controller_core::group_coordinator::{
+    CommitMode, GroupOffset, commit_offsets, fetch_offsets,
+};
 use chronik_kafka_client::{Error, ErrorCode, Group, GroupOffset, Metadata};
 use chronik_proto::v1::{GroupError, MirrorPhase};
 use chronik_types::cluster_level::ClusterLevel;
@@ -13,14 +16,13 @@ use chronik_types::id::TopicId;
 use chronik_types::mirror::MirrorState;
 use futures::{StreamExt, stream};
 
-use super::findings::Findings;
-use super::findings::Severity::{self, Blocker, Delay, Warning};
-use super::member;
-use super::source::{PARALLEL_MAX, Source};
-use super::survey::Survey;
-use crate::controller::Controller;
-use crate::mirror_syncs::{Seen, SeenOffsets};
-use crate::tier::groups::{Commit, SavedOffset, read_marked, write_once};
+use crate::controller::MirrorController;
+use crate::findings::Findings;
+use crate::findings::Severity::{self, Blocker, Delay, Warning};
+use crate::member;
+use crate::source::{PARALLEL_MAX, Source};
+use crate::survey::Survey;
+use crate::syncs::{Seen, SeenOffsets};
 
 /// The local id and the high watermark of each partition that is being copied.
 type Limits<'a> = HashMap<(&'a str, i32), (TopicId, i64)>;
@@ -37,7 +39,7 @@ pub enum Purpose {
 }
 
 struct Copier<'a> {
-    controller: &'a Controller,
+    controller: &'a MirrorController,
     source: &'a Source,
     limits: Limits<'a>,
     purpose: Purpose,
@@ -45,7 +47,7 @@ struct Copier<'a> {
 
 #[derive(Debug, Default, PartialEq)]
 struct Plan<'a> {
-    commits: Vec<(&'a str, SavedOffset)>,
+    commits: Vec<(&'a str, GroupOffset)>,
     /// The group is further here than at the source.
     is_ahead: bool,
     /// Without the commits, the group would start some partition by `auto.offset.reset`.
@@ -76,7 +78,7 @@ impl Purpose {
 }
 
 pub async fn copy(
-    controller: &Controller,
+    controller: &MirrorController,
     source: &Source,
     metadata: &Metadata,
     survey: &Survey,
@@ -94,7 +96,7 @@ pub async fn copy(
     }
     let groups = source.groups(metadata, findings).await;
     if purpose == Purpose::Refresh {
-        let memory = controller.mirror_syncs().offsets();
+        let memory = controller.syncs().offsets();
         memory.keep(&source.mirror.name, &groups);
     }
     if purpose.is_last() && source.lacks_coordinator().await {
@@ -147,7 +149,7 @@ impl Copier<'_> {
         if there.is_empty() {
             return Ok(());
         }
-        let (mirror, syncs) = (&self.source.mirror.name, self.controller.mirror_syncs());
+        let (mirror, syncs) = (&self.source.mirror.name, self.controller.syncs());
         let mut memory = syncs.offsets().of(mirror, &group.id).lock_owned().await;
         let here = self.offsets_here(group).await?;
         // The offsets of a share group do not expire, and setting one forgets what was acknowledged after it.
@@ -189,7 +191,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    async fn offsets_here(&self, group: &Group) -> Result<Vec<(SavedOffset, bool)>, Remark> {
+    async fn offsets_here(&self, group: &Group) -> Result<Vec<(GroupOffset, bool)>, Remark> {
         if self
             .controller
             .image()
@@ -199,11 +201,12 @@ impl Copier<'_> {
             if self.purpose == Purpose::DryRun {
                 return Ok(Vec::new());
             }
-            let created = crate::admin::ensure_offsets_topic(self.controller).await;
+            let created =
+                chronik_controller_core::admin::ensure_offsets_topic(self.controller).await;
             created.map_err(|status| (Blocker, "offsets-refused", status.message().to_owned()))?;
         }
         let image = self.controller.image();
-        read_marked(self.controller, &image, &group.id, group.is_share_group())
+        fetch_offsets(self.controller, &image, &group.id, group.is_share_group())
             .await
             .ok_or_else(no_coordinator)
     }
@@ -211,7 +214,7 @@ impl Copier<'_> {
     async fn commit(
         &self,
         group: &Group,
-        mut commits: Vec<(&str, SavedOffset)>,
+        mut commits: Vec<(&str, GroupOffset)>,
     ) -> Result<(), Remark> {
         // A topic may have been switched while the source was read.
         let image = self.controller.image();
@@ -224,10 +227,10 @@ impl Copier<'_> {
             return Ok(());
         }
         let commit = match image.level() >= ClusterLevel::V0_3 {
-            true => Commit::Marked,
-            false => Commit::Plain,
+            true => CommitMode::Marked,
+            false => CommitMode::Plain,
         };
-        match write_once(
+        match commit_offsets(
             self.controller,
             &group.id,
             group.is_share_group(),
@@ -278,7 +281,7 @@ fn no_coordinator() -> Remark {
 /// Each offset `here` comes with whether it has the mark of a copy.
 fn plan<'a>(
     there: &'a [GroupOffset],
-    here: &[(SavedOffset, bool)],
+    here: &[(GroupOffset, bool)],
     memory: &SeenOffsets,
     limits: &Limits,
     refreshes: bool,
@@ -302,7 +305,7 @@ fn plan<'a>(
         } else {
             String::new()
         };
-        let wanted = SavedOffset {
+        let wanted = GroupOffset {
             topic_id,
             partition: one.partition,
             offset,
@@ -342,8 +345,9 @@ fn plan<'a>(
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::topic_id;
+
     use super::*;
-    use crate::testing::topic_id;
 
     /// One partition of a group, in both clusters.
     #[derive(Default)]
@@ -367,7 +371,7 @@ mod tests {
                 error: None,
             }];
             let here = self.here.map(|(offset, is_marked)| {
-                let saved = SavedOffset {
+                let saved = GroupOffset {
                     topic_id: topic_id(1),
                     partition: 0,
                     offset,
@@ -426,7 +430,7 @@ mod tests {
             let mut findings = Findings::default();
             findings.add(severity, kind, message, "g");
             assert!(findings.blocks());
-            let readiness = crate::mirror::promote::while_in_use(findings);
+            let readiness = crate::promote::while_in_use(findings);
             assert_eq!(readiness.outcome, expected);
         }
     }

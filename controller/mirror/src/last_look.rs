@@ -13,13 +13,13 @@ use chronik_types::mirror::MirrorState;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
-use super::findings::Findings;
-use super::findings::Severity::Warning;
-use super::patterns::Patterns;
-use super::source::{Ends, Source};
-use super::stop::{POLL, Switch, is_last_stage, keep_judged};
-use super::survey::Survey;
-use super::{Member, find, member, members};
+use crate::findings::Findings;
+use crate::findings::Severity::Warning;
+use crate::patterns::Patterns;
+use crate::source::{Ends, Source};
+use crate::stop::{POLL, Switch, is_last_stage, keep_judged};
+use crate::survey::Survey;
+use crate::{Member, find, member, members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SHRUNK: &str = "it has lost records that were copied, and may have others at their offsets, which \

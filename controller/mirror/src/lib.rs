@@ -7,20 +7,26 @@
 mod acls;
 mod ask;
 mod check;
+mod configs;
+mod controller;
+mod feature;
 mod findings;
 mod formats;
 mod groups;
+mod health;
 mod last_look;
-pub mod patterns;
+mod patterns;
 mod promote;
 mod propose;
 mod reverse;
+mod routes;
 mod settings;
 mod source;
-pub mod status;
+mod status;
 mod stop;
-pub mod survey;
+mod survey;
 mod sync;
+mod syncs;
 mod topics;
 mod unread;
 
@@ -29,24 +35,32 @@ mod mirror_test;
 #[cfg(test)]
 mod switch_test;
 
-pub use ask::{Ask, MirrorRpc, ask};
-pub use sync::run;
+pub use controller::MirrorController;
+pub use routes::table as route_table;
 
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::mirror::{Mirror, MirrorTopic};
 use tonic::Status;
 
 /// A topic of a mirror.
-pub type Member<'a> = (&'a Topic, MirrorTopic<'a>);
+type Member<'a> = (&'a Topic, MirrorTopic<'a>);
 
-pub fn find(image: &ClusterImage, name: &str) -> Result<Mirror, Status> {
+/// Registers the metrics of mirrors with example values, for the manual.
+#[cfg(feature = "testing")]
+pub fn register_metric_examples(registry: &mut prometheus_client::registry::Registry) {
+    let syncs = syncs::Syncs::default();
+    syncs.register(registry);
+    syncs.update("east", |_| {});
+}
+
+fn find(image: &ClusterImage, name: &str) -> Result<Mirror, Status> {
     image
         .mirror(name)
         .ok_or_else(|| Status::not_found(format!("there is no mirror '{name}'")))
 }
 
 /// By name.
-pub fn members<'a>(image: &'a ClusterImage, mirror: &str) -> Vec<Member<'a>> {
+fn members<'a>(image: &'a ClusterImage, mirror: &str) -> Vec<Member<'a>> {
     let own = image
         .mirror_topics()
         .filter(|(_, record)| record.mirror == mirror);

@@ -2,6 +2,14 @@
 
 mod acls_test;
 
+use chronik_controller_fixtures::{broker_ids, configs, topic_id};
+use chronik_controller_metadata::apply::apply;
+use chronik_controller_metadata::command::RegisterBroker;
+use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::command::{
+    Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal,
+};
+use chronik_controller_metadata::state::{State, StateDump};
 use chronik_kafka_client::{Metadata, TopicMetadata};
 use chronik_proto::v1::{MirrorPartition, MirrorPhase};
 use chronik_types::cluster_level::ClusterLevel;
@@ -9,15 +17,10 @@ use chronik_types::id::PartitionIndex;
 use chronik_types::mirror::{Mirror, MirrorState};
 
 use self::acls_test::{acl_sync, check_acls};
-use super::findings::Findings;
-use super::source::Ends;
-use super::survey::Survey;
-use super::{acls, members, promote, reverse, stop};
-use crate::apply::apply;
-use crate::command::mirror::{Action, Step};
-use crate::command::{Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
-use crate::state::{State, StateDump};
-use crate::testing::{broker_ids, configs, registration, topic_id};
+use crate::findings::Findings;
+use crate::source::Ends;
+use crate::survey::Survey;
+use crate::{acls, members, promote, reverse, stop};
 
 pub(super) const NAME: &str = "east";
 
@@ -336,4 +339,17 @@ fn a_copy_that_stands_still_shows_no_lag_of_zero() {
     (record.epoch, before.revision) = (epoch + 5, epoch + 5);
     before.set_fact(record.fact(topic.topic_id));
     assert!(image.forgotten(&before, topic, None).is_some());
+}
+
+fn registration(broker_id: i32, incarnation: u128, storage: u128) -> RegisterBroker {
+    RegisterBroker {
+        broker_id: chronik_types::id::BrokerId(broker_id),
+        incarnation_id: uuid::Uuid::from_u128(incarnation),
+        rpc_address: format!("b{broker_id}:1"),
+        rpc_ip: None,
+        rack: None,
+        storage_id: uuid::Uuid::from_u128(storage),
+        held: None,
+        transaction_version: 2,
+    }
 }

@@ -5,9 +5,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
+use chronik_controller_metadata::limits::{TOPICS_MAX, check_count};
 use tonic::Status;
-
-use crate::limits::{TOPICS_MAX, check_count};
 
 const WILDCARDS_MAX: usize = 100;
 const PATTERN_BYTES_MAX: usize = 255;

@@ -16,16 +16,16 @@ use chronik_types::mirror::MirrorState;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Status};
 
-use super::findings::Severity::{Blocker, Delay, Warning};
-use super::findings::{Findings, SOURCE_UNREADABLE};
-use super::groups::Purpose;
-use super::last_look::add_late_records;
-use super::source::{Ends, Source};
-use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer, keep_judged};
-use super::survey::{Survey, partition_name};
-use super::sync::{failure, follow};
-use super::{Member, find, groups, member};
-use crate::mirror_configs::are_alike;
+use crate::configs::are_alike;
+use crate::findings::Severity::{Blocker, Delay, Warning};
+use crate::findings::{Findings, SOURCE_UNREADABLE};
+use crate::groups::Purpose;
+use crate::last_look::add_late_records;
+use crate::source::{Ends, Source};
+use crate::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer, keep_judged};
+use crate::survey::{Survey, partition_name};
+use crate::sync::{failure, follow};
+use crate::{Member, find, groups, member};
 
 /// The source's ends must not move for this long.
 const REST: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
 /// ABORTED if the mirror's own sync has changed the configs since. It may have read the source earlier than the
 /// promotion, and applied that later.
 async fn decide(switch: &Switch<'_>, judged: &Judged) -> Result<(), Status> {
-    let _turn = switch.controller.mirror_turn().await;
+    let _turn = switch.controller.turn().await;
     let image = switch.controller.image();
     let has_changed = |(topic, record): &Member| {
         let before = judged.configured.topic(topic.topic_id);

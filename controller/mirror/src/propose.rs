@@ -1,31 +1,29 @@
 //! Proposes the command that changes a mirror and its topics.
 
+use chronik_controller_metadata::command::Outcome;
+use chronik_controller_metadata::command::mirror::Action;
+use chronik_controller_metadata::error;
 use chronik_types::cluster_image::ClusterImage;
 use tonic::Status;
 
-use crate::command::Outcome;
-use crate::command::mirror::Action;
-use crate::controller::Controller;
-use crate::error;
+use crate::controller::MirrorController;
 
-impl Action {
-    /// ABORTED: another command came first.
-    pub async fn propose(
-        self,
-        controller: &Controller,
-        image: &ClusterImage,
-        name: &str,
-    ) -> Result<(), Status> {
-        match controller
-            .propose(self.planned_on(image, name))
-            .await
-            .map_err(error::proposal)?
-        {
-            Outcome::Done => Ok(()),
-            Outcome::Topics(results) if results.iter().all(Result::is_ok) => Ok(()),
-            Outcome::Topics(_) | Outcome::Outdated => Err(outdated()),
-            _ => Err(error::unexpected("ChangeMirror")),
-        }
+/// ABORTED: another command came first.
+pub async fn propose(
+    controller: &MirrorController,
+    image: &ClusterImage,
+    name: &str,
+    action: Action,
+) -> Result<(), Status> {
+    match controller
+        .propose(action.planned_on(image, name))
+        .await
+        .map_err(error::proposal)?
+    {
+        Outcome::Done => Ok(()),
+        Outcome::Topics(results) if results.iter().all(Result::is_ok) => Ok(()),
+        Outcome::Topics(_) | Outcome::Outdated => Err(outdated()),
+        _ => Err(error::unexpected("ChangeMirror")),
     }
 }
 

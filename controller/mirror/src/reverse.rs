@@ -14,6 +14,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use chronik_controller_core::broker_calls::{
+    HIGH_WATERMARK, Offsets, last_stable_offsets, offsets_at,
+};
+use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::mirror_configs::COPIED;
 use chronik_kafka_client::{Metadata, TopicMetadata};
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
@@ -24,18 +29,17 @@ use chronik_types::topic_config::tier::TierConfig;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::findings::Findings;
-use super::findings::Severity::{Blocker, Delay};
-use super::patterns::{self, Filter};
-use super::source::{Ends, Source};
-use super::stop::{POLL, dry_answer, timeout_of};
-use super::survey::{Survey, partition_name};
-use super::topics::{describe, source_configs};
-use super::{Member, find, members, settings};
-use crate::broker_calls::{HIGH_WATERMARK, Offsets, last_stable_offsets, offsets_at};
-use crate::command::mirror::{Action, Step};
-use crate::controller::Controller;
-use crate::mirror_configs::{COPIED, are_alike};
+use crate::configs::are_alike;
+use crate::controller::MirrorController;
+use crate::findings::Findings;
+use crate::findings::Severity::{Blocker, Delay};
+use crate::patterns::{self, Filter};
+use crate::propose::propose;
+use crate::source::{Ends, Source};
+use crate::stop::{POLL, dry_answer, timeout_of};
+use crate::survey::{Survey, partition_name};
+use crate::topics::{describe, source_configs};
+use crate::{Member, find, members, settings};
 
 const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
                           `chronik mirror failover` at the old source. It has stopped because";
@@ -44,14 +48,14 @@ const NOT_YET_HELD: &str = "the topics are becoming read-only at the old source;
 const OPEN: (&str, &str) = ("transaction-open", "a transaction is still open");
 
 struct Reversal<'a> {
-    controller: &'a Controller,
+    controller: &'a MirrorController,
     source: Source,
     topic_ids: BTreeSet<TopicId>,
     holds_only: bool,
 }
 
 pub async fn reverse(
-    controller: &Controller,
+    controller: &MirrorController,
     request: dto::NewMirrorReversal,
 ) -> Result<dto::MirrorSwitch, Status> {
     let timeout = timeout_of(request.timeout_ms)?;
@@ -94,9 +98,13 @@ pub async fn reverse(
     if findings.blocks() {
         return Err(findings.refusal("nothing was reversed"));
     }
-    Action::store(mirror, steps)
-        .propose(controller, &image, &mirror.name)
-        .await?;
+    propose(
+        controller,
+        &image,
+        &mirror.name,
+        Action::store(mirror, steps),
+    )
+    .await?;
     let (deadline, mut poll) = (Instant::now() + timeout, POLL);
     loop {
         let findings = match reversal.try_to_copy().await {
@@ -109,7 +117,7 @@ pub async fn reverse(
                 )));
             }
             Err(status) if status.code() == Code::NotFound => return Err(status),
-            Err(status) => super::sync::failure(&status),
+            Err(status) => crate::sync::failure(&status),
         };
         if Instant::now() >= deadline {
             return Err(findings.refusal(stopped));
@@ -306,9 +314,13 @@ impl Reversal<'_> {
                 .iter()
                 .map(|member| Step::to(MirrorState::Copying, member))
                 .collect();
-            Action::store(&mirror, steps)
-                .propose(self.controller, &survey.image, &mirror.name)
-                .await?;
+            propose(
+                self.controller,
+                &survey.image,
+                &mirror.name,
+                Action::store(&mirror, steps),
+            )
+            .await?;
         }
         Ok(findings)
     }

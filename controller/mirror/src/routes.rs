@@ -10,59 +10,84 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chronik_rest_types::{MirrorReadinessQuery, MirrorTopicQuery, PageQuery, Problem, ProblemKind};
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::route_table::RouteTable;
+use chronik_rest::Need;
+use chronik_rest::error::{ApiError, JsonBody, PathOf, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{MirrorReadinessQuery, MirrorTopicQuery, PageQuery};
+use chronik_security::user::Role;
 use chronik_types::cluster_image::ClusterImage;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
-use super::error::{ApiError, JsonBody, PathOf, QueryOf};
-use super::health::problem;
-use super::page::page_of;
-use super::{Api, dto};
-use crate::mirror::survey::Survey;
-use crate::mirror::{self, Ask, patterns, status};
+use crate::ask::{Ask, ask};
+use crate::controller::MirrorController;
+use crate::survey::Survey;
+use crate::{find, members, patterns, status};
+
+/// The routes, by the role that they need.
+pub fn table() -> RouteTable<MirrorController> {
+    let read = OpenApiRouter::default()
+        .routes(routes!(list_mirrors))
+        .routes(routes!(describe_mirror))
+        .routes(routes!(list_mirror_topics))
+        .routes(routes!(describe_mirror_readiness));
+    let operate = OpenApiRouter::default()
+        .routes(routes!(promote_mirror))
+        .routes(routes!(fail_over_mirror));
+    let administer = OpenApiRouter::default()
+        .routes(routes!(create_mirror))
+        .routes(routes!(alter_mirror, delete_mirror))
+        .routes(routes!(reverse_mirror))
+        .routes(routes!(check_mirror_source));
+    RouteTable::new(vec![
+        (Need::Role(Role::Read), read),
+        (Need::Role(Role::Operate), operate),
+        (Need::Role(Role::Administer), administer),
+    ])
+}
 
 /// All mirrors, with their lag.
 #[utoipa::path(get, path = "/v1/mirrors", tag = "mirrors",
     responses((status = 200, body = dto::Mirrors)))]
-pub async fn list_mirrors(State(api): State<Api>) -> Json<dto::Mirrors> {
-    let image = api.controller.image();
+async fn list_mirrors(State(controller): State<MirrorController>) -> Json<dto::Mirrors> {
+    let image = controller.image();
     let mirrors = image.mirrors().collect();
     Json(dto::Mirrors {
-        mirrors: status::describe(&api.controller, image, mirrors).await,
+        mirrors: status::describe(&controller, image, mirrors).await,
     })
 }
 
 /// One mirror, with its lag and what it cannot copy.
 #[utoipa::path(get, path = "/v1/mirrors/{name}", tag = "mirrors",
     params(("name" = String, Path, description = "Name of the mirror")),
-    responses((status = 200, body = dto::Mirror),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
-pub async fn describe_mirror(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::Mirror)))]
+async fn describe_mirror(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
 ) -> Result<Json<dto::Mirror>, ApiError> {
-    described(&api, api.controller.image(), &name).await
+    described(&controller, controller.image(), &name).await
 }
 
 /// The topics of a mirror, with the state and lag of each partition.
 #[utoipa::path(get, path = "/v1/mirrors/{name}/topics", tag = "mirrors",
     params(("name" = String, Path, description = "Name of the mirror"), MirrorTopicQuery, PageQuery),
-    responses((status = 200, body = dto::MirrorTopics),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
-pub async fn list_mirror_topics(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::MirrorTopics)))]
+async fn list_mirror_topics(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
     QueryOf(query): QueryOf<MirrorTopicQuery>,
     QueryOf(page): QueryOf<PageQuery>,
 ) -> Result<Json<dto::MirrorTopics>, ApiError> {
-    let image = api.controller.image();
-    mirror::find(&image, &name)?;
+    let image = controller.image();
+    find(&image, &name)?;
     let pattern = query.topic.filter(|pattern| !pattern.is_empty());
     patterns::check("topic", pattern.as_slice())?;
-    let mut members = mirror::members(&image, &name);
+    let mut members = members(&image, &name);
     members.retain(|(topic, _)| patterns::matches(pattern.as_deref().unwrap_or("*"), &topic.name));
     let page = page_of(&page, members, |(topic, _)| (topic.name.to_string(), 0))?;
-    let survey = Survey::take(&api.controller, image.clone()).await;
+    let survey = Survey::take(&controller, image.clone()).await;
     Ok(Json(dto::MirrorTopics {
         topics: survey.topics(&page.items),
         next_page_token: page.next_page_token,
@@ -74,67 +99,68 @@ pub async fn list_mirror_topics(
 /// This reads the source as the dry run of a promotion does, but accepts that the source is in use.
 #[utoipa::path(get, path = "/v1/mirrors/{name}/readiness", tag = "mirrors",
     params(("name" = String, Path, description = "Name of the mirror"), MirrorReadinessQuery),
-    responses((status = 200, body = dto::MirrorReadiness),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
-pub async fn describe_mirror_readiness(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::MirrorReadiness)))]
+async fn describe_mirror_readiness(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
     QueryOf(query): QueryOf<MirrorReadinessQuery>,
 ) -> Result<Response, ApiError> {
-    mirror::find(&api.controller.image(), &name)?;
+    find(&controller.image(), &name)?;
     let topics: Option<Vec<String>> = query
         .topics
         .map(|list| list.split(',').map(str::to_owned).collect());
-    answer(&api, Ask::Readiness(name, topics)).await
+    answer(&controller, Ask::Readiness(name, topics)).await
 }
 
 /// Starts to copy topics of another cluster.
 ///
 /// The source must answer. The request waits up to 20 s for the first topics to be created.
 #[utoipa::path(post, path = "/v1/mirrors", tag = "mirrors", request_body = dto::NewMirror,
-    responses((status = 201, body = dto::Mirror),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn create_mirror(
-    State(api): State<Api>,
+    responses((status = 201, body = dto::Mirror)))]
+async fn create_mirror(
+    State(controller): State<MirrorController>,
     JsonBody(request): JsonBody<dto::NewMirror>,
 ) -> Result<(StatusCode, Json<dto::Mirror>), ApiError> {
     let name = request.name.clone();
-    let response = mirror::ask(&api.controller, &Ask::Create(request)).await?;
+    let response = ask(&controller, &Ask::Create(request)).await?;
     Ok((
         StatusCode::CREATED,
-        described(&api, api.image_after(&response).await?, &name).await?,
+        described(
+            &controller,
+            image_after(&controller, &response).await?,
+            &name,
+        )
+        .await?,
     ))
 }
 
 /// Changes a mirror.
 #[utoipa::path(patch, path = "/v1/mirrors/{name}", tag = "mirrors", request_body = dto::MirrorChange,
     params(("name" = String, Path, description = "Name of the mirror")),
-    responses((status = 200, body = dto::Mirror),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn alter_mirror(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::Mirror)))]
+async fn alter_mirror(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
     JsonBody(request): JsonBody<dto::MirrorChange>,
 ) -> Result<Json<dto::Mirror>, ApiError> {
-    let response = mirror::ask(&api.controller, &Ask::Alter(name.clone(), request)).await?;
-    described(&api, api.image_after(&response).await?, &name).await
+    let response = ask(&controller, &Ask::Alter(name.clone(), request)).await?;
+    described(
+        &controller,
+        image_after(&controller, &response).await?,
+        &name,
+    )
+    .await
 }
 
 /// Deletes a mirror whose topics have all been switched. Topics, offsets and ACLs stay.
 #[utoipa::path(delete, path = "/v1/mirrors/{name}", tag = "mirrors",
     params(("name" = String, Path, description = "Name of the mirror")),
-    responses((status = 204, description = "Deleted"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn delete_mirror(
-    State(api): State<Api>,
+    responses((status = 204, description = "Deleted")))]
+async fn delete_mirror(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
 ) -> Result<StatusCode, ApiError> {
-    answer(&api, Ask::Delete(name)).await?;
+    answer(&controller, Ask::Delete(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -143,31 +169,25 @@ pub async fn delete_mirror(
 /// It is refused while the source takes records or has an open transaction.
 #[utoipa::path(post, path = "/v1/mirrors/{name}/promote", tag = "mirrors", request_body = dto::NewMirrorSwitch,
     params(("name" = String, Path, description = "Name of the mirror")),
-    responses((status = 200, body = dto::MirrorSwitch),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn promote_mirror(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::MirrorSwitch)))]
+async fn promote_mirror(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
     JsonBody(request): JsonBody<dto::NewMirrorSwitch>,
 ) -> Result<Response, ApiError> {
-    answer(&api, Ask::Promote(name, request)).await
+    answer(&controller, Ask::Promote(name, request)).await
 }
 
 /// Makes mirror topics writable without the source, and reports what may be missing.
 #[utoipa::path(post, path = "/v1/mirrors/{name}/failover", tag = "mirrors", request_body = dto::NewMirrorSwitch,
     params(("name" = String, Path, description = "Name of the mirror")),
-    responses((status = 200, body = dto::MirrorSwitch),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn fail_over_mirror(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::MirrorSwitch)))]
+async fn fail_over_mirror(
+    State(controller): State<MirrorController>,
     PathOf(name): PathOf<String>,
     JsonBody(request): JsonBody<dto::NewMirrorSwitch>,
 ) -> Result<Response, ApiError> {
-    answer(&api, Ask::FailOver(name, request)).await
+    answer(&controller, Ask::FailOver(name, request)).await
 }
 
 /// Turns topics of this cluster into mirrors of their copies in another one.
@@ -175,68 +195,52 @@ pub async fn fail_over_mirror(
 /// It is refused unless the copies catch up first. Promote them afterwards. Until then, neither cluster takes writes
 /// for these topics.
 #[utoipa::path(post, path = "/v1/mirror-reversals", tag = "mirrors", request_body = dto::NewMirrorReversal,
-    responses((status = 200, body = dto::MirrorSwitch),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn reverse_mirror(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::MirrorSwitch)))]
+async fn reverse_mirror(
+    State(controller): State<MirrorController>,
     JsonBody(request): JsonBody<dto::NewMirrorReversal>,
 ) -> Result<Response, ApiError> {
-    answer(&api, Ask::Reverse(request)).await
+    answer(&controller, Ask::Reverse(request)).await
 }
 
 /// Reads another cluster, and lists what a mirror would not carry over.
 #[utoipa::path(post, path = "/v1/mirror-checks", tag = "mirrors", request_body = dto::NewMirrorCheck,
-    responses((status = 200, body = dto::MirrorCheck),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
-pub async fn check_mirror_source(
-    State(api): State<Api>,
+    responses((status = 200, body = dto::MirrorCheck)))]
+async fn check_mirror_source(
+    State(controller): State<MirrorController>,
     JsonBody(request): JsonBody<dto::NewMirrorCheck>,
 ) -> Result<Response, ApiError> {
-    answer(&api, Ask::Check(request)).await
-}
-
-/// A problem and warnings. The warnings also name the stalled partitions, because programs for 0.2 look for them there.
-pub async fn health(api: &Api) -> (Option<dto::HealthProblem>, Vec<dto::HealthProblem>) {
-    let health = status::health(&api.controller).await;
-    let stalled = problem(
-        ProblemKind::MirrorsStalled,
-        "mirror partitions that do not advance",
-        &health.stalled,
-    );
-    let failed = problem(
-        ProblemKind::MirrorsFailed,
-        "mirror partitions that copy nothing more",
-        &health.failed,
-    );
-    let incomplete = problem(
-        ProblemKind::MirrorsIncomplete,
-        "mirrors do not copy everything",
-        &health.incomplete,
-    );
-    (stalled, failed.into_iter().chain(incomplete).collect())
+    answer(&controller, Ask::Check(request)).await
 }
 
 async fn described(
-    api: &Api,
+    controller: &MirrorController,
     image: Arc<ClusterImage>,
     name: &str,
 ) -> Result<Json<dto::Mirror>, ApiError> {
-    let mirror = mirror::find(&image, name)?;
+    let mirror = find(&image, name)?;
     Ok(Json(
-        status::describe(&api.controller, image, vec![mirror])
+        status::describe(&controller, image, vec![mirror])
             .await
             .remove(0),
     ))
 }
 
-async fn answer(api: &Api, ask: Ask) -> Result<Response, ApiError> {
-    let response = mirror::ask(&api.controller, &ask).await?;
-    api.controller.await_revision_of(&response).await;
+async fn answer(controller: &MirrorController, request: Ask) -> Result<Response, ApiError> {
+    let response = ask(&controller, &request).await?;
+    controller.await_revision_of(&response).await;
     Ok((
         [(CONTENT_TYPE, "application/json")],
         response.into_inner().answer,
     )
         .into_response())
+}
+
+/// The image with everything that `response` confirms, also if this controller lags behind.
+async fn image_after<T>(
+    controller: &MirrorController,
+    response: &tonic::Response<T>,
+) -> Result<Arc<ClusterImage>, ApiError> {
+    let image = controller.image_after(response).await;
+    image.ok_or_else(ApiError::not_shown)
 }

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a mirror is stored with an address only after its source cluster has answered there.
 
+use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::error::invalid;
+use chronik_controller_metadata::mirror_configs::COPIED;
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
 use chronik_service::config::address::Address;
@@ -11,13 +14,11 @@ use chronik_types::resource_configs::Configs;
 use chronik_types::{topic_config, topic_name};
 use tonic::Status;
 
-use super::source::Source;
-use super::survey::Survey;
-use super::{find, members, patterns};
-use crate::command::mirror::{Action, Step};
-use crate::controller::Controller;
-use crate::error::invalid;
-use crate::mirror_configs::COPIED;
+use crate::controller::MirrorController;
+use crate::propose::propose;
+use crate::source::Source;
+use crate::survey::Survey;
+use crate::{find, members, patterns};
 
 /// Each has its own series of metrics.
 const MIRRORS_MAX: usize = 100;
@@ -25,7 +26,7 @@ const NAME_BYTES_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 32;
 const ADDRESS_BYTES_MAX: usize = 300;
 
-pub async fn create(controller: &Controller, request: dto::NewMirror) -> Result<(), Status> {
+pub async fn create(controller: &MirrorController, request: dto::NewMirror) -> Result<(), Status> {
     let mut mirror = from_request(controller, request)?;
     let image = controller.image();
     if image.mirror(&mirror.name).is_some() {
@@ -36,18 +37,22 @@ pub async fn create(controller: &Controller, request: dto::NewMirror) -> Result<
     }
     mirror.source_cluster_id = reach(controller, &mirror).await?;
     check_place(&controller.image(), &mirror)?;
-    Action::store(&mirror, Vec::new())
-        .propose(controller, &image, &mirror.name)
-        .await?;
+    propose(
+        controller,
+        &image,
+        &mirror.name,
+        Action::store(&mirror, Vec::new()),
+    )
+    .await?;
     controller
-        .mirror_syncs()
+        .syncs()
         .reach(&mirror.name, image.revision + 1)
         .await;
     Ok(())
 }
 
 pub async fn alter(
-    controller: &Controller,
+    controller: &MirrorController,
     name: &str,
     change: dto::MirrorChange,
 ) -> Result<(), Status> {
@@ -77,12 +82,10 @@ pub async fn alter(
                 .map(|member| Step::to(MirrorState::Copying, member)),
         );
     }
-    Action::store(&mirror, steps)
-        .propose(controller, &image, name)
-        .await
+    propose(controller, &image, name, Action::store(&mirror, steps)).await
 }
 
-pub async fn delete(controller: &Controller, name: &str) -> Result<(), Status> {
+pub async fn delete(controller: &MirrorController, name: &str) -> Result<(), Status> {
     let image = controller.image();
     find(&image, name)?;
     if let Some((topic, record)) = members(&image, name)
@@ -95,11 +98,14 @@ pub async fn delete(controller: &Controller, name: &str) -> Result<(), Status> {
             record.state.name()
         )));
     }
-    Action::Delete.propose(controller, &image, name).await
+    propose(controller, &image, name, Action::Delete).await
 }
 
 /// Without the id of the source.
-pub fn from_request(controller: &Controller, request: dto::NewMirror) -> Result<Mirror, Status> {
+pub fn from_request(
+    controller: &MirrorController,
+    request: dto::NewMirror,
+) -> Result<Mirror, Status> {
     if request.name.len() > NAME_BYTES_MAX || topic_name::check(&request.name).is_err() {
         return Err(invalid(format!(
             "the name of a mirror has 1 to {NAME_BYTES_MAX} ASCII letters, digits, '.', '_' and '-'"
@@ -143,7 +149,7 @@ pub fn check_place(image: &ClusterImage, mirror: &Mirror) -> Result<(), Status> 
 }
 
 /// Returns the mirror in the form that is stored.
-pub fn checked(controller: &Controller, mut mirror: Mirror) -> Result<Mirror, Status> {
+pub fn checked(controller: &MirrorController, mut mirror: Mirror) -> Result<Mirror, Status> {
     if !(1..=ADDRESSES_MAX).contains(&mirror.source.len()) {
         return Err(invalid(format!(
             "source needs 1 to {ADDRESSES_MAX} addresses"
@@ -181,7 +187,7 @@ pub fn checked(controller: &Controller, mut mirror: Mirror) -> Result<Mirror, St
         }
         *value = topic_config::canonical(name, value).map_err(invalid)?;
     }
-    crate::admin::tier_configs::check_configs(
+    chronik_controller_core::admin::tier_configs::check_configs(
         controller.config(),
         &controller.image(),
         "",
@@ -209,7 +215,7 @@ fn changed(mirror: Mirror, change: dto::MirrorChange) -> Mirror {
 }
 
 /// Returns the source's cluster id.
-async fn reach(controller: &Controller, mirror: &Mirror) -> Result<String, Status> {
+async fn reach(controller: &MirrorController, mirror: &Mirror) -> Result<String, Status> {
     let source = Source::new(controller, mirror.clone())?;
     Ok(source.metadata(Some(&[])).await?.cluster_id)
 }

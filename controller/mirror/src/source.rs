@@ -13,10 +13,10 @@ use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use futures::{StreamExt, stream};
 use tonic::Status;
 
-use super::findings::{Findings, Severity};
-use super::member;
-use super::patterns::Filter;
-use crate::controller::Controller;
+use crate::controller::MirrorController;
+use crate::findings::{Findings, Severity};
+use crate::member;
+use crate::patterns::Filter;
 
 /// Requests to a source at one time.
 pub const PARALLEL_MAX: usize = 8;
@@ -33,7 +33,7 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn new(controller: &Controller, mirror: Mirror) -> Result<Self, Status> {
+    pub fn new(controller: &MirrorController, mirror: Mirror) -> Result<Self, Status> {
         let known = &controller.config().mirror_credentials;
         let client = Client::new(&mirror.source, mirror.credentials.as_deref(), known);
         let client = client.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -41,8 +41,8 @@ impl Source {
     }
 
     /// For a stored mirror. It also tries the brokers that the sync has found, since the given ones may be down.
-    pub fn of_running(controller: &Controller, mirror: Mirror) -> Result<Self, Status> {
-        let last = controller.mirror_syncs().all().remove(&mirror.name);
+    pub fn of_running(controller: &MirrorController, mirror: Mirror) -> Result<Self, Status> {
+        let last = controller.syncs().all().remove(&mirror.name);
         let source = Self::new(controller, mirror)?;
         source.client.inherit(last.unwrap_or_default().learned);
         Ok(source)

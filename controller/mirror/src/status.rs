@@ -11,12 +11,13 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{Mirror, MirrorState};
 use tokio::time::timeout;
 
-use super::findings::blockers;
-use super::stop::GROUP_AHEAD;
-use super::survey::{FAILED, Survey, progress};
-use super::{Ask, ask, members};
-use crate::controller::Controller;
-use crate::mirror_syncs::LastSync;
+use crate::ask::{Ask, ask};
+use crate::controller::MirrorController;
+use crate::findings::blockers;
+use crate::members;
+use crate::stop::GROUP_AHEAD;
+use crate::survey::{FAILED, Survey, progress};
+use crate::syncs::LastSync;
 
 /// A broker or controller that takes longer is a problem of its own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +38,7 @@ pub struct Health {
 }
 
 pub async fn describe(
-    controller: &Controller,
+    controller: &MirrorController,
     image: Arc<ClusterImage>,
     mirrors: Vec<Mirror>,
 ) -> Vec<dto::Mirror> {
@@ -76,7 +77,7 @@ pub async fn describe(
     described.collect()
 }
 
-pub async fn health(controller: &Controller) -> Health {
+pub async fn health(controller: &MirrorController) -> Health {
     let (image, mut health) = (controller.image(), Health::default());
     let active = Vec::from_iter(image.mirrors().filter(|mirror| !mirror.is_stopped));
     if active.is_empty() {
@@ -136,7 +137,7 @@ pub async fn health(controller: &Controller) -> Health {
 }
 
 /// Empty if no leader answers.
-async fn syncs(controller: &Controller) -> BTreeMap<String, LastSync> {
+async fn syncs(controller: &MirrorController) -> BTreeMap<String, LastSync> {
     let response = timeout(ANSWER_TIMEOUT, ask(controller, &Ask::Syncs))
         .await
         .ok()

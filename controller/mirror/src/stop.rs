@@ -6,6 +6,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use chronik_controller_core::controller::Role;
+use chronik_controller_metadata::command::mirror::{Action, Step};
 use chronik_kafka_client::Metadata;
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
@@ -17,14 +19,14 @@ use chronik_types::mirror::{Mirror, MirrorState};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::findings::Severity::{Info, Warning};
-use super::findings::{Findings, Severity, blockers};
-use super::patterns::{self, Patterns};
-use super::survey::Survey;
-use super::{Member, find, member, members};
-use crate::command::mirror::{Action, Step};
-use crate::controller::{Controller, Role};
-use crate::mirror_configs::deletes_nothing;
+use crate::configs::deletes_nothing;
+use crate::controller::MirrorController;
+use crate::findings::Severity::{Info, Warning};
+use crate::findings::{Findings, Severity, blockers};
+use crate::patterns::{self, Patterns};
+use crate::propose::propose;
+use crate::survey::Survey;
+use crate::{Member, find, member, members};
 
 pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse` or `failback`, or undo \
                         it with `chronik mirror failover` in this cluster";
@@ -39,7 +41,7 @@ const ATTEMPTS: usize = 5;
 
 /// A valid request for a promotion or a failover.
 pub struct Switch<'a> {
-    pub controller: &'a Controller,
+    pub controller: &'a MirrorController,
     pub name: &'a str,
     pub chosen: Patterns,
     pub copied_back: HashSet<String>,
@@ -71,7 +73,7 @@ pub fn dry_answer(findings: &Findings, topics: Vec<dto::MirrorTopic>) -> dto::Mi
 
 impl<'a> Switch<'a> {
     pub fn new(
-        controller: &'a Controller,
+        controller: &'a MirrorController,
         name: &'a str,
         request: dto::NewMirrorSwitch,
     ) -> Result<Self, Status> {
@@ -131,7 +133,7 @@ impl<'a> Switch<'a> {
             add_losses(&before, &mut findings);
             return Ok(dry_answer(&findings, before));
         }
-        let turn = self.controller.mirror_turn().await;
+        let turn = self.controller.turn().await;
         for attempt in 1.. {
             match self.decide(&self.controller.image()).await {
                 Err(status) if status.code() == Code::Aborted && attempt < ATTEMPTS => {}
@@ -159,9 +161,13 @@ impl<'a> Switch<'a> {
     pub async fn decide(&self, image: &ClusterImage) -> Result<(), Status> {
         let mut chosen = self.members(image);
         chosen.retain(|(_, record)| record.state < MirrorState::Stopping);
-        stop(image, &find(image, self.name)?, &chosen)
-            .propose(self.controller, image, self.name)
-            .await
+        propose(
+            self.controller,
+            image,
+            self.name,
+            stop(image, &find(image, self.name)?, &chosen),
+        )
+        .await
     }
 
     /// Waits until all chosen topics take writes, or the time is up.
@@ -210,7 +216,7 @@ impl<'a> Switch<'a> {
             );
             findings.add(Warning, "last-contact", message, "");
         }
-        let Some(last) = self.controller.mirror_syncs().all().remove(self.name) else {
+        let Some(last) = self.controller.syncs().all().remove(self.name) else {
             return;
         };
         let when = last
@@ -308,7 +314,7 @@ pub fn answer(mut findings: Findings, topics: Vec<dto::MirrorTopic>) -> dto::Mir
 
 /// Records which topics take writes in all their partitions.
 pub async fn settle(
-    controller: &Controller,
+    controller: &MirrorController,
     survey: &Survey,
     mirror: &Mirror,
 ) -> Result<(), Status> {
@@ -324,14 +330,21 @@ pub async fn settle(
         .iter()
         .map(|member| Step::to(MirrorState::Stopped, member))
         .collect();
-    Action::store(mirror, steps)
-        .propose(controller, &survey.image, &mirror.name)
-        .await
+    propose(
+        controller,
+        &survey.image,
+        &mirror.name,
+        Action::store(mirror, steps),
+    )
+    .await
 }
 
 /// Controllers that were restored from a backup may have forgotten a switch, which the logs still have. Fails until it
 /// is safe to take anything from the source.
-pub async fn catch_up_after_restore(controller: &Controller, name: &str) -> Result<(), Status> {
+pub async fn catch_up_after_restore(
+    controller: &MirrorController,
+    name: &str,
+) -> Result<(), Status> {
     let image = controller.image();
     if image.restores.is_empty() {
         return Ok(());
@@ -359,9 +372,13 @@ pub async fn catch_up_after_restore(controller: &Controller, name: &str) -> Resu
     if older.is_empty() {
         return Ok(());
     }
-    stop(&image, &find(&image, name)?, &older)
-        .propose(controller, &image, name)
-        .await?;
+    propose(
+        controller,
+        &image,
+        name,
+        stop(&image, &find(&image, name)?, &older),
+    )
+    .await?;
     Err(Status::aborted(
         "topics were switched after the controllers' backup was made",
     ))

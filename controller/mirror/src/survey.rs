@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc;
+use chronik_controller_core::broker_calls::call_live_brokers;
 use chronik_proto::v1::{self, MirrorPhase};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::mirror::{LAG_UNKNOWN, MirrorState, MirrorTopic};
+use futures::future::BoxFuture;
 
-use super::Member;
-use crate::controller::Controller;
-use crate::tier::status::ask_all;
+use crate::Member;
+use crate::controller::MirrorController;
 
 pub const FAILED: &str = "failed";
 const STARTING: &str = "starting";
@@ -31,23 +32,25 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub async fn take(controller: &Controller, image: Arc<ClusterImage>) -> Self {
-        if image.mirror_topics().next().is_none() {
-            return Self::new(image, Vec::new());
-        }
-        let call = |channel| async {
-            rpc::broker_mirrors(channel)
-                .describe_mirror_partitions(v1::DescribeMirrorPartitionsRequest {})
-                .await
-        };
-        let answers = ask_all(controller, &image, call).await;
-        Self::new(
-            image,
-            answers
-                .into_iter()
-                .flat_map(|answer| answer.partitions)
-                .collect(),
-        )
+    pub fn take(controller: &MirrorController, image: Arc<ClusterImage>) -> BoxFuture<'_, Self> {
+        Box::pin(async move {
+            if image.mirror_topics().next().is_none() {
+                return Self::new(image, Vec::new());
+            }
+            let call = |channel| async {
+                rpc::broker_mirrors(channel)
+                    .describe_mirror_partitions(v1::DescribeMirrorPartitionsRequest {})
+                    .await
+            };
+            let answers = call_live_brokers(controller, &image, call).await;
+            Self::new(
+                image,
+                answers
+                    .into_iter()
+                    .flat_map(|answer| answer.partitions)
+                    .collect(),
+            )
+        })
     }
 
     pub fn new(image: Arc<ClusterImage>, mut reports: Vec<v1::MirrorPartition>) -> Self {

@@ -5,11 +5,11 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::Fact;
 use chronik_types::mirror::Mirror;
 
-use super::findings::Findings;
-use super::findings::Severity::{Blocker, Delay, Warning};
-use super::mirror_test::{NAME, mirror, with_topics};
-use super::patterns::Patterns;
-use super::{promote, reverse, stop, topics};
+use crate::findings::Findings;
+use crate::findings::Severity::{Blocker, Delay, Warning};
+use crate::mirror_test::{NAME, mirror, with_topics};
+use crate::patterns::Patterns;
+use crate::{promote, reverse, stop, topics};
 
 fn list(text: &str) -> Vec<String> {
     text.split(' ').map(str::to_owned).collect()

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller_core::controller::lanes;
 use chronik_kafka_client::Metadata;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
@@ -15,14 +16,14 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::findings::{Findings, SOURCE_UNREADABLE, Severity, blockers};
-use super::groups::Purpose;
-use super::source::Source;
-use super::survey::Survey;
-use super::unread::FailedReads;
-use super::{acls, groups, members, stop, topics};
-use crate::controller::{Controller, lanes};
-use crate::mirror_syncs::Syncs;
+use crate::controller::MirrorController;
+use crate::findings::{Findings, SOURCE_UNREADABLE, Severity, blockers};
+use crate::groups::Purpose;
+use crate::source::Source;
+use crate::survey::Survey;
+use crate::syncs::Syncs;
+use crate::unread::FailedReads;
+use crate::{acls, groups, members, stop, topics};
 
 /// Far below the time for which offsets are kept, so that some refreshes may fail.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
@@ -38,14 +39,15 @@ impl Drop for Entry<'_> {
 }
 
 /// The leader's work. Never returns.
-pub async fn run(controller: &Controller) {
-    lanes::run(controller, lanes::Kind::Upkeep, |own| async move {
+pub async fn run(controller: &MirrorController) {
+    let own = controller.clone();
+    lanes::run(controller, lanes::Kind::Upkeep, |_| async move {
         tokio::join!(sync_all(&own), settle_all(&own))
     })
     .await;
 }
 
-async fn sync_all(controller: &Controller) {
+async fn sync_all(controller: &MirrorController) {
     let (mut loops, mut running) = (FuturesUnordered::new(), Vec::new());
     loop {
         let image = controller.image();
@@ -62,7 +64,7 @@ async fn sync_all(controller: &Controller) {
     }
 }
 
-async fn mirrors_change(controller: &Controller, known: Arc<ClusterImage>) {
+async fn mirrors_change(controller: &MirrorController, known: Arc<ClusterImage>) {
     let (mut images, mirrors) = (controller.feed().subscribe(), known.facts.mirrors.clone());
     drop(known);
     // The controller has the sender.
@@ -74,8 +76,8 @@ async fn mirrors_change(controller: &Controller, known: Arc<ClusterImage>) {
 }
 
 /// Returns the name once the mirror is stopped or deleted.
-async fn while_active(controller: &Controller, name: String) -> String {
-    let entry = Entry(controller.mirror_syncs(), &name);
+async fn while_active(controller: &MirrorController, name: String) -> String {
+    let entry = Entry(controller.syncs(), &name);
     entry.0.update(&name, |last| last.since_ms = now_ms());
     loop {
         let image = controller.image();
@@ -90,7 +92,7 @@ async fn while_active(controller: &Controller, name: String) -> String {
     }
 }
 
-async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
+async fn keep_in_sync(controller: &MirrorController, mirror: &Mirror) {
     let interval = Duration::from_millis(controller.config().mirror_sync_interval_ms);
     let (source, mut refresh_at) = (Source::new(controller, mirror.clone()), Instant::now());
     let mut failed_reads = FailedReads::default();
@@ -109,7 +111,7 @@ async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
         failed_reads
             .note(controller, &mirror.name, &still_copied, &mut findings)
             .await;
-        controller.mirror_syncs().update(&mirror.name, |last| {
+        controller.syncs().update(&mirror.name, |last| {
             let was_blocked = !blockers(&last.findings).is_empty();
             (last.revision, last.findings) = (revision, findings.list());
             if let Ok(source) = &source {
@@ -132,7 +134,7 @@ async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
 }
 
 async fn sync(
-    controller: &Controller,
+    controller: &MirrorController,
     source: &Source,
     purpose: Purpose,
 ) -> Result<Findings, Status> {
@@ -166,7 +168,7 @@ async fn sync(
 /// Copies the ACLs, and then the topics: an ALLOW for a prefix must not meet a new topic before its DENY does.
 /// Returns the same as `topics::follow`.
 pub(super) async fn follow(
-    controller: &Controller,
+    controller: &MirrorController,
     source: &Source,
     metadata: &Metadata,
     dry_run: bool,
@@ -200,7 +202,7 @@ pub(super) fn failure(status: &Status) -> Findings {
 }
 
 /// Completes the switches whose request has ended, or was made to an earlier leader.
-async fn settle_all(controller: &Controller) {
+async fn settle_all(controller: &MirrorController) {
     let mut images = controller.feed().subscribe();
     loop {
         let image = controller.image();

@@ -1,4 +1,4 @@
-//! What the leader's syncs of mirrors have found and seen, and the metrics of that. `mirror` runs the syncs.
+//! What the leader's syncs of mirrors have found and seen, and the metrics of that. `sync` runs the syncs.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -115,11 +115,6 @@ impl Syncs {
     pub(crate) fn forget(&self, name: &str) {
         self.0.send_modify(|all| drop(all.remove(name)));
         self.offsets().keep(name, &[]);
-    }
-
-    #[cfg(feature = "testing")]
-    pub fn add_examples(&self) {
-        self.update("east", |_| {});
     }
 
     pub(crate) fn update(&self, name: &str, change: impl FnOnce(&mut LastSync)) {

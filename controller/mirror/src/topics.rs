@@ -7,6 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_controller_core::admin::Planner;
+use chronik_controller_metadata::command::mirror::Action;
+use chronik_controller_metadata::command::{PartitionsPlan, SetTopicConfigs, TopicPlan};
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::mirror_configs::COPIED;
+use chronik_controller_metadata::refused::Refused;
 use chronik_kafka_client::{Error, Metadata, SourceConfigs, TopicMetadata};
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -16,20 +22,14 @@ use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::CLEANUP_POLICY;
 use tonic::Status;
 
-use super::findings::{Findings, Severity};
-use super::patterns::matches;
-use super::source::{Source, unreadable};
-use super::{member, members};
-use crate::admin::Planner;
-use crate::command::mirror::Action;
-use crate::command::{PartitionsPlan, SetTopicConfigs, TopicPlan};
-use crate::controller::Controller;
-use crate::limits::off_thread;
-use crate::mirror::propose::outdated;
-use crate::mirror_configs::{
-    COPIED, TIMESTAMP_DIFFERENCE, followed, for_new_copy, with_deletions_paused,
-};
-use crate::refused::Refused;
+use crate::configs::{TIMESTAMP_DIFFERENCE, followed, for_new_copy, with_deletions_paused};
+use crate::controller::MirrorController;
+use crate::findings::{Findings, Severity};
+use crate::patterns::matches;
+use crate::propose::outdated;
+use crate::propose::propose;
+use crate::source::{Source, unreadable};
+use crate::{member, members};
 
 const NONE_MATCHES: &str =
     "no topic of the source matches the patterns, or the credentials may not describe it";
@@ -57,14 +57,14 @@ pub struct Plan {
 
 /// Also returns the image that has the changes, and none of a later sync.
 pub async fn follow(
-    controller: &Controller,
+    controller: &MirrorController,
     source: &Source,
     metadata: &Metadata,
     dry_run: bool,
 ) -> Result<(Findings, Arc<ClusterImage>), Status> {
     let keys = [&COPIED[..], &[TIMESTAMP_DIFFERENCE]].concat();
     let described = describe(source, metadata, Some(&keys)).await?;
-    let _turn = controller.mirror_turn().await;
+    let _turn = controller.turn().await;
     let (image, mirror) = (controller.image(), &source.mirror);
     if image.mirror(&mirror.name).as_ref() != Some(mirror) {
         return Err(outdated());
@@ -72,7 +72,7 @@ pub async fn follow(
     let plan = Plan::new(controller, image.clone(), mirror, metadata, described).await?;
     if !dry_run {
         for action in plan.actions() {
-            action.propose(controller, &image, &mirror.name).await?;
+            propose(controller, &image, &mirror.name, action).await?;
         }
     }
     Ok((plan.findings, controller.image()))
@@ -80,11 +80,11 @@ pub async fn follow(
 
 /// Pauses the deletions of these copies, until a sync reads their source's configs again.
 pub async fn pause_deletions(
-    controller: &Controller,
+    controller: &MirrorController,
     mirror: &str,
     topic_ids: &BTreeSet<TopicId>,
 ) -> Result<(), Status> {
-    let _turn = controller.mirror_turn().await;
+    let _turn = controller.turn().await;
     let (image, mut plan) = (controller.image(), Plan::default());
     for (topic, record) in members(&image, mirror) {
         if record.state == MirrorState::Copying && topic_ids.contains(&topic.topic_id) {
@@ -92,7 +92,7 @@ pub async fn pause_deletions(
         }
     }
     for action in plan.actions() {
-        action.propose(controller, &image, mirror).await?;
+        propose(controller, &image, mirror, action).await?;
     }
     Ok(())
 }
@@ -137,7 +137,7 @@ pub async fn describe(
 
 impl Plan {
     pub async fn new(
-        controller: &Controller,
+        controller: &MirrorController,
         image: Arc<ClusterImage>,
         mirror: &Mirror,
         metadata: &Metadata,
@@ -345,14 +345,14 @@ fn refused_configs(error: impl std::fmt::Display) -> Obstacle {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{configs, topic_id};
+    use chronik_controller_metadata::census::Census;
+    use chronik_controller_metadata::config::Config;
     use chronik_kafka_client::{ErrorCode, PartitionMetadata};
     use chronik_types::facts::Fact;
 
     use super::*;
-    use crate::census::Census;
-    use crate::config::Config;
-    use crate::mirror::mirror_test::{mirror, with_topics};
-    use crate::testing::{configs, topic_id};
+    use crate::mirror_test::{mirror, with_topics};
 
     /// The kinds of the obstacles and the next policy of a copy, whose source has a partition that cannot be added.
     fn follow_with(error: Option<ErrorCode>, policy: Result<&str, Error>) -> (String, String) {

@@ -10,10 +10,10 @@ use chronik_proto::v1::MirrorPhase;
 use chronik_types::id::TopicId;
 use tokio::time::Instant;
 
-use super::findings::{Findings, SOURCE_UNREADABLE, Severity};
-use super::survey::Survey;
-use super::{members, topics};
-use crate::controller::Controller;
+use crate::controller::MirrorController;
+use crate::findings::{Findings, SOURCE_UNREADABLE, Severity};
+use crate::survey::Survey;
+use crate::{members, topics};
 
 /// A source that shuts down refuses new connections, and may still answer fetches after the first failed read.
 const FAILURES_MIN: usize = 2;
@@ -29,7 +29,11 @@ pub struct FailedReads {
 impl FailedReads {
     /// The copies that the source has answered since it is unreadable. Call it before a sync, because a source that
     /// returns just after a failed one answers them too.
-    pub async fn still_copied(&self, controller: &Controller, mirror: &str) -> BTreeSet<TopicId> {
+    pub async fn still_copied(
+        &self,
+        controller: &MirrorController,
+        mirror: &str,
+    ) -> BTreeSet<TopicId> {
         let Some(since) = self.since else {
             return BTreeSet::new();
         };
@@ -41,7 +45,7 @@ impl FailedReads {
     /// Takes the `findings` of that sync.
     pub async fn note(
         &mut self,
-        controller: &Controller,
+        controller: &MirrorController,
         mirror: &str,
         still_copied: &BTreeSet<TopicId>,
         findings: &mut Findings,

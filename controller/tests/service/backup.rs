@@ -3,16 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{FakeBroker, Group, Watcher, new_topic, refusing_address, until, within};
-use crate::disk::until_readiness_says;
-use crate::rest::router;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
-use chronik_controller::backup::{Restored, restore};
+use chronik_controller_core::backup::{Restored, restore};
 use chronik_types::cluster_image::ClusterImage;
 use tower::ServiceExt;
+
+use crate::common::{FakeBroker, Group, Watcher, new_topic, refusing_address, until, within};
+use crate::disk::until_readiness_says;
+use crate::rest::router;
 
 /// Requests a backup, without reading the body of the answer.
 async fn ask(router: &Router) -> Response {

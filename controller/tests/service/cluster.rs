@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{FakeBroker, Group, Watcher, create, new_topic, within};
 use chronik_proto::v1;
 use chronik_types::id::BrokerId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
+
+use crate::common::{FakeBroker, Group, Watcher, create, new_topic, within};
 
 /// Runs `work` with brokers that report leadership and stay alive until it ends.
 async fn with_brokers<T>(group: &Group, count: i32, work: impl Future<Output = T>) -> T {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::config::{Config, ControllerAddress, RaftSettings, SecuritySettings};
-use chronik_controller::controller::{Controller, Role};
 use chronik_controller::{Listeners, Running, start_on};
+use chronik_controller_core::controller::{Controller, Role};
+use chronik_controller_metadata::config::{
+    Config, ControllerAddress, RaftSettings, SecuritySettings,
+};
 use chronik_proto::v1::admin_client::AdminClient;
 use chronik_proto::v1::sessions_client::SessionsClient;
 use chronik_proto::v1::watch_client::WatchClient;

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::backup::restore_at;
-use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
-use chronik_controller::backup::of_folder;
-use chronik_controller::db::damage::{kept_folder, set_aside};
 use chronik_controller::start_on;
+use chronik_controller_core::backup::of_folder;
+use chronik_controller_metadata::db::damage::{kept_folder, set_aside};
 use chronik_rest::console::Console;
 use chronik_types::cluster_image::ClusterImage;
+
+use crate::backup::restore_at;
+use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
 
 const TOPIC: &str = "payments";
 

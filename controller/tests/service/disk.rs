@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
-use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
-use chronik_controller::db::Db;
-use chronik_controller::identity::{Identity, NodeId};
 use chronik_controller::start_on;
+use chronik_controller_metadata::db::Db;
+use chronik_controller_metadata::identity::{Identity, NodeId};
 use chronik_rest::console::Console;
+
+use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
 
 /// Creates a topic without leaders, which is all that these tests need.
 async fn create_topic(group: &Group, index: usize, name: &str) {

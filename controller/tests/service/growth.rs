@@ -1,9 +1,10 @@
 //! The log and the database stay small, whatever the number of commands.
 
-use crate::common::{FakeBroker, Group, new_topic, within};
-use chronik_controller::config::RaftSettings;
-use chronik_controller::db::Db;
+use chronik_controller_metadata::config::RaftSettings;
+use chronik_controller_metadata::db::Db;
 use chronik_proto::v1;
+
+use crate::common::{FakeBroker, Group, new_topic, within};
 
 /// Bytes of all files in a controller's data folder.
 fn folder_bytes(group: &Group, index: usize) -> u64 {

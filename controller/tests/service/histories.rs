@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use axum::http::Method;
 use chronik_client::{COUNTER_HEADER, LAST_EPOCH_HEADER, is_clone_refusal, with_number};
-use chronik_controller::backup::restore;
-use chronik_controller::config::Config;
-use chronik_controller::controller::{Controller, Role};
-use chronik_controller::rpc::watch::WatchRpc;
+use chronik_controller_core::backup::restore;
+use chronik_controller_core::controller::{Controller, Role};
+use chronik_controller_core::rpc::watch::WatchRpc;
+use chronik_controller_metadata::config::Config;
 use chronik_proto::v1;
 use chronik_proto::v1::watch_server::Watch as _;
 use chronik_types::id::ControllerId;

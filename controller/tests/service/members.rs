@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::http::{Method, StatusCode};
-use chronik_controller::config::Config;
+use chronik_controller_metadata::config::Config;
 use chronik_types::id::ControllerId;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! The metrics of a controller that are easiest to move in its own process.
 
-use chronik_controller::command::Command;
+use chronik_controller_metadata::command::Command;
 
 use crate::common::{FakeBroker, Group, heartbeat, until};
 

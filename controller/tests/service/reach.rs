@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use chronik_controller::controller::Role;
+use chronik_controller_core::controller::Role;
 use chronik_types::id::BrokerId;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};

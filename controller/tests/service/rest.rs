@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use crate::common::{FakeBroker, Group, within};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, StatusCode, header};
-use chronik_controller::controller::Controller;
-use chronik_controller::metrics::Metrics;
-use chronik_controller::rest;
+use chronik_controller::{rest_description, rest_router};
+use chronik_controller_core::controller::Controller;
 use chronik_service::http::Health;
 use chronik_types::cluster_image::TWO_REPLICAS;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
+use crate::common::{FakeBroker, Group, within};
+
 pub fn router(controller: &Controller) -> Router {
-    let (_, registry) = Metrics::new();
-    rest::router(controller.clone(), registry, Health::new()).unwrap()
+    rest_router(controller).unwrap()
 }
 
 pub async fn call(router: &Router, method: Method, uri: &str, body: &str) -> (StatusCode, Value) {
@@ -242,7 +241,7 @@ async fn the_description_is_served() {
     let router = router(group.controller(0));
     let (_, document) = call(&router, Method::GET, "/openapi.json", "").await;
     // docs/rest-roles.md lists the routes of this description.
-    assert_eq!(document, rest::description());
+    assert_eq!(document, rest_description());
     assert!(document["components"]["schemas"]["Problem"].is_object());
 }
 

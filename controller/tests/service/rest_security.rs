@@ -7,9 +7,9 @@ mod tokens;
 mod users;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use chronik_controller::config::{Config, ControllerAddress};
-use chronik_controller::controller::Role;
 use chronik_controller::{Listeners, Running, start_on};
+use chronik_controller_core::controller::Role;
+use chronik_controller_metadata::config::{Config, ControllerAddress};
 use chronik_rest::console::Console;
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -5,10 +5,10 @@ mod restores;
 use std::os::unix::fs::PermissionsExt as _;
 
 use chronik_client::rpc::ServiceRole;
-use chronik_controller::command::{Command, Outcome};
-use chronik_controller::controller::Controller;
-use chronik_controller::rpc::watch::WatchRpc;
-use chronik_controller::security::{self, find_user};
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::rpc::watch::WatchRpc;
+use chronik_controller_core::security::{self, find_user};
+use chronik_controller_metadata::command::{Command, Outcome};
 use chronik_proto::v1::{self, security_client::SecurityClient, watch_server::Watch};
 use chronik_security::acl::Acl;
 use chronik_security::change::{Actor, Batch, Change, RoleChange, UserChange, Via};

@@ -3,11 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::common::{
-    FakeBroker, Group, LEVEL_MAX, create, heartbeat, new_topic, registration, registration_with,
-    report, until,
-};
-use chronik_controller::controller::Role;
+use chronik_controller_core::controller::Role;
 use chronik_proto::v1::sessions_client::SessionsClient;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -16,6 +12,11 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::Channel;
 use uuid::Uuid;
+
+use crate::common::{
+    FakeBroker, Group, LEVEL_MAX, create, heartbeat, new_topic, registration, registration_with,
+    report, until,
+};
 
 /// Topic `a` in the image of controller 0.
 fn topic_a(group: &Group) -> Arc<Topic> {

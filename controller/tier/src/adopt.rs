@@ -12,6 +12,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use chronik_controller_core::admin::{create_planned, plan_topics};
+use chronik_controller_metadata::command::{Command, TopicPlan};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::{self, AdminError as E};
 use chronik_tier::Bucket;
 use chronik_tier::inventory::{PARALLEL_MAX, Survey};
@@ -29,14 +33,10 @@ use chronik_types::topic_config::{
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::Status;
 
-use super::backup::SavedTopic;
-use super::groups::{self, Offsets, SavedOffset};
-use super::{bucket_of, heartbeat, invalid, purge, status};
-use crate::admin::{create_planned, plan_topics};
-use crate::command::{Command, TopicPlan};
-use crate::controller::Controller;
-use crate::error;
-use crate::refused::Refused;
+use crate::backup::SavedTopic;
+use crate::controller::TierController;
+use crate::groups::{self, Offsets, SavedOffset};
+use crate::{bucket_of, heartbeat, invalid, is_being_deleted, purge, status};
 
 /// For a topic whose configs are not known: a day on the disks.
 const LOCAL_RETENTION: &str = "86400000";
@@ -101,7 +101,7 @@ pub fn answer(
     })
 }
 
-pub async fn propose(controller: &Controller, command: Command) -> Result<(), Failure> {
+pub async fn propose(controller: &TierController, command: Command) -> Result<(), Failure> {
     let proposed = controller.propose(command).await;
     proposed.map_err(|failed| Failure::Status(error::proposal(failed)))?;
     Ok(())
@@ -135,7 +135,7 @@ pub fn damage(name: &str, survey: &Survey) -> Option<String> {
 
 /// Checks and places the topics.
 pub fn plan(
-    controller: &Controller,
+    controller: &TierController,
     image: &ClusterImage,
     arrivals: &[Arrival],
 ) -> Result<Vec<TopicPlan>, Refused> {
@@ -179,13 +179,9 @@ pub fn plan(
     Ok(plans)
 }
 
-pub fn is_being_deleted(image: &ClusterImage, topic_id: TopicId) -> bool {
-    image.facts.deleted_topics.contains_key(&topic_id)
-}
-
 /// Afterwards the surveys have the manifests as they were taken.
 pub async fn take_over(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     arrivals: &mut [Arrival],
 ) -> Result<(), Failure> {
@@ -247,7 +243,7 @@ pub fn offsets_in(
 
 /// Commits the result of `offsets_in`. Returns why groups did not get their offsets.
 pub async fn commit(
-    controller: &Controller,
+    controller: &TierController,
     groups: BTreeMap<String, Offsets>,
     arrivals: &[Arrival],
 ) -> Vec<String> {
@@ -276,7 +272,7 @@ pub async fn commit(
 }
 
 /// Returns once clients can use the topics.
-pub async fn create(controller: &Controller, plans: Vec<TopicPlan>) -> Result<(), Failure> {
+pub async fn create(controller: &TierController, plans: Vec<TopicPlan>) -> Result<(), Failure> {
     let ids: Vec<TopicId> = plans.iter().map(|plan| plan.topic_id).collect();
     let has_taken = plans
         .iter()

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_metadata::limits::off_thread;
 use chronik_tier::layout::BACKUPS;
 use chronik_tier::manifest::{Owner, decode};
 use chronik_tier::{Bucket, TierError};
@@ -18,12 +19,11 @@ use chronik_types::topic_config::{self, CLEANUP_POLICY, RETENTION_BYTES, RETENTI
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use serde::{Deserialize, Serialize};
 
-use super::groups::{self, Offsets};
-use super::rewind::{self, Ends, UNKNOWN_END};
-use super::rights::SavedRights;
-use super::status;
-use crate::controller::Controller;
-use crate::limits::off_thread;
+use crate::controller::TierController;
+use crate::ends::{Ends, UNKNOWN_END, shortfalls};
+use crate::groups::{self, Offsets};
+use crate::rights::SavedRights;
+use crate::status;
 
 /// Backups that are kept of a cluster.
 const KEPT: usize = 100;
@@ -112,18 +112,15 @@ impl Gated for Backup {
 }
 
 /// Writes a backup whenever something in it has changed. Never returns.
-pub async fn run(controller: &Controller, bucket: &Bucket) {
+pub async fn run(controller: &TierController, bucket: &Bucket) {
     let (mut last, mut is_failing) = (None, false);
     loop {
         tokio::time::sleep(controller.config().bucket_interval()).await;
         let written = write_if_changed(controller, bucket, &mut last).await;
-        controller.tier().health().backup_failure = written.as_ref().err().map(ToString::to_string);
+        controller.bucket_health().backup_failure = written.as_ref().err().map(ToString::to_string);
         match written {
             Ok(()) => {
-                controller
-                    .metrics()
-                    .bucket_backup_time
-                    .set(now_ms() / 1_000);
+                controller.tier_metrics().backup_time.set(now_ms() / 1_000);
                 is_failing = false;
             }
             Err(_) if is_failing => {}
@@ -136,7 +133,7 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
 }
 
 async fn write_if_changed(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     last: &mut Option<Backup>,
 ) -> anyhow::Result<()> {
@@ -194,7 +191,7 @@ async fn write_if_changed(
         .ends
         .as_ref()
         .is_some_and(|last| last.keys().eq(ends.keys()))
-        && rewind::is_complete(last, &ends);
+        && is_complete(last, &ends);
     if backup == *last && are_ends_current {
         return Ok(());
     }
@@ -210,7 +207,7 @@ async fn write_if_changed(
 }
 
 /// How far each partition has to be uploaded to have all its records in the bucket, and how far it is.
-async fn read_ends(controller: &Controller) -> (Ends, Ends) {
+async fn read_ends(controller: &TierController) -> (Ends, Ends) {
     let topics = status::uploading(&controller.image());
     let known = status::of(controller, &topics).await;
     let of_topics =
@@ -249,7 +246,7 @@ async fn prune(
             .any(|(_, ends)| ends.contains(&UNKNOWN_END))
     };
     let needless = match read(bucket, &keys[1]).await {
-        Ok(second) if rewind::is_complete(&second, uploaded) => 0,
+        Ok(second) if is_complete(&second, uploaded) => 0,
         Ok(second) if can_complete(&second) => 2,
         Err(error) if error.is_of_bucket() => return Err(error),
         _ => 1,
@@ -311,12 +308,20 @@ pub async fn keys(bucket: &Bucket, folder: &str) -> Result<Vec<String>, TierErro
         .collect())
 }
 
+/// Whether all output before the backup's offsets is there. A backup of a release before 0.2 cannot say otherwise.
+pub fn is_complete(backup: &Backup, reached: &Ends) -> bool {
+    backup
+        .ends
+        .as_ref()
+        .is_none_or(|ends| shortfalls(ends, reached).next().is_none())
+}
+
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{configs, topic_id};
     use chronik_types::resource_configs::ResourceKind;
 
     use super::*;
-    use crate::testing::{configs, topic_id};
 
     #[test]
     fn a_topic_keeps_the_retention_that_it_had_by_default() {
@@ -382,7 +387,7 @@ mod tests {
                 .unwrap();
             let uploaded = at((time - 10).max(0));
             prune(&bucket, "c", &uploaded, 4).await.unwrap();
-            let complete = rewind::last_complete(&bucket, "c", &uploaded, i64::MAX)
+            let complete = crate::rewind::last_complete(&bucket, "c", &uploaded, i64::MAX)
                 .await
                 .unwrap();
             assert!(complete.unwrap().created_ms >= time - 20, "at {time}");

@@ -10,10 +10,10 @@ use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::TierConfig;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::adopt::is_being_deleted;
-use super::backup::{self, Backup};
-use super::status;
-use crate::controller::Controller;
+use crate::backup::{self, Backup};
+use crate::controller::TierController;
+use crate::is_being_deleted;
+use crate::status;
 
 /// A topic in the bucket.
 pub struct StoredTopic {
@@ -85,7 +85,7 @@ pub async fn list(bucket: &Bucket) -> Result<Contents, TierError> {
 
 /// Compares the partitions with their manifests, and those with the objects. `only`: the name of one topic.
 pub async fn check(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     only: Option<&str>,
 ) -> Result<Report, TierError> {

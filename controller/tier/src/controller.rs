@@ -1,19 +1,68 @@
-//! What a controller keeps for the S3 tier.
+//! A controller together with what it keeps for the tier.
 
+use std::io;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use chronik_controller_core::controller::Controller;
 use chronik_proto::v1;
+use chronik_tier::Bucket;
 use parking_lot::{Mutex, MutexGuard};
+use prometheus_client::registry::Registry;
 
-/// What the leader's tasks and the operators' requests share. One per controller.
-#[derive(Default)]
-pub struct TierWork {
-    /// Held while topics change their owner or lose their objects, so that none is purged while it is mounted.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+use crate::metrics::TierMetrics;
+
+/// The feature of the tier. There is one for each controller, also without a bucket, and its clones share the state.
+#[derive(Clone)]
+pub struct TierController(Arc<Shared>);
+
+/// What the leader's tasks and the operators' requests share.
+struct Shared {
+    controller: Controller,
+    bucket: Option<Bucket>,
+    turn: tokio::sync::Mutex<()>,
     health: Mutex<v1::BucketHealth>,
+    metrics: TierMetrics,
 }
 
-impl TierWork {
+impl TierController {
+    /// Opens the configured bucket, and registers the tier's metrics. Fails if the bucket's threads cannot start.
+    pub fn open(controller: Controller, registry: &mut Registry) -> io::Result<Self> {
+        let metrics = TierMetrics::register(registry);
+        let level = controller.feed().level.clone();
+        let bucket = Bucket::open(&controller.config().bucket, metrics.requests.clone(), level)?;
+        Ok(Self(Arc::new(Shared {
+            controller,
+            bucket,
+            turn: tokio::sync::Mutex::default(),
+            health: Mutex::default(),
+            metrics,
+        })))
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&Bucket> {
+        self.0.bucket.as_ref()
+    }
+
+    /// Held while topics change their owner or lose their objects, so that none is purged while it is mounted.
+    pub(crate) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.turn.lock().await
+    }
+
     /// What the leader's tasks found last.
-    pub fn health(&self) -> MutexGuard<'_, v1::BucketHealth> {
-        self.health.lock()
+    pub(crate) fn bucket_health(&self) -> MutexGuard<'_, v1::BucketHealth> {
+        self.0.health.lock()
+    }
+
+    pub(crate) fn tier_metrics(&self) -> &TierMetrics {
+        &self.0.metrics
+    }
+}
+
+impl Deref for TierController {
+    type Target = Controller;
+
+    fn deref(&self) -> &Controller {
+        &self.0.controller
     }
 }

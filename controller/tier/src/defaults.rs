@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::refused::Refused;
 use chronik_types::broker_config::new_in_0_3;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
 
-use super::adopt::{Failure, propose};
-use super::backup::Backup;
-use super::invalid;
-use crate::command::Command;
-use crate::controller::Controller;
-use crate::refused::Refused;
+use crate::adopt::{Failure, propose};
+use crate::backup::Backup;
+use crate::controller::TierController;
+use crate::invalid;
 
 /// The image as it will be after `restore_defaults`. The configs of topics are checked against it.
 pub fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterImage, Refused> {
@@ -27,7 +27,7 @@ pub fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterIma
 }
 
 /// Restores the configs of brokers, which are the defaults of topics.
-pub async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
+pub async fn restore_defaults(controller: &TierController, backup: &Backup) -> Result<(), Failure> {
     let _no_other_change = controller.settings().await;
     let why = "topics or defaults of topic configs were changed during the restore, and now conflict with the \
                backup's defaults: undo that, and restore into this cluster again";
@@ -91,7 +91,7 @@ fn check_defaults(image: &ClusterImage, backup: &Backup) -> Result<(), Refused> 
 }
 
 /// Restores the cluster's settings, and the configs that `restore_defaults` leaves out.
-pub async fn restore_settings(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
+pub async fn restore_settings(controller: &TierController, backup: &Backup) -> Result<(), Failure> {
     let settings = backup.settings.clone();
     propose(controller, Command::SetClusterSettings { settings }).await?;
     for resource in &backup.resources {
@@ -104,12 +104,12 @@ pub async fn restore_settings(controller: &Controller, backup: &Backup) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{configs, image, topic_id, topic_mut};
     use chronik_types::resource_configs::ALL_BROKERS;
     use chronik_types::topic_name::CONSUMER_OFFSETS;
 
     use super::*;
-    use crate::testing::{configs, image, topic_id, topic_mut};
-    use crate::tier::backup::SavedTopic;
+    use crate::backup::SavedTopic;
 
     fn retention(broker: &str, ms: &str) -> Resource {
         Resource {

@@ -1,5 +1,4 @@
 //! Reads the offsets of all groups from their coordinators for a backup, and commits them in a restored cluster.
-//! Recoveries and mirrors use the same calls.
 //!
 //! Invariant: a group whose coordinator does not answer, or has yet to get its offsets from the bucket, keeps those
 //! that it has in the last backup. They are lowered only where a recovery has given up the records since.
@@ -7,9 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::rpc::{self, Channel};
+use chronik_client::rpc;
+use chronik_controller_core::broker_calls::call_live_brokers;
+use chronik_controller_core::group_coordinator::{
+    CommitMode, GroupOffset, commit_offsets, fetch_offsets,
+};
 use chronik_proto::v1::{self, GroupError};
-use chronik_proto::{COPIED_LEADER_EPOCH, uuid, uuid_bytes};
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::layout::Place;
 use chronik_types::cluster_image::{ClusterImage, Partition};
@@ -18,8 +20,7 @@ use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::status::{ask_all, within};
-use crate::controller::Controller;
+use crate::controller::TierController;
 
 /// How long the coordinators of a new cluster may take to accept a group's offsets.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,16 +43,6 @@ pub struct SavedOffset {
     pub metadata: String,
 }
 
-/// How `write_once` commits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Commit {
-    Plain,
-    /// With a mirror's mark, which the offsets of a share group cannot have.
-    Marked,
-    /// Only for the partitions in which the group has no offset.
-    Missing,
-}
-
 impl SavedOffset {
     /// `None`: its topic was deleted.
     pub fn partition_in<'a>(&self, image: &'a ClusterImage) -> Option<&'a Partition> {
@@ -62,6 +53,28 @@ impl SavedOffset {
         Place {
             topic_id: self.topic_id,
             partition: self.partition.into(),
+        }
+    }
+}
+
+impl From<GroupOffset> for SavedOffset {
+    fn from(one: GroupOffset) -> Self {
+        Self {
+            topic_id: one.topic_id,
+            partition: one.partition,
+            offset: one.offset,
+            metadata: one.metadata,
+        }
+    }
+}
+
+impl From<SavedOffset> for GroupOffset {
+    fn from(one: SavedOffset) -> Self {
+        Self {
+            topic_id: one.topic_id,
+            partition: one.partition,
+            offset: one.offset,
+            metadata: one.metadata,
         }
     }
 }
@@ -85,7 +98,7 @@ impl Offsets {
 
 /// `last` has the groups of the last backup, which is of `last_revision`.
 pub async fn read(
-    controller: &Controller,
+    controller: &TierController,
     last: &BTreeMap<String, Offsets>,
     last_revision: u64,
 ) -> BTreeMap<String, Offsets> {
@@ -95,7 +108,7 @@ pub async fn read(
             .list_groups(v1::ListGroupsRequest {})
             .await
     };
-    let listed = ask_all(controller, &image, list)
+    let listed = call_live_brokers(controller, &image, list)
         .await
         .into_iter()
         .flat_map(|answer| answer.groups);
@@ -132,96 +145,31 @@ pub async fn read(
 }
 
 pub async fn read_one(
-    controller: &Controller,
+    controller: &TierController,
     image: &ClusterImage,
     id: &str,
     is_share_group: bool,
 ) -> Option<Vec<SavedOffset>> {
-    let offsets = read_marked(controller, image, id, is_share_group).await?;
-    Some(offsets.into_iter().map(|(one, _)| one).collect())
-}
-
-/// Each with whether it has a mirror's mark.
-pub async fn read_marked(
-    controller: &Controller,
-    image: &ClusterImage,
-    id: &str,
-    is_share_group: bool,
-) -> Option<Vec<(SavedOffset, bool)>> {
-    if image.is_restoring_offsets(id) {
-        return None;
-    }
-    read_present(controller, image, id, is_share_group).await
-}
-
-/// Like `read_marked`, but also while the group may lack offsets. Only their restore may use it.
-pub(super) async fn read_present(
-    controller: &Controller,
-    image: &ClusterImage,
-    id: &str,
-    is_share_group: bool,
-) -> Option<Vec<(SavedOffset, bool)>> {
-    let (channel, group) = coordinator(controller, image, id)?;
-    if is_share_group {
-        let answer = within(rpc::assigned_groups(channel).describe_share_offsets(group)).await?;
-        let saved = answer
-            .offsets
-            .iter()
-            .filter(|one| one.start_offset >= 0)
-            .filter_map(|one| {
-                let topic_id = TopicId(uuid("topic_id", &one.topic_id).ok()?);
-                Some(SavedOffset {
-                    topic_id,
-                    partition: one.partition,
-                    offset: one.start_offset,
-                    metadata: String::new(),
-                })
-            });
-        return (answer.error() == GroupError::None)
-            .then(|| saved.map(|one| (one, false)).collect());
-    }
-    let asked = v1::GroupOffsetsRequest {
-        raft_group_id: group.raft_group_id,
-        consumer_group: group.consumer_group,
-        member_epoch: -1,
-        all_topics: true,
-        ..Default::default()
-    };
-    let request = v1::FetchOffsetsRequest {
-        groups: vec![asked],
-        ..Default::default()
-    };
-    let answer = within(rpc::groups(channel).fetch_offsets(request))
-        .await?
-        .groups
-        .pop();
-    let saved = answer
-        .filter(|answer| answer.error() == GroupError::None)?
-        .offsets
-        .into_iter()
-        .filter_map(|one| {
-            let topic_id = *image.topic_ids.get(one.topic.as_str())?;
-            let saved = SavedOffset {
-                topic_id,
-                partition: one.partition,
-                offset: one.offset,
-                metadata: one.metadata,
-            };
-            Some((saved, one.leader_epoch == COPIED_LEADER_EPOCH))
-        });
-    Some(saved.collect())
+    let offsets = fetch_offsets(controller, image, id, is_share_group).await?;
+    Some(offsets.into_iter().map(|(one, _)| one.into()).collect())
 }
 
 /// The offsets come with the names of their topics, which need not exist yet.
 pub async fn write(
-    controller: &Controller,
+    controller: &TierController,
     id: &str,
     is_share_group: bool,
     offsets: &[(&str, SavedOffset)],
 ) -> Result<(), String> {
+    let offsets = Vec::from_iter(
+        offsets
+            .iter()
+            .map(|(topic, one)| (*topic, one.clone().into())),
+    );
     let attempts = async {
         loop {
-            match write_once(controller, id, is_share_group, offsets, Commit::Plain).await {
+            match commit_offsets(controller, id, is_share_group, &offsets, CommitMode::Plain).await
+            {
                 Some(GroupError::None) => return Ok(()),
                 None
                 | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
@@ -236,86 +184,4 @@ pub async fn write(
     timeout(RESTORE_TIMEOUT, attempts)
         .await
         .unwrap_or_else(|_| Err(format!("the coordinator of group '{id}' does not answer")))
-}
-
-/// `None`: the coordinator does not answer.
-pub async fn write_once(
-    controller: &Controller,
-    id: &str,
-    is_share_group: bool,
-    offsets: &[(&str, SavedOffset)],
-    commit: Commit,
-) -> Option<GroupError> {
-    let (image, keeps_present) = (controller.image(), commit == Commit::Missing);
-    if image.is_restoring_offsets(id) && !keeps_present {
-        return None;
-    }
-    let (channel, group) = coordinator(controller, &image, id)?;
-    if is_share_group {
-        let offsets = offsets.iter().map(|(_, one)| v1::ShareOffset {
-            topic_id: uuid_bytes(one.topic_id.0),
-            partition: one.partition,
-            start_offset: one.offset,
-            ..Default::default()
-        });
-        let request = v1::AlterShareOffsetsRequest {
-            group: Some(group),
-            offsets: offsets.collect(),
-            keeps_present,
-        };
-        return Some(
-            within(rpc::assigned_groups(channel).alter_share_offsets(request))
-                .await?
-                .error(),
-        );
-    }
-    let offsets = offsets.iter().map(|(topic, one)| v1::OffsetToCommit {
-        topic_id: uuid_bytes(one.topic_id.0),
-        topic: (*topic).to_owned(),
-        partition: one.partition,
-        offset: one.offset,
-        // Those of the old cluster mean nothing here.
-        leader_epoch: if commit == Commit::Marked {
-            COPIED_LEADER_EPOCH
-        } else {
-            -1
-        },
-        metadata: one.metadata.clone(),
-    });
-    let request = v1::CommitOffsetsRequest {
-        raft_group_id: group.raft_group_id,
-        consumer_group: group.consumer_group,
-        generation: -1,
-        offsets: offsets.collect(),
-        retention_ms: -1,
-        keeps_present,
-        ..Default::default()
-    };
-    let results = within(rpc::groups(channel).commit_offsets(request))
-        .await?
-        .results;
-    Some(
-        results
-            .iter()
-            .map(|result| result.error())
-            .find(|error| *error != GroupError::None)
-            .unwrap_or(GroupError::None),
-    )
-}
-
-fn coordinator(
-    controller: &Controller,
-    image: &ClusterImage,
-    id: &str,
-) -> Option<(Channel, v1::GroupRef)> {
-    let partition = image.partition_of_group(id)?;
-    let leader = image
-        .brokers
-        .get(&partition.leader?)
-        .filter(|leader| !leader.fenced)?;
-    let group = v1::GroupRef {
-        raft_group_id: partition.raft_group_id.0,
-        consumer_group: id.to_owned(),
-    };
-    Some((controller.brokers().get(&leader.rpc_address)?, group))
 }

@@ -4,29 +4,62 @@
 
 use std::time::Duration;
 
+use chronik_controller_core::health::{HealthFindings, problem};
 use chronik_proto::v1;
 use chronik_proto::v1::tier_admin_server::TierAdmin;
+use chronik_rest_types::{HealthProblem, ProblemKind};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 use tonic::Request;
 
-use super::status;
-use crate::controller::Controller;
-use crate::tier::service::TierRpc;
+use crate::controller::TierController;
+use crate::service::TierRpc;
+use crate::status;
 
 /// A broker or controller that takes longer is a problem of its own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
-pub struct Findings {
+struct Findings {
     /// Partitions whose uploads or reads fail. The first one comes with its cause.
-    pub failing: Vec<String>,
-    pub backup_failure: Option<String>,
+    failing: Vec<String>,
+    backup_failure: Option<String>,
     /// Why groups still wait for their offsets after a recovery.
-    pub offsets_failure: Option<String>,
+    offsets_failure: Option<String>,
     /// Topics in the bucket that nothing accounts for.
-    pub unaccounted: Vec<String>,
+    unaccounted: Vec<String>,
 }
 
-pub async fn findings(controller: &Controller) -> Findings {
+pub async fn findings(controller: &TierController) -> HealthFindings {
+    let (image, found) = (controller.image(), collect(controller).await);
+    let what = "partitions whose uploads or reads from the bucket fail";
+    let failing = problem(ProblemKind::TierFailing, what, &found.failing);
+    let what = "failing backups to the bucket";
+    let backups = problem(
+        ProblemKind::BackupsFailing,
+        what,
+        found.backup_failure.as_slice(),
+    );
+    let what = "topics with objects that nothing accounts for, kept until `chronik tier purge`";
+    let kept = problem(ProblemKind::ObjectsKept, what, &found.unaccounted);
+    HealthFindings {
+        recovery_problems: Vec::from_iter(offsets_restoring(&image, found.offsets_failure)),
+        problems: failing.into_iter().chain(backups).collect(),
+        warnings: Vec::new(),
+        cleanup_warnings: Vec::from_iter(kept),
+    }
+}
+
+fn offsets_restoring(image: &ClusterImage, cause: Option<String>) -> Option<HealthProblem> {
+    let indexes = image.facts.restoring_offsets.keys();
+    let names = Vec::from_iter(indexes.map(|index| format!("{CONSUMER_OFFSETS}-{index}")));
+    let what = "partitions whose groups wait for their offsets from the bucket";
+    let mut found = problem(ProblemKind::OffsetsRestoring, what, &names)?;
+    found.detail.extend(cause.map(|cause| format!("; {cause}")));
+    Some(found)
+}
+
+async fn collect(controller: &TierController) -> Findings {
     if controller.bucket().is_none() {
         return Findings::default();
     }

@@ -17,7 +17,7 @@ use chronik_types::cluster_level::{ClusterLevel, Gated};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::controller::Controller;
+use crate::controller::TierController;
 
 const INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// A cluster is lost after so many intervals without a heartbeat, and the time for an election.
@@ -38,7 +38,7 @@ impl Gated for Heartbeat {
 }
 
 /// Never returns.
-pub async fn run(controller: &Controller, bucket: &Bucket) {
+pub async fn run(controller: &TierController, bucket: &Bucket) {
     let mut images = controller.feed().subscribe();
     loop {
         let written = key(&controller.image());
@@ -55,7 +55,7 @@ fn key(image: &ClusterImage) -> Option<String> {
     has_topics.then(|| heartbeat_key(&Owner::of(image).folder()))
 }
 
-pub async fn write(controller: &Controller, bucket: &Bucket) {
+pub async fn write(controller: &TierController, bucket: &Bucket) {
     let mut failure = None;
     if let Some(key) = key(&controller.image()) {
         let heartbeat = Heartbeat {
@@ -64,17 +64,17 @@ pub async fn write(controller: &Controller, bucket: &Bucket) {
         let put = async { bucket.put(&key, bucket.encode(&heartbeat)?).await };
         failure = put.await.err();
     }
-    controller.tier().health().heartbeat_failure = failure.map(|error| error.to_string());
+    controller.bucket_health().heartbeat_failure = failure.map(|error| error.to_string());
 }
 
-fn interval(controller: &Controller) -> Duration {
+fn interval(controller: &TierController) -> Duration {
     controller.config().bucket_interval().min(INTERVAL_MAX)
 }
 
 /// Whether the cluster with this folder of backups is running. If it wrote recently, this waits until it writes again
 /// or has been silent for too long.
 pub async fn is_running(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     folder: &str,
 ) -> Result<bool, TierError> {
@@ -106,7 +106,7 @@ pub async fn is_running(
 
 /// Whether brokers still replace any of these manifests, as they do while their controllers are down.
 pub async fn is_uploading(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     keys: &HashSet<String>,
 ) -> Result<bool, TierError> {

@@ -4,59 +4,49 @@
 //! Invariant: only the leader writes to the bucket. Nothing else that a controller does waits for the bucket.
 
 mod adopt;
-pub(crate) mod backup;
-pub mod contents;
+mod backup;
+mod contents;
+mod controller;
+mod convert;
 mod defaults;
-pub(crate) mod groups;
-pub mod health;
-pub(crate) mod heartbeat;
+mod ends;
+mod feature;
+mod groups;
+mod health;
+mod heartbeat;
+mod leader;
+mod metrics;
 mod mount;
-pub(crate) mod offset_restore;
+mod offset_restore;
 mod purge;
+mod recovery;
 mod repair;
 mod restore;
-pub(crate) mod rewind;
+mod rewind;
 mod rights;
-pub mod service;
+mod routes;
+mod service;
 mod source;
-pub mod status;
+mod status;
 mod strays;
 
 use chronik_proto::v1::{self, AdminError};
-use chronik_tier::{Bucket, TierError};
+use chronik_tier::Bucket;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::TopicId;
 
-pub use mount::mount_topic;
-pub use repair::repair_bucket;
-pub use restore::restore_cluster;
+#[cfg(test)]
+mod formats_test;
 
-use crate::admin::tier_configs::NO_BUCKET;
-use crate::controller::{Controller, lanes};
-use crate::refused::Refused;
+pub use controller::TierController;
+#[cfg(feature = "testing")]
+pub use metrics::register_metric_examples;
+pub use routes::table as route_table;
 
-/// The leader's work. Never returns.
-pub async fn run(controller: &Controller) {
-    lanes::run(controller, lanes::Kind::Upkeep, |own| async move {
-        keep_bucket(&own).await
-    })
-    .await;
-}
+use chronik_controller_core::admin::tier_configs::NO_BUCKET;
+use chronik_controller_metadata::refused::Refused;
 
-async fn keep_bucket(controller: &Controller) {
-    if let Some(bucket) = controller.bucket() {
-        *controller.tier().health() = v1::BucketHealth::default();
-        tokio::join!(
-            backup::run(controller, bucket),
-            offset_restore::run(controller, bucket),
-            heartbeat::run(controller, bucket),
-            strays::run(controller, bucket),
-            purge::run(controller, bucket),
-            mount::follow_partitions(controller, bucket)
-        );
-    }
-    std::future::pending().await
-}
-
-fn bucket_of(controller: &Controller) -> Result<&Bucket, Refused> {
+fn bucket_of(controller: &TierController) -> Result<&Bucket, Refused> {
     controller.bucket().ok_or_else(|| invalid(NO_BUCKET))
 }
 
@@ -64,8 +54,19 @@ fn invalid(why: impl Into<String>) -> Refused {
     Refused::new(AdminError::InvalidRequest, why)
 }
 
-impl From<TierError> for Refused {
-    fn from(error: TierError) -> Refused {
-        Refused::new(AdminError::BucketFailed, error.to_string())
+fn is_being_deleted(image: &ClusterImage, topic_id: TopicId) -> bool {
+    image.facts.deleted_topics.contains_key(&topic_id)
+}
+
+/// Whether the planned changes are to be made.
+fn goes_ahead(
+    request: &v1::RepairBucketRequest,
+    planned: &v1::BucketRepair,
+) -> Result<bool, Refused> {
+    match planned.losses.first() {
+        Some(loss) if !request.dry_run && !request.force => Err(invalid(format!(
+            "nothing was changed, as a loss needs --force: {loss}"
+        ))),
+        _ => Ok(!request.dry_run),
     }
 }

@@ -4,6 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_core::admin::{create_partitions, plan_topics};
+use chronik_controller_metadata::command::TopicPlan;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::AdminError as E;
 use chronik_proto::{uuid, v1};
 use chronik_tier::manifest::Manifest;
@@ -17,25 +20,22 @@ use chronik_types::topic_config::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, has_cle
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use tonic::Status;
 
-use super::adopt::{self, Arrival, Failure};
-use super::backup::{self, Backup, SavedTopic};
-use super::contents::name_of;
-use super::{bucket_of, invalid, status};
-use crate::admin::{create_partitions, plan_topics};
-use crate::command::TopicPlan;
-use crate::controller::Controller;
-use crate::refused::Refused;
+use crate::adopt::{self, Arrival, Failure};
+use crate::backup::{self, Backup, SavedTopic};
+use crate::contents::name_of;
+use crate::controller::TierController;
+use crate::{bucket_of, invalid, status};
 
 pub async fn mount_topic(
-    controller: &Controller,
+    controller: &TierController,
     request: v1::MountTopicRequest,
 ) -> Result<v1::TopicsFromBucket, Status> {
-    let _turn = controller.tier().turn.lock().await;
+    let _turn = controller.turn().await;
     adopt::answer(mount(controller, request).await)
 }
 
 async fn mount(
-    controller: &Controller,
+    controller: &TierController,
     request: v1::MountTopicRequest,
 ) -> Result<v1::TopicsFromBucket, Failure> {
     let bucket = bucket_of(controller)?;
@@ -90,7 +90,7 @@ async fn mount(
 
 /// The topic, and the backup of its owner, or else of another cluster that has written it.
 async fn find(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     request: &v1::MountTopicRequest,
 ) -> Result<(Arrival, Option<Backup>), Refused> {
@@ -169,7 +169,10 @@ fn configs(manifest: &Manifest, saved: Option<SavedTopic>, takes_over: bool) -> 
 }
 
 /// If no group has been used here yet, `__consumer_offsets` is made as in the other cluster.
-fn plan_offsets_topic(controller: &Controller, backup: &Backup) -> Result<Vec<TopicPlan>, Refused> {
+fn plan_offsets_topic(
+    controller: &TierController,
+    backup: &Backup,
+) -> Result<Vec<TopicPlan>, Refused> {
     let image = controller.image();
     let is_needed = |saved: &&SavedTopic| {
         saved.name == CONSUMER_OFFSETS && image.topic_by_name(CONSUMER_OFFSETS).is_none()
@@ -192,7 +195,7 @@ fn plan_offsets_topic(controller: &Controller, backup: &Backup) -> Result<Vec<To
 }
 
 /// Never returns.
-pub async fn follow_partitions(controller: &Controller, bucket: &Bucket) {
+pub async fn follow_partitions(controller: &TierController, bucket: &Bucket) {
     loop {
         tokio::time::sleep(controller.config().bucket_interval()).await;
         let mut failures = Vec::new();
@@ -206,11 +209,11 @@ pub async fn follow_partitions(controller: &Controller, bucket: &Bucket) {
                 ));
             }
         }
-        controller.tier().health().mount_failures = failures;
+        controller.bucket_health().mount_failures = failures;
     }
 }
 
-async fn grow(controller: &Controller, bucket: &Bucket, topic: &Topic) -> anyhow::Result<()> {
+async fn grow(controller: &TierController, bucket: &Bucket, topic: &Topic) -> anyhow::Result<()> {
     let last = inventory::partitions(bucket, topic.topic_id).await?.pop();
     let total_count = last.map_or(0, |last| last.partition.0.saturating_add(1));
     if total_count as usize <= topic.partitions.len() {

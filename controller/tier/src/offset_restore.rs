@@ -14,6 +14,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use chronik_controller_core::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
+use chronik_controller_core::group_coordinator::{
+    CommitMode, commit_offsets, fetch_present_offsets,
+};
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::command::decision::Decision;
 use chronik_proto::v1::GroupError;
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::manifest::Owner;
@@ -23,13 +29,10 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{PartitionIndex, RaftGroupId};
 use futures::{StreamExt, stream};
 
-use super::backup;
-use super::groups::{Commit, Offsets, read_present, write_once};
-use super::status;
-use crate::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
-use crate::command::Command;
-use crate::command::decision::Decision;
-use crate::controller::Controller;
+use crate::backup;
+use crate::controller::TierController;
+use crate::groups::Offsets;
+use crate::status;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
@@ -76,7 +79,7 @@ impl SavedGroups {
 }
 
 /// The leader's work. Never returns.
-pub async fn run(controller: &Controller, bucket: &Bucket) {
+pub async fn run(controller: &TierController, bucket: &Bucket) {
     let (mut images, mut retry) = (controller.feed().subscribe(), RETRY);
     loop {
         // The controller has the sender.
@@ -90,8 +93,7 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
             .err()
             .map(|why| why.to_string());
         controller
-            .tier()
-            .health()
+            .bucket_health()
             .offsets_failure
             .clone_from(&failure);
         match failure {
@@ -102,7 +104,7 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
 }
 
 /// Finishes the partitions that it can. The error says why one of the others has to wait.
-async fn restore(controller: &Controller, bucket: &Bucket) -> anyhow::Result<()> {
+async fn restore(controller: &TierController, bucket: &Bucket) -> anyhow::Result<()> {
     let image = controller.image();
     let Some(saved) = SavedGroups::read(bucket, &image).await? else {
         anyhow::bail!("the bucket has no backup of this cluster: check bucket.url");
@@ -134,8 +136,12 @@ async fn restore(controller: &Controller, bucket: &Bucket) -> anyhow::Result<()>
             .sum();
         let decision = Decision::FinishOffsetRestores(finished);
         let proposed = controller.propose(Command::Decide { decision }).await;
-        proposed
-            .map_err(|failed| anyhow::anyhow!("{}", crate::error::proposal(failed).message()))?;
+        proposed.map_err(|failed| {
+            anyhow::anyhow!(
+                "{}",
+                chronik_controller_metadata::error::proposal(failed).message()
+            )
+        })?;
         let backup_ms = saved.created_ms;
         tracing::info!(
             group_count,
@@ -148,12 +154,12 @@ async fn restore(controller: &Controller, bucket: &Bucket) -> anyhow::Result<()>
 
 /// The saved offsets that the group lacks. `None`: its coordinator does not answer.
 async fn missing(
-    controller: &Controller,
+    controller: &TierController,
     image: &ClusterImage,
     id: &str,
     saved: &Offsets,
 ) -> Option<Offsets> {
-    let present = read_present(controller, image, id, saved.is_share_group).await?;
+    let present = fetch_present_offsets(controller, image, id, saved.is_share_group).await?;
     let present =
         HashSet::<_>::from_iter(present.iter().map(|(one, _)| (one.topic_id, one.partition)));
     let mut missing = saved.clone();
@@ -164,7 +170,7 @@ async fn missing(
 }
 
 /// Of the partitions in which these groups have offsets.
-async fn bounds(controller: &Controller, image: &ClusterImage, groups: &[&Offsets]) -> Bounds {
+async fn bounds(controller: &TierController, image: &ClusterImage, groups: &[&Offsets]) -> Bounds {
     let (mut topics, mut partitions) = (BTreeMap::new(), BTreeMap::new());
     for one in groups.iter().flat_map(|group| &group.offsets) {
         topics.extend(image.topic(one.topic_id).map(|topic| (one.topic_id, topic)));
@@ -184,7 +190,7 @@ async fn bounds(controller: &Controller, image: &ClusterImage, groups: &[&Offset
 }
 
 async fn commit(
-    controller: &Controller,
+    controller: &TierController,
     image: &ClusterImage,
     bounds: &Bounds,
     id: &str,
@@ -211,14 +217,14 @@ async fn commit(
         // Outside of the log, a consumer would jump to the end.
         let mut nearest = saved.clone();
         nearest.offset = saved.offset.clamp(*log.start(), *log.end());
-        offsets.push((&*topic.name, nearest));
+        offsets.push((&*topic.name, nearest.into()));
     }
-    match write_once(
+    match commit_offsets(
         controller,
         id,
         group.is_share_group,
         &offsets,
-        Commit::Missing,
+        CommitMode::Missing,
     )
     .await
     {

@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::{self, AdminError};
 use chronik_tier::layout::topic_prefix;
 use chronik_tier::manifest::Owner;
@@ -14,12 +16,10 @@ use chronik_types::facts::Fact;
 use chronik_types::id::TopicId;
 use tracing::{debug, info, warn};
 
-use super::adopt::is_being_deleted;
-use super::contents::name_of;
-use super::{backup, invalid, repair, source};
-use crate::command::Command;
-use crate::controller::Controller;
-use crate::refused::Refused;
+use crate::contents::name_of;
+use crate::controller::TierController;
+use crate::is_being_deleted;
+use crate::{backup, goes_ahead, invalid, source};
 
 /// The manifests of other clusters' topics are read again after so many rounds, or when the set of topics changes.
 const SURVEY_ROUNDS: u32 = 60;
@@ -33,7 +33,7 @@ struct Absent {
 }
 
 /// Never returns.
-pub async fn run(controller: &Controller, bucket: &Bucket) {
+pub async fn run(controller: &TierController, bucket: &Bucket) {
     let (mut empty_since, mut absent) = (HashMap::new(), Absent::default());
     loop {
         let (image, mut kept) = (controller.image(), Vec::new());
@@ -52,9 +52,9 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
             debug!(%error, "the bucket's topics cannot be listed");
         }
         kept.extend_from_slice(&absent.unaccounted);
-        let count = kept.len() + controller.tier().health().strays.len();
-        controller.metrics().bucket_unaccounted.set(count as i64);
-        controller.tier().health().unaccounted = kept;
+        let count = kept.len() + controller.bucket_health().strays.len();
+        controller.tier_metrics().unaccounted.set(count as i64);
+        controller.bucket_health().unaccounted = kept;
         tokio::time::sleep(controller.config().bucket_interval()).await;
     }
 }
@@ -67,7 +67,7 @@ pub fn forget(topic_id: TopicId) -> Command {
 /// A topic is forgotten once no object has appeared for `orphan-age-ms`: a broker may upload until it learns of the
 /// deletion.
 async fn remove_deleted(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     topic_id: TopicId,
     empty_since: &mut HashMap<TopicId, Instant>,
@@ -76,7 +76,7 @@ async fn remove_deleted(
     if since.is_some_and(|since| since < Duration::from_millis(bucket.config().orphan_age_ms)) {
         return Ok(());
     }
-    let _turn = controller.tier().turn.lock().await;
+    let _turn = controller.turn().await;
     let image = controller.image();
     if !is_being_deleted(&image, topic_id) {
         return Ok(());
@@ -98,7 +98,7 @@ async fn remove_deleted(
 }
 
 async fn running_holder(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     topic_id: TopicId,
 ) -> Result<Option<String>, TierError> {
@@ -115,11 +115,15 @@ async fn running_holder(
 }
 
 impl Absent {
-    async fn update(&mut self, controller: &Controller, bucket: &Bucket) -> Result<(), TierError> {
+    async fn update(
+        &mut self,
+        controller: &TierController,
+        bucket: &Bucket,
+    ) -> Result<(), TierError> {
         let mut topic_ids = inventory::topics(bucket).await?;
         // After the listing, and not in the middle of a restore, so that the image has every new topic.
         let image = {
-            let _turn = controller.tier().turn.lock().await;
+            let _turn = controller.turn().await;
             controller.image()
         };
         topic_ids.retain(|id| image.topic(*id).is_none() && !is_being_deleted(&image, *id));
@@ -154,7 +158,7 @@ impl Absent {
 
 /// `chronik tier purge`: deletes all objects of a topic that this cluster does not have.
 pub async fn on_request(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     request: &v1::RepairBucketRequest,
 ) -> Result<v1::BucketRepair, Refused> {
@@ -207,9 +211,9 @@ pub async fn on_request(
             .collect(),
         ..Default::default()
     };
-    if repair::goes_ahead(request, &answer)? {
+    if goes_ahead(request, &answer)? {
         inventory::purge_surveyed(bucket, topic_id, &survey).await?;
-        let mut health = controller.tier().health();
+        let mut health = controller.bucket_health();
         health
             .unaccounted
             .retain(|line| !line.contains(&topic_id.0.to_string()));

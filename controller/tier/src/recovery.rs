@@ -1,26 +1,83 @@
-//! The part of a recovery's plan that concerns the offsets of groups.
+//! What the bucket adds to the plan of a recovery: uploaded records, and the offsets of groups.
 //!
 //! Invariant: a bucket that cannot be read is an obstacle, and is never taken for one without a backup.
 
 use std::collections::{BTreeSet, HashSet};
 
+use chronik_controller_core::feature::{RemoteStorage, RemoteStorageUnreadable};
+use chronik_controller_metadata::command::decision::PartitionRecovery;
+use chronik_controller_metadata::recovery::partitions::Uploaded;
 use chronik_rest_types::{PlannedRecovery, SavedOffsets};
-use chronik_types::cluster_image::ClusterImage;
+use chronik_tier::layout::Place;
+use chronik_tier::writer::read_manifest;
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::PartitionIndex;
 use chronik_types::recovery::RecoverySource;
+use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
+use futures::future::BoxFuture;
 
-use crate::command::decision::{Decision, PartitionRecovery};
-use crate::controller::Controller;
+use crate::controller::TierController;
+use crate::offset_restore::SavedGroups;
 use crate::rest::error::ApiError;
-use crate::rpc::decisions::DecisionsRpc;
-use crate::tier::offset_restore::SavedGroups;
+use crate::status;
+
+impl RemoteStorage for TierController {
+    fn partitions_behind(&self) -> BoxFuture<'_, status::Partitions> {
+        Box::pin(status::behind_bucket(self))
+    }
+
+    fn uploaded<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        topic: &'a Topic,
+        partition: PartitionIndex,
+    ) -> BoxFuture<'a, Result<Uploaded, RemoteStorageUnreadable>> {
+        Box::pin(uploaded(self, image, topic, partition))
+    }
+
+    fn plan_offset_restores<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        plans: &'a mut [(PlannedRecovery, PartitionRecovery)],
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(add_restores(self, image, plans))
+    }
+}
+
+async fn uploaded(
+    controller: &TierController,
+    image: &ClusterImage,
+    topic: &Topic,
+    partition: PartitionIndex,
+) -> Result<Uploaded, RemoteStorageUnreadable> {
+    let uses_bucket =
+        TierConfig::new(&topic.configs).may_have_objects() || is_backed_up(image, topic);
+    let Some(bucket) = controller.bucket().filter(|_| uses_bucket) else {
+        return Ok(Uploaded::default());
+    };
+    let found = read_manifest(
+        bucket,
+        Place {
+            topic_id: topic.topic_id,
+            partition,
+        },
+    )
+    .await;
+    let found = found.map_err(|error| RemoteStorageUnreadable(error.into()))?;
+    Ok(
+        found.map_or_else(Uploaded::default, |(manifest, _)| Uploaded {
+            end_offset: manifest.end_offset,
+            leader_epoch: manifest.leader_epoch,
+        }),
+    )
+}
 
 /// Lets the partitions of `__consumer_offsets` get the offsets that they lack from the newest backup. That includes
 /// those with a survivor, which may have been far behind.
-pub async fn add_restores(
-    controller: &Controller,
+async fn add_restores(
+    controller: &TierController,
     image: &ClusterImage,
     plans: &mut [(PlannedRecovery, PartitionRecovery)],
 ) {
@@ -67,54 +124,4 @@ pub async fn add_restores(
             Ok(None) | Err(_) => {}
         }
     }
-}
-
-/// The partitions of `__consumer_offsets` whose restores need no further recovery. A restored offset must be within its
-/// partition's log, so the others may wait for a later request.
-pub fn unblocked_restores(chosen: &[PlannedRecovery]) -> Vec<PartitionIndex> {
-    let name = |plan: &PlannedRecovery| format!("{}-{}", plan.topic, plan.partition);
-    let names = HashSet::<_>::from_iter(chosen.iter().map(name));
-    let is_unblocked = |plan: &&PlannedRecovery| {
-        let saved = plan.saved_offsets.as_ref();
-        saved.is_some_and(|saved| {
-            saved
-                .needed_partitions
-                .iter()
-                .all(|one| names.contains(one))
-        })
-    };
-    let unblocked = chosen.iter().filter(is_unblocked);
-    unblocked
-        .map(|plan| PartitionIndex(plan.partition))
-        .collect()
-}
-
-/// Lets the groups that wait in the chosen partitions go on without the offsets that they still lack.
-pub async fn end_waits(
-    controller: &Controller,
-    chosen: &[PlannedRecovery],
-) -> Result<(), ApiError> {
-    let image = controller.image();
-    let mut restores = Vec::new();
-    for plan in chosen.iter().filter(|plan| plan.waits_for_offsets) {
-        let index = PartitionIndex(plan.partition);
-        restores.extend(
-            image
-                .facts
-                .restoring_offsets
-                .get(&index)
-                .map(|at| (index, *at)),
-        );
-    }
-    if !restores.is_empty() {
-        let partition_count = restores.len();
-        DecisionsRpc(controller.clone())
-            .submit(&Decision::FinishOffsetRestores(restores))
-            .await?;
-        tracing::warn!(
-            partition_count,
-            "an operator has given up the restore of group offsets"
-        );
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::repair_bucket_request::Action;
 use chronik_proto::v1::{self, AdminError};
 use chronik_tier::layout::Place;
@@ -14,11 +15,10 @@ use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up, is_compacted};
 
-use super::backup::{self, Backup};
-use super::contents::name_of;
-use super::{bucket_of, invalid, purge, source, status, strays};
-use crate::controller::Controller;
-use crate::refused::Refused;
+use crate::backup::{self, Backup};
+use crate::contents::name_of;
+use crate::controller::TierController;
+use crate::{bucket_of, goes_ahead, invalid, purge, source, status, strays};
 
 /// The manifests to write, and what the operator is shown.
 #[derive(Default)]
@@ -28,10 +28,10 @@ struct Plan {
 }
 
 pub async fn repair_bucket(
-    controller: &Controller,
+    controller: &TierController,
     request: v1::RepairBucketRequest,
 ) -> v1::BucketRepair {
-    let _turn = controller.tier().turn.lock().await;
+    let _turn = controller.turn().await;
     repair(controller, &request)
         .await
         .unwrap_or_else(|refused| v1::BucketRepair {
@@ -41,21 +41,8 @@ pub async fn repair_bucket(
         })
 }
 
-/// Whether the planned changes are to be made.
-pub fn goes_ahead(
-    request: &v1::RepairBucketRequest,
-    planned: &v1::BucketRepair,
-) -> Result<bool, Refused> {
-    match planned.losses.first() {
-        Some(loss) if !request.dry_run && !request.force => Err(invalid(format!(
-            "nothing was changed, as a loss needs --force: {loss}"
-        ))),
-        _ => Ok(!request.dry_run),
-    }
-}
-
 async fn repair(
-    controller: &Controller,
+    controller: &TierController,
     request: &v1::RepairBucketRequest,
 ) -> Result<v1::BucketRepair, Refused> {
     let (bucket, image) = (bucket_of(controller)?, controller.image());
@@ -104,7 +91,7 @@ impl Plan {
     /// Both sides have given out the offsets after a take-over or a reset, so the other one's uploads are cut off.
     async fn take_back(
         &mut self,
-        controller: &Controller,
+        controller: &TierController,
         bucket: &Bucket,
         topic: Arc<Topic>,
     ) -> Result<(), Refused> {
@@ -146,7 +133,7 @@ impl Plan {
 
     async fn rebuild_own(
         &mut self,
-        controller: &Controller,
+        controller: &TierController,
         bucket: &Bucket,
         topic: Arc<Topic>,
     ) -> Result<(), Refused> {
@@ -228,7 +215,7 @@ impl Plan {
     /// For a topic that a restore has left out. It keeps its owner.
     async fn rebuild_absent(
         &mut self,
-        controller: &Controller,
+        controller: &TierController,
         bucket: &Bucket,
         asked: &str,
     ) -> Result<(), Refused> {
@@ -380,7 +367,7 @@ fn lost_offsets(manifest: &Manifest, leader: &v1::TierPartition) -> Vec<String> 
 
 /// Each partition, with the state of its leader.
 async fn leaders(
-    controller: &Controller,
+    controller: &TierController,
     topic: &Arc<Topic>,
 ) -> Vec<(Place, Result<v1::TierPartition, Refused>)> {
     let mut known = status::of(controller, std::slice::from_ref(topic)).await;

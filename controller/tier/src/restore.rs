@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_tier::Bucket;
 use chronik_tier::inventory::{self, Survey};
@@ -20,22 +22,21 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 use tonic::Status;
 use uuid::Uuid;
 
-use super::adopt::{self, Arrival, Failure, propose};
-use super::backup::{self, Backup, SavedTopic};
-use super::contents::name_of;
-use super::groups::Offsets;
-use super::rewind::{self, Ends, UNKNOWN_END};
-use super::{bucket_of, defaults, heartbeat, invalid, source};
-use crate::command::Command;
-use crate::controller::Controller;
-use crate::refused::Refused;
+use crate::adopt::{self, Arrival, Failure, propose};
+use crate::backup::{self, Backup, SavedTopic};
+use crate::contents::name_of;
+use crate::controller::TierController;
+use crate::ends::{Ends, UNKNOWN_END, shortfalls};
+use crate::groups::Offsets;
+use crate::rewind;
+use crate::{bucket_of, defaults, heartbeat, invalid, source};
 
 /// More than a cluster gives out between two backups.
 const PRODUCER_ID_GAP: i64 = 1 << 32;
 
 /// One request, while it is planned.
 struct Restore<'a> {
-    controller: &'a Controller,
+    controller: &'a TierController,
     bucket: &'a Bucket,
     image: Arc<ClusterImage>,
     request: v1::RestoreClusterRequest,
@@ -51,15 +52,15 @@ struct Restore<'a> {
 }
 
 pub async fn restore_cluster(
-    controller: &Controller,
+    controller: &TierController,
     request: v1::RestoreClusterRequest,
 ) -> Result<v1::TopicsFromBucket, Status> {
-    let _turn = controller.tier().turn.lock().await;
+    let _turn = controller.turn().await;
     adopt::answer(restore(controller, request).await)
 }
 
 async fn restore(
-    controller: &Controller,
+    controller: &TierController,
     request: v1::RestoreClusterRequest,
 ) -> Result<v1::TopicsFromBucket, Failure> {
     let (bucket, image) = (bucket_of(controller)?, controller.image());
@@ -369,7 +370,7 @@ impl Restore<'_> {
             .backup
             .ends
             .iter()
-            .flat_map(|ends| rewind::shortfalls(ends, &self.reached))
+            .flat_map(|ends| shortfalls(ends, &self.reached))
         {
             let lost = if end == UNKNOWN_END {
                 format!("had no leader at the backup; the bucket ends at offset {reached}")

@@ -13,13 +13,11 @@ use chronik_types::cluster_level::{ClusterLevel, Gated};
 use chronik_types::id::TopicId;
 use serde::{Deserialize, Serialize};
 
-use super::backup::{self, Backup};
-use super::groups::Offsets;
+use crate::backup::{self, Backup, is_complete};
+use crate::ends::Ends;
+use crate::groups::Offsets;
 
 const RESTORES: &str = "restores/";
-
-/// An offset for each partition of the topics that are uploaded.
-pub type Ends = BTreeMap<TopicId, Vec<i64>>;
 
 /// The time of the backup that a restore has chosen.
 #[derive(Serialize, Deserialize)]
@@ -29,39 +27,6 @@ impl Gated for Choice {
     fn needed_level(&self) -> ClusterLevel {
         ClusterLevel::V0_1
     }
-}
-
-/// The end of a partition whose leader did not answer. No upload reaches it.
-pub const UNKNOWN_END: i64 = i64::MAX;
-
-/// The partitions in `reached` that fall short of `ends`, with both offsets.
-pub fn shortfalls<'a>(
-    ends: &'a Ends,
-    reached: &'a Ends,
-) -> impl Iterator<Item = (Place, i64, i64)> + 'a {
-    reached.iter().flat_map(|(topic_id, reached)| {
-        let pairs = (0..).zip(reached.iter().zip(ends.get(topic_id).into_iter().flatten()));
-        pairs.filter(|(_, (reached, end))| reached < end).map(
-            |(number, (reached, end)): (i32, _)| {
-                (
-                    Place {
-                        topic_id: *topic_id,
-                        partition: number.into(),
-                    },
-                    *reached,
-                    *end,
-                )
-            },
-        )
-    })
-}
-
-/// Whether all output before the backup's offsets is there. A backup of a release before 0.2 cannot say otherwise.
-pub fn is_complete(backup: &Backup, reached: &Ends) -> bool {
-    backup
-        .ends
-        .as_ref()
-        .is_none_or(|ends| shortfalls(ends, reached).next().is_none())
 }
 
 /// The cluster's newest complete backup that was made until `limit_ms`.
@@ -130,9 +95,10 @@ pub async fn save_choice(
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::topic_id;
+
     use super::*;
-    use crate::testing::topic_id;
-    use crate::tier::groups::SavedOffset;
+    use crate::groups::SavedOffset;
 
     #[test]
     fn offsets_only_go_back() {

@@ -3,6 +3,8 @@
 //! Invariant: no credential or role goes into the bucket or comes out of it, because other clusters may read and write
 //! there. ACLs and quotas come back through the same checks as a request's.
 
+use chronik_controller_core::security::{self, restores::listed};
+use chronik_controller_metadata::refused::Refused;
 use chronik_security::acl::{Acl, Permission};
 use chronik_security::change::{Actor, Batch, CHANGES_MAX, Change};
 use chronik_security::quota::QuotaChange;
@@ -13,10 +15,8 @@ use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use super::invalid;
-use crate::controller::Controller;
-use crate::refused::Refused;
-use crate::security::{self, restores::listed};
+use crate::controller::TierController;
+use crate::invalid;
 
 /// Apart from `Backup::resources`, where a kind that it does not know would stop release 0.1.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ impl SavedRights {
     /// Adds what this cluster lacks, and returns warnings for the operator.
     pub async fn restore(
         &self,
-        controller: &Controller,
+        controller: &TierController,
         is_dry_run: bool,
     ) -> Result<Vec<String>, Status> {
         let own = controller.image().resource_configs.clone();

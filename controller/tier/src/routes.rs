@@ -3,71 +3,92 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use chronik_controller_core::admin::tier_configs::NO_BUCKET;
+use chronik_controller_core::broker_calls::RESPONSE_TIMEOUT;
+use chronik_controller_core::route_table::RouteTable;
 use chronik_proto::v1::repair_bucket_request::Action;
 use chronik_proto::v1::tier_admin_server::TierAdmin;
 use chronik_proto::{uuid_bytes, v1};
+use chronik_rest::Need;
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
 use chronik_rest_types::{
-    BucketContents, BucketRepair, MountedTopic, NewBucketRepair, NewMount, NewRestore, Problem,
-    Restored, TierCheck, TierPartition, TierQuery, TierStatus, TierTopic,
+    BucketContents, BucketRepair, MountedTopic, NewBucketRepair, NewMount, NewRestore, Restored,
+    TierCheck, TierPartition, TierQuery, TierStatus, TierTopic,
 };
+use chronik_security::user::Role;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use tonic::{Request, Response};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
-use super::error::{ApiError, JsonBody, QueryOf};
-use super::{Api, convert};
-use crate::admin::tier_configs::NO_BUCKET;
-use crate::tier::service::TierRpc;
-use crate::tier::{contents, status};
+use crate::controller::TierController;
+use crate::convert;
+use crate::service::TierRpc;
+use crate::{contents, status};
+
+/// The routes, by the role that they need. Other clusters' topics are for administrators, because a topic that is
+/// mounted under a new name escapes its ACLs.
+pub fn table() -> RouteTable<TierController> {
+    let read = OpenApiRouter::default().routes(routes!(describe_tier));
+    let operate = OpenApiRouter::default().routes(routes!(check_tier));
+    let administer = OpenApiRouter::default()
+        .routes(routes!(list_bucket))
+        .routes(routes!(mount_topic))
+        .routes(routes!(restore_cluster))
+        .routes(routes!(take_topics_back))
+        .routes(routes!(rebuild_manifests))
+        .routes(routes!(purge_topic));
+    RouteTable::new(vec![
+        (Need::Role(Role::Read), read),
+        (Need::Role(Role::Operate), operate),
+        (Need::Role(Role::Administer), administer),
+    ])
+}
 
 /// What each topic that uses the tier has on the disks and in the bucket, what waits, and what fails.
 #[utoipa::path(get, path = "/v1/tier", tag = "tier", params(TierQuery),
-    responses((status = 200, body = TierStatus),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
-pub async fn describe_tier(
-    State(api): State<Api>,
+    responses((status = 200, body = TierStatus)))]
+async fn describe_tier(
+    State(controller): State<TierController>,
     QueryOf(query): QueryOf<TierQuery>,
 ) -> Result<Json<TierStatus>, ApiError> {
-    check_topic(&api, &query)?;
-    let image = api.controller.image();
+    check_topic(&controller, &query)?;
+    let image = controller.image();
     let (topics, known) = match &query.topic {
         Some(name) => {
             let topics = Vec::from_iter(image.topic_by_name(name).cloned());
-            let known = status::of(&api.controller, &topics).await;
+            let known = status::of(&controller, &topics).await;
             (topics, known)
         }
-        None => status::of_all(&api.controller, status::ANSWER_TIMEOUT).await,
+        None => status::of_all(&controller, RESPONSE_TIMEOUT).await,
     };
     let topics = topics
         .iter()
         .map(|topic| summary(&image, topic, &known, query.topic.is_some()))
         .collect();
     Ok(Json(TierStatus {
-        url: api.controller.config().bucket.url.clone(),
+        url: controller.config().bucket.url.clone(),
         topics,
     }))
 }
 
 /// Compares the partitions with their manifests, and those with the bucket's objects. It reads no records.
 #[utoipa::path(get, path = "/v1/tier/check", tag = "tier", params(TierQuery),
-    responses((status = 200, body = TierCheck),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json")))]
-pub async fn check_tier(
-    State(api): State<Api>,
+    responses((status = 200, body = TierCheck)))]
+async fn check_tier(
+    State(controller): State<TierController>,
     QueryOf(query): QueryOf<TierQuery>,
 ) -> Result<Json<TierCheck>, ApiError> {
-    check_topic(&api, &query)?;
-    let bucket = bucket(&api)?;
+    check_topic(&controller, &query)?;
+    let bucket = bucket(&controller)?;
     // Also shows whether the bucket can be reached, if no topic uses it yet.
     bucket
         .folders(chronik_tier::layout::BACKUPS)
         .await
         .map_err(bucket_failed)?;
-    let report = contents::check(&api.controller, bucket, query.topic.as_deref())
+    let report = contents::check(&controller, bucket, query.topic.as_deref())
         .await
         .map_err(bucket_failed)?;
     Ok(Json(convert::tier_check(report)))
@@ -75,26 +96,22 @@ pub async fn check_tier(
 
 /// The topics and backups in the bucket, of all clusters.
 #[utoipa::path(get, path = "/v1/tier/contents", tag = "tier",
-    responses((status = 200, body = BucketContents),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json")))]
-pub async fn list_bucket(State(api): State<Api>) -> Result<Json<BucketContents>, ApiError> {
-    let contents = contents::list(bucket(&api)?).await.map_err(bucket_failed)?;
+    responses((status = 200, body = BucketContents)))]
+async fn list_bucket(
+    State(controller): State<TierController>,
+) -> Result<Json<BucketContents>, ApiError> {
+    let contents = contents::list(bucket(&controller)?)
+        .await
+        .map_err(bucket_failed)?;
     Ok(Json(convert::bucket_contents(contents)))
 }
 
 /// Creates a topic from what another cluster has uploaded, and answers when clients can use it.
 #[utoipa::path(post, path = "/v1/tier/mounts", tag = "tier", request_body = NewMount,
     responses((status = 201, body = MountedTopic),
-        (status = 200, body = MountedTopic, description = "A dry run"),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
-pub async fn mount_topic(
-    State(api): State<Api>,
+        (status = 200, body = MountedTopic, description = "A dry run")))]
+async fn mount_topic(
+    State(controller): State<TierController>,
     JsonBody(mount): JsonBody<NewMount>,
 ) -> Result<(StatusCode, Json<MountedTopic>), ApiError> {
     let request = v1::MountTopicRequest {
@@ -104,10 +121,10 @@ pub async fn mount_topic(
         dry_run: mount.dry_run,
         replication_factor: mount.replication_factor.unwrap_or(-1),
     };
-    let response = TierRpc(api.controller.clone())
+    let response = TierRpc(controller.clone())
         .mount_topic(Request::new(request))
         .await?;
-    let mut answer = done(&api, response).await?;
+    let mut answer = done(&controller, response).await?;
     let topic = answer.topics.pop().ok_or_else(ApiError::not_shown)?;
     let status = if mount.dry_run {
         StatusCode::OK
@@ -126,14 +143,9 @@ pub async fn mount_topic(
 /// Takes over all topics of a cluster that was lost, with their configs and the offsets of its groups. It can be
 /// repeated, and is refused while that cluster is running.
 #[utoipa::path(post, path = "/v1/tier/restore", tag = "tier", request_body = NewRestore,
-    responses((status = 200, body = Restored),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
-pub async fn restore_cluster(
-    State(api): State<Api>,
+    responses((status = 200, body = Restored)))]
+async fn restore_cluster(
+    State(controller): State<TierController>,
     JsonBody(restore): JsonBody<NewRestore>,
 ) -> Result<Json<Restored>, ApiError> {
     let request = v1::RestoreClusterRequest {
@@ -145,8 +157,8 @@ pub async fn restore_cluster(
         dry_run: restore.dry_run,
     };
     let restored = done(
-        &api,
-        TierRpc(api.controller.clone())
+        &controller,
+        TierRpc(controller.clone())
             .restore_cluster(Request::new(request))
             .await?,
     )
@@ -173,55 +185,37 @@ pub async fn restore_cluster(
 
 /// Takes topics back from another cluster that has taken them over, or from the history before a reset of the disks.
 #[utoipa::path(post, path = "/v1/tier/take-back", tag = "tier", request_body = NewBucketRepair,
-    responses((status = 200, body = BucketRepair),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
-pub async fn take_topics_back(
-    State(api): State<Api>,
+    responses((status = 200, body = BucketRepair)))]
+async fn take_topics_back(
+    State(controller): State<TierController>,
     JsonBody(asked): JsonBody<NewBucketRepair>,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    repair(&api, Action::TakeBack, asked).await
+    repair(&controller, Action::TakeBack, asked).await
 }
 
 /// Rebuilds a topic's missing or damaged manifests from its segments.
 #[utoipa::path(post, path = "/v1/tier/rebuild", tag = "tier", request_body = NewBucketRepair,
-    responses((status = 200, body = BucketRepair),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
-pub async fn rebuild_manifests(
-    State(api): State<Api>,
+    responses((status = 200, body = BucketRepair)))]
+async fn rebuild_manifests(
+    State(controller): State<TierController>,
     JsonBody(asked): JsonBody<NewBucketRepair>,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    repair(&api, Action::Rebuild, asked).await
+    repair(&controller, Action::Rebuild, asked).await
 }
 
 /// Deletes all objects of a topic that no running cluster has. Of this cluster's topics, it deletes only the objects
 /// that no manifest names.
 #[utoipa::path(post, path = "/v1/tier/purge", tag = "tier", request_body = NewBucketRepair,
-    responses((status = 200, body = BucketRepair),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 502, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
-pub async fn purge_topic(
-    State(api): State<Api>,
+    responses((status = 200, body = BucketRepair)))]
+async fn purge_topic(
+    State(controller): State<TierController>,
     JsonBody(asked): JsonBody<NewBucketRepair>,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    repair(&api, Action::Purge, asked).await
+    repair(&controller, Action::Purge, asked).await
 }
 
 async fn repair(
-    api: &Api,
+    controller: &TierController,
     action: Action,
     asked: NewBucketRepair,
 ) -> Result<Json<BucketRepair>, ApiError> {
@@ -231,7 +225,7 @@ async fn repair(
         dry_run: asked.dry_run,
         force: asked.force,
     };
-    let answer = TierRpc(api.controller.clone())
+    let answer = TierRpc(controller.clone())
         .repair_bucket(Request::new(request))
         .await?
         .into_inner();
@@ -246,25 +240,25 @@ async fn repair(
 }
 
 async fn done(
-    api: &Api,
+    controller: &TierController,
     response: Response<v1::TopicsFromBucket>,
 ) -> Result<v1::TopicsFromBucket, ApiError> {
-    api.controller.await_revision_of(&response).await;
+    controller.await_revision_of(&response).await;
     let answer = response.into_inner();
     ApiError::of_result(answer.error(), answer.error_message.clone()).map_or(Ok(answer), Err)
 }
 
-fn bucket(api: &Api) -> Result<&Bucket, ApiError> {
-    api.controller
+fn bucket(controller: &TierController) -> Result<&Bucket, ApiError> {
+    controller
         .bucket()
         .ok_or_else(|| ApiError::invalid_request(NO_BUCKET))
 }
 
-fn check_topic(api: &Api, query: &TierQuery) -> Result<(), ApiError> {
+fn check_topic(controller: &TierController, query: &TierQuery) -> Result<(), ApiError> {
     let Some(name) = &query.topic else {
         return Ok(());
     };
-    let image = api.controller.image();
+    let image = controller.image();
     let topic = image
         .topic_by_name(name)
         .ok_or_else(|| ApiError::unknown_topic(name))?;

@@ -2,21 +2,24 @@
 
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_controller_core::controller::forwarding::LeaderCall;
+use chronik_controller_core::controller::lanes::{self, Kind};
+use chronik_controller_core::leader_call;
 use chronik_proto::v1;
 use chronik_proto::v1::tier_admin_server::TierAdmin;
 use chronik_telemetry::rpc::server_step;
 use tonic::{Request, Response, Status};
 
-use crate::controller::lanes::{self, Kind};
-use crate::controller::{Controller, Route};
-use crate::tier::{mount_topic, repair_bucket, restore_cluster};
+use crate::controller::TierController;
+use crate::mount::mount_topic;
+use crate::repair::repair_bucket;
+use crate::restore::restore_cluster;
 
 /// Each partition takes a few requests to the bucket.
 const TIME_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone)]
-pub struct TierRpc(pub Controller);
+pub struct TierRpc(pub TierController);
 
 #[tonic::async_trait]
 impl TierAdmin for TierRpc {
@@ -24,54 +27,43 @@ impl TierAdmin for TierRpc {
         &self,
         request: Request<v1::MountTopicRequest>,
     ) -> Result<Response<v1::TopicsFromBucket>, Status> {
-        match self.0.route(&request, TIME_MAX).await? {
-            Route::Local => Ok(self.0.respond(
-                server_step(&request, "controller.mount_topic")
-                    .run(lanes::run(&self.0, Kind::Upkeep, |own| async move {
-                        mount_topic(&own, request.into_inner()).await
-                    }))
-                    .await?,
-            )),
-            Route::Remote(remote) => {
-                let is_trial = request.get_ref().dry_run;
-                remote
-                    .call(request, |channel, request| async {
-                        if is_trial {
-                            rpc::tier_admin(channel).try_mount(request).await
-                        } else {
-                            rpc::tier_admin(channel).mount_topic(request).await
-                        }
-                    })
-                    .await
-            }
-        }
+        let forward: LeaderCall<_, _> = if request.get_ref().dry_run {
+            leader_call!(tier_admin, try_mount)
+        } else {
+            leader_call!(tier_admin, mount_topic)
+        };
+        let local = |request: Request<v1::MountTopicRequest>| async move {
+            let (step, own) = (
+                server_step(&request, "controller.mount_topic"),
+                self.0.clone(),
+            );
+            let work = |_| async move { mount_topic(&own, request.into_inner()).await };
+            let response = step.run(lanes::run(&self.0, Kind::Upkeep, work)).await?;
+            Ok(self.0.respond(response))
+        };
+        self.0.on_leader(request, TIME_MAX, forward, local).await
     }
 
     async fn restore_cluster(
         &self,
         request: Request<v1::RestoreClusterRequest>,
     ) -> Result<Response<v1::TopicsFromBucket>, Status> {
-        match self.0.route(&request, TIME_MAX).await? {
-            Route::Local => Ok(self.0.respond(
-                server_step(&request, "controller.restore_cluster")
-                    .run(lanes::run(&self.0, Kind::Upkeep, |own| async move {
-                        restore_cluster(&own, request.into_inner()).await
-                    }))
-                    .await?,
-            )),
-            Route::Remote(remote) => {
-                let is_trial = request.get_ref().dry_run || request.get_ref().read_only;
-                remote
-                    .call(request, |channel, request| async {
-                        if is_trial {
-                            rpc::tier_admin(channel).try_restore(request).await
-                        } else {
-                            rpc::tier_admin(channel).restore_cluster(request).await
-                        }
-                    })
-                    .await
-            }
-        }
+        let forward: LeaderCall<_, _> = if request.get_ref().dry_run || request.get_ref().read_only
+        {
+            leader_call!(tier_admin, try_restore)
+        } else {
+            leader_call!(tier_admin, restore_cluster)
+        };
+        let local = |request: Request<v1::RestoreClusterRequest>| async move {
+            let (step, own) = (
+                server_step(&request, "controller.restore_cluster"),
+                self.0.clone(),
+            );
+            let work = |_| async move { restore_cluster(&own, request.into_inner()).await };
+            let response = step.run(lanes::run(&self.0, Kind::Upkeep, work)).await?;
+            Ok(self.0.respond(response))
+        };
+        self.0.on_leader(request, TIME_MAX, forward, local).await
     }
 
     async fn try_mount(
@@ -92,39 +84,33 @@ impl TierAdmin for TierRpc {
         &self,
         request: Request<v1::RepairBucketRequest>,
     ) -> Result<Response<v1::BucketRepair>, Status> {
-        match self.0.route(&request, TIME_MAX).await? {
-            Route::Local => Ok(Response::new(
-                server_step(&request, "controller.repair_bucket")
-                    .run(lanes::run(&self.0, Kind::Upkeep, |own| async move {
-                        repair_bucket(&own, request.into_inner()).await
-                    }))
-                    .await,
-            )),
-            Route::Remote(remote) => {
-                remote
-                    .call(request, |channel, request| async {
-                        rpc::tier_admin(channel).repair_bucket(request).await
-                    })
-                    .await
-            }
-        }
+        let local = |request: Request<v1::RepairBucketRequest>| async move {
+            let (step, own) = (
+                server_step(&request, "controller.repair_bucket"),
+                self.0.clone(),
+            );
+            let work = |_| async move { repair_bucket(&own, request.into_inner()).await };
+            let response = step.run(lanes::run(&self.0, Kind::Upkeep, work)).await;
+            Ok(Response::new(response))
+        };
+        self.0
+            .on_leader(
+                request,
+                TIME_MAX,
+                leader_call!(tier_admin, repair_bucket),
+                local,
+            )
+            .await
     }
 
     async fn describe_bucket_health(
         &self,
         request: Request<v1::DescribeBucketHealthRequest>,
     ) -> Result<Response<v1::BucketHealth>, Status> {
-        match self.0.route(&request, Duration::ZERO).await? {
-            Route::Local => Ok(Response::new(self.0.tier().health().clone())),
-            Route::Remote(remote) => {
-                remote
-                    .call(request, |channel, request| async {
-                        rpc::tier_admin(channel)
-                            .describe_bucket_health(request)
-                            .await
-                    })
-                    .await
-            }
-        }
+        let local = |_| async { Ok(Response::new(self.0.bucket_health().clone())) };
+        let forward: LeaderCall<_, _> = leader_call!(tier_admin, describe_bucket_health);
+        self.0
+            .on_leader(request, Duration::ZERO, forward, local)
+            .await
     }
 }

@@ -7,9 +7,9 @@ use chronik_tier::{Bucket, TierError};
 use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::TierConfig;
 
-use super::backup::Backup;
-use super::heartbeat;
-use crate::controller::Controller;
+use crate::backup::Backup;
+use crate::controller::TierController;
+use crate::heartbeat;
 
 /// The backup of the cluster that was asked for by its id or its folder, or of the only other one.
 pub fn choose<'a>(
@@ -70,7 +70,7 @@ pub fn folder_of_owner(manifest: &Manifest) -> String {
 
 /// The folders of the other clusters whose newest backup has the topic, and not read-only.
 pub fn other_holders(
-    controller: &Controller,
+    controller: &TierController,
     backups: &[Backup],
     topic_id: TopicId,
 ) -> Vec<String> {
@@ -85,7 +85,7 @@ pub fn other_holders(
 }
 
 pub async fn first_running(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     folders: &[String],
 ) -> Result<Option<String>, TierError> {
@@ -99,9 +99,10 @@ pub async fn first_running(
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{configs, topic_id};
+
     use super::*;
-    use crate::testing::{configs, topic_id};
-    use crate::tier::backup::SavedTopic;
+    use crate::backup::SavedTopic;
 
     fn backup(folder: &str) -> Backup {
         let mut ids = folder.split('.').map(str::to_owned);

@@ -7,18 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc::{self, Channel};
+use chronik_controller_core::broker_calls::{RESPONSE_TIMEOUT, call_live_brokers};
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{RaftGroupId, TopicId};
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
-use crate::controller::Controller;
+use crate::controller::TierController;
 
-/// How long a broker may take to answer.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long mounting may go on without progress.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const MOUNT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,7 +36,7 @@ pub fn tiered(image: &ClusterImage) -> Vec<Arc<Topic>> {
 
 /// The topics to show to operators, with their partitions. A topic's configs may no longer show that it has objects,
 /// after they were deleted or the controllers were restored. So all leaders are asked.
-pub async fn of_all(controller: &Controller, limit: Duration) -> (Vec<Arc<Topic>>, Partitions) {
+pub async fn of_all(controller: &TierController, limit: Duration) -> (Vec<Arc<Topic>>, Partitions) {
     let image = controller.image();
     let is_tiered = |topic: &Topic| {
         TierConfig::new(&topic.configs).may_have_objects()
@@ -74,7 +73,7 @@ pub fn uploading(image: &ClusterImage) -> Vec<Arc<Topic>> {
 }
 
 /// The partitions that take no writes because the bucket has later records, and whose logs do not contradict it.
-pub async fn behind_bucket(controller: &Controller) -> Partitions {
+pub async fn behind_bucket(controller: &TierController) -> Partitions {
     if controller.bucket().is_none() {
         return Partitions::new();
     }
@@ -87,38 +86,47 @@ pub async fn behind_bucket(controller: &Controller) -> Partitions {
     known
 }
 
-pub async fn of(controller: &Controller, topics: &[Arc<Topic>]) -> Partitions {
-    of_within(controller, topics, ANSWER_TIMEOUT).await
+pub async fn of(controller: &TierController, topics: &[Arc<Topic>]) -> Partitions {
+    of_within(controller, topics, RESPONSE_TIMEOUT).await
 }
 
-async fn of_within(controller: &Controller, topics: &[Arc<Topic>], limit: Duration) -> Partitions {
-    if topics.is_empty() {
-        return Partitions::new();
-    }
-    let raft_group_ids = topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .map(|one| one.raft_group_id.0)
-        .collect();
-    let request = v1::DescribeTierRequest { raft_group_ids };
-    let describe = |channel| async {
-        let answer = timeout(limit, rpc::tier(channel).describe_tier(request.clone())).await;
-        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
-    };
-    let answers = ask_all(controller, &controller.image(), describe).await;
-    let mut all: Vec<v1::TierPartition> = answers
-        .into_iter()
-        .flat_map(|answer| answer.partitions)
-        .collect();
-    // A leader may not have noticed that it was replaced.
-    all.sort_by_key(|partition| partition.leader_epoch);
-    all.into_iter()
-        .map(|partition| (RaftGroupId(partition.raft_group_id), partition))
-        .collect()
+fn of_within<'a>(
+    controller: &'a TierController,
+    topics: &'a [Arc<Topic>],
+    limit: Duration,
+) -> BoxFuture<'a, Partitions> {
+    Box::pin(async move {
+        if topics.is_empty() {
+            return Partitions::new();
+        }
+        let raft_group_ids = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|one| one.raft_group_id.0)
+            .collect();
+        let request = v1::DescribeTierRequest { raft_group_ids };
+        let describe = |channel| async {
+            let answer = timeout(limit, rpc::tier(channel).describe_tier(request.clone())).await;
+            answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+        };
+        let answers = call_live_brokers(controller, &controller.image(), describe).await;
+        let mut all: Vec<v1::TierPartition> = answers
+            .into_iter()
+            .flat_map(|answer| answer.partitions)
+            .collect();
+        // A leader may not have noticed that it was replaced.
+        all.sort_by_key(|partition| partition.leader_epoch);
+        all.into_iter()
+            .map(|partition| (RaftGroupId(partition.raft_group_id), partition))
+            .collect()
+    })
 }
 
 /// Waits until all partitions of these topics serve clients.
-pub async fn when_mounted(controller: &Controller, ids: &[TopicId]) -> Result<Partitions, String> {
+pub async fn when_mounted(
+    controller: &TierController,
+    ids: &[TopicId],
+) -> Result<Partitions, String> {
     let (mut most, mut deadline) = ((0, 0), Instant::now() + STALL_MAX);
     loop {
         let image = controller.image();
@@ -171,32 +179,4 @@ pub async fn when_mounted(controller: &Controller, ids: &[TopicId]) -> Result<Pa
         }
         sleep(MOUNT_CHECK_INTERVAL).await;
     }
-}
-
-/// The answers of the live brokers that give one.
-pub(crate) async fn ask_all<T, F>(
-    controller: &Controller,
-    image: &ClusterImage,
-    call: impl Fn(Channel) -> F,
-) -> Vec<T>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    let mut calls = Vec::new();
-    for broker in image.brokers.values().filter(|broker| !broker.fenced) {
-        calls.extend(
-            controller
-                .brokers()
-                .get(&broker.rpc_address)
-                .map(&call)
-                .map(within),
-        );
-    }
-    join_all(calls).await.into_iter().flatten().collect()
-}
-
-pub(super) async fn within<T>(
-    call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Option<T> {
-    Some(timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?.into_inner())
 }

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::{Manifest, Owner};
@@ -16,9 +17,8 @@ use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::Topic;
 use chronik_types::topic_config::tier::TierConfig;
 
-use super::{repair, status};
-use crate::controller::Controller;
-use crate::refused::Refused;
+use crate::controller::TierController;
+use crate::{goes_ahead, status};
 
 /// Intervals between two searches, at least. Each takes a few requests per partition.
 const SEARCH_ROUNDS: u32 = 60;
@@ -33,7 +33,7 @@ struct Strays {
 }
 
 /// Never returns.
-pub async fn run(controller: &Controller, bucket: &Bucket) {
+pub async fn run(controller: &TierController, bucket: &Bucket) {
     let age_ms = bucket.config().orphan_age_ms;
     let shortest = controller
         .config()
@@ -63,14 +63,14 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
         } else {
             shortest
         };
-        controller.tier().health().strays = lines;
+        controller.bucket_health().strays = lines;
         tokio::time::sleep(pause).await;
     }
 }
 
 /// `chronik tier purge` for a topic of this cluster.
 pub async fn purge(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     topic: &Topic,
     request: &v1::RepairBucketRequest,
@@ -95,7 +95,7 @@ pub async fn purge(
             format!("{name}: they may be the last copy of offset {offset} and later ones")
         }));
     }
-    if repair::goes_ahead(request, &answer)? {
+    if goes_ahead(request, &answer)? {
         for (strays, change) in all.into_iter().zip(&answer.changes) {
             let present = Present::read(bucket, strays.place).await?;
             if present.manifest.as_ref() != Some(&strays.manifest) {
@@ -109,8 +109,7 @@ pub async fn purge(
             tracing::info!(change, "purged objects on request");
         }
         controller
-            .tier()
-            .health()
+            .bucket_health()
             .strays
             .retain(|known| *known != line(topic));
     }
@@ -118,7 +117,7 @@ pub async fn purge(
 }
 
 async fn find(
-    controller: &Controller,
+    controller: &TierController,
     bucket: &Bucket,
     topic: &Topic,
     age_ms: u64,

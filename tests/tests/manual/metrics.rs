@@ -120,10 +120,7 @@ fn registries() -> [(&'static str, Registry); 6] {
         ("All services", common),
         ("Controller and gateway", of_tokens),
         ("Broker and gateway", of_shards),
-        (
-            "Controller",
-            chronik_controller::metrics::Metrics::examples(),
-        ),
+        ("Controller", chronik_controller::metric_examples()),
         ("Broker", chronik_broker::metric_examples()),
         ("Gateway", chronik_gateway::metrics::examples()),
     ]

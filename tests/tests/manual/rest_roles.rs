@@ -15,7 +15,7 @@ Besides these routes, `/healthz` and `/readyz` are open, and `/openapi.json` is 
 
 #[test]
 fn roles_of_routes_are_listed() {
-    let description = chronik_controller::rest::description();
+    let description = chronik_controller::rest_description();
     let mut text = INTRODUCTION.to_owned();
     for (role, title) in [
         ("none", "Any user"),

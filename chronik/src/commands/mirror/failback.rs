@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use chronik_controller::mirror_configs::COPIED;
+use chronik_controller::MIRRORED_CONFIGS;
 use chronik_rest_types::{
     Cluster, MirrorTopic, NewMirrorReversal, Topic, TopicConfigList, TopicIdQuery,
 };
@@ -240,7 +240,7 @@ impl Failback {
 fn uncopied_settings(original: &Topic) -> String {
     let mut text = format!("replication factor {}", original.replication_factor);
     for (name, value) in &original.configs {
-        if !COPIED.contains(&name.as_str()) {
+        if !MIRRORED_CONFIGS.contains(&name.as_str()) {
             text += &format!(", {name}={value}");
         }
     }
@@ -256,7 +256,7 @@ fn replaced_configs(original: &TopicConfigList, copy: &TopicConfigList) -> Optio
     for old in original
         .configs
         .iter()
-        .filter(|one| COPIED.contains(&one.name.as_str()))
+        .filter(|one| MIRRORED_CONFIGS.contains(&one.name.as_str()))
     {
         if !copy
             .configs

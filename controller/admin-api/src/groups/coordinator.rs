@@ -6,8 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_client::rpc;
+use chronik_controller_core::broker_calls::{after_sending, conflict, retried};
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::group_coordinator::GroupCoordinator;
 use chronik_proto::uuid_bytes;
 use chronik_proto::v1::{self, GroupError, GroupKind};
+use chronik_rest::error::ApiError;
 use chronik_rest_types::{GroupDetails, GroupMember, TopicPartitions};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
@@ -15,9 +19,6 @@ use chronik_types::id::TopicId;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::{CLASSIC, CONSUMER, Group, Key, Position, SHARE, assignment, has_members};
-use crate::broker_calls::{Leader, after_sending, conflict, retried};
-use crate::controller::Controller;
-use crate::rest::error::ApiError;
 
 pub enum Change {
     Delete,
@@ -28,8 +29,7 @@ pub enum Change {
 }
 
 struct Coordinator {
-    leader: Leader,
-    group: v1::GroupRef,
+    calls: GroupCoordinator,
     image: Arc<ClusterImage>,
 }
 
@@ -44,7 +44,7 @@ pub async fn find(controller: &Controller, id: &str) -> Result<Option<Group>, Ap
 
 pub async fn change(controller: &Controller, id: &str, change: Change) -> Result<(), ApiError> {
     let outcome = retried(|| async { Coordinator::of(controller, id)?.write(&change).await }).await;
-    crate::sampler::outdate(controller).await;
+    chronik_controller_core::sampler::outdate(controller).await;
     outcome.map_err(after_sending)
 }
 
@@ -61,13 +61,8 @@ impl Coordinator {
             let why = format!("its partition of {CONSUMER_OFFSETS} has no leader");
             ApiError::unavailable(format!("group '{id}' has no coordinator: {why}"))
         };
-        let partition = image.partition_of_group(id).ok_or_else(offline)?;
         Ok(Self {
-            leader: Leader::of(controller, &image, partition).ok_or_else(offline)?,
-            group: v1::GroupRef {
-                raft_group_id: partition.raft_group_id.0,
-                consumer_group: id.to_owned(),
-            },
+            calls: GroupCoordinator::of(controller, &image, id).ok_or_else(offline)?,
             image,
         })
     }
@@ -97,11 +92,15 @@ impl Coordinator {
 
     async fn describe_classic(&self) -> Result<Option<GroupDetails>, ApiError> {
         let request = v1::DescribeGroupsRequest {
-            groups: vec![self.group.clone()],
+            groups: vec![self.calls.group.clone()],
         };
-        let mut client = rpc::groups(self.leader.channel());
-        let answer = self.leader.answer(client.describe_groups(request)).await?;
-        let group = self.leader.only(answer.groups)?;
+        let mut client = rpc::groups(self.calls.leader.channel());
+        let answer = self
+            .calls
+            .leader
+            .answer(client.describe_groups(request))
+            .await?;
+        let group = self.calls.leader.only(answer.groups)?;
         if group.error() == GroupError::UnknownGroup {
             return Ok(None);
         }
@@ -125,15 +124,16 @@ impl Coordinator {
 
     async fn describe_assigned(&self, kind: GroupKind) -> Result<Option<GroupDetails>, ApiError> {
         // The first release has neither transactions nor these groups.
-        if self.image.brokers[&self.leader.broker_id].transaction_version == 0 {
+        if self.image.brokers[&self.calls.leader.broker_id].transaction_version == 0 {
             return Ok(None);
         }
         let request = v1::DescribeAssignedGroupRequest {
-            group: Some(self.group.clone()),
+            group: Some(self.calls.group.clone()),
             kind: kind.into(),
         };
-        let mut client = rpc::assigned_groups(self.leader.channel());
+        let mut client = rpc::assigned_groups(self.calls.leader.channel());
         let group = self
+            .calls
             .leader
             .answer(client.describe_assigned_group(request))
             .await?;
@@ -163,12 +163,12 @@ impl Coordinator {
 
     fn details(&self, group_type: &str, state: String, members: Vec<GroupMember>) -> GroupDetails {
         GroupDetails {
-            group_id: self.group.consumer_group.clone(),
+            group_id: self.calls.group.consumer_group.clone(),
             group_type: group_type.to_owned(),
             state,
             protocol_type: Some(group_type.to_owned()),
             assignor: None,
-            coordinator: self.leader.broker_id.0,
+            coordinator: self.calls.leader.broker_id.0,
             group_epoch: None,
             lag: None,
             lag_incomplete: false,
@@ -178,20 +178,8 @@ impl Coordinator {
     }
 
     async fn committed_positions(&self) -> Result<BTreeMap<Key, Position>, ApiError> {
-        let groups = vec![v1::GroupOffsetsRequest {
-            raft_group_id: self.group.raft_group_id,
-            consumer_group: self.group.consumer_group.clone(),
-            member_epoch: -1,
-            all_topics: true,
-            ..Default::default()
-        }];
-        let request = v1::FetchOffsetsRequest {
-            groups,
-            ..Default::default()
-        };
-        let mut client = rpc::groups(self.leader.channel());
-        let answer = self.leader.answer(client.fetch_offsets(request)).await?;
-        let group = self.leader.only(answer.groups)?;
+        let answer = self.calls.leader.answer(self.calls.fetch_offsets()).await?;
+        let group = self.calls.leader.only(answer.groups)?;
         self.check(group.error())?;
         let offsets = group.offsets.into_iter();
         Ok(offsets
@@ -200,10 +188,10 @@ impl Coordinator {
     }
 
     async fn share_positions(&self) -> Result<BTreeMap<Key, Position>, ApiError> {
-        let mut client = rpc::assigned_groups(self.leader.channel());
         let answer = self
+            .calls
             .leader
-            .answer(client.describe_share_offsets(self.group.clone()))
+            .answer(self.calls.describe_share_offsets())
             .await?;
         self.check(answer.error())?;
         let positions = answer.offsets.iter().filter_map(|one| {
@@ -217,7 +205,7 @@ impl Coordinator {
     }
 
     async fn write(&self, change: &Change) -> Result<(), ApiError> {
-        let (leader, group) = (&self.leader, self.group.clone());
+        let (leader, group) = (&self.calls.leader, self.calls.group.clone());
         let mut groups = rpc::groups(leader.channel());
         let mut shares = rpc::assigned_groups(leader.channel());
         match change {
@@ -233,15 +221,8 @@ impl Coordinator {
                 }
             }
             Change::SetOffsets(offsets) => {
-                let request = v1::CommitOffsetsRequest {
-                    raft_group_id: group.raft_group_id,
-                    consumer_group: group.consumer_group,
-                    generation: -1,
-                    offsets: offsets.clone(),
-                    retention_ms: -1,
-                    ..Default::default()
-                };
-                let answer = leader.answer(groups.commit_offsets(request)).await?;
+                let call = self.calls.commit_offsets(offsets.clone(), false);
+                let answer = leader.answer(call).await?;
                 answer
                     .results
                     .iter()
@@ -253,17 +234,8 @@ impl Coordinator {
                         "share groups need release 0.1 or later on all services",
                     ));
                 }
-                let request = v1::AlterShareOffsetsRequest {
-                    group: Some(group),
-                    offsets: offsets.clone(),
-                    keeps_present: false,
-                };
-                self.check(
-                    leader
-                        .answer(shares.alter_share_offsets(request))
-                        .await?
-                        .error(),
-                )
+                let call = self.calls.alter_share_offsets(offsets.clone(), false);
+                self.check(leader.answer(call).await?.error())
             }
             Change::DeleteOffsets(topics) => self.delete_offsets(topics).await,
             Change::DeleteShareOffsets(topic_ids) => {
@@ -286,12 +258,16 @@ impl Coordinator {
         let to_wire =
             |TopicPartitions { topic, partitions }| v1::TopicPartitions { topic, partitions };
         let request = v1::DeleteOffsetsRequest {
-            raft_group_id: self.group.raft_group_id,
-            consumer_group: self.group.consumer_group.clone(),
+            raft_group_id: self.calls.group.raft_group_id,
+            consumer_group: self.calls.group.consumer_group.clone(),
             topics: topics.iter().cloned().map(to_wire).collect(),
         };
-        let mut client = rpc::groups(self.leader.channel());
-        let answer = self.leader.answer(client.delete_offsets(request)).await?;
+        let mut client = rpc::groups(self.calls.leader.channel());
+        let answer = self
+            .calls
+            .leader
+            .answer(client.delete_offsets(request))
+            .await?;
         self.check(answer.error())?;
         let mut subscribed = BTreeSet::new();
         for result in answer.results {
@@ -316,14 +292,16 @@ impl Coordinator {
     }
 
     fn check(&self, error: GroupError) -> Result<(), ApiError> {
-        let id = &self.group.consumer_group;
+        let id = &self.calls.group.consumer_group;
         Err(match error {
             GroupError::None => return Ok(()),
-            GroupError::NotCoordinator => {
-                self.leader.unavailable("no longer coordinates the group")
-            }
-            GroupError::Loading => self.leader.unavailable("is still loading the group"),
+            GroupError::NotCoordinator => self
+                .calls
+                .leader
+                .unavailable("no longer coordinates the group"),
+            GroupError::Loading => self.calls.leader.unavailable("is still loading the group"),
             GroupError::TimedOut => self
+                .calls
                 .leader
                 .unavailable(format!("cannot write to {CONSUMER_OFFSETS}")),
             GroupError::NonEmptyGroup
@@ -339,7 +317,7 @@ impl Coordinator {
             GroupError::MetadataTooLarge => ApiError::invalid_request(
                 "the change is too large: select fewer partitions at a time",
             ),
-            other => self.leader.unexpected(other.as_str_name()),
+            other => self.calls.leader.unexpected(other.as_str_name()),
         })
     }
 }

@@ -11,15 +11,17 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use chronik_rest_types::{IdQuery, Problem};
+use chronik_controller_core::broker_calls::conflict;
+use chronik_controller_core::visible::Visible;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types as dto;
+use chronik_rest_types::IdQuery;
 
-use super::error::{ApiError, JsonBody};
-use super::guard::Caller;
-use super::parameters::AnyId;
-use super::visible::hidden;
-use super::{Api, dto};
-use crate::broker_calls::conflict;
-use crate::visible::Visible;
+use crate::api::Api;
+use crate::parameters::AnyId;
+use crate::visible::hidden;
+use crate::visible::visible_to;
 use coordinator::Change;
 
 const CLASSIC: &str = "classic";
@@ -70,15 +72,13 @@ impl Group {
 /// One group of any type, with its members, offsets and lag. Without a role: as far as ACLs let the user describe it.
 #[utoipa::path(get, path = "/v1/groups/{group_id}", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery),
-    responses((status = 200, body = dto::GroupDetails),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::GroupDetails)))]
 pub async fn describe_group(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     AnyId(id): AnyId,
 ) -> Result<Json<dto::GroupDetails>, ApiError> {
-    let visible = Visible::to(&api, caller).await?;
+    let visible = visible_to(&api, caller).await?;
     if !visible.group(&id) {
         return Err(hidden("group", &id));
     }
@@ -90,11 +90,7 @@ pub async fn describe_group(
 /// Deletes a group that has no members, and its offsets.
 #[utoipa::path(delete, path = "/v1/groups/{group_id}", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery),
-    responses((status = 204),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub async fn delete_group(
     State(api): State<Api>,
     AnyId(id): AnyId,
@@ -107,12 +103,7 @@ pub async fn delete_group(
 /// Deletes a group's offsets in topics to which no member subscribes.
 #[utoipa::path(post, path = "/v1/groups/{group_id}/offsets/delete", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery), request_body = dto::OffsetDeletion,
-    responses((status = 200, body = dto::DeletedOffsets),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::DeletedOffsets)))]
 pub async fn delete_group_offsets(
     State(api): State<Api>,
     AnyId(id): AnyId,

@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_controller_core::broker_calls::conflict;
+use chronik_rest::error::ApiError;
 use chronik_rest_types::{NewGroupOffset, NewOffsetReset, ResetPartition, TopicSelection};
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::TopicId;
 
 use super::{Key, Position};
-use crate::broker_calls::conflict;
-use crate::rest::error::ApiError;
-use crate::rest::parameters::{self, one_of};
+use crate::parameters::{self, one_of};
 
 pub type Selection<'a> = BTreeMap<Key, Selected<'a>>;
 
@@ -226,10 +226,10 @@ fn non_empty(selection: Selection<'_>) -> Result<Selection<'_>, ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::image;
     use chronik_rest_types::RequestBody as _;
 
     use super::*;
-    use crate::testing::image;
 
     /// The group is at 15 in the first of two partitions, which have the offsets from 10 to 20.
     fn plan(fields: &str) -> Result<Vec<(i64, bool)>, ApiError> {

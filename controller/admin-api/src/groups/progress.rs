@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_core::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
+use chronik_controller_core::controller::Controller;
 use chronik_rest_types::{GroupDetails, GroupPartition};
 use chronik_types::cluster_image::{ClusterImage, Partition};
 
 use super::{Group, Key, Position, SHARE};
-use crate::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
-use crate::controller::Controller;
 
 pub async fn describe(controller: &Controller, group: Group) -> GroupDetails {
     let image = controller.image();

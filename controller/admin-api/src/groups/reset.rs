@@ -7,30 +7,28 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::broker_calls::{
+    HIGH_WATERMARK, LOG_START, conflict, offsets_at, retried,
+};
+use chronik_controller_core::controller::Controller;
 use chronik_proto::{uuid_bytes, v1};
-use chronik_rest_types::{IdQuery, Problem};
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types as dto;
+use chronik_rest_types::IdQuery;
 use chronik_types::id::TopicId;
 
 use super::coordinator::{self, Change};
 use super::plan::{Log, Target};
 use super::{CONSUMER, Key, Position, SHARE, existing, has_members};
-use crate::broker_calls::{HIGH_WATERMARK, LOG_START, conflict, offsets_at, retried};
-use crate::controller::Controller;
-use crate::rest::error::{ApiError, JsonBody};
-use crate::rest::parameters::{AnyId, one_of};
-use crate::rest::{Api, dto};
+use crate::api::Api;
+use crate::parameters::{AnyId, one_of};
 
 type Plan = Vec<(TopicId, dto::ResetPartition)>;
 
 /// Sets the offsets at which a group without members continues, or copies them from another group.
 #[utoipa::path(post, path = "/v1/groups/{group_id}/reset", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery), request_body = dto::NewOffsetReset,
-    responses((status = 200, body = dto::OffsetReset),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::OffsetReset)))]
 pub async fn reset_group(
     State(api): State<Api>,
     AnyId(id): AnyId,
@@ -65,7 +63,7 @@ pub async fn reset_group(
     let plan =
         retried(|| plan(&api.controller, &target, body.topics.as_deref(), &positions)).await?;
     if !body.dry_run {
-        crate::admin::ensure_offsets_topic(&api.controller).await?;
+        chronik_controller_core::admin::ensure_offsets_topic(&api.controller).await?;
         coordinator::change(&api.controller, &id, change(&plan, is_share_group)).await?;
     }
     Ok(Json(dto::OffsetReset {

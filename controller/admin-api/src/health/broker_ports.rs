@@ -4,10 +4,9 @@
 
 use std::collections::HashMap;
 
+use chronik_controller_core::health::problem;
 use chronik_proto::v1;
-
-use super::problem;
-use crate::rest::dto::{HealthProblem, ProblemKind};
+use chronik_rest_types::{HealthProblem, ProblemKind};
 
 pub fn unbound_in(reports: &HashMap<String, v1::AddressReport>) -> Option<HealthProblem> {
     let mut names = Vec::new();

@@ -4,12 +4,12 @@
 
 use std::collections::HashMap;
 
+use chronik_controller_core::health::problem;
+use chronik_controller_core::sample::soundness::Fault;
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;
 
-use super::problem;
-use super::survey::{Report, Survey};
-use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::sample::soundness::Fault;
+use crate::survey::{Report, Survey};
 
 pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
     let (mut full, mut stuck) = (Vec::new(), Vec::new());

@@ -2,17 +2,20 @@
 //!
 //! Invariant: the checks run at the same time, and end in bounded time also without a leader.
 
+use chronik_controller_core::controller::{Controller, Role};
+use chronik_controller_core::health::problem;
+use chronik_controller_core::members;
+use chronik_controller_metadata::raft;
+use chronik_controller_metadata::state_hash;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin as _;
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use futures::TryFutureExt as _;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::{ANSWER_TIMEOUT, problem};
-use crate::controller::{Controller, Role};
-use crate::rest::Api;
-use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::{members, raft, state_hash};
+use super::ANSWER_TIMEOUT;
+use crate::api::Api;
 
 /// A controller gets no metadata if it last had the leader's whole log longer ago than this.
 const LAG_MAX_MS: u64 = 5_000;

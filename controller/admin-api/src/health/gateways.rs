@@ -4,15 +4,16 @@
 
 use std::collections::HashMap;
 
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::rpc::rest::gateway_urls;
 use chronik_proto::v1;
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;
 use tokio::time::timeout;
 
-use super::survey::Survey;
-use super::{ANSWER_TIMEOUT, problem};
-use crate::controller::Controller;
-use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::rpc::rest::gateway_urls;
+use super::ANSWER_TIMEOUT;
+use crate::survey::Survey;
 
 /// By gateway id.
 pub type Reports = HashMap<String, v1::AddressReport>;
@@ -42,8 +43,9 @@ pub fn cut_off(reports: &Reports, survey: &Survey) -> Option<HealthProblem> {
 mod tests {
     use std::sync::Arc;
 
+    use chronik_controller_fixtures::{broker_mut, image};
+
     use super::*;
-    use crate::testing::{broker_mut, image};
 
     #[test]
     fn a_gateway_that_cannot_reach_a_working_broker_is_a_problem() {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use chronik_controller_fixtures::{broker, broker_mut, configs, gateway, image, topic_mut};
 use chronik_proto::v1;
 use chronik_types::id::BrokerId;
 
-use super::survey::Report;
 use super::*;
-use crate::testing::{broker, broker_mut, configs, gateway, image, topic_mut};
+use crate::survey::Report;
 
 const OFFLINE: &str = "partitions without a leader that can take writes: t-0";
 
@@ -174,7 +174,7 @@ fn fewer_replicas_than_min_insync_replicas_get_a_warning() {
 #[test]
 fn two_replicas_get_a_warning() {
     let warnings = |image: &mut ClusterImage| {
-        crate::rest::convert::topic(image, image.topic_by_name("t").unwrap()).warnings
+        crate::convert::topic(image, image.topic_by_name("t").unwrap()).warnings
     };
     let mut mixed = image(3, &[&[1], &[1, 2], &[1, 2, 3]]);
     assert!(two_replicas(&mixed).unwrap().detail.ends_with(": t-1"));
@@ -216,7 +216,7 @@ fn a_problem_lists_examples_and_counts_all() {
 fn the_topics_of_users_are_named_before_internal_ones() {
     let mut image = image(1, &[&[1]]);
     let mut internal = topic_mut(&mut image).clone();
-    internal.topic_id = crate::testing::topic_id(2);
+    internal.topic_id = chronik_controller_fixtures::topic_id(2);
     internal.name = "__consumer_offsets".into();
     image.put_topic(Arc::new(internal));
     assert_eq!(

@@ -6,24 +6,23 @@ use std::collections::{HashMap, HashSet};
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::health::problem;
 use chronik_proto::v1;
-use chronik_rest_types::Problem;
+use chronik_rest::error::{ApiError, PathOf};
+use chronik_rest_types::{HealthProblem, MayStop, ProblemKind};
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::id::BrokerId;
 
-use super::survey::Survey;
-use super::{controllers, problem};
-use crate::rest::Api;
-use crate::rest::dto::{HealthProblem, MayStop, ProblemKind};
-use crate::rest::error::{ApiError, PathOf};
+use super::controllers;
+use crate::api::Api;
+use crate::survey::Survey;
 
 /// Whether a broker may stop now: each of its partitions keeps a majority and `min.insync.replicas` in sync.
 ///
 /// The status is 200 also if it may not.
 #[utoipa::path(get, path = "/v1/brokers/{broker_id}/may-stop", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
-    responses((status = 200, body = MayStop),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = MayStop)))]
 pub async fn may_broker_stop(
     State(api): State<Api>,
     PathOf(broker_id): PathOf<i32>,
@@ -48,8 +47,7 @@ pub async fn may_broker_stop(
 /// The status is 200 also if it may not.
 #[utoipa::path(get, path = "/v1/controllers/{controller_id}/may-stop", tag = "cluster",
     params(("controller_id" = u64, Path, description = "Controller id")),
-    responses((status = 200, body = MayStop),
-        (status = 404, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = MayStop)))]
 pub async fn may_controller_stop(
     State(api): State<Api>,
     PathOf(id): PathOf<u64>,
@@ -218,11 +216,11 @@ impl<'a> Replicas<'a> {
 mod tests {
     use std::sync::Arc;
 
+    use chronik_controller_fixtures::{broker_ids, broker_mut, configs, image, topic_mut};
     use chronik_types::cluster_image::ClusterImage;
 
     use super::*;
-    use crate::rest::health::survey::Report;
-    use crate::testing::{broker_ids, broker_mut, configs, image, topic_mut};
+    use crate::survey::Report;
 
     /// Whether a member may stop, and the number of warnings.
     type Summary = (bool, usize);

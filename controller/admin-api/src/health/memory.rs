@@ -2,54 +2,53 @@
 //!
 //! Invariant: a process that reports nothing, as those before 0.3, has no finding.
 
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::sample::memory::Findings;
+use chronik_controller_core::sampler::{self, Query};
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use tokio::time::timeout;
 
-use super::survey::Survey;
-use super::{ANSWER_TIMEOUT, problem};
-use crate::controller::Controller;
-use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::sample::memory::Findings;
-use crate::sampler::{self, Query};
+use super::ANSWER_TIMEOUT;
+use crate::survey::Survey;
 
-impl Findings {
-    /// Only the leading controller gets the gateways' heartbeats. Without its answer there are no findings.
-    pub async fn of_gateways(controller: &Controller) -> Findings {
-        let answer = timeout(
-            ANSWER_TIMEOUT,
-            sampler::ask(controller, Query::GatewayMemory),
-        )
-        .await;
-        let json = answer.ok().and_then(Result::ok);
-        json.and_then(|json| serde_json::from_str(&json).ok())
-            .unwrap_or_default()
-    }
+/// Only the leading controller gets the gateways' heartbeats. Without its answer there are no findings.
+pub async fn of_gateways(controller: &Controller) -> Findings {
+    let answer = timeout(
+        ANSWER_TIMEOUT,
+        sampler::ask(controller, Query::GatewayMemory),
+    )
+    .await;
+    let json = answer.ok().and_then(Result::ok);
+    json.and_then(|json| serde_json::from_str(&json).ok())
+        .unwrap_or_default()
+}
 
-    pub fn with_brokers(mut self, survey: &Survey) -> Findings {
-        for (broker, report) in &survey.reports {
-            if let Some(memory) = &report.memory {
-                self.add(&format!("broker {broker}"), memory);
-            }
+pub fn with_brokers(mut findings: Findings, survey: &Survey) -> Findings {
+    for (broker, report) in &survey.reports {
+        if let Some(memory) = &report.memory {
+            findings.add(&format!("broker {broker}"), memory);
         }
-        self
     }
+    findings
+}
 
-    pub fn problem(&self) -> Option<HealthProblem> {
-        let what = "full memory pools in which waiting work makes no progress";
-        let mut found = problem(ProblemKind::MemoryPoolsStalled, what, &self.stalled)?;
-        for cause in &self.causes {
-            found.detail += &format!("; check {cause}");
-        }
-        found.detail += "; if nothing else is wrong, raise memory-budget-bytes";
-        Some(found)
+pub fn stalled_pools(findings: &Findings) -> Option<HealthProblem> {
+    let what = "full memory pools in which waiting work makes no progress";
+    let mut found = problem(ProblemKind::MemoryPoolsStalled, what, &findings.stalled)?;
+    for cause in &findings.causes {
+        found.detail += &format!("; check {cause}");
     }
+    found.detail += "; if nothing else is wrong, raise memory-budget-bytes";
+    Some(found)
+}
 
-    /// It is no problem, because the process still works, and a rolling restart with more memory must be possible.
-    pub fn warning(&self) -> Option<HealthProblem> {
-        let what = "processes that need more than their memory budget";
-        let mut found = problem(ProblemKind::MemoryOverBudget, what, &self.over_budget)?;
-        found.detail += "; raise their memory limit and memory-budget-bytes";
-        Some(found)
-    }
+/// It is no problem, because the process still works, and a rolling restart with more memory must be possible.
+pub fn over_budget(findings: &Findings) -> Option<HealthProblem> {
+    let what = "processes that need more than their memory budget";
+    let mut found = problem(ProblemKind::MemoryOverBudget, what, &findings.over_budget)?;
+    found.detail += "; raise their memory limit and memory-budget-bytes";
+    Some(found)
 }
 
 #[cfg(test)]
@@ -75,7 +74,8 @@ mod tests {
         };
         let mut findings = Findings::default();
         findings.add("broker 2", &memory);
-        [findings.problem(), findings.warning()].map(|found| found.map(|found| found.detail))
+        [stalled_pools(&findings), over_budget(&findings)]
+            .map(|found| found.map(|found| found.detail))
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! Reports the controllers and gateways that cannot read the identity provider's keys.
 
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::security::members;
 use chronik_proto::v1;
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{ANSWER_TIMEOUT, problem};
-use crate::controller::Controller;
-use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::security::members;
+use super::ANSWER_TIMEOUT;
 
 /// The members' reports, and the warning if they cannot be collected.
 pub async fn reports(controller: &Controller) -> (Vec<v1::MemberSecurity>, Option<HealthProblem>) {

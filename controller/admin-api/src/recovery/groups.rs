@@ -4,21 +4,22 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
-use chronik_rest_types::{ForgottenGroup, ForgottenGroups, NewGroupRecoveries, Problem};
+use chronik_controller_core::holdings::fetch_holdings;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_metadata::command::decision::{Decision, GroupRecovery};
+use chronik_controller_metadata::recovery::Holdings;
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types::{ForgottenGroup, ForgottenGroups, NewGroupRecoveries};
 use chronik_types::resource_configs::ResourceKind;
 
 use super::{PLAN_TIMEOUT, conflict, numbers};
-use crate::command::decision::{Decision, GroupRecovery};
-use crate::recovery::Holdings;
-use crate::rest::Api;
-use crate::rest::error::{ApiError, JsonBody};
-use crate::rpc::decisions::DecisionsRpc;
+use crate::api::Api;
 
 /// Groups whose configs were changed between a backup of the controllers and its restore.
 #[utoipa::path(get, path = "/v1/recovery/groups", tag = "recovery", responses((status = 200, body = ForgottenGroups)))]
 pub async fn list_forgotten_groups(State(api): State<Api>) -> Json<ForgottenGroups> {
     let image = api.controller.image();
-    let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
+    let holdings = fetch_holdings(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
     let found = holdings.forgotten_groups(&image).into_iter();
     let groups = found.map(|(name, configs)| ForgottenGroup {
         name: name.to_owned(),
@@ -36,9 +37,7 @@ pub async fn list_forgotten_groups(State(api): State<Api>) -> Json<ForgottenGrou
 
 /// Puts the configs of groups back as the brokers last saw them.
 #[utoipa::path(post, path = "/v1/recovery/groups", tag = "recovery", request_body = NewGroupRecoveries,
-    responses((status = 200, body = ForgottenGroups),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = ForgottenGroups)))]
 pub async fn recover_groups(
     State(api): State<Api>,
     JsonBody(asked): JsonBody<NewGroupRecoveries>,

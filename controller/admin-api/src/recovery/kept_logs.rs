@@ -3,20 +3,21 @@
 use axum::Json;
 use axum::extract::State;
 use chronik_client::rpc;
+use chronik_controller_core::admin::quorum::confirm_current;
+use chronik_controller_core::holdings::fetch_holdings;
+use chronik_controller_metadata::recovery::Holdings;
 use chronik_proto::v1;
-use chronik_rest_types::{KeptLog, KeptLogDeletion, KeptLogs, Problem};
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types::{KeptLog, KeptLogDeletion, KeptLogs};
 use chronik_types::id::BrokerId;
 
 use super::{PLAN_TIMEOUT, answer_of, channel_to, numbers};
-use crate::admin::quorum::confirm_current;
-use crate::recovery::Holdings;
-use crate::rest::Api;
-use crate::rest::error::{ApiError, JsonBody};
+use crate::api::Api;
 
 /// Logs that no partition uses, and whose deletion no user has requested.
 #[utoipa::path(get, path = "/v1/recovery/kept-logs", tag = "recovery", responses((status = 200, body = KeptLogs)))]
 pub async fn list_kept_logs(State(api): State<Api>) -> Json<KeptLogs> {
-    let holdings = Holdings::ask(
+    let holdings = fetch_holdings(
         &api.controller,
         &api.controller.image(),
         Vec::new(),
@@ -38,10 +39,7 @@ pub async fn list_kept_logs(State(api): State<Api>) -> Json<KeptLogs> {
 
 /// Deletes kept logs of one broker for good.
 #[utoipa::path(post, path = "/v1/recovery/kept-logs/delete", tag = "recovery", request_body = KeptLogDeletion,
-    responses((status = 200, body = KeptLogDeletion),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = KeptLogDeletion)))]
 pub async fn delete_kept_logs(
     State(api): State<Api>,
     JsonBody(deletion): JsonBody<KeptLogDeletion>,

@@ -12,14 +12,14 @@ pub mod topics;
 use std::time::Duration;
 
 use chronik_client::rpc::Channel;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::holdings::fetch_holdings;
+use chronik_controller_metadata::recovery::{self, Holdings};
+use chronik_rest::error::ApiError;
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;
 use tonic::{Code, Response, Status};
-
-use super::dto::{HealthProblem, ProblemKind};
-use super::error::ApiError;
-use super::health::problem;
-use crate::controller::Controller;
-use crate::recovery::{self, Holdings};
 
 /// How long brokers may take to answer, for a plan and for health.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(super) async fn problems(controller: &Controller) -> Vec<HealthProblem> {
     let image = controller.image();
-    let holdings = Holdings::ask(controller, &image, Vec::new(), HEALTH_TIMEOUT).await;
+    let holdings = fetch_holdings(controller, &image, Vec::new(), HEALTH_TIMEOUT).await;
     let forgotten = recovery::topics::find(&image, &holdings);
     let forgotten: Vec<String> = forgotten
         .iter()
@@ -67,10 +67,7 @@ fn channel_to(controller: &Controller, id: BrokerId) -> Result<Channel, ApiError
         .brokers
         .get(&id)
         .ok_or_else(|| ApiError::not_found(format!("there is no broker {id}")))?;
-    let channel = controller
-        .brokers()
-        .get(&broker.rpc_address)
-        .filter(|_| !broker.fenced);
+    let channel = controller.live_broker_channel(broker);
     channel.ok_or_else(|| conflict(format!("broker {id} is unreachable")))
 }
 

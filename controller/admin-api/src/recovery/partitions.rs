@@ -5,29 +5,27 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::holdings::fetch_holdings;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_metadata::command::decision::{Decision, PartitionRecovery};
+use chronik_controller_metadata::recovery::Holdings;
+use chronik_controller_metadata::recovery::partitions::{Uploaded, has_majority, plan};
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
 use chronik_rest_types::{
     NewPartitionRecoveries, PartitionRecoveries, PartitionRecoveriesQuery, PartitionState,
     PlannedRecovery, Problem,
 };
 use chronik_tier::inventory::PARALLEL_MAX;
-use chronik_tier::layout::Place;
-use chronik_tier::writer::read_manifest;
-use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::PartitionIndex;
-use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
+use futures::future::OptionFuture;
 use futures::{StreamExt, stream};
 
 use super::{PLAN_TIMEOUT, conflict, numbers, offsets};
-use crate::command::decision::{Decision, PartitionRecovery};
-use crate::controller::Controller;
-use crate::recovery::Holdings;
-use crate::recovery::partitions::{Uploaded, has_majority, plan};
-use crate::rest::Api;
-use crate::rest::error::{ApiError, JsonBody, QueryOf};
-use crate::rest::health::survey::Survey;
-use crate::rpc::decisions::DecisionsRpc;
-use crate::tier::status;
+use crate::api::Api;
+use crate::survey::Survey;
 
 /// How long a recovery waits for the new leaders and the offsets of groups.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,20 +40,18 @@ pub async fn plan_partition_recoveries(
     QueryOf(query): QueryOf<PartitionRecoveriesQuery>,
 ) -> Result<Json<PartitionRecoveries>, ApiError> {
     let skips_offsets = query.skip_offsets.unwrap_or_default();
-    Ok(Json(plan_all(&api.controller, skips_offsets).await?.0))
+    Ok(Json(plan_all(&api, skips_offsets).await?.0))
 }
 
 /// Continues partitions that are offline or behind the bucket from their most complete copy, and waits for their
 /// leaders.
 #[utoipa::path(post, path = "/v1/recovery/partitions", tag = "recovery", request_body = NewPartitionRecoveries,
-    responses((status = 200, body = PartitionRecoveries),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = PartitionRecoveries)))]
 pub async fn recover_partitions(
     State(api): State<Api>,
     JsonBody(asked): JsonBody<NewPartitionRecoveries>,
 ) -> Result<Json<PartitionRecoveries>, ApiError> {
-    let (mut answer, planned) = plan_all(&api.controller, asked.skip_offsets).await?;
+    let (mut answer, planned) = plan_all(&api, asked.skip_offsets).await?;
     let mut plans = BTreeMap::new();
     for (plan, recovery) in answer.partitions.drain(..).zip(planned) {
         plans.insert((plan.topic.clone(), plan.partition), (plan, recovery));
@@ -140,11 +136,13 @@ async fn wait_until_serving(
 
 /// The plan, and the decision for each of its partitions, in the same order.
 async fn plan_all(
-    controller: &Controller,
+    api: &Api,
     skips_offsets: bool,
 ) -> Result<(PartitionRecoveries, Vec<PartitionRecovery>), ApiError> {
-    let (survey, behind) =
-        tokio::join!(Survey::take(controller), status::behind_bucket(controller));
+    let (controller, remote) = (&api.controller, api.remote_storage());
+    let behind = OptionFuture::from(remote.map(|remote| remote.partitions_behind()));
+    let (survey, behind) = tokio::join!(Survey::take(controller), behind);
+    let behind = behind.unwrap_or_default();
     let image = survey.image.clone();
     let (mut listed, mut groups, mut reads) = (Vec::new(), Vec::new(), Vec::new());
     for topic in image.topics.values() {
@@ -159,14 +157,16 @@ async fn plan_all(
             if is_lost || is_restoring && skips_offsets {
                 listed.push((topic, partition, !is_lost));
                 groups.push(partition.raft_group_id.0);
-                reads.push(uploaded(controller, &image, topic, partition.partition));
+                let read = remote.map(|remote| remote.uploaded(&image, topic, partition.partition));
+                reads.push(OptionFuture::from(read));
             }
         }
     }
     let manifests: Vec<_> = stream::iter(reads).buffered(PARALLEL_MAX).collect().await;
-    let holdings = Holdings::ask(controller, &image, groups, PLAN_TIMEOUT).await;
+    let holdings = fetch_holdings(controller, &image, groups, PLAN_TIMEOUT).await;
     let mut partitions = Vec::with_capacity(listed.len());
     for ((topic, partition, waits_for_offsets), uploaded) in listed.into_iter().zip(manifests) {
+        let uploaded = uploaded.unwrap_or_else(|| Ok(Uploaded::default()));
         let leader = behind.get(&partition.raft_group_id);
         // After `tier take-back`, the leader reports its conflict until it reads the manifest again.
         if let (Some(leader), Ok(uploaded)) = (leader, &uploaded)
@@ -174,7 +174,7 @@ async fn plan_all(
         {
             continue;
         }
-        let obstacle = uploaded.clone().err();
+        let obstacle = uploaded.as_ref().err().map(ToString::to_string);
         let plan = plan(
             &image,
             topic.topic_id,
@@ -198,8 +198,8 @@ async fn plan_all(
         };
         partitions.push((shown, plan.recovery));
     }
-    if !skips_offsets {
-        offsets::add_restores(controller, &image, &mut partitions).await;
+    if let Some(remote) = remote.filter(|_| !skips_offsets) {
+        remote.plan_offset_restores(&image, &mut partitions).await;
     }
     partitions.sort_by(|(one, _), (other, _)| {
         (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
@@ -210,32 +210,4 @@ async fn plan_all(
         unreachable_brokers: numbers(&holdings.unreachable),
     };
     Ok((answer, recoveries))
-}
-
-async fn uploaded(
-    controller: &Controller,
-    image: &ClusterImage,
-    topic: &Topic,
-    partition: PartitionIndex,
-) -> Result<Uploaded, String> {
-    let uses_bucket =
-        TierConfig::new(&topic.configs).may_have_objects() || is_backed_up(image, topic);
-    let Some(bucket) = controller.bucket().filter(|_| uses_bucket) else {
-        return Ok(Uploaded::default());
-    };
-    let found = read_manifest(
-        bucket,
-        Place {
-            topic_id: topic.topic_id,
-            partition,
-        },
-    )
-    .await;
-    let found = found.map_err(|error| format!("the bucket may have more records: {error}"))?;
-    Ok(
-        found.map_or_else(Uploaded::default, |(manifest, _)| Uploaded {
-            end_offset: manifest.end_offset,
-            leader_epoch: manifest.leader_epoch,
-        }),
-    )
 }

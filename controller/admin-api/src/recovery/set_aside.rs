@@ -4,19 +4,17 @@ use axum::Json;
 use axum::extract::State;
 use chronik_client::rpc;
 use chronik_proto::v1;
+use chronik_rest::error::{ApiError, JsonBody, PathOf};
 use chronik_rest_types::{Problem, SetAsideDeletion, SetAsideFile, SetAsideFiles};
 use chronik_types::id::BrokerId;
 
 use super::{answer_of, channel_to};
-use crate::rest::Api;
-use crate::rest::error::{ApiError, JsonBody, PathOf};
+use crate::api::Api;
 
 /// Files in which a broker keeps bytes that no log accounts for.
 #[utoipa::path(get, path = "/v1/recovery/set-aside/{broker_id}", tag = "recovery", params(("broker_id" = i32, Path)),
     responses((status = 200, body = SetAsideFiles),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+        (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub async fn list_set_aside(
     State(api): State<Api>,
     PathOf(id): PathOf<i32>,
@@ -36,10 +34,7 @@ pub async fn list_set_aside(
 /// Deletes such files for good.
 #[utoipa::path(post, path = "/v1/recovery/set-aside/{broker_id}/delete", tag = "recovery",
     params(("broker_id" = i32, Path)), request_body = SetAsideDeletion,
-    responses((status = 200, body = SetAsideDeletion),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = SetAsideDeletion)))]
 pub async fn delete_set_aside(
     State(api): State<Api>,
     PathOf(id): PathOf<i32>,

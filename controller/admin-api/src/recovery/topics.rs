@@ -4,25 +4,24 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
-use chronik_rest_types::{
-    ChosenTopic, ForgottenTopic, ForgottenTopics, NewTopicRecoveries, Problem,
-};
+use chronik_controller_core::holdings::fetch_holdings;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_metadata::command::decision::Decision;
+use chronik_controller_metadata::recovery::Holdings;
+use chronik_controller_metadata::recovery::topics::{self, find};
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types::{ChosenTopic, ForgottenTopic, ForgottenTopics, NewTopicRecoveries};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::{PLAN_TIMEOUT, conflict, numbers};
-use crate::command::decision::Decision;
-use crate::recovery::Holdings;
-use crate::recovery::topics::{self, find};
-use crate::rest::Api;
-use crate::rest::error::{ApiError, JsonBody};
-use crate::rpc::decisions::DecisionsRpc;
+use crate::api::Api;
 
 /// Topics that were created or changed between a backup of the controllers and its restore.
 #[utoipa::path(get, path = "/v1/recovery/topics", tag = "recovery", responses((status = 200, body = ForgottenTopics)))]
 pub async fn list_forgotten_topics(State(api): State<Api>) -> Json<ForgottenTopics> {
     let image = api.controller.image();
-    let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
+    let holdings = fetch_holdings(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
     let found = find(&image, &holdings);
     Json(ForgottenTopics {
         topics: found
@@ -36,15 +35,13 @@ pub async fn list_forgotten_topics(State(api): State<Api>) -> Json<ForgottenTopi
 
 /// Puts topics back as the brokers last saw them, with their records.
 #[utoipa::path(post, path = "/v1/recovery/topics", tag = "recovery", request_body = NewTopicRecoveries,
-    responses((status = 200, body = ForgottenTopics),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = ForgottenTopics)))]
 pub async fn recover_topics(
     State(api): State<Api>,
     JsonBody(asked): JsonBody<NewTopicRecoveries>,
 ) -> Result<Json<ForgottenTopics>, ApiError> {
     let image = api.controller.image();
-    let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
+    let holdings = fetch_holdings(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
     let paused_at = image.deletions_paused_at();
     let is_partial = !holdings.unreachable.is_empty();
     if paused_at.is_some() && asked.resume_deletions && !asked.keep_restored && is_partial {
@@ -62,7 +59,7 @@ pub async fn recover_topics(
         .flat_map(|one| one.partitions())
         .map(|one| one.raft_group_id.0)
         .collect();
-    let with_logs = Holdings::ask(&api.controller, &image, groups, PLAN_TIMEOUT).await;
+    let with_logs = fetch_holdings(&api.controller, &image, groups, PLAN_TIMEOUT).await;
     let (mut topics, mut recoveries) = (Vec::new(), Vec::new());
     for ChosenTopic { topic_id, name } in asked.topics {
         let Some(one) = found.remove(&topic_id) else {

@@ -3,7 +3,12 @@
 //! Invariant: an abort is sent again only if it was certainly not carried out.
 
 use chronik_client::rpc;
+use chronik_controller_core::broker_calls::{
+    HIGH_WATERMARK, Leader, after_sending, by_leader, conflict, offsets_at,
+};
+use chronik_controller_core::controller::Controller;
 use chronik_proto::v1::{self, TransactionError};
+use chronik_rest::error::ApiError;
 use chronik_rest_types::{TopicPartitions, Transaction};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Partition, TRANSACTION_VERSION};
@@ -11,9 +16,6 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 use futures::future::{join_all, try_join_all};
 
 use super::{ONGOING, PREPARE_ABORT, PREPARE_COMMIT, unknown};
-use crate::broker_calls::{HIGH_WATERMARK, Leader, after_sending, by_leader, conflict, offsets_at};
-use crate::controller::Controller;
-use crate::rest::error::ApiError;
 
 /// The leader of one partition of `__transaction_state`.
 pub struct Coordinator {

@@ -8,18 +8,20 @@ use std::collections::HashMap;
 use axum::Json;
 use axum::extract::State;
 use chronik_client::rpc;
+use chronik_controller_core::broker_calls::{Leader, after_sending, by_leader, conflict, retried};
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::page::page_of;
 use chronik_proto::v1::{self, PartitionError};
-use chronik_rest_types::{HangingQuery, PageQuery, Problem};
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{HangingQuery, PageQuery};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use futures::future::join_all;
 
 use super::coordinator::{Coordinator, list_completely};
-use crate::broker_calls::{Leader, after_sending, by_leader, conflict, retried};
-use crate::controller::Controller;
-use crate::rest::error::{ApiError, JsonBody, QueryOf};
-use crate::rest::page::page_of;
-use crate::rest::{Api, dto, parameters};
+use crate::api::Api;
+use crate::parameters;
 
 /// Longer than a replaced coordinator takes to notice that it no longer gets the new transactions.
 const IDLE_MS_MIN: u64 = 60_000;
@@ -42,10 +44,7 @@ struct Scan<'a> {
 
 /// Searches the partitions for transactions that no coordinator will end.
 #[utoipa::path(get, path = "/v1/hanging-transactions", tag = "transactions", params(HangingQuery, PageQuery),
-    responses((status = 200, body = dto::HangingTransactions),
-        (status = 400, body = Problem, content_type = "application/problem+json"),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::HangingTransactions)))]
 pub async fn find_hanging_transactions(
     State(api): State<Api>,
     QueryOf(query): QueryOf<HangingQuery>,
@@ -75,11 +74,7 @@ pub async fn find_hanging_transactions(
 /// Aborts a hanging transaction in one partition. One that a coordinator has is refused.
 #[utoipa::path(post, path = "/v1/hanging-transactions/abort", tag = "transactions",
     request_body = dto::NewHangingAbort,
-    responses((status = 200, body = dto::HangingTransaction),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::HangingTransaction)))]
 pub async fn abort_hanging_transaction(
     State(api): State<Api>,
     JsonBody(body): JsonBody<dto::NewHangingAbort>,

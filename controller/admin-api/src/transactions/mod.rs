@@ -7,15 +7,16 @@ pub mod hanging;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::broker_calls::{conflict, retried};
+use chronik_controller_core::page::page_of;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin as _;
-use chronik_rest_types::{IdQuery, PageQuery, Problem, TransactionQuery};
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{IdQuery, PageQuery, TransactionQuery};
 
-use super::error::{ApiError, JsonBody, QueryOf};
-use super::page::page_of;
-use super::parameters::{AnyId, one_of};
-use super::{Api, dto};
-use crate::broker_calls::{conflict, retried};
+use crate::api::Api;
+use crate::parameters::{AnyId, one_of};
 use coordinator::Coordinator;
 
 const ONGOING: &str = "Ongoing";
@@ -35,8 +36,7 @@ const LAST_EPOCH: i32 = i16::MAX as i32 - 1;
 
 /// Transactional ids, with the state of their latest transactions.
 #[utoipa::path(get, path = "/v1/transactions", tag = "transactions", params(TransactionQuery, PageQuery),
-    responses((status = 200, body = dto::Transactions),
-        (status = 400, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Transactions)))]
 pub async fn list_transactions(
     State(api): State<Api>,
     QueryOf(query): QueryOf<TransactionQuery>,
@@ -79,9 +79,7 @@ pub async fn list_transactions(
 /// One transactional id, with the partitions of its open transaction.
 #[utoipa::path(get, path = "/v1/transactions/{transactional_id}", tag = "transactions",
     params(("transactional_id" = String, Path, description = "Transactional id"), IdQuery),
-    responses((status = 200, body = dto::Transaction),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Transaction)))]
 pub async fn describe_transaction(
     State(api): State<Api>,
     AnyId(id): AnyId,
@@ -97,11 +95,7 @@ pub async fn describe_transaction(
 #[utoipa::path(post, path = "/v1/transactions/{transactional_id}/abort", tag = "transactions",
     params(("transactional_id" = String, Path, description = "Transactional id"), IdQuery),
     request_body = dto::NewAbort,
-    responses((status = 200, body = dto::Transaction),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 409, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json"),
-        (status = 504, body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = dto::Transaction)))]
 pub async fn abort_transaction(
     State(api): State<Api>,
     AnyId(id): AnyId,

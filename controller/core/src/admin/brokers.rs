@@ -1,17 +1,17 @@
 //! Drains and unregisters brokers, and changes the cluster's settings.
 
+use chronik_controller_metadata::apply::can_spare;
+use chronik_controller_metadata::command::{BrokerRefusal, Command, Outcome, ReassignmentChange};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterSettings, Drain, ReassignmentCause};
 use chronik_types::id::BrokerId;
 use tonic::Status;
 
-use crate::apply::can_spare;
-use crate::command::{BrokerRefusal, Command, Outcome, ReassignmentChange};
 use crate::controller::Controller;
-use crate::error;
-use crate::limits::off_thread;
 use crate::placement::plan::{partitions, replicas_without_room};
-use crate::refused::Refused;
 use crate::scheduler::run::conditions;
 
 type E = v1::AdminError;

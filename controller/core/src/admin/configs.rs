@@ -3,6 +3,10 @@
 
 use std::collections::HashSet;
 
+use chronik_controller_metadata::command::{Command, SetTopicConfigs, TopicRefusal};
+use chronik_controller_metadata::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
+use chronik_controller_metadata::placement_policy::LeaderRacks;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::TopicId;
@@ -12,11 +16,7 @@ use chronik_types::topic_config::{self, VALUE_BYTES_MAX};
 use tonic::Status;
 
 use super::{propose_topics, topic_named_twice, topic_result};
-use crate::command::{Command, SetTopicConfigs, TopicRefusal};
 use crate::controller::Controller;
-use crate::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
-use crate::placement::policy::LeaderRacks;
-use crate::refused::Refused;
 
 /// Attempts to change a topic's configs when other changes come first.
 const ATTEMPTS: usize = 5;
@@ -71,7 +71,7 @@ async fn alter(
         };
         let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(
             |configs| {
-                crate::mirror_configs::check_change(&image, topic, &configs)?;
+                chronik_controller_metadata::mirror_configs::check_change(&image, topic, &configs)?;
                 super::tier_configs::check_configs(
                     controller.config(),
                     &image,
@@ -106,7 +106,11 @@ async fn alter(
                 Some(Err(TopicRefusal::Changed)) => continue,
                 Some(Err(refusal)) => return Ok(Err(refusal.into())),
                 Some(Ok(_)) => {}
-                None => return Err(crate::error::unexpected("SetTopicConfigs")),
+                None => {
+                    return Err(chronik_controller_metadata::error::unexpected(
+                        "SetTopicConfigs",
+                    ));
+                }
             }
         }
         let item = |name| Changed::TopicConfig(topic.topic_id, name);
@@ -140,7 +144,7 @@ pub(super) async fn confirm(
         let fact = Fact::ChangedAt(item, Some(image.revision));
         let command = Command::SetResourceConfigs(fact.resource());
         let proposed = controller.propose(command).await;
-        proposed.map_err(crate::error::proposal)?;
+        proposed.map_err(chronik_controller_metadata::error::proposal)?;
     }
     Ok(())
 }
@@ -240,10 +244,10 @@ fn combined(present: &str, words: &str, append: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::configs;
     use v1::config_change::Operation;
 
     use super::*;
-    use crate::testing::configs;
 
     fn altered(present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
         super::altered(&ResourceConfigs::default(), present, changes)

@@ -2,25 +2,26 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use chronik_controller_metadata::apply::TopicNames;
+use chronik_controller_metadata::census::Census;
+use chronik_controller_metadata::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::limits::{TOPICS_MAX, check_count, off_thread};
+use chronik_controller_metadata::placement_policy::LeaderRacks;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, TopicId};
 use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::{self, InvalidConfig};
 use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
+use futures::future::BoxFuture;
 use tonic::Status;
 use uuid::Uuid;
 
 use super::{await_leaders, propose_topics, topic_named_twice, topic_result};
-use crate::apply::TopicNames;
-use crate::census::Census;
-use crate::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
-use crate::config::Config;
 use crate::controller::Controller;
-use crate::limits::{TOPICS_MAX, check_count, off_thread};
 use crate::placement::assign::{Candidate, candidates, place};
-use crate::placement::policy::LeaderRacks;
-use crate::refused::Refused;
 use crate::sample::Usage;
 
 type E = v1::AdminError;
@@ -32,7 +33,7 @@ pub async fn create_topics(
     controller: &Controller,
     mut request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Status> {
-    crate::recovery::check_not_forgotten(controller, &request.topics).await?;
+    crate::holdings::check_not_forgotten(controller, &request.topics).await?;
     check_count("topics", request.topics.len(), TOPICS_MAX)?;
     let (config, census) = (controller.config().clone(), controller.feed().census());
     let mut placed = request
@@ -64,36 +65,38 @@ pub async fn create_topics(
     Ok(v1::CreateTopicsResponse { topics })
 }
 
-pub async fn create_partitions(
+pub fn create_partitions(
     controller: &Controller,
     request: v1::CreatePartitionsRequest,
-) -> Result<v1::TopicResults, Status> {
-    check_count("topics", request.topics.len(), TOPICS_MAX)?;
-    let (config, census) = (controller.config().clone(), controller.feed().census());
-    let usage = controller.samples().last_usage();
-    let mut results = off_thread(move || {
-        Planner::new(&config, &census.image, &census)
-            .avoiding_faults(&usage)
-            .all_partitions(&request.topics)
-    })
-    .await?;
-    let mut leaderless = HashSet::new();
-    if !request.validate_only {
-        let command = |topics| Command::CreatePartitions { topics };
-        let grown = propose_plans(controller, &mut results, command).await?;
-        leaderless = await_leaders(controller, &grown, request.timeout_ms).await;
-    }
-    let topics = results
-        .into_iter()
-        .map(|(name, result)| match result {
-            Ok(plan) if leaderless.contains(&plan.topic_id) => v1::TopicResult {
-                topic_id: uuid_bytes(plan.topic_id.0),
-                ..topic_result(name, Err(timed_out()))
-            },
-            result => topic_result(name, result.map(|plan| plan.topic_id)),
+) -> BoxFuture<'_, Result<v1::TopicResults, Status>> {
+    Box::pin(async move {
+        check_count("topics", request.topics.len(), TOPICS_MAX)?;
+        let (config, census) = (controller.config().clone(), controller.feed().census());
+        let usage = controller.samples().last_usage();
+        let mut results = off_thread(move || {
+            Planner::new(&config, &census.image, &census)
+                .avoiding_faults(&usage)
+                .all_partitions(&request.topics)
         })
-        .collect();
-    Ok(v1::TopicResults { topics })
+        .await?;
+        let mut leaderless = HashSet::new();
+        if !request.validate_only {
+            let command = |topics| Command::CreatePartitions { topics };
+            let grown = propose_plans(controller, &mut results, command).await?;
+            leaderless = await_leaders(controller, &grown, request.timeout_ms).await;
+        }
+        let topics = results
+            .into_iter()
+            .map(|(name, result)| match result {
+                Ok(plan) if leaderless.contains(&plan.topic_id) => v1::TopicResult {
+                    topic_id: uuid_bytes(plan.topic_id.0),
+                    ..topic_result(name, Err(timed_out()))
+                },
+                result => topic_result(name, result.map(|plan| plan.topic_id)),
+            })
+            .collect();
+        Ok(v1::TopicResults { topics })
+    })
 }
 
 /// Checks and places topics that have to be created together. The error is that of the first one that cannot.
@@ -118,19 +121,21 @@ pub fn plan_topics(
 }
 
 /// Does not wait for leaders. The error is that of the first topic that was refused.
-pub async fn create_planned(
+pub fn create_planned(
     controller: &Controller,
     plans: Vec<TopicPlan>,
-) -> Result<Result<(), Refused>, Status> {
-    let mut results: Vec<_> = plans
-        .into_iter()
-        .map(|plan| (plan.name.clone(), Ok(plan)))
-        .collect();
-    let command = |topics| Command::CreateTopics { topics };
-    propose_plans(controller, &mut results, command).await?;
-    Ok(results
-        .into_iter()
-        .try_for_each(|(name, result)| result.map(drop).map_err(|refused| about(&name, refused))))
+) -> BoxFuture<'_, Result<Result<(), Refused>, Status>> {
+    Box::pin(async move {
+        let mut results: Vec<_> = plans
+            .into_iter()
+            .map(|plan| (plan.name.clone(), Ok(plan)))
+            .collect();
+        let command = |topics| Command::CreateTopics { topics };
+        propose_plans(controller, &mut results, command).await?;
+        Ok(results.into_iter().try_for_each(|(name, result)| {
+            result.map(drop).map_err(|refused| about(&name, refused))
+        }))
+    })
 }
 
 fn about(topic: &str, refused: Refused) -> Refused {
@@ -260,7 +265,7 @@ impl<'a> Planner<'a> {
             let result = if seen.insert(topic.name.as_str()) {
                 let present = self.image.topic_by_name(&topic.name);
                 let allowed = present.map_or(Ok(()), |present| {
-                    crate::mirror_configs::check_growth(self.image, present)
+                    chronik_controller_metadata::mirror_configs::check_growth(self.image, present)
                 });
                 allowed.and_then(|()| self.partitions(topic))
             } else {
@@ -458,10 +463,10 @@ impl<'a> Planner<'a> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{image, partition_mut};
     use chronik_types::cluster_image::{Reassignment, ReassignmentCause};
 
     use super::*;
-    use crate::testing::{image, partition_mut};
 
     #[test]
     fn partitions_added_during_a_move_get_the_usual_number_of_replicas() {

@@ -3,19 +3,20 @@
 //! Invariant: no request deletes one of them, changes its number of partitions, or gives it a config with which it
 //! would lose records or refuse those of its coordinators.
 
+use chronik_controller_metadata::command::TopicRefusal;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::admin_server::Admin as _;
 use chronik_proto::v1::{self, AdminError};
 use chronik_types::cluster_image::Topic;
 use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::{self as config, effective, effective_number};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use futures::future::BoxFuture;
 use tonic::Status;
 
 use super::configs::invalid;
 use crate::admin::service::AdminRpc;
-use crate::command::TopicRefusal;
 use crate::controller::Controller;
-use crate::refused::Refused;
 
 const NAMES: [&str; 2] = [CONSUMER_OFFSETS, TRANSACTION_STATE];
 const COMPACT: &str = "compact";
@@ -37,33 +38,35 @@ const SEGMENT_BYTES: &str = "104857600";
 const CREATE_TIMEOUT_MS: u32 = 20_000;
 
 /// Gateways create the topic for the first consumer, but offsets may be imported before there is one.
-pub async fn ensure_offsets_topic(controller: &Controller) -> Result<(), Status> {
-    if controller.image().topic_by_name(CONSUMER_OFFSETS).is_some() {
-        return Ok(());
-    }
-    let topics = vec![v1::NewTopic {
-        name: CONSUMER_OFFSETS.to_owned(),
-        partition_count: -1,
-        replication_factor: -1,
-        configs: [("segment.bytes".to_owned(), SEGMENT_BYTES.to_owned())].into(),
-        ..Default::default()
-    }];
-    let request = v1::CreateTopicsRequest {
-        topics,
-        timeout_ms: CREATE_TIMEOUT_MS,
-        validate_only: false,
-    };
-    let response = AdminRpc::new(controller.clone())
-        .create_topics(tonic::Request::new(request))
-        .await?;
-    let created = response.into_inner().topics.pop().unwrap_or_default();
-    match created.error() {
-        AdminError::None | AdminError::TopicAlreadyExists | AdminError::TimedOut => Ok(()),
-        _ => Err(Status::failed_precondition(format!(
-            "cannot create {CONSUMER_OFFSETS}: {}",
-            created.error_message
-        ))),
-    }
+pub fn ensure_offsets_topic(controller: &Controller) -> BoxFuture<'_, Result<(), Status>> {
+    Box::pin(async move {
+        if controller.image().topic_by_name(CONSUMER_OFFSETS).is_some() {
+            return Ok(());
+        }
+        let topics = vec![v1::NewTopic {
+            name: CONSUMER_OFFSETS.to_owned(),
+            partition_count: -1,
+            replication_factor: -1,
+            configs: [("segment.bytes".to_owned(), SEGMENT_BYTES.to_owned())].into(),
+            ..Default::default()
+        }];
+        let request = v1::CreateTopicsRequest {
+            topics,
+            timeout_ms: CREATE_TIMEOUT_MS,
+            validate_only: false,
+        };
+        let response = AdminRpc::new(controller.clone())
+            .create_topics(tonic::Request::new(request))
+            .await?;
+        let created = response.into_inner().topics.pop().unwrap_or_default();
+        match created.error() {
+            AdminError::None | AdminError::TopicAlreadyExists | AdminError::TimedOut => Ok(()),
+            _ => Err(Status::failed_precondition(format!(
+                "cannot create {CONSUMER_OFFSETS}: {}",
+                created.error_message
+            ))),
+        }
+    })
 }
 
 pub fn deletable(topic: &Topic) -> Result<&Topic, Refused> {
@@ -147,8 +150,9 @@ fn harmful(configs: &Configs) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{configs, topic_id};
+
     use super::*;
-    use crate::testing::{configs, topic_id};
 
     #[test]
     fn a_harmful_config_of_an_earlier_release_prevents_neither_changes_nor_a_restore() {

@@ -3,6 +3,12 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use chronik_controller_metadata::command::PartitionAt;
+use chronik_controller_metadata::command::{Command, WantedLeader};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::{PARTITIONS_MAX, check_count};
+use chronik_controller_metadata::partition_state::preferred_leader;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, PartitionIndex, TopicId};
@@ -10,13 +16,7 @@ use tonic::Status;
 
 use super::WAIT_MAX;
 use super::reassignments::{find, partition_result};
-use crate::command::{Command, WantedLeader};
 use crate::controller::Controller;
-use crate::error;
-use crate::limits::{PARTITIONS_MAX, check_count};
-use crate::partition_state::preferred_leader;
-use crate::placement::plan::at;
-use crate::refused::Refused;
 
 type E = v1::AdminError;
 
@@ -110,7 +110,7 @@ fn not_asked(image: &ClusterImage, wanted: &[Wanted]) -> Vec<WantedLeader> {
         let leader = Some(wanted.leader);
         let is_asked = partition.leader == leader || partition.wanted_leader == leader;
         (!is_asked).then(|| WantedLeader {
-            at: at(wanted.topic_id, partition),
+            at: PartitionAt::of(wanted.topic_id, partition),
             leader,
         })
     });
@@ -202,10 +202,10 @@ async fn await_elected(controller: &Controller, wanted: &[Wanted], timeout_ms: u
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{image, partition_mut};
     use chronik_types::epoch::PartitionEpoch;
 
     use super::*;
-    use crate::testing::{image, partition_mut};
 
     #[test]
     fn leaders_are_asked_again_until_the_image_shows_the_request() {

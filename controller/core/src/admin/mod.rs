@@ -34,11 +34,12 @@ pub use quorum::describe_quorum;
 pub use reassignments::{alter_reassignments, list_reassignments};
 pub use resource_configs::alter_resource_configs;
 
-use crate::command::{Command, Outcome, TopicRefusal};
+use chronik_controller_metadata::command::{Command, Outcome, TopicRefusal};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits;
+use chronik_controller_metadata::refused::Refused;
+
 use crate::controller::Controller;
-use crate::error;
-use crate::limits;
-use crate::refused::Refused;
 
 /// Longest wait for partition leaders, whatever timeout a request has.
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -68,7 +69,7 @@ pub async fn delete_topics(
     if !found.is_empty() {
         let command = Command::DeleteTopics {
             topic_ids: found,
-            purges: controller.bucket().is_some() && image.level() >= ClusterLevel::V0_2,
+            purges: controller.config().bucket.url.is_some() && image.level() >= ClusterLevel::V0_2,
         };
         let outcomes = propose_topics(controller, command).await?;
         let proposed = results.iter_mut().filter(|(_, _, result)| result.is_ok());

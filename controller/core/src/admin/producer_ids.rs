@@ -3,15 +3,15 @@
 //! Invariant: an id is the start of the range plus a counter that never repeats. So a producer that comes from
 //! another cluster does not share its id with one of this cluster.
 
+use chronik_controller_metadata::command::{Command, Outcome};
+use chronik_controller_metadata::error;
 use chronik_proto::v1;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::ProducerId;
 use chronik_types::record_batch::crc32c;
 use tonic::Status;
 
-use crate::command::{Command, Outcome};
 use crate::controller::Controller;
-use crate::error;
 
 /// Random bits of a range's start. Ids stay below 2^53, which all readers of JSON keep exact.
 const START_BITS: u32 = 51;

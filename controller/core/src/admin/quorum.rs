@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use chronik_proto::v1::admin_server::Admin as _;
 use chronik_proto::{uuid_bytes, v1};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tonic::{Request, Status};
 
 use crate::admin::service::AdminRpc;
@@ -65,20 +65,22 @@ pub async fn describe_quorum(
 }
 
 /// Returns when this controller has all changes that were complete before the call.
-pub async fn confirm_current(controller: &Controller) -> Result<(), Status> {
-    let request = Request::new(v1::DescribeQuorumRequest { confirm: true });
-    let admin = AdminRpc::new(controller.clone());
-    let answer = admin.describe_quorum(request).await.map_err(|status| {
-        Status::unavailable(format!(
-            "this controller may not have the latest metadata: {}",
-            status.message()
+pub fn confirm_current(controller: &Controller) -> BoxFuture<'_, Result<(), Status>> {
+    Box::pin(async move {
+        let request = Request::new(v1::DescribeQuorumRequest { confirm: true });
+        let admin = AdminRpc::new(controller.clone());
+        let answer = admin.describe_quorum(request).await.map_err(|status| {
+            Status::unavailable(format!(
+                "this controller may not have the latest metadata: {}",
+                status.message()
+            ))
+        })?;
+        let limit = controller.config().leader_wait();
+        if controller.reaches(revision_of(&answer), limit).await {
+            return Ok(());
+        }
+        Err(Status::unavailable(
+            "this controller has not caught up with the leader yet",
         ))
-    })?;
-    let limit = controller.config().leader_wait();
-    if controller.reaches(revision_of(&answer), limit).await {
-        return Ok(());
-    }
-    Err(Status::unavailable(
-        "this controller has not caught up with the leader yet",
-    ))
+    })
 }

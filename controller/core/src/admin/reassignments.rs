@@ -2,17 +2,19 @@
 
 use std::collections::HashSet;
 
+use chronik_controller_metadata::apply::check_reassignment;
+use chronik_controller_metadata::command::{
+    Command, Outcome, ReassignmentChange, ReassignmentRefusal,
+};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::{PARTITIONS_MAX, check_count};
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Partition, Reassignment, Topic};
 use chronik_types::id::{BrokerId, PartitionIndex};
 use tonic::Status;
 
-use crate::apply::check_reassignment;
-use crate::command::{Command, Outcome, ReassignmentChange, ReassignmentRefusal};
 use crate::controller::{Controller, now};
-use crate::error;
-use crate::limits::{PARTITIONS_MAX, check_count};
-use crate::refused::Refused;
 
 type E = v1::AdminError;
 

@@ -2,6 +2,11 @@
 //!
 //! Invariant: all stored values are valid.
 
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::placement_policy::LeaderRacks;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
 use chronik_types::client_metrics::{self, InvalidConfig};
@@ -16,12 +21,7 @@ use chronik_types::{broker_config, connection_limits};
 use tonic::Status;
 
 use super::configs::{Schema, changed, confirm, invalid, unchanged};
-use crate::command::Command;
 use crate::controller::Controller;
-use crate::error;
-use crate::limits::off_thread;
-use crate::placement::policy::LeaderRacks;
-use crate::refused::Refused;
 
 /// What is known of one kind of resource.
 struct Rules {
@@ -268,11 +268,11 @@ fn canonical(name: &str, value: &str) -> Result<String, Refused> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use chronik_controller_fixtures::{broker_mut, configs, image, topic_mut};
     use chronik_types::facts::Fact;
     use v1::config_change::Operation;
 
     use super::*;
-    use crate::testing::{broker_mut, configs, image, topic_mut};
 
     fn alter(
         all: &BTreeMap<String, Configs>,

@@ -1,9 +1,7 @@
 //! The gRPC service for administrative requests of Kafka clients and REST. `admin` does the work.
 
-use std::pin::Pin;
 use std::time::Duration;
 
-use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_telemetry::rpc::server_step;
@@ -11,8 +9,10 @@ use chronik_telemetry::step::Step;
 use tonic::{Request, Response, Status};
 
 use crate::admin;
+use crate::controller::Controller;
+use crate::controller::forwarding::ResponseFuture;
 use crate::controller::lanes::{self, Kind};
-use crate::controller::{Controller, Route};
+use crate::leader_call;
 
 #[derive(Clone)]
 pub struct AdminRpc {
@@ -35,37 +35,28 @@ async fn rpc_step<T>(
         .inspect_err(|status| step.fail(status.code()))
 }
 
-type Answer<'b, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'b>>;
-
 /// Defines the handler of one call: runs `admin::$name` here if this controller leads, else forwards it to the leader.
 macro_rules! decided_by_leader {
     ($name:ident, $request:ty, $response:ty, $timeout:expr) => {
         // What `async_trait` generates for an `async fn`; it does not look into macros.
-        fn $name<'a, 'b>(&'a self, request: Request<$request>) -> Answer<'b, $response>
+        fn $name<'a, 'b>(&'a self, request: Request<$request>) -> ResponseFuture<'b, $response>
         where
             'a: 'b,
             Self: 'b,
         {
             let step = server_step(&request, concat!("controller.", stringify!($name)));
-            Box::pin(rpc_step(step, async move {
-                let timeout: fn(&$request) -> u32 = $timeout;
-                let extra = Duration::from_millis(u64::from(timeout(request.get_ref())));
-                match self.controller.route(&request, extra).await? {
-                    Route::Local => {
-                        let request = request.into_inner();
-                        let work = |own| async move { admin::$name(&own, request).await };
-                        let response = lanes::run(&self.controller, Kind::Calls, work).await?;
-                        Ok(self.controller.respond(response))
-                    }
-                    Route::Remote(remote) => {
-                        remote
-                            .call(request, |channel, request| async move {
-                                rpc::admin(channel).$name(request).await
-                            })
-                            .await
-                    }
-                }
-            }))
+            let timeout: fn(&$request) -> u32 = $timeout;
+            let extra = Duration::from_millis(u64::from(timeout(request.get_ref())));
+            let local = move |request: Request<$request>| async move {
+                let request = request.into_inner();
+                let work = |own| async move { admin::$name(&own, request).await };
+                let response = lanes::run(&self.controller, Kind::Calls, work).await?;
+                Ok(self.controller.respond(response))
+            };
+            let response =
+                self.controller
+                    .on_leader(request, extra, leader_call!(admin, $name), local);
+            Box::pin(rpc_step(step, response))
         }
     };
 }

@@ -1,13 +1,12 @@
 //! Checks the configs of the S3 tier against what the cluster has.
 
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::AdminError;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::tier::{self, TierConfig};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
-
-use crate::config::Config;
-use crate::refused::Refused;
 
 pub const NO_BUCKET: &str =
     "the cluster has no bucket: set bucket.url for all controllers and brokers";

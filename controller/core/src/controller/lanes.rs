@@ -15,7 +15,7 @@ const THREAD_COUNT: u16 = 4;
 pub enum Kind {
     /// The routes below `/v1`.
     Rest,
-    /// The sample, mirrors and the S3 tier.
+    /// The sample, and the work of features.
     Upkeep,
     /// Administrative requests, and queries of the sample.
     Calls,

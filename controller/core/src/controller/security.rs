@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_controller_metadata::config::{Config, SecuritySettings};
 use chronik_oauth::Provider;
 use chronik_rest::sign_on::Flow;
 use chronik_security::audit::AuditLog;
@@ -10,7 +11,6 @@ use chronik_security::secret::Secret;
 use chronik_security::user::{Role, User};
 use tokio::sync::watch;
 
-use crate::config::{Config, SecuritySettings};
 use crate::controller::short_passwords;
 
 pub struct FirstAdmin {

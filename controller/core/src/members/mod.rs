@@ -8,16 +8,16 @@ pub mod readiness;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::raft::RemovalError;
 use chronik_types::cluster_image::Controller as Addresses;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
 use tonic::Status;
 
-use crate::command::Command;
 use crate::controller::Controller;
-use crate::error;
-use crate::raft::RemovalError;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -9,13 +9,13 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use chronik_controller_metadata::raft::NO_MEMBER;
 use chronik_service::http::{self, Health, ServedMetrics};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
 use crate::controller::{Controller, Role};
-use crate::raft::NO_MEMBER;
 
 /// Pause between two looks at this controller's own state, and between two questions to the others.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,32 +49,34 @@ pub fn early_router(health: Health) -> (Router, watch::Sender<Option<Router>>) {
 }
 
 /// Never returns. `founding` has the reason why this controller takes no part in Raft yet.
-pub async fn watch(
+pub fn watch(
     controller: Controller,
     founding: watch::Receiver<Option<String>>,
     health: Health,
-) {
-    let mut recorded_at = None;
-    loop {
-        if let Some(why) = own_obstacle(&controller, &founding) {
-            health.set_ready(false, &why);
-            recorded_at = None;
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            continue;
-        }
-        let revision = *recorded_at.get_or_insert(controller.image().revision);
-        match ask_peers(&controller, revision).await {
-            Err(why) => {
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut recorded_at = None;
+        loop {
+            if let Some(why) = own_obstacle(&controller, &founding) {
                 health.set_ready(false, &why);
-                tokio::time::sleep(ASK_INTERVAL).await;
+                recorded_at = None;
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                continue;
             }
-            Ok(newest) if reaches_revision(&controller, newest, &health).await => {
-                health.set_ready(true, "");
-                controller.node().presence().until_outside().await;
+            let revision = *recorded_at.get_or_insert(controller.image().revision);
+            match ask_peers(&controller, revision).await {
+                Err(why) => {
+                    health.set_ready(false, &why);
+                    tokio::time::sleep(ASK_INTERVAL).await;
+                }
+                Ok(newest) if reaches_revision(&controller, newest, &health).await => {
+                    health.set_ready(true, "");
+                    controller.node().presence().until_outside().await;
+                }
+                Ok(_) => {}
             }
-            Ok(_) => {}
         }
-    }
+    })
 }
 
 /// Raft's commit index is not enough: it is too low in a message that was delayed, or that comes from a new leader.

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chronik_controller_metadata::config::BalancerSettings;
+use chronik_controller_metadata::placement_policy;
+use chronik_controller_metadata::placement_policy::Task;
 use chronik_rest_types::BalancerMode;
 use chronik_telemetry::metrics::on_scrape;
 use chronik_types::cluster_image::ClusterImage;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
-use crate::config::BalancerSettings;
 use crate::placement::moves::LastPass;
-use crate::placement::plan::Task;
-use crate::placement::policy;
 
 /// Cheap to clone; all clones feed the same metrics.
 #[derive(Debug, Clone, Default)]
@@ -74,7 +74,7 @@ impl BalancerMetrics {
         took: Duration,
     ) {
         let mut values = self.0.lock();
-        values.mode = Some(policy::mode(image, settings.default_mode));
+        values.mode = Some(placement_policy::mode(image, settings.default_mode));
         values.is_paused = last
             .presence
             .scope(image, settings, Instant::now())

@@ -7,11 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_metadata::census::Census;
+use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_types::cluster_image::{ClusterImage, Drain};
 use chronik_types::id::BrokerId;
-
-use super::policy::LeaderRacks;
-use crate::census::Census;
 
 /// A broker that may get replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,10 +1,9 @@
 //! Placement of replicas and leaders on brokers. `assign` places new partitions, and `plan` decides about moves and
-//! leader changes. The leading controller requests them in the loops of `scheduler`. `policy` has what operators have
-//! chosen, `moves` the progress of moves, and `presence` how long brokers have been up or down.
+//! leader changes. The leading controller requests them in the loops of `scheduler`. `moves` has the progress of
+//! moves, and `presence` how long brokers have been up or down.
 
 pub mod assign;
 pub mod moves;
 pub mod plan;
-pub mod policy;
 pub(crate) mod presence;
 pub(crate) mod standstill;

@@ -16,12 +16,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use chronik_controller_metadata::command::{PartitionAt, ReassignmentChange};
+use chronik_controller_metadata::config::BalancerSettings;
+use chronik_controller_metadata::placement_policy::Task;
 use chronik_rest_types::BalancerObstacle;
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
-use crate::command::{PartitionAt, ReassignmentChange};
-use crate::config::BalancerSettings;
 use crate::sample::soundness::Faults;
 use layout::Layout;
 
@@ -40,17 +41,6 @@ pub enum Scope {
     Everything,
     /// An operator's rebalance, which covers excluded topics, and tolerates no imbalance.
     Command,
-}
-
-/// What a move is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Task {
-    Heal,
-    Racks,
-    Disk,
-    Spread,
-    Leaders,
-    Traffic,
 }
 
 /// What a plan depends on besides the image.
@@ -99,43 +89,6 @@ impl Conditions {
     /// Whether new replicas may be placed on the broker, if it has room.
     fn takes_replicas(&self, image: &ClusterImage, id: BrokerId) -> bool {
         self.is_up(image, id) && !image.is_drained(id)
-    }
-}
-
-impl Task {
-    pub const ALL: [Self; 6] = [
-        Self::Heal,
-        Self::Racks,
-        Self::Disk,
-        Self::Spread,
-        Self::Leaders,
-        Self::Traffic,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Heal => "heal",
-            Self::Racks => "racks",
-            Self::Disk => "disk",
-            Self::Spread => "spread",
-            Self::Leaders => "leaders",
-            Self::Traffic => "traffic",
-        }
-    }
-
-    pub fn cause(self) -> ReassignmentCause {
-        match self {
-            Self::Heal => ReassignmentCause::Heal,
-            Self::Racks => ReassignmentCause::Racks,
-            Self::Disk => ReassignmentCause::Disk,
-            Self::Spread | Self::Leaders | Self::Traffic => ReassignmentCause::Spread,
-        }
-    }
-
-    /// `None` unless the balancer is moving the partition.
-    pub fn of(partition: &Partition) -> Option<Self> {
-        let cause = partition.reassignment.as_ref()?.cause;
-        Self::ALL.into_iter().find(|task| task.cause() == cause)
     }
 }
 
@@ -209,15 +162,6 @@ pub fn partitions(image: &ClusterImage) -> Vec<(TopicId, &Partition)> {
         .into_iter()
         .flat_map(|topic| topic.partitions.iter().map(move |p| (topic.topic_id, p)))
         .collect()
-}
-
-/// Names the partition at its present epoch.
-pub fn at(topic_id: TopicId, partition: &Partition) -> PartitionAt {
-    PartitionAt {
-        topic_id,
-        partition: partition.partition,
-        partition_epoch: partition.partition_epoch,
-    }
 }
 
 /// Whether a majority of the replicas is on live brokers. Those that are being added count only in a majority

@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use chronik_controller_metadata::config::BalancerSettings;
+use chronik_controller_metadata::placement_policy;
 use chronik_rest_types::{BalancerMode, DownBroker};
 use chronik_types::cluster_image::{ClusterImage, Drain};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::BrokerId;
 
-use crate::config::BalancerSettings;
 use crate::placement::plan::Scope;
-use crate::placement::policy;
 use crate::sample::Usage;
 use crate::sample::soundness::Fault;
 
@@ -122,7 +122,7 @@ impl Presence {
         settings: &BalancerSettings,
         now: Instant,
     ) -> (Scope, Option<String>) {
-        let mode = policy::mode(image, settings.default_mode);
+        let mode = placement_policy::mode(image, settings.default_mode);
         if mode == BalancerMode::Off {
             return (Scope::Nothing, None);
         }

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_controller_metadata::command::decision::Decision;
+use chronik_controller_metadata::command::{Command, Outcome};
+use chronik_controller_metadata::error;
 use chronik_proto::v1;
 use chronik_proto::v1::decisions_server::Decisions;
 use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_level::Gated;
+use futures::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
-use crate::command::decision::Decision;
-use crate::command::{Command, Outcome};
-use crate::controller::{Controller, Route};
-use crate::error;
+use crate::controller::Controller;
+use crate::leader_call;
 use crate::{members, upgrade};
 
 /// The leader may have to ask the other controllers first.
@@ -22,23 +23,25 @@ pub struct DecisionsRpc(pub Controller);
 
 impl DecisionsRpc {
     /// Returns once this controller has applied the decision. A refusal is FAILED_PRECONDITION.
-    pub async fn submit(&self, decision: &Decision) -> Result<(), Status> {
-        let is_own_removal =
-            *decision == Decision::RemoveController(self.0.peers().own().controller_id);
-        let decision = serde_json::to_string(decision).map_err(error::invalid)?;
-        let response = self
-            .decide(Request::new(v1::DecideRequest { decision }))
-            .await?;
-        // A controller does not get the entry that removes it.
-        if !is_own_removal {
-            self.0.await_revision_of(&response).await;
-        }
-        match response.into_inner().refusal {
-            Some(why) => Err(Status::failed_precondition(format!(
-                "nothing was changed: {why}"
-            ))),
-            None => Ok(()),
-        }
+    pub fn submit<'a>(&'a self, decision: &'a Decision) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            let is_own_removal =
+                *decision == Decision::RemoveController(self.0.peers().own().controller_id);
+            let decision = serde_json::to_string(decision).map_err(error::invalid)?;
+            let response = self
+                .decide(Request::new(v1::DecideRequest { decision }))
+                .await?;
+            // A controller does not get the entry that removes it.
+            if !is_own_removal {
+                self.0.await_revision_of(&response).await;
+            }
+            match response.into_inner().refusal {
+                Some(why) => Err(Status::failed_precondition(format!(
+                    "nothing was changed: {why}"
+                ))),
+                None => Ok(()),
+            }
+        })
     }
 
     /// Returns the refusal, if there is one.
@@ -89,29 +92,36 @@ impl Decisions for DecisionsRpc {
         &self,
         request: Request<v1::DecideRequest>,
     ) -> Result<Response<v1::DecideResponse>, Status> {
-        if let Route::Remote(remote) = self.0.route(&request, TIME_MAX).await? {
-            let call = |channel, request| async { rpc::decisions(channel).decide(request).await };
-            return remote.call(request, call).await;
-        }
-        let decision = serde_json::from_str(&request.get_ref().decision).map_err(error::invalid)?;
-        let step = server_step(&request, "controller.decide");
-        let refusal = step.run(self.decide_here(decision)).await?;
-        Ok(self.0.respond(v1::DecideResponse { refusal }))
+        let local = |request: Request<v1::DecideRequest>| async move {
+            let decision =
+                serde_json::from_str(&request.get_ref().decision).map_err(error::invalid)?;
+            let step = server_step(&request, "controller.decide");
+            let refusal = step.run(self.decide_here(decision)).await?;
+            Ok(self.0.respond(v1::DecideResponse { refusal }))
+        };
+        self.0
+            .on_leader(request, TIME_MAX, leader_call!(decisions, decide), local)
+            .await
     }
 
     async fn describe_levels(
         &self,
         request: Request<v1::DescribeLevelsRequest>,
     ) -> Result<Response<v1::DescribeLevelsResponse>, Status> {
-        if let Route::Remote(remote) = self.0.route(&request, TIME_MAX).await? {
-            let call =
-                |channel, request| async { rpc::decisions(channel).describe_levels(request).await };
-            return remote.call(request, call).await;
-        }
-        let members = upgrade::members(&self.0).await;
-        Ok(self.0.respond(v1::DescribeLevelsResponse {
-            level: self.0.image().level().0,
-            members,
-        }))
+        let local = |_| async move {
+            let members = upgrade::members(&self.0).await;
+            Ok(self.0.respond(v1::DescribeLevelsResponse {
+                level: self.0.image().level().0,
+                members,
+            }))
+        };
+        self.0
+            .on_leader(
+                request,
+                TIME_MAX,
+                leader_call!(decisions, describe_levels),
+                local,
+            )
+            .await
     }
 }

@@ -9,15 +9,16 @@ use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
 use axum::{Router, http};
 use chronik_client::rpc;
+use chronik_controller_metadata::error;
 use chronik_proto::v1;
 use chronik_proto::v1::rest_server::Rest;
 use chronik_rest::Forwarded;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{Request, Response, Status};
 use tower::ServiceExt as _;
 
 use crate::controller::{Controller, Role};
-use crate::error;
 
 /// How long a new leader waits for the first heartbeats of the gateways.
 const REPORTS_WAIT: Duration = Duration::from_secs(2);
@@ -74,20 +75,22 @@ impl Rest for RestRpc {
 }
 
 /// `None` if no leader answers.
-pub async fn gateway_urls(controller: &Controller) -> Option<v1::RestUrls> {
-    let role = *controller.role().borrow();
-    match role {
-        Role::Waiting => None,
-        Role::Leader => Some(urls_here(controller).await),
-        Role::Follower { leader } => {
-            let mut leader = rpc::rest(controller.peers().channel(leader)?);
-            let limit = REPORTS_WAIT + Duration::from_secs(1);
-            let answer =
-                tokio::time::timeout(limit, leader.list_rest_urls(v1::ListRestUrlsRequest {}))
-                    .await;
-            Some(answer.ok()?.ok()?.into_inner())
+pub fn gateway_urls(controller: &Controller) -> BoxFuture<'_, Option<v1::RestUrls>> {
+    Box::pin(async move {
+        let role = *controller.role().borrow();
+        match role {
+            Role::Waiting => None,
+            Role::Leader => Some(urls_here(controller).await),
+            Role::Follower { leader } => {
+                let mut leader = rpc::rest(controller.peers().channel(leader)?);
+                let limit = REPORTS_WAIT + Duration::from_secs(1);
+                let answer =
+                    tokio::time::timeout(limit, leader.list_rest_urls(v1::ListRestUrlsRequest {}))
+                        .await;
+                Some(answer.ok()?.ok()?.into_inner())
+            }
         }
-    }
+    })
 }
 
 async fn urls_here(controller: &Controller) -> v1::RestUrls {

@@ -5,10 +5,14 @@
 
 mod gateways;
 
-use std::pin::Pin;
 use std::time::Duration;
 
-use chronik_client::{COUNTER_HEADER, LAST_EPOCH_HEADER, as_clone_refusal, number_in, rpc};
+use chronik_client::{COUNTER_HEADER, LAST_EPOCH_HEADER, as_clone_refusal, number_in};
+use chronik_controller_metadata::command::{
+    BrokerSession, Command, HeldReplica, Outcome, PartitionReport, RegisterBroker, ReportOutcome,
+    ReportPartitions,
+};
+use chronik_controller_metadata::error;
 use chronik_proto::v1::sessions_server::Sessions;
 use chronik_proto::{uuid, v1};
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
@@ -17,14 +21,11 @@ use chronik_types::incarnation::have_same_lock;
 use chronik_types::topic_name::TRANSACTION_STATE;
 use tonic::{Request, Response, Status};
 
-use crate::command::{
-    BrokerSession, Command, HeldReplica, Outcome, PartitionReport, RegisterBroker, ReportOutcome,
-    ReportPartitions,
-};
+use crate::controller::forwarding::ResponseFuture;
 use crate::controller::member_levels::Support;
-use crate::controller::{Controller, Route, now};
-use crate::error;
+use crate::controller::{Controller, now};
 use crate::history;
+use crate::leader_call;
 
 const NAME_LENGTH_MAX: usize = 255;
 /// Most registered brokers, and most registered gateways.
@@ -328,33 +329,21 @@ fn outcome_to_wire(outcome: ReportOutcome) -> v1::partition_report_result::Outco
     }
 }
 
-type Answer<'b, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'b>>;
-
 /// Defines the handler of one call: runs it here if this controller leads, else forwards it to the leader. With a
 /// header, the number in it is the first argument.
 macro_rules! decided_by_leader {
     ($name:ident, $here:ident, $request:ty, $response:ty $(, $header:ident)?) => {
         // What `async_trait` generates for an `async fn`; it does not look into macros.
-        fn $name<'a, 'b>(&'a self, request: Request<$request>) -> Answer<'b, $response>
+        fn $name<'a, 'b>(&'a self, request: Request<$request>) -> ResponseFuture<'b, $response>
         where
             'a: 'b,
             Self: 'b,
         {
-            Box::pin(async move {
-                match self.controller.route(&request, Duration::ZERO).await? {
-                    Route::Local => {
-                        let response = self.$here($(number_in(&request, $header)?,)? request.into_inner()).await?;
-                        Ok(self.controller.respond(response))
-                    }
-                    Route::Remote(remote) => {
-                        remote
-                            .call(request, |channel, request| async move {
-                                rpc::sessions(channel).$name(request).await
-                            })
-                            .await
-                    }
-                }
-            })
+            let local = move |request: Request<$request>| async move {
+                let response = self.$here($(number_in(&request, $header)?,)? request.into_inner()).await?;
+                Ok(self.controller.respond(response))
+            };
+            self.controller.on_leader(request, Duration::ZERO, leader_call!(sessions, $name), local)
         }
     };
 }

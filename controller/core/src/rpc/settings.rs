@@ -1,8 +1,7 @@
 //! The controller's settings that Kafka clients see as broker configs (DescribeConfigs), under Kafka's names.
 
+use chronik_controller_metadata::config::Config;
 use chronik_proto::settings::{SettingOf, SettingsService, settings};
-
-use crate::config::Config;
 
 pub fn service(config: &Config) -> SettingsService {
     SettingsService(settings(config, SETTINGS))

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc::ServiceRole;
+use chronik_controller_metadata::image_feed::Missing;
 use chronik_proto::v1;
 use chronik_proto::v1::watch_server::Watch;
 use chronik_types::cluster_image::ClusterImage;
@@ -18,7 +19,6 @@ use tonic::{Request, Response, Status};
 use crate::admin::quorum::confirm_current;
 use crate::controller::Controller;
 use crate::history::has_diverged;
-use crate::image_feed::Missing;
 
 /// Most events that wait for one watcher.
 const EVENTS_MAX: usize = 16;

@@ -1,6 +1,7 @@
 //! From the brokers' answers to lists, rates, history and metrics. Broker 1 leads `t-0` and coordinates all groups;
 //! broker 2 leads `t-1`.
 
+use chronik_controller_fixtures::{configs, gateway, image, topic_id, topic_mut};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -12,7 +13,6 @@ use prometheus_client::registry::Registry;
 use super::history::{POINTS_MAX, SERIES_MAX};
 use super::*;
 use crate::sample::answer::Answer;
-use crate::testing::{configs, gateway, image, topic_id, topic_mut};
 
 const COORDINATOR: u64 = 9;
 

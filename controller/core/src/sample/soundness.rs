@@ -134,10 +134,10 @@ impl Soundness {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{broker_mut, image};
     use chronik_types::facts::Fact;
 
     use super::*;
-    use crate::testing::{broker_mut, image};
 
     /// The faults of three brokers after samples, each with its second and the brokers that answered.
     fn faults_after(samples: &[(u64, &[i32])]) -> Faults {

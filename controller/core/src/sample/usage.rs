@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::rates::Rates;
@@ -74,11 +75,13 @@ impl Samples {
             .unwrap_or_default()
     }
 
-    pub async fn recent_usage(&self) -> Usage {
-        timeout(2 * ANSWER_TIMEOUT, self.view())
-            .await
-            .as_ref()
-            .map(Usage::of)
-            .unwrap_or_default()
+    pub fn recent_usage(&self) -> BoxFuture<'_, Usage> {
+        Box::pin(async move {
+            timeout(2 * ANSWER_TIMEOUT, self.view())
+                .await
+                .as_ref()
+                .map(Usage::of)
+                .unwrap_or_default()
+        })
     }
 }

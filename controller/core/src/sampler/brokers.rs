@@ -5,15 +5,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use chronik_client::rpc::{self, TracedChannel};
+use chronik_client::rpc::{self, Channel, TracedChannel};
 use chronik_proto::v1::broker_samples_client::BrokerSamplesClient;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
-use futures::future::join_all;
+use futures::future::BoxFuture;
 use tonic::{Response, Status};
 
+use crate::broker_calls::call_each_broker;
 use crate::controller::Controller;
 use crate::sample::answer::{ANSWER_TIMEOUT, Answer, ClockOffset};
 
@@ -25,11 +26,12 @@ pub(super) async fn take_samples(
     controller: &Controller,
     image: &ClusterImage,
 ) -> (Vec<Answer>, Vec<BrokerId>) {
-    let mut calls = Vec::new();
-    for broker in image.brokers.values() {
-        calls.push(async move {
+    let calls = call_each_broker(
+        controller,
+        image.brokers.values(),
+        |broker, channel| async move {
             let (sent, sent_ms) = (Instant::now(), now_ms());
-            let sample = call(controller, broker, |mut client| async move {
+            let sample = call(broker, channel, |mut client| async move {
                 client.take_sample(v1::TakeSampleRequest {}).await
             })
             .await;
@@ -50,10 +52,10 @@ pub(super) async fn take_samples(
                 clock,
             };
             (is_registered.then_some(answer), None)
-        });
-    }
+        },
+    );
     let (mut answers, mut late) = (Vec::new(), Vec::new());
-    for (answer, late_id) in join_all(calls).await {
+    for (answer, late_id) in calls.await.into_iter().filter_map(|(_, result)| result) {
         answers.extend(answer);
         late.extend(late_id);
     }
@@ -61,52 +63,56 @@ pub(super) async fn take_samples(
 }
 
 /// The replicas of these partitions as they are now, on the brokers that answer.
-pub(crate) async fn describe_replicas(
-    controller: &Controller,
-    image: &ClusterImage,
-    partitions: &[&Partition],
-) -> HashMap<(BrokerId, RaftGroupId), v1::DescribedReplica> {
-    let mut requests = BTreeMap::<BrokerId, v1::DescribeReplicasRequest>::new();
-    for partition in partitions {
-        for broker_id in partition.brokers() {
-            requests
-                .entry(broker_id)
-                .or_default()
-                .raft_group_ids
-                .push(partition.raft_group_id.0);
+pub(crate) fn describe_replicas<'a>(
+    controller: &'a Controller,
+    image: &'a ClusterImage,
+    partitions: &'a [&'a Partition],
+) -> BoxFuture<'a, HashMap<(BrokerId, RaftGroupId), v1::DescribedReplica>> {
+    Box::pin(async move {
+        let mut requests = BTreeMap::<BrokerId, v1::DescribeReplicasRequest>::new();
+        for partition in partitions {
+            for broker_id in partition.brokers() {
+                requests
+                    .entry(broker_id)
+                    .or_default()
+                    .raft_group_ids
+                    .push(partition.raft_group_id.0);
+            }
         }
-    }
-    let mut calls = Vec::new();
-    for (broker_id, request) in &requests {
-        calls.push(async move {
-            let broker = image.brokers.get(broker_id)?;
-            let answer = call(controller, broker, |mut client| async move {
-                client.describe_replicas(request.clone()).await
+        let requests = &requests;
+        let brokers = requests.keys().filter_map(|id| image.brokers.get(id));
+        let calls = call_each_broker(
+            controller,
+            Vec::from_iter(brokers),
+            |broker, channel| async move {
+                let request = &requests[&broker.broker_id];
+                let answer = call(broker, channel, |mut client| async move {
+                    client.describe_replicas(request.clone()).await
+                })
+                .await?;
+                (answer.incarnation_id == uuid_bytes(broker.incarnation_id))
+                    .then_some((broker.broker_id, answer.replicas))
+            },
+        );
+        let answers = calls
+            .await
+            .into_iter()
+            .filter_map(|(_, result)| result.flatten());
+        answers
+            .flat_map(|(broker_id, replicas)| {
+                replicas.into_iter().filter_map(move |one| {
+                    Some(((broker_id, RaftGroupId(one.log?.raft_group_id)), one))
+                })
             })
-            .await?;
-            (answer.incarnation_id == uuid_bytes(broker.incarnation_id))
-                .then_some((*broker_id, answer.replicas))
-        });
-    }
-    let answers = join_all(calls).await.into_iter().flatten();
-    answers
-        .flat_map(|(broker_id, replicas)| {
-            replicas.into_iter().filter_map(move |one| {
-                Some(((broker_id, RaftGroupId(one.log?.raft_group_id)), one))
-            })
-        })
-        .collect()
+            .collect()
+    })
 }
 
 async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
-    controller: &Controller,
     broker: &Broker,
+    channel: Channel,
     send: impl Fn(BrokerSamplesClient<TracedChannel>) -> F,
 ) -> Option<T> {
-    if broker.fenced {
-        return None;
-    }
-    let channel = controller.brokers().get(&broker.rpc_address)?;
     let deadline = tokio::time::Instant::now() + ANSWER_TIMEOUT;
     // The first attempt may use a connection to the broker's previous process.
     for _ in 0..2 {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_types::clock::now_ms;
+use futures::future::BoxFuture;
 use tokio::time::sleep_until;
 use tokio_util::sync::CancellationToken;
 
@@ -29,22 +30,24 @@ use crate::sample::{View, metrics};
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes samples until `stop`. Everything is dropped when this controller starts or ceases to lead.
-pub async fn run(controller: Controller, stop: CancellationToken) {
-    let mut roles = controller.role().subscribe();
-    loop {
-        let leads = *roles.borrow_and_update() == Role::Leader;
-        tokio::select! {
-            () = take_samples(&controller, leads) => {}
-            _ = roles.wait_for(|role| (*role == Role::Leader) != leads) => {}
-            () = stop.cancelled() => return,
+pub fn run(controller: Controller, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut roles = controller.role().subscribe();
+        loop {
+            let leads = *roles.borrow_and_update() == Role::Leader;
+            tokio::select! {
+                () = take_samples(&controller, leads) => {}
+                _ = roles.wait_for(|role| (*role == Role::Leader) != leads) => {}
+                () = stop.cancelled() => return,
+            }
+            let samples = controller.samples();
+            samples.wanted.send_replace(None);
+            samples.latest.send_replace(None);
+            samples.gateways.clear();
+            *samples.history.lock() = History::default();
+            controller.metrics().sample.clear();
         }
-        let samples = controller.samples();
-        samples.wanted.send_replace(None);
-        samples.latest.send_replace(None);
-        samples.gateways.clear();
-        *samples.history.lock() = History::default();
-        controller.metrics().sample.clear();
-    }
+    })
 }
 
 async fn take_samples(controller: &Controller, leads: bool) {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_rest_types::{self as dto, PageQuery};
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
@@ -42,39 +43,43 @@ pub enum Query {
 pub struct SamplesRpc(pub Controller);
 
 /// Returns the answer as JSON.
-pub async fn ask(controller: &Controller, query: Query) -> Result<String, Status> {
-    let role = *controller.role().borrow();
-    if let Role::Follower { leader } = role
-        && let Some(channel) = controller.peers().channel(leader)
-    {
-        let request = v1::QuerySampleRequest {
-            query: json(&query)?,
-        };
-        match timeout(LEADER_WAIT, rpc::samples(channel).query_sample(request)).await {
-            Ok(Ok(answer)) => return Ok(answer.into_inner().json),
-            Ok(Err(status)) if status.code() == Code::InvalidArgument => return Err(status),
-            failure => tracing::debug!(?failure, "the leading controller sent no sample"),
+pub fn ask(controller: &Controller, query: Query) -> BoxFuture<'_, Result<String, Status>> {
+    Box::pin(async move {
+        let role = *controller.role().borrow();
+        if let Role::Follower { leader } = role
+            && let Some(channel) = controller.peers().channel(leader)
+        {
+            let request = v1::QuerySampleRequest {
+                query: json(&query)?,
+            };
+            match timeout(LEADER_WAIT, rpc::samples(channel).query_sample(request)).await {
+                Ok(Ok(answer)) => return Ok(answer.into_inner().json),
+                Ok(Err(status)) if status.code() == Code::InvalidArgument => return Err(status),
+                failure => tracing::debug!(?failure, "the leading controller sent no sample"),
+            }
         }
-    }
-    answer(controller, query).await
+        answer(controller, query).await
+    })
 }
 
 /// The groups that a user without a role may see, as JSON. This controller has checked the login, so it answers from a
 /// sample of its own.
-pub async fn visible_groups(
-    controller: &Controller,
-    query: &dto::GroupQuery,
-    page: &PageQuery,
-    visible: &Visible,
-) -> Result<String, Status> {
-    let view = view(controller).await?;
-    json(&lists::groups(
-        &view,
-        &controller.image(),
-        query,
-        page,
-        visible,
-    )?)
+pub fn visible_groups<'a>(
+    controller: &'a Controller,
+    query: &'a dto::GroupQuery,
+    page: &'a PageQuery,
+    visible: &'a Visible,
+) -> BoxFuture<'a, Result<String, Status>> {
+    Box::pin(async move {
+        let view = view(controller).await?;
+        json(&lists::groups(
+            &view,
+            &controller.image(),
+            query,
+            page,
+            visible,
+        )?)
+    })
 }
 
 /// Makes the next list show a change of a group that is complete now.

@@ -10,6 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::config::BalancerSettings;
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::raft::ProposeError;
 use chronik_telemetry::trace::within;
 use chronik_types::cluster_image::{ClusterImage, Drain, Partition};
 use chronik_types::epoch::BrokerEpoch;
@@ -17,14 +21,10 @@ use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
 use super::balancer;
 use super::unsettled::Unsettled;
-use crate::command::Command;
-use crate::config::BalancerSettings;
 use crate::controller::Controller;
-use crate::limits::off_thread;
 use crate::placement::plan::{
     Conditions, Scope, activations, drain_moves, has_live_majority, wanted_leaders,
 };
-use crate::raft::ProposeError;
 use crate::sample::Usage;
 
 /// Pause between two passes while the image keeps changing.
@@ -297,8 +297,9 @@ impl Settling {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{broker_mut, image, partition_mut};
+
     use super::*;
-    use crate::testing::{broker_mut, image, partition_mut};
 
     fn observe(settling: &mut Settling, image: &ClusterImage, now: Instant) {
         let image = Arc::new(image.clone());

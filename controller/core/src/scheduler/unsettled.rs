@@ -5,10 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller_metadata::command::PartitionKey;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, TopicId};
-
-use crate::command::PartitionKey;
 
 #[derive(Default)]
 pub struct Unsettled {
@@ -54,10 +53,10 @@ fn is_settled(image: &ClusterImage, partition: &Partition) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{broker_ids, broker_mut, image, partition_mut, topic_id};
     use chronik_types::cluster_image::Drain;
 
     use super::*;
-    use crate::testing::{broker_ids, broker_mut, image, partition_mut, topic_id};
 
     #[test]
     fn only_partitions_that_need_something_are_kept() {

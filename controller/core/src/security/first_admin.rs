@@ -5,17 +5,18 @@
 
 use std::time::Duration;
 
+use chronik_controller_metadata::limits::off_thread;
 use chronik_security::change::{Actor, Batch, Change, UserChange};
 use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::secret::Secret;
 use chronik_security::user::User;
 use chronik_types::cluster_level::ClusterLevel;
+use futures::future::BoxFuture;
 use tonic::Status;
 use tracing::{debug, error, info, warn};
 
 use crate::controller::Controller;
 use crate::controller::security::FirstAdmin;
-use crate::limits::off_thread;
 
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -31,45 +32,47 @@ pub fn find_user(controller: &Controller, name: &str) -> Option<User> {
 }
 
 /// Returns when there is nothing left to do.
-pub async fn run(controller: &Controller) {
-    let FirstAdmin {
-        configured,
-        is_pending,
-    } = &controller.security().first_admin;
-    let Some((user, password)) = configured else {
-        return;
-    };
-    if controller.config().security.reset_admin {
-        warn!(
-            "security.reset-admin resets the administrator's password at each start; remove it after use"
-        );
-    }
-    let mut images = controller.feed().subscribe();
-    drop(images.wait_for(|image| !image.cluster_id.is_empty()).await);
-    if let Err(too_low) = controller
-        .image()
-        .require_level(ClusterLevel::V0_2, "storing it")
-    {
-        warn!(reason = %too_low, "the administrator of security.admin-password-file can use only REST");
-        is_pending.send_replace(false);
-        drop(
-            images
-                .wait_for(|image| image.level() >= ClusterLevel::V0_2)
-                .await,
-        );
-    }
-    let revision = loop {
-        match submit(controller, user, password).await {
-            Ok(revision) => break revision,
-            Err(status) => debug!(
-                error = status.message(),
-                "cannot create the first administrator yet"
-            ),
+pub fn run(controller: &Controller) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let FirstAdmin {
+            configured,
+            is_pending,
+        } = &controller.security().first_admin;
+        let Some((user, password)) = configured else {
+            return;
+        };
+        if controller.config().security.reset_admin {
+            warn!(
+                "security.reset-admin resets the administrator's password at each start; remove it after use"
+            );
         }
-        tokio::time::sleep(RETRY).await;
-    };
-    drop(images.wait_for(|image| image.revision >= revision).await);
-    is_pending.send_replace(false);
+        let mut images = controller.feed().subscribe();
+        drop(images.wait_for(|image| !image.cluster_id.is_empty()).await);
+        if let Err(too_low) = controller
+            .image()
+            .require_level(ClusterLevel::V0_2, "storing it")
+        {
+            warn!(reason = %too_low, "the administrator of security.admin-password-file can use only REST");
+            is_pending.send_replace(false);
+            drop(
+                images
+                    .wait_for(|image| image.level() >= ClusterLevel::V0_2)
+                    .await,
+            );
+        }
+        let revision = loop {
+            match submit(controller, user, password).await {
+                Ok(revision) => break revision,
+                Err(status) => debug!(
+                    error = status.message(),
+                    "cannot create the first administrator yet"
+                ),
+            }
+            tokio::time::sleep(RETRY).await;
+        };
+        drop(images.wait_for(|image| image.revision >= revision).await);
+        is_pending.send_replace(false);
+    })
 }
 
 /// Returns a revision that shows the result.

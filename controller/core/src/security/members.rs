@@ -12,7 +12,7 @@ use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_rest::bearer;
 use chronik_types::mirror::Mirror;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tonic::{Code, Request, Status};
 
 use crate::controller::Controller;
@@ -21,16 +21,20 @@ use crate::security::service::SecurityRpc;
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
 
 /// Asks the leader.
-pub async fn members(controller: &Controller) -> Result<Vec<v1::MemberSecurity>, Status> {
-    let leader = SecurityRpc(controller.clone());
-    match leader
-        .describe_members(Request::new(v1::DescribeSecurityRequest {}))
-        .await
-    {
-        Ok(answer) => Ok(answer.into_inner().members),
-        Err(status) if status.code() == Code::Unimplemented => Ok(members_here(controller).await),
-        Err(status) => Err(status),
-    }
+pub fn members(controller: &Controller) -> BoxFuture<'_, Result<Vec<v1::MemberSecurity>, Status>> {
+    Box::pin(async move {
+        let leader = SecurityRpc(controller.clone());
+        match leader
+            .describe_members(Request::new(v1::DescribeSecurityRequest {}))
+            .await
+        {
+            Ok(answer) => Ok(answer.into_inner().members),
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(members_here(controller).await)
+            }
+            Err(status) => Err(status),
+        }
+    })
 }
 
 /// Only the leader has the reports of brokers and gateways.

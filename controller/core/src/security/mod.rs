@@ -12,16 +12,17 @@ pub mod service;
 
 use std::sync::Arc;
 
+use chronik_controller_metadata::command::{Command, Outcome};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::{check_count, off_thread};
 use chronik_proto::v1;
 use chronik_security::change::{Batch, CHANGES_MAX, Done, Results, security_revision};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
+use futures::future::BoxFuture;
 use tonic::Status;
 
-use crate::command::{Command, Outcome};
 use crate::controller::Controller;
-use crate::error;
-use crate::limits::{check_count, off_thread};
 use crate::security::service::SecurityRpc;
 pub use first_admin::find_user;
 pub use members::{members, members_here, own_report};
@@ -48,40 +49,44 @@ impl Changed {
 }
 
 /// For REST and the controller's own tasks, on any controller.
-pub async fn change(controller: &Controller, batch: Batch) -> Result<Changed, Status> {
-    check_count("changes", batch.changes.len(), CHANGES_MAX)?;
-    let request = v1::ChangeSecurityRequest {
-        batch: batch.encode(),
-        is_unverified: false,
-    };
-    let response = SecurityRpc(controller.clone())
-        .submit(tonic::Request::new(request), batch)
-        .await?;
-    Ok(Changed {
-        results: serde_json::from_str(&response.get_ref().results)
-            .map_err(|_| error::unknown_outcome())?,
-        image: controller.image_after(&response).await,
+pub fn change(controller: &Controller, batch: Batch) -> BoxFuture<'_, Result<Changed, Status>> {
+    Box::pin(async move {
+        check_count("changes", batch.changes.len(), CHANGES_MAX)?;
+        let request = v1::ChangeSecurityRequest {
+            batch: batch.encode(),
+            is_unverified: false,
+        };
+        let response = SecurityRpc(controller.clone())
+            .submit(tonic::Request::new(request), batch)
+            .await?;
+        Ok(Changed {
+            results: serde_json::from_str(&response.get_ref().results)
+                .map_err(|_| error::unknown_outcome())?,
+            image: controller.image_after(&response).await,
+        })
     })
 }
 
 /// Only on the leader.
-pub async fn change_here(
+pub fn change_here(
     controller: &Controller,
     batch: Batch,
     is_unverified: bool,
-) -> Result<Results, Status> {
-    let turn = controller.security().turn.clone().lock_owned().await;
-    let (controller, batch) = (controller.clone(), Arc::new(batch));
-    // In a task of its own, so that a caller cannot keep a change out of the audit log by hanging up.
-    let task = tokio::spawn(async move {
-        let results = plan_and_propose(&controller, &batch).await;
-        if !batch.validate_only {
-            audit::record(&controller, &batch, is_unverified, &results);
-        }
-        drop(turn);
-        results
-    });
-    task.await.map_err(|_| error::unknown_outcome())?
+) -> BoxFuture<'_, Result<Results, Status>> {
+    Box::pin(async move {
+        let turn = controller.security().turn.clone().lock_owned().await;
+        let (controller, batch) = (controller.clone(), Arc::new(batch));
+        // In a task of its own, so that a caller cannot keep a change out of the audit log by hanging up.
+        let task = tokio::spawn(async move {
+            let results = plan_and_propose(&controller, &batch).await;
+            if !batch.validate_only {
+                audit::record(&controller, &batch, is_unverified, &results);
+            }
+            drop(turn);
+            results
+        });
+        task.await.map_err(|_| error::unknown_outcome())?
+    })
 }
 
 async fn plan_and_propose(controller: &Controller, batch: &Arc<Batch>) -> Result<Results, Status> {

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use chronik_client::rpc;
+use chronik_controller_metadata::error;
 use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_proto::v1::security_server::Security;
@@ -13,8 +14,9 @@ use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_level::ClusterLevel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::controller::{Controller, Route};
-use crate::error;
+use crate::controller::Controller;
+use crate::controller::forwarding::LeaderRoute;
+use crate::leader_call;
 use crate::security;
 
 /// The leader may have to finish other batches, or ask the other controllers.
@@ -33,7 +35,7 @@ impl SecurityRpc {
         batch: Batch,
     ) -> Answer<v1::ChangeSecurityResponse> {
         let results = match self.0.route(&request, TIME_MAX).await? {
-            Route::Local => {
+            LeaderRoute::Local => {
                 let step = server_step(&request, "controller.change_security");
                 step.run(security::change_here(
                     &self.0,
@@ -42,10 +44,13 @@ impl SecurityRpc {
                 ))
                 .await?
             }
-            Route::Remote(remote) => {
-                let call =
-                    |channel, request| async { rpc::security_admin(channel).change(request).await };
-                match (remote.call(request, call).await, self.0.image()) {
+            LeaderRoute::Remote(remote) => {
+                match (
+                    remote
+                        .call(request, leader_call!(security_admin, change))
+                        .await,
+                    self.0.image(),
+                ) {
                     // The leader is of an earlier release. The plan refuses everything, and says why.
                     (Err(status), image)
                         if status.code() == Code::Unimplemented
@@ -94,15 +99,19 @@ impl SecurityAdmin for SecurityRpc {
         &self,
         request: Request<v1::DescribeSecurityRequest>,
     ) -> Answer<v1::MembersSecurity> {
-        if let Route::Remote(remote) = self.0.route(&request, TIME_MAX).await? {
-            let call = |channel, request| async {
-                rpc::security_admin(channel).describe_members(request).await
-            };
-            return remote.call(request, call).await;
-        }
-        Ok(Response::new(v1::MembersSecurity {
-            members: security::members_here(&self.0).await,
-        }))
+        let local = |_| async move {
+            Ok(Response::new(v1::MembersSecurity {
+                members: security::members_here(&self.0).await,
+            }))
+        };
+        self.0
+            .on_leader(
+                request,
+                TIME_MAX,
+                leader_call!(security_admin, describe_members),
+                local,
+            )
+            .await
     }
 
     async fn describe_controller(

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use chronik_controller_metadata::raft;
+use chronik_controller_metadata::rules::are_in_force;
 use futures::future::join_all;
 
 use crate::controller::Controller;
-use crate::raft;
-use crate::rules::are_in_force;
 
 /// The number that controllers with these rules report at least. Later rules go by the cluster level.
 const RULES: u32 = 1;

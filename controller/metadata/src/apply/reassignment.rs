@@ -16,8 +16,7 @@ use super::brokers::following;
 use crate::command::{
     Outcome, PartitionAt, PartitionKey, ReassignmentChange, ReassignmentRefusal, WantedLeader,
 };
-use crate::placement::plan::Task;
-use crate::placement::policy;
+use crate::placement_policy::{self, Task};
 use crate::rules;
 use crate::state::State;
 
@@ -48,7 +47,7 @@ pub fn alter(state: &State, changes: Vec<ReassignmentChange>, change: &mut Image
     change.facts.extend(
         by_hand
             .into_iter()
-            .filter_map(|id| policy::exclusion(&state.image, id)),
+            .filter_map(|id| placement_policy::exclusion(&state.image, id)),
     );
     changed.finish(&state.image, change);
     Outcome::Reassigned(results)

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_controller_fixtures::{configs, gateway, topic_id};
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::Fact;
@@ -16,7 +17,7 @@ use crate::command::{Command, HeldReplica, Outcome, RegisterBroker, SetTopicConf
 use crate::recovery::Holdings;
 use crate::recovery::topics::find;
 use crate::state::{PendingRestore, State, StateDump};
-use crate::testing::{configs, gateway, registration, topic_id};
+use crate::testing::registration;
 
 const FLOOR: u64 = 1_000_000_000_000;
 

@@ -12,6 +12,7 @@ mod topics;
 
 use std::collections::BTreeMap;
 
+use chronik_controller_fixtures::{broker_ids, topic_id};
 use chronik_types::cluster_image::{Partition, ReassignmentCause};
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId};
@@ -22,7 +23,7 @@ use crate::command::{
     ReportPartitions, TopicPlan,
 };
 use crate::state::State;
-use crate::testing::{broker_ids, registration, topic_id};
+use crate::testing::registration;
 
 fn register(state: &mut State, broker_id: i32, incarnation: u128, storage: u128) -> Outcome {
     let command = Command::RegisterBroker(registration(broker_id, incarnation, storage));

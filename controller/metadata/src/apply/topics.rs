@@ -15,7 +15,7 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 use super::{TopicNames, since_restore};
 use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
 use crate::mirror_configs::check_change;
-use crate::placement::policy;
+use crate::placement_policy;
 use crate::rules;
 use crate::state::State;
 
@@ -31,7 +31,7 @@ pub fn create(state: &mut State, plans: Vec<TopicPlan>, change: &mut ImageChange
         if plan.by_hand {
             change
                 .facts
-                .extend(policy::exclusion(&state.image, plan.topic_id));
+                .extend(placement_policy::exclusion(&state.image, plan.topic_id));
         }
         let partitions = plan
             .assignments
@@ -76,7 +76,7 @@ pub fn delete(
                 }
                 change
                     .facts
-                    .extend(policy::inclusion(&state.image, *topic_id));
+                    .extend(placement_policy::inclusion(&state.image, *topic_id));
                 change.removed_topics.push(*topic_id);
                 results.push(Ok(*topic_id));
             }
@@ -113,7 +113,7 @@ pub fn create_partitions(
                     if plan.by_hand {
                         change
                             .facts
-                            .extend(policy::exclusion(&state.image, plan.topic_id));
+                            .extend(placement_policy::exclusion(&state.image, plan.topic_id));
                     }
                     change
                         .topics

@@ -11,6 +11,7 @@ use std::path::Path;
 use chronik_types::cluster_level::ClusterLevel;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 use uuid::Uuid;
@@ -62,23 +63,31 @@ pub struct RaftStart {
 }
 
 /// Writes a backup into a new file.
-pub async fn write(file: &Path, dump: &StateDump, label: &BackupLabel) -> Result<(), DbError> {
-    let mut connection = create(file).await?;
-    let applied = AppliedRow {
-        position: None,
-        membership_position: None,
-        membership: "null".to_owned(),
-    };
-    state_tables::replace(&mut connection, dump, &applied).await?;
-    let backup_id = label.backup_id.to_string();
-    let checksum = checksum_of(&mut connection, &backup_id, label.created_at_ms).await?;
-    sqlx::query("INSERT INTO backup (id, backup_id, created_at_ms, checksum) VALUES (1, ?, ?, ?)")
+pub fn write<'a>(
+    file: &'a Path,
+    dump: &'a StateDump,
+    label: &'a BackupLabel,
+) -> BoxFuture<'a, Result<(), DbError>> {
+    Box::pin(async move {
+        let mut connection = create(file).await?;
+        let applied = AppliedRow {
+            position: None,
+            membership_position: None,
+            membership: "null".to_owned(),
+        };
+        state_tables::replace(&mut connection, dump, &applied).await?;
+        let backup_id = label.backup_id.to_string();
+        let checksum = checksum_of(&mut connection, &backup_id, label.created_at_ms).await?;
+        sqlx::query(
+            "INSERT INTO backup (id, backup_id, created_at_ms, checksum) VALUES (1, ?, ?, ?)",
+        )
         .bind(backup_id)
         .bind(label.created_at_ms)
         .bind(checksum)
         .execute(&mut connection)
         .await?;
-    close(connection).await
+        close(connection).await
+    })
 }
 
 /// If `from` is the database of a controller, copies the files that belong to it beside `copy`.
@@ -108,75 +117,79 @@ pub fn copy_companions(from: &Path, copy: &Path) -> io::Result<()> {
 }
 
 /// Reads a backup. `copy` may be written to: an older schema is migrated in place, after the checksum was verified.
-pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> {
-    let damaged = |error: sqlx::Error| BackupError::Damaged(error.to_string());
-    let mut connection = options(copy).connect().await.map_err(damaged)?;
-    let verdict: String = sqlx::query_scalar("PRAGMA integrity_check(1)")
-        .fetch_one(&mut connection)
-        .await
-        .map_err(damaged)?;
-    if verdict != "ok" {
-        return Err(BackupError::Damaged(verdict));
-    }
-    // Check this first: a newer version may have changed anything else.
-    if is_newer(&mut connection).await.map_err(damaged)? {
-        return Err(BackupError::Newer);
-    }
-    let label = load_label(&mut connection).await.map_err(damaged)?;
-    if let Some((backup_id, created_at_ms, checksum)) = &label {
-        let found = checksum_of(&mut connection, backup_id, *created_at_ms).await;
-        if found.map_err(damaged)? != *checksum {
-            return Err(BackupError::Damaged("its checksum is wrong".to_owned()));
+pub fn read(copy: &Path) -> BoxFuture<'_, Result<(StateDump, BackupLabel), BackupError>> {
+    Box::pin(async move {
+        let damaged = |error: sqlx::Error| BackupError::Damaged(error.to_string());
+        let mut connection = options(copy).connect().await.map_err(damaged)?;
+        let verdict: String = sqlx::query_scalar("PRAGMA integrity_check(1)")
+            .fetch_one(&mut connection)
+            .await
+            .map_err(damaged)?;
+        if verdict != "ok" {
+            return Err(BackupError::Damaged(verdict));
         }
-    }
-    let level = stored_level(&mut connection).await.map_err(damaged)?;
-    if level > ClusterLevel::TOP {
-        return Err(BackupError::Newer);
-    }
-    if label.is_none() {
-        check_survivor(&mut connection, copy).await?;
-    }
-    migrate(&mut connection, level)
-        .await
-        .map_err(|error| BackupError::Damaged(error.to_string()))?;
-    let (applied, dump) = state_tables::load(&mut connection).await?;
-    let dump = dump.ok_or(BackupError::NoBackup(NO_STATE))?;
-    let label = match label {
-        Some((backup_id, created_at_ms, _)) => BackupLabel {
-            backup_id: Uuid::try_parse(&backup_id)
-                .map_err(|error| BackupError::Damaged(format!("its id: {error}")))?,
-            created_at_ms,
-        },
-        None => label_of_survivor(&mut connection, copy, applied, &dump).await?,
-    };
-    connection.close().await.map_err(damaged)?;
-    Ok((dump, label))
+        // Check this first: a newer version may have changed anything else.
+        if is_newer(&mut connection).await.map_err(damaged)? {
+            return Err(BackupError::Newer);
+        }
+        let label = load_label(&mut connection).await.map_err(damaged)?;
+        if let Some((backup_id, created_at_ms, checksum)) = &label {
+            let found = checksum_of(&mut connection, backup_id, *created_at_ms).await;
+            if found.map_err(damaged)? != *checksum {
+                return Err(BackupError::Damaged("its checksum is wrong".to_owned()));
+            }
+        }
+        let level = stored_level(&mut connection).await.map_err(damaged)?;
+        if level > ClusterLevel::TOP {
+            return Err(BackupError::Newer);
+        }
+        if label.is_none() {
+            check_survivor(&mut connection, copy).await?;
+        }
+        migrate(&mut connection, level)
+            .await
+            .map_err(|error| BackupError::Damaged(error.to_string()))?;
+        let (applied, dump) = state_tables::load(&mut connection).await?;
+        let dump = dump.ok_or(BackupError::NoBackup(NO_STATE))?;
+        let label = match label {
+            Some((backup_id, created_at_ms, _)) => BackupLabel {
+                backup_id: Uuid::try_parse(&backup_id)
+                    .map_err(|error| BackupError::Damaged(format!("its id: {error}")))?,
+                created_at_ms,
+            },
+            None => label_of_survivor(&mut connection, copy, applied, &dump).await?,
+        };
+        connection.close().await.map_err(damaged)?;
+        Ok((dump, label))
+    })
 }
 
 /// Reads what the controller with this data folder has applied. It may be running, and needs no leader.
-pub async fn read_folder(folder: &Path) -> Result<StateDump, BackupError> {
-    let file = folder.join(FILE_NAME);
-    // Read first, because the number is written after its commit.
-    let recorded = end::recorded(&file)?;
-    // As in `copy_companions`, the lock shows that the folder is whole where no end is recorded.
-    if file.exists() && recorded.is_none() && !folder.join(LOCK_NAME).exists() {
-        return Err(BackupError::NoBackup(ONLY_A_PART));
-    }
-    let options = SqliteConnectOptions::new()
-        .filename(&file)
-        .read_only(true)
-        .disable_statement_logging();
-    let mut connection = options.connect().await.map_err(DbError::from)?;
-    execute(&mut connection, "BEGIN").await?;
-    // The backup would lack what this version does not know.
-    if is_newer(&mut connection).await.map_err(DbError::from)? {
-        return Err(BackupError::Newer);
-    }
-    damage::check(&mut connection, recorded).await?;
-    let (_, dump) = state_tables::load(&mut connection).await?;
-    close(connection).await?;
-    let dump = dump.filter(|dump| !dump.cluster_id.is_empty());
-    dump.ok_or(BackupError::NoBackup(NO_STATE))
+pub fn read_folder(folder: &Path) -> BoxFuture<'_, Result<StateDump, BackupError>> {
+    Box::pin(async move {
+        let file = folder.join(FILE_NAME);
+        // Read first, because the number is written after its commit.
+        let recorded = end::recorded(&file)?;
+        // As in `copy_companions`, the lock shows that the folder is whole where no end is recorded.
+        if file.exists() && recorded.is_none() && !folder.join(LOCK_NAME).exists() {
+            return Err(BackupError::NoBackup(ONLY_A_PART));
+        }
+        let options = SqliteConnectOptions::new()
+            .filename(&file)
+            .read_only(true)
+            .disable_statement_logging();
+        let mut connection = options.connect().await.map_err(DbError::from)?;
+        execute(&mut connection, "BEGIN").await?;
+        // The backup would lack what this version does not know.
+        if is_newer(&mut connection).await.map_err(DbError::from)? {
+            return Err(BackupError::Newer);
+        }
+        damage::check(&mut connection, recorded).await?;
+        let (_, dump) = state_tables::load(&mut connection).await?;
+        close(connection).await?;
+        let dump = dump.filter(|dump| !dump.cluster_id.is_empty());
+        dump.ok_or(BackupError::NoBackup(NO_STATE))
+    })
 }
 
 /// Checks the database of a controller as its own start would.
@@ -211,18 +224,20 @@ async fn label_of_survivor(
 }
 
 /// Writes the database of a controller that has not taken part yet and starts with `dump`.
-pub async fn write_restored(
-    file: &Path,
-    dump: &StateDump,
-    raft: &RaftStart,
-) -> Result<(), DbError> {
-    let mut connection = create(file).await?;
-    state_tables::replace(&mut connection, dump, &raft.applied).await?;
-    raft_tables::purge(&mut connection, raft.purged).await?;
-    raft_tables::save_vote(&mut connection, raft.vote).await?;
-    identity::save(&mut connection, &Identity::of_new_disk(Uuid::new_v4())).await?;
-    Sealer::default().update(&mut connection).await?;
-    close(connection).await
+pub fn write_restored<'a>(
+    file: &'a Path,
+    dump: &'a StateDump,
+    raft: &'a RaftStart,
+) -> BoxFuture<'a, Result<(), DbError>> {
+    Box::pin(async move {
+        let mut connection = create(file).await?;
+        state_tables::replace(&mut connection, dump, &raft.applied).await?;
+        raft_tables::purge(&mut connection, raft.purged).await?;
+        raft_tables::save_vote(&mut connection, raft.vote).await?;
+        identity::save(&mut connection, &Identity::of_new_disk(Uuid::new_v4())).await?;
+        Sealer::default().update(&mut connection).await?;
+        close(connection).await
+    })
 }
 
 /// Whether the file has a migration that this version does not have.

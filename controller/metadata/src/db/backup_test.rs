@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use chronik_controller_fixtures::{configs, topic_id};
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 use tempfile::TempDir;
@@ -10,7 +11,7 @@ use super::*;
 use crate::apply::apply;
 use crate::command::{Command, RegisterBroker, TopicPlan};
 use crate::state::State;
-use crate::testing::{configs, registration, topic_id};
+use crate::testing::registration;
 
 /// A state with one broker and one topic on it.
 fn dump() -> StateDump {

@@ -1,5 +1,6 @@
 //! The events of commands, as they are applied.
 
+use chronik_controller_fixtures::{broker_ids, configs, gateway, topic_id};
 use chronik_types::cluster_image::{ClusterSettings, Drain, Partition, ReassignmentCause};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
@@ -8,14 +9,14 @@ use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::*;
 use crate::apply::apply_observed;
+use crate::command::PartitionAt;
 use crate::command::decision::Decision;
 use crate::command::{
     BrokerSession, Command, PartitionReport, ReassignmentChange, ReportPartitions, SetTopicConfigs,
     TopicPlan,
 };
-use crate::placement::plan::at;
 use crate::state::{PendingRestore, State};
-use crate::testing::{broker_ids, configs, gateway, registration, topic_id};
+use crate::testing::registration;
 
 struct History(State);
 
@@ -167,7 +168,7 @@ fn the_moves_of_a_topic_share_their_events() {
     );
     let partitions = history.partitions()[..2]
         .iter()
-        .map(|one| at(topic_id(1), one))
+        .map(|one| PartitionAt::of(topic_id(1), one))
         .collect();
     history.check(Command::ActivateReassignments { partitions }, "");
     history.check(history.report(0..1), "");

@@ -1,19 +1,14 @@
-//! What controllers replicate and write to the bucket at each cluster level is what `tests/formats/` has.
+//! What controllers replicate at each cluster level is what `tests/formats/` has. The test that every field has a
+//! sample is in the tier's crate, because commands and backups share types.
 
-use chronik_fuzz::formats::{assert_json_pinned, assert_pinned, samples};
+use chronik_fuzz::formats::{assert_pinned, samples};
 use chronik_telemetry::trace::TraceContext;
-use chronik_types::cluster_image::Broker;
-use chronik_types::cluster_level::{ClusterLevel, Gated};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use chronik_types::cluster_level::ClusterLevel;
 
 use super::type_config::Proposal;
 use crate::apply::apply;
 use crate::command::Command;
-use crate::state::{BrokerRow, State, StateDump};
-use crate::tier::backup::Backup;
-use crate::tier::heartbeat::Heartbeat;
-use crate::tier::rewind::Choice;
+use crate::state::{State, StateDump};
 
 /// The samples have placeholders where releases write the settings of a mirror, and a deleted topic. These are no
 /// readable facts, so the commands get real values, and the snapshot gets the placeholders back.
@@ -35,44 +30,6 @@ const PLACEHOLDERS: [(&str, &str); 4] = [
         r#""deleted_topic","name":"aaaaaaaa-0000-0000-0000-000000000000","configs":{"topic":"a"}"#,
     ),
 ];
-
-fn recode<T: Serialize + DeserializeOwned>(
-    json: &str,
-    level_of: fn(&T) -> ClusterLevel,
-) -> Result<(String, u32), String> {
-    let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    Ok((serde_json::to_string(&value).unwrap(), level_of(&value).0))
-}
-
-fn level_of_snapshot(dump: &StateDump) -> ClusterLevel {
-    ClusterLevel::set_by(&dump.resources)
-        .unwrap()
-        .unwrap_or(ClusterLevel::V0_1)
-}
-
-#[test]
-fn every_field_and_variant_has_its_level() {
-    // Serde does not list the fields of a struct with `flatten`. This lists its own, and "broker" has the rest.
-    let _ = |BrokerRow {
-                 broker: _,
-                 storage_id: _,
-             }| ();
-    assert_json_pinned(
-        ClusterLevel::TOP.0,
-        &[
-            ("command", |json| recode(json, Command::needed_level)),
-            ("snapshot", |json| recode(json, level_of_snapshot)),
-            ("broker", |json| {
-                recode(json, |_: &Broker| ClusterLevel::V0_1)
-            }),
-            ("bucket backup", |json| recode(json, Backup::needed_level)),
-            ("bucket heartbeat", |json| {
-                recode(json, Heartbeat::needed_level)
-            }),
-            ("bucket choice", |json| recode(json, Choice::needed_level)),
-        ],
-    );
-}
 
 /// Finds a new effect of an old command, and a new field in snapshots, that do not wait for their level.
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_fixtures::topic_id;
 use chronik_fuzz::{Counted, Random, Subject, check};
 use chronik_proto::v1;
 use chronik_security::acl_filter::AclFilter;
@@ -20,7 +21,7 @@ use super::type_config::Proposal;
 use crate::apply::apply;
 use crate::command::{Command, TopicPlan};
 use crate::state::{State, StateDump};
-use crate::testing::{registration, topic_id};
+use crate::testing::registration;
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;

@@ -10,7 +10,7 @@ use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1;
 use chronik_service::config::address::Address;
 use chronik_types::cluster_image::Controller as Addresses;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::timeout;
 
 use super::introduction::{self, ANSWER_TIMEOUT, Introduced};
@@ -59,17 +59,19 @@ pub fn check_addresses(addresses: &Addresses) -> Result<(), String> {
 
 impl RaftNode {
     /// Asks controller `id` to open a connection to this one. `None`: it does not answer.
-    pub async fn ask_to_call_back(&self, id: u64) -> Option<Introduced> {
-        self.greet(self.peers().channel(id)?, id, true).await
+    pub fn ask_to_call_back(&self, id: u64) -> BoxFuture<'_, Option<Introduced>> {
+        Box::pin(async move { self.greet(self.peers().channel(id)?, id, true).await })
     }
 
     /// The revision of controller `id`, if it answers and takes part in another history.
-    pub async fn revision_in_other_history(&self, id: u64) -> Option<u64> {
-        let asked = introduction::describe(self.peers().channel(id)?, self.controller_id(), id);
-        let answer = asked.await.ok()?;
-        let (ours, theirs) = (self.standing().identity, answer.standing.identity.history());
-        ours.is_other_history(theirs.as_deref())
-            .then_some(answer.revision)
+    pub fn revision_in_other_history(&self, id: u64) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            let asked = introduction::describe(self.peers().channel(id)?, self.controller_id(), id);
+            let answer = asked.await.ok()?;
+            let (ours, theirs) = (self.standing().identity, answer.standing.identity.history());
+            ours.is_other_history(theirs.as_deref())
+                .then_some(answer.revision)
+        })
     }
 
     /// Greets every controller that has an address here, and every address of `discovery`.

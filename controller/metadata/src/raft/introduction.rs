@@ -8,7 +8,7 @@ use chronik_proto::v1::controller_join_response::Outcome;
 use chronik_proto::{InvalidMessage, uuid, uuid_bytes, v1};
 use chronik_types::cluster_image::Controller as Addresses;
 use chronik_types::cluster_level::ClusterLevel;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tonic::{Code, Status};
 
 use super::membership::Admission;
@@ -43,32 +43,44 @@ pub struct Introduced {
 }
 
 /// Asks controller `to` for its identity.
-pub async fn describe(channel: Channel, from: u64, to: u64) -> Result<Introduced, Status> {
-    let request = v1::ControllerDescribeRequest {
-        to_controller: to,
-        from_controller: from,
-        ..Default::default()
-    };
-    ask(channel, request).await
+pub fn describe(
+    channel: Channel,
+    from: u64,
+    to: u64,
+) -> BoxFuture<'static, Result<Introduced, Status>> {
+    Box::pin(async move {
+        let request = v1::ControllerDescribeRequest {
+            to_controller: to,
+            from_controller: from,
+            ..Default::default()
+        };
+        ask(channel, request).await
+    })
 }
 
 /// Asks controller `to` for the hashes of its image and its counters. A release before 0.3 has none.
-pub async fn state_hashes(channel: Channel, from: u64, to: u64) -> [Option<StateHash>; 2] {
-    let request = v1::ControllerDescribeRequest {
-        to_controller: to,
-        from_controller: from,
-        with_state_hash: true,
-        ..Default::default()
-    };
-    let mut client = rpc::controller_raft(channel);
-    let answer = within(ANSWER_TIMEOUT, client.describe(request)).await;
-    let Ok(answer) = answer else {
-        return [None; 2];
-    };
-    [answer.state_hash, answer.counters_hash].map(|wire| {
-        wire.map(|wire| StateHash {
-            revision: wire.revision,
-            hash: wire.hash,
+pub fn state_hashes(
+    channel: Channel,
+    from: u64,
+    to: u64,
+) -> BoxFuture<'static, [Option<StateHash>; 2]> {
+    Box::pin(async move {
+        let request = v1::ControllerDescribeRequest {
+            to_controller: to,
+            from_controller: from,
+            with_state_hash: true,
+            ..Default::default()
+        };
+        let mut client = rpc::controller_raft(channel);
+        let answer = within(ANSWER_TIMEOUT, client.describe(request)).await;
+        let Ok(answer) = answer else {
+            return [None; 2];
+        };
+        [answer.state_hash, answer.counters_hash].map(|wire| {
+            wire.map(|wire| StateHash {
+                revision: wire.revision,
+                hash: wire.hash,
+            })
         })
     })
 }

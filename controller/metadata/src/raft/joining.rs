@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::backoff::Backoff;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, warn};
@@ -35,25 +36,27 @@ const WAY_OUT: &str = "move the data folder away, and run `chronik controller re
                        (docs/controllers.md)";
 
 /// Opens the database. A damaged one is set aside for an empty one, unless there is no peer to fill that.
-pub async fn open_database(
+pub fn open_database(
     config: &Config,
     metrics: Arc<RaftMetrics>,
-) -> anyhow::Result<(Db, Contents, JoinHandle<()>)> {
-    let folder = &config.data_dir;
-    let error = match Db::open(folder, metrics.clone()).await {
-        Err(error @ DbError::Damaged(_)) => error,
-        opened => return Ok(opened?),
-    };
-    if config.discovery.is_empty() && config.founder_ids().len() <= 1 {
-        bail!("{error}; the settings name no other controller that could refill it: {WAY_OUT}");
-    }
-    let kept = damage::set_aside(folder)?;
-    error!(
-        %error,
-        kept = %kept.display(),
-        "damaged database set aside: the other controllers refill this one"
-    );
-    Ok(Db::open(folder, metrics).await?)
+) -> BoxFuture<'_, anyhow::Result<(Db, Contents, JoinHandle<()>)>> {
+    Box::pin(async move {
+        let folder = &config.data_dir;
+        let error = match Db::open(folder, metrics.clone()).await {
+            Err(error @ DbError::Damaged(_)) => error,
+            opened => return Ok(opened?),
+        };
+        if config.discovery.is_empty() && config.founder_ids().len() <= 1 {
+            bail!("{error}; the settings name no other controller that could refill it: {WAY_OUT}");
+        }
+        let kept = damage::set_aside(folder)?;
+        error!(
+            %error,
+            kept = %kept.display(),
+            "damaged database set aside: the other controllers refill this one"
+        );
+        Ok(Db::open(folder, metrics).await?)
+    })
 }
 
 /// A controller that is joining the group.
@@ -68,60 +71,62 @@ pub struct Joining {
 
 impl Joining {
     /// Recovers from the database. A controller takes part at once if it has no peers or took part before.
-    pub async fn prepare(
+    pub fn prepare(
         config: &Config,
         peers: Peers,
         db: Db,
         contents: Contents,
-    ) -> anyhow::Result<(Self, ImageFeed)> {
-        let identity = contents.identity.clone();
-        let has_raft_data = contents.has_raft_data();
-        let pending = contents
-            .state
-            .as_ref()
-            .and_then(|state| state.pending_restore.as_ref());
-        let base = pending.map(PendingRestore::base).unwrap_or_default();
-        let is_restored = !base.is_empty();
-        let (unstarted, feed) =
-            RaftNode::prepare(config, peers.clone(), db.clone(), contents, base)?;
-        // Raft's first message has to name the cluster.
-        peers.cluster().learn(&feed.image());
-        peers.cluster().names().learn(&feed.image());
-        peers.follow(&feed);
-        let mut joining = Self {
-            config: config.clone(),
-            db,
-            node: unstarted.node().clone(),
-            unstarted: Some(unstarted),
-            obstacle: watch::Sender::new(None),
-        };
-        match identity.node_id {
-            Some(node_id) if node_id.controller_id() != config.controller_id => {
-                let own_id = config.controller_id;
-                bail!(
-                    "the data folder belongs to controller {}, controller-id is {own_id}",
-                    node_id.controller_id()
-                );
+    ) -> BoxFuture<'_, anyhow::Result<(Self, ImageFeed)>> {
+        Box::pin(async move {
+            let identity = contents.identity.clone();
+            let has_raft_data = contents.has_raft_data();
+            let pending = contents
+                .state
+                .as_ref()
+                .and_then(|state| state.pending_restore.as_ref());
+            let base = pending.map(PendingRestore::base).unwrap_or_default();
+            let is_restored = !base.is_empty();
+            let (unstarted, feed) =
+                RaftNode::prepare(config, peers.clone(), db.clone(), contents, base)?;
+            // Raft's first message has to name the cluster.
+            peers.cluster().learn(&feed.image());
+            peers.cluster().names().learn(&feed.image());
+            peers.follow(&feed);
+            let mut joining = Self {
+                config: config.clone(),
+                db,
+                node: unstarted.node().clone(),
+                unstarted: Some(unstarted),
+                obstacle: watch::Sender::new(None),
+            };
+            match identity.node_id {
+                Some(node_id) if node_id.controller_id() != config.controller_id => {
+                    let own_id = config.controller_id;
+                    bail!(
+                        "the data folder belongs to controller {}, controller-id is {own_id}",
+                        node_id.controller_id()
+                    );
+                }
+                Some(_) => joining.take_part(identity).await?,
+                // The data is from before controllers had disk ids: this controller took part as a founder.
+                None if has_raft_data && !is_restored => {
+                    let node_id = Some(NodeId::founder(config.controller_id));
+                    joining
+                        .decided(Identity {
+                            node_id,
+                            ..identity
+                        })
+                        .await?;
+                }
+                None if config.discovery.is_empty() && config.controllers.len() <= 1 => {
+                    let own = joining.node.standing();
+                    let decision = decide(config.controller_id, &own, &BTreeMap::new());
+                    joining.act_on(decision).await?;
+                }
+                None => {}
             }
-            Some(_) => joining.take_part(identity).await?,
-            // The data is from before controllers had disk ids: this controller took part as a founder.
-            None if has_raft_data && !is_restored => {
-                let node_id = Some(NodeId::founder(config.controller_id));
-                joining
-                    .decided(Identity {
-                        node_id,
-                        ..identity
-                    })
-                    .await?;
-            }
-            None if config.discovery.is_empty() && config.controllers.len() <= 1 => {
-                let own = joining.node.standing();
-                let decision = decide(config.controller_id, &own, &BTreeMap::new());
-                joining.act_on(decision).await?;
-            }
-            None => {}
-        }
-        Ok((joining, feed))
+            Ok((joining, feed))
+        })
     }
 
     pub fn node(&self) -> &RaftNode {
@@ -134,25 +139,27 @@ impl Joining {
     }
 
     /// Returns only with an error.
-    pub async fn run(mut self) -> anyhow::Result<()> {
-        let is_new = self.unstarted.is_some();
-        if is_new {
-            let decision = self.ask_until_decided().await;
-            self.act_on(decision).await?;
-        }
-        self.obstacle.send_replace(None);
-        let identity = self.node.standing().identity;
-        let node_id = identity
-            .node_id
-            .ok_or_else(|| anyhow!("no node id was decided"))?;
-        let campaign = async {
-            if is_new && node_id.incarnation() == 0 {
-                self.node.campaign_first().await;
+    pub fn run(mut self) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let is_new = self.unstarted.is_some();
+            if is_new {
+                let decision = self.ask_until_decided().await;
+                self.act_on(decision).await?;
             }
-        };
-        let silence = Duration::from_millis(self.config.raft.election_timeout_min_ms);
-        tokio::join!(campaign, self.node.stay_in_group(node_id, silence));
-        Ok(())
+            self.obstacle.send_replace(None);
+            let identity = self.node.standing().identity;
+            let node_id = identity
+                .node_id
+                .ok_or_else(|| anyhow!("no node id was decided"))?;
+            let campaign = async {
+                if is_new && node_id.incarnation() == 0 {
+                    self.node.campaign_first().await;
+                }
+            };
+            let silence = Duration::from_millis(self.config.raft.election_timeout_min_ms);
+            tokio::join!(campaign, self.node.stay_in_group(node_id, silence));
+            Ok(())
+        })
     }
 
     async fn ask_until_decided(&self) -> Decision {

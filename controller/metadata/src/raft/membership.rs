@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::type_config::async_runtime::WatchReceiver;
@@ -102,45 +102,49 @@ impl RaftNode {
 
     /// Takes all nodes of a controller out of the group, if a majority of the remaining voters is up and has the log.
     /// The caller holds `membership_lock` until the image has the removal, or the controller would be admitted again.
-    pub async fn remove(&self, id: u64) -> Result<(), RemovalError> {
-        let (own, raft) = self.member().ok_or(RemovalError::NotLeader)?;
-        let is_its = |node: &u64| NodeId::of_raft(*node).controller_id() == id;
-        if self.voter_ids().contains(&id) {
-            let mut voters = membership(raft)
-                .get_joint_config()
-                .last()
-                .cloned()
-                .unwrap_or_default();
-            voters.retain(|node| !is_its(node));
-            let checks = voters
-                .clone()
-                .into_iter()
-                .map(NodeId::of_raft)
-                .map(async |node| {
-                    // The first call may use the connection to a process that has been restarted since.
-                    let answers = node == own
-                        || self.confirm(node).await.is_ok()
-                        || self.confirm(node).await.is_ok();
-                    (!answers || !has_log(raft, node)).then_some(node.controller_id())
-                });
-            let down = Vec::from_iter(join_all(checks).await.into_iter().flatten());
-            if self.quorum().is_none() {
-                return Err(RemovalError::NotLeader);
+    pub fn remove(&self, id: u64) -> BoxFuture<'_, Result<(), RemovalError>> {
+        Box::pin(async move {
+            let (own, raft) = self.member().ok_or(RemovalError::NotLeader)?;
+            let is_its = |node: &u64| NodeId::of_raft(*node).controller_id() == id;
+            if self.voter_ids().contains(&id) {
+                let mut voters = membership(raft)
+                    .get_joint_config()
+                    .last()
+                    .cloned()
+                    .unwrap_or_default();
+                voters.retain(|node| !is_its(node));
+                let checks = voters
+                    .clone()
+                    .into_iter()
+                    .map(NodeId::of_raft)
+                    .map(async |node| {
+                        // The first call may use the connection to a process that has been restarted since.
+                        let answers = node == own
+                            || self.confirm(node).await.is_ok()
+                            || self.confirm(node).await.is_ok();
+                        (!answers || !has_log(raft, node)).then_some(node.controller_id())
+                    });
+                let down = Vec::from_iter(join_all(checks).await.into_iter().flatten());
+                if self.quorum().is_none() {
+                    return Err(RemovalError::NotLeader);
+                }
+                check_majority(id, voters.len(), &down).map_err(RemovalError::Refused)?;
+                if id == self.controller_id() {
+                    self.hand_over().await;
+                    return Err(RemovalError::NotLeader);
+                }
+                self.removed(change(raft.change_membership(voters, false)).await)?;
             }
-            check_majority(id, voters.len(), &down).map_err(RemovalError::Refused)?;
-            if id == self.controller_id() {
-                self.hand_over().await;
-                return Err(RemovalError::NotLeader);
+            let learners =
+                BTreeSet::from_iter(membership(raft).non_write_voter_ids().filter(is_its));
+            if !learners.is_empty() {
+                self.removed(
+                    change(raft.change_membership(ChangeMembers::RemoveNodes(learners), false))
+                        .await,
+                )?;
             }
-            self.removed(change(raft.change_membership(voters, false)).await)?;
-        }
-        let learners = BTreeSet::from_iter(membership(raft).non_write_voter_ids().filter(is_its));
-        if !learners.is_empty() {
-            self.removed(
-                change(raft.change_membership(ChangeMembers::RemoveNodes(learners), false)).await,
-            )?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn removed(&self, changed: Changed) -> Result<(), RemovalError> {

@@ -12,6 +12,7 @@ use chronik_telemetry::metrics::{LogEnds, RaftMetrics};
 use chronik_telemetry::step::Step;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_level::LevelTooLow;
+use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::type_config::async_runtime::WatchReceiver;
 use openraft::{Raft, ReadPolicy, ServerState, SnapshotPolicy};
@@ -326,44 +327,51 @@ impl RaftNode {
     }
 
     /// Proposes the command, waits until it is applied, and returns its result.
-    pub async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
-        let proposal = Proposal::dated(command, now_ms())
-            .map_err(|error| ProposeError::Unencodable(error.to_string()))?;
-        let Some((_, raft)) = self.member() else {
-            return Err(ProposeError::NotLeader);
-        };
-        let (_proposing, began) = (self.metrics().proposing(1), Instant::now());
-        let step = Step::child("raft.propose");
-        step.text("command", proposal.name());
-        let write = raft.client_write(proposal.with_trace(step.context()));
-        let result = match tokio::time::timeout(self.inner.write_timeout, write).await {
-            Ok(Ok(response)) => {
-                let took = began.elapsed().as_secs_f64();
-                self.metrics()
-                    .commit_seconds
-                    .observe_traced(took, step.context());
-                Ok(response.data)
-            }
-            Ok(Err(RaftError::APIError(error))) => Err(match error {
-                ClientWriteError::ForwardToLeader(_)
-                | ClientWriteError::ChangeMembershipError(_) => ProposeError::NotLeader,
-                _ => ProposeError::UnknownOutcome,
-            }),
-            Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::Stopped(error.to_string())),
-            Err(_) => Err(ProposeError::UnknownOutcome),
-        };
-        result.inspect_err(|error| step.fail(error))
+    pub fn propose<'a>(
+        &'a self,
+        command: &'a Command,
+    ) -> BoxFuture<'a, Result<Outcome, ProposeError>> {
+        Box::pin(async move {
+            let proposal = Proposal::dated(command, now_ms())
+                .map_err(|error| ProposeError::Unencodable(error.to_string()))?;
+            let Some((_, raft)) = self.member() else {
+                return Err(ProposeError::NotLeader);
+            };
+            let (_proposing, began) = (self.metrics().proposing(1), Instant::now());
+            let step = Step::child("raft.propose");
+            step.text("command", proposal.name());
+            let write = raft.client_write(proposal.with_trace(step.context()));
+            let result = match tokio::time::timeout(self.inner.write_timeout, write).await {
+                Ok(Ok(response)) => {
+                    let took = began.elapsed().as_secs_f64();
+                    self.metrics()
+                        .commit_seconds
+                        .observe_traced(took, step.context());
+                    Ok(response.data)
+                }
+                Ok(Err(RaftError::APIError(error))) => Err(match error {
+                    ClientWriteError::ForwardToLeader(_)
+                    | ClientWriteError::ChangeMembershipError(_) => ProposeError::NotLeader,
+                    _ => ProposeError::UnknownOutcome,
+                }),
+                Ok(Err(RaftError::Fatal(error))) => Err(ProposeError::Stopped(error.to_string())),
+                Err(_) => Err(ProposeError::UnknownOutcome),
+            };
+            result.inspect_err(|error| step.fail(error))
+        })
     }
 
     /// A linearizable read: true once a majority has confirmed this leader, and all that was committed before the call
     /// is applied here. It uses no lease, and so no clock.
-    pub async fn confirm_leadership(&self) -> bool {
-        let Some((_, raft)) = self.member() else {
-            return false;
-        };
-        let read = raft.ensure_linearizable(ReadPolicy::ReadIndex);
-        let confirmed = tokio::time::timeout(self.inner.write_timeout, read).await;
-        matches!(confirmed, Ok(Ok(_)))
+    pub fn confirm_leadership(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some((_, raft)) = self.member() else {
+                return false;
+            };
+            let read = raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            let confirmed = tokio::time::timeout(self.inner.write_timeout, read).await;
+            matches!(confirmed, Ok(Ok(_)))
+        })
     }
 
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
@@ -386,22 +394,26 @@ impl RaftNode {
     }
 
     /// The applied state; `None` if nothing has been applied yet.
-    pub async fn dump(&self) -> Result<Option<StateDump>, String> {
-        let Some((_, raft)) = self.member() else {
-            return Ok(None);
-        };
-        let snapshot = raft
-            .get_snapshot()
-            .await
-            .map_err(|error| error.to_string())?;
-        Ok(snapshot.map(|snapshot| snapshot.snapshot))
+    pub fn dump(&self) -> BoxFuture<'_, Result<Option<StateDump>, String>> {
+        Box::pin(async move {
+            let Some((_, raft)) = self.member() else {
+                return Ok(None);
+            };
+            let snapshot = raft
+                .get_snapshot()
+                .await
+                .map_err(|error| error.to_string())?;
+            Ok(snapshot.map(|snapshot| snapshot.snapshot))
+        })
     }
 
     /// The hashes of the published image and of the counters.
-    pub(crate) async fn state_hashes(&self) -> [Option<StateHash>; 2] {
-        let hasher = &self.inner.hasher;
-        let counters = hasher.counters();
-        [hasher.hash(self.inner.peers.image()).await, counters]
+    pub(crate) fn state_hashes(&self) -> BoxFuture<'_, [Option<StateHash>; 2]> {
+        Box::pin(async move {
+            let hasher = &self.inner.hasher;
+            let counters = hasher.counters();
+            [hasher.hash(self.inner.peers.image()).await, counters]
+        })
     }
 
     /// The gRPC service for the other controllers.
@@ -410,49 +422,55 @@ impl RaftNode {
     }
 
     /// Waits until Raft has stopped by itself, and returns the reason. The process has to stop then.
-    pub async fn failed(&self) -> String {
-        let mut leadership = self.leadership();
-        // The task of `watch_leadership` ends with Raft's core.
-        while leadership.changed().await.is_ok() {}
-        let error = self.member().and_then(|(_, raft)| {
-            let metrics = raft.metrics();
-            metrics.borrow_watched().running_state.clone().err()
-        });
-        error.map_or_else(|| "raft stopped".to_owned(), |error| error.to_string())
+    pub fn failed(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let mut leadership = self.leadership();
+            // The task of `watch_leadership` ends with Raft's core.
+            while leadership.changed().await.is_ok() {}
+            let error = self.member().and_then(|(_, raft)| {
+                let metrics = raft.metrics();
+                metrics.borrow_watched().running_state.clone().err()
+            });
+            error.map_or_else(|| "raft stopped".to_owned(), |error| error.to_string())
+        })
     }
 
     /// Hands over leadership if this node leads, so that the others need not wait for an election timeout.
-    pub async fn hand_over(&self) {
-        let Leadership::Local { .. } = *self.inner.leadership.borrow() else {
-            return;
-        };
-        let Some((_, raft)) = self.member() else {
-            return;
-        };
-        let Some(successor) = self.best_follower() else {
-            return;
-        };
-        let mut leadership = self.leadership();
-        let handover = async {
-            raft.trigger().transfer_leader(successor).await.ok()?;
-            let remote = |l: &Leadership| matches!(l, Leadership::Remote { .. });
-            leadership.wait_for(remote).await.ok().map(|_| ())
-        };
-        let handed_over = tokio::select! {
-            outcome = tokio::time::timeout(HANDOVER_TIMEOUT, handover) => matches!(outcome, Ok(Some(()))),
-            // While another controller runs, it may take over, even if it is not the successor.
-            () = introduction::until_all_gone(&self.inner.peers, self.inner.controller_id) => false,
-        };
-        let successor = NodeId::of_raft(successor);
-        tracing::info!(%successor, handed_over, "this controller stops leading");
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Leadership::Local { .. } = *self.inner.leadership.borrow() else {
+                return;
+            };
+            let Some((_, raft)) = self.member() else {
+                return;
+            };
+            let Some(successor) = self.best_follower() else {
+                return;
+            };
+            let mut leadership = self.leadership();
+            let handover = async {
+                raft.trigger().transfer_leader(successor).await.ok()?;
+                let remote = |l: &Leadership| matches!(l, Leadership::Remote { .. });
+                leadership.wait_for(remote).await.ok().map(|_| ())
+            };
+            let handed_over = tokio::select! {
+                outcome = tokio::time::timeout(HANDOVER_TIMEOUT, handover) => matches!(outcome, Ok(Some(()))),
+                // While another controller runs, it may take over, even if it is not the successor.
+                () = introduction::until_all_gone(&self.inner.peers, self.inner.controller_id) => false,
+            };
+            let successor = NodeId::of_raft(successor);
+            tracing::info!(%successor, handed_over, "this controller stops leading");
+        })
     }
 
-    pub async fn shut_down(&self) {
-        if let Some((_, raft)) = self.member()
-            && let Err(error) = raft.shutdown().await
-        {
-            tracing::warn!(%error, "raft did not stop cleanly");
-        }
+    pub fn shut_down(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some((_, raft)) = self.member()
+                && let Err(error) = raft.shutdown().await
+            {
+                tracing::warn!(%error, "raft did not stop cleanly");
+            }
+        })
     }
 
     /// Of the voters with the longest log, the one that has answered last. It may lack entries that are in flight, and

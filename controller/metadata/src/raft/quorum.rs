@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use futures::future::BoxFuture;
 use openraft::Instant as _;
 use openraft::type_config::async_runtime::WatchReceiver;
 
@@ -68,21 +69,23 @@ impl RaftNode {
     }
 
     /// The id of a member's disk; `None` if neither this controller nor the member can tell.
-    pub async fn disk_of(&self, node: NodeId) -> Option<uuid::Uuid> {
-        let identity = self.standing().identity;
-        if identity.node_id == Some(node) {
-            return Some(identity.disk_id);
-        }
-        let id = node.controller_id();
-        if node.incarnation() == 0 {
-            let founder = identity.founders.iter().find(|f| f.controller_id == id);
-            if let Some(founder) = founder {
-                return Some(founder.disk_id);
+    pub fn disk_of(&self, node: NodeId) -> BoxFuture<'_, Option<uuid::Uuid>> {
+        Box::pin(async move {
+            let identity = self.standing().identity;
+            if identity.node_id == Some(node) {
+                return Some(identity.disk_id);
             }
-        }
-        let channel = self.peers().channel(id)?;
-        let answer = introduction::describe(channel, self.controller_id(), id).await;
-        let identity = answer.ok()?.standing.identity;
-        (identity.node_id == Some(node)).then_some(identity.disk_id)
+            let id = node.controller_id();
+            if node.incarnation() == 0 {
+                let founder = identity.founders.iter().find(|f| f.controller_id == id);
+                if let Some(founder) = founder {
+                    return Some(founder.disk_id);
+                }
+            }
+            let channel = self.peers().channel(id)?;
+            let answer = introduction::describe(channel, self.controller_id(), id).await;
+            let identity = answer.ok()?.standing.identity;
+            (identity.node_id == Some(node)).then_some(identity.disk_id)
+        })
     }
 }

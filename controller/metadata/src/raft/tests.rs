@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_controller_fixtures::{gateway, topic_id};
 use chronik_types::cluster_image::Controller;
 use chronik_types::id::{BrokerId, ControllerId};
 use chronik_types::resource_configs::{Resource, ResourceKind};
@@ -21,7 +22,7 @@ use crate::command::{BecomeLeader, Command, RegisterBroker, TopicPlan};
 use crate::db::{Contents, Db, LogPosition};
 use crate::image_feed::{ImageFeed, Missing};
 use crate::state::{PendingRestore, StateDump};
-use crate::testing::{gateway, registration, topic_id};
+use crate::testing::registration;
 
 struct Builder;
 

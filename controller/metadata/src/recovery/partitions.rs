@@ -121,11 +121,11 @@ pub fn plan(
 
 #[cfg(test)]
 mod tests {
+    use chronik_controller_fixtures::{broker_ids, image, partition_mut, topic_id};
     use chronik_types::cluster_image::Reassignment;
 
     use super::RecoverySource::{Bucket, Empty, Replica};
     use super::*;
-    use crate::testing::{broker_ids, image, partition_mut, topic_id};
 
     /// A log with this end is kept.
     const KEPT_END: i64 = 77;

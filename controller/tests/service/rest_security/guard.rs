@@ -1,6 +1,6 @@
 //! What every request must pass: its site, its login and its role.
 
-use chronik_controller::config::Config;
+use chronik_controller_metadata::config::Config;
 use serde_json::json;
 
 use super::{PASSWORD, Secured, login};
@@ -11,7 +11,7 @@ const ROLES: [&str; 4] = ["none", "read", "operate", "administer"];
 /// Each route of the description, with its role. Those for sessions come before a login.
 fn routes() -> Vec<(String, String)> {
     let mut routes = Vec::new();
-    for (path, item) in chronik_controller::rest::description()["paths"]
+    for (path, item) in chronik_controller::rest_description()["paths"]
         .as_object()
         .unwrap()
     {

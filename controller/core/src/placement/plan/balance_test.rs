@@ -1,5 +1,7 @@
 //! What each step of a plan moves, and what it reports when it cannot.
 
+use chronik_controller_fixtures::{broker_ids, broker_mut, configs, topic_id, topic_mut};
+use chronik_controller_metadata::placement_policy;
 use chronik_types::cluster_image::Drain;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 use chronik_types::topic_config::LEADER_RACKS;
@@ -7,9 +9,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::tests::{by_broker, by_group, cluster, complete, counts, fence, request_move, rotated};
 use super::*;
-use crate::placement::policy;
 use crate::sample::soundness::Fault;
-use crate::testing::{broker_ids, broker_mut, configs, topic_id, topic_mut};
 
 const MB: u64 = 1_000_000;
 
@@ -104,7 +104,7 @@ fn unfinished_moves_count_as_done_and_use_up_the_limit() {
 #[test]
 fn an_excluded_topic_moves_only_by_command_or_to_heal() {
     let mut image = cluster("----", &[rotated(4)]);
-    let exclusion = policy::exclusion(&image, topic_id(1)).unwrap();
+    let exclusion = placement_policy::exclusion(&image, topic_id(1)).unwrap();
     image.set_fact(exclusion);
     assert_eq!(balance(&image, &within(Scope::Everything)).moves, []);
     assert_ne!(balance(&image, &within(Scope::Command)).moves, []);

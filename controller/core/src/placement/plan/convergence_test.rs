@@ -1,5 +1,6 @@
 //! Plans for random clusters do no harm and come to an end, even without the balancer's memory of recent moves.
 
+use chronik_controller_fixtures::{configs, topic_mut};
 use chronik_types::cluster_image::Reassignment;
 use chronik_types::topic_config::LEADER_RACKS;
 use proptest::collection::vec;
@@ -8,7 +9,6 @@ use proptest::sample::{select, subsequence};
 
 use super::tests::{by_broker, by_group, cluster, complete, counts, fence, partition_of};
 use super::*;
-use crate::testing::{configs, topic_mut};
 
 const PARTITIONS_MAX: usize = 48;
 const PLANS_MAX: usize = 1_000;

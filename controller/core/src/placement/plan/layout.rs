@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
+use chronik_controller_metadata::command::PartitionAt;
+use chronik_controller_metadata::placement_policy::{self, LeaderRacks};
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use super::obstacles::Reason;
-use super::{Conditions, Move, Plan, Scope, Task, at, has_live_majority};
-use crate::placement::policy::{self, LeaderRacks};
+use super::{Conditions, Move, Plan, Scope, Task, has_live_majority};
 
 /// Percentage points between the marks of a disk. With one mark, nearly full brokers would trade replicas.
 const DISK_MARGIN: u64 = 5;
@@ -113,7 +114,7 @@ impl<'a> Layout<'a> {
             spent: Default::default(),
             change_count: 0,
         };
-        let excluded = policy::excluded(image);
+        let excluded = placement_policy::excluded(image);
         let mut topics = Vec::from_iter(image.topics.values());
         topics.sort_by_cached_key(|topic| (topic.is_internal(), topic.topic_id));
         for topic in topics {
@@ -369,7 +370,7 @@ impl<'a> Layout<'a> {
         let moves = self.slots.iter().filter_map(|slot| {
             Some(Move {
                 task: slot.task?,
-                at: at(self.topics[slot.topic].topic.topic_id, slot.partition),
+                at: PartitionAt::of(self.topics[slot.topic].topic.topic_id, slot.partition),
                 group: slot.partition.raft_group_id,
                 from: slot.partition.planned_brokers(),
                 to: slot

@@ -3,13 +3,12 @@
 //! Invariant: a wanted leader is always an in-sync replica on a live broker that is not being drained. That also holds
 //! while the partition's replicas are being moved: a move may take hours, and any leader can go on with it.
 
+use chronik_controller_metadata::command::PartitionAt;
+use chronik_controller_metadata::command::WantedLeader;
+use chronik_controller_metadata::partition_state::preferred_leader;
+use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, TopicId};
-
-use super::at;
-use crate::command::WantedLeader;
-use crate::partition_state::preferred_leader;
-use crate::placement::policy::LeaderRacks;
 
 /// Leader changes to request, and requests to take back because they are no longer needed. `is_settled` says
 /// whether a broker has been live for long enough, and has caught up, to get leadership back.
@@ -23,7 +22,7 @@ pub fn wanted_leaders(
         let leader = wanted_leader(image, topic_id, partition, &is_settled);
         if leader != partition.wanted_leader {
             wanted.push(WantedLeader {
-                at: at(topic_id, partition),
+                at: PartitionAt::of(topic_id, partition),
                 leader,
             });
         }

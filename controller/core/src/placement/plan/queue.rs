@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller_metadata::command::{PartitionAt, ReassignmentChange};
+use chronik_controller_metadata::placement_policy;
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
-use super::{Conditions, Scope, Task, at, has_live_majority, partitions};
-use crate::command::{PartitionAt, ReassignmentChange};
-use crate::placement::policy;
+use super::{Conditions, Scope, Task, has_live_majority, partitions};
 
 /// Waiting moves to activate, up to the cluster's limit. A broker receives at most `copies_max` of the balancer's
 /// moves at a time. An active move that waits for a broker does not count, or it would hold up all others.
@@ -57,7 +57,7 @@ pub fn activations(
         .take(max.max(1))
         .filter(|(.., moving)| !moving.active);
     waiting
-        .map(|(topic_id, partition, _)| at(topic_id, partition))
+        .map(|(topic_id, partition, _)| PartitionAt::of(topic_id, partition))
         .collect()
 }
 
@@ -78,7 +78,7 @@ pub fn withdrawals(
     conditions: &Conditions,
     is_stuck: impl Fn(RaftGroupId, BrokerId) -> bool,
 ) -> Vec<ReassignmentChange> {
-    let (scope, excluded) = (conditions.scope, policy::excluded(image));
+    let (scope, excluded) = (conditions.scope, placement_policy::excluded(image));
     let withdrawal = |(topic_id, partition): (TopicId, &Partition)| {
         let moving = partition.reassignment.as_deref()?;
         let (task, adding) = (Task::of(partition), partition.adding());

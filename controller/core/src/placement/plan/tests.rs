@@ -1,13 +1,15 @@
 //! Activations, leader changes and drains, and what the tests of plans share.
 
+use chronik_controller_fixtures::{
+    broker_ids, broker_mut, configs, image, partition_mut, topic_id, topic_mut,
+};
+use chronik_controller_metadata::command::ReassignmentChange;
 use chronik_types::cluster_image::{Drain, Reassignment, ReassignmentCause, Topic};
 use chronik_types::facts::Fact;
 use chronik_types::id::ReplicaId;
 use chronik_types::topic_config::LEADER_RACKS;
 
 use super::*;
-use crate::command::ReassignmentChange;
-use crate::testing::{broker_ids, broker_mut, configs, image, partition_mut, topic_id, topic_mut};
 
 fn targets(moves: &[ReassignmentChange]) -> Vec<(i32, Vec<i32>)> {
     let ids = |target: &[BrokerId]| target.iter().map(|id| id.0).collect();
@@ -59,7 +61,9 @@ fn leadership_returns_to_settled_preferred_leaders_and_leaves_drained_brokers() 
     let mut image = image(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
     let wanted = |image: &ClusterImage, settled: bool| -> Vec<(i32, Option<i32>)> {
         let wanted = wanted_leaders(image, &partitions(image), |_| settled).into_iter();
-        let row = |w: crate::command::WantedLeader| (w.at.partition.0, w.leader.map(|id| id.0));
+        let row = |w: chronik_controller_metadata::command::WantedLeader| {
+            (w.at.partition.0, w.leader.map(|id| id.0))
+        };
         wanted.map(row).collect()
     };
     assert_eq!(wanted(&image, true), []);

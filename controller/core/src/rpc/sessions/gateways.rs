@@ -6,6 +6,8 @@
 
 use std::collections::HashMap;
 
+use chronik_controller_metadata::command::{Command, GatewaySession};
+use chronik_controller_metadata::error;
 use chronik_proto::{uuid, v1};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Gateway};
@@ -14,10 +16,8 @@ use chronik_types::listener::NamedListener;
 use tonic::Status;
 
 use super::{MEMBERS_MAX, SessionsRpc, check_length};
-use crate::command::{Command, GatewaySession};
 use crate::controller::member_levels::Support;
 use crate::controller::now;
-use crate::error;
 
 const ENDPOINTS_MAX: usize = 1000;
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_controller_fixtures::{broker_mut, topic_id};
+use chronik_controller_metadata::command::decision::PolicyChange;
 use chronik_rest_types::BalancerMode;
 use chronik_types::cluster_image::{Drain, ImageChange, ReassignmentCause};
 use chronik_types::cluster_level::ClusterLevel;
@@ -12,11 +14,9 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
-use crate::command::decision::PolicyChange;
 use crate::placement::plan::tests::{
     by_broker, by_group, cluster, complete, fence, request_move, rotated,
 };
-use crate::testing::{broker_mut, topic_id};
 
 struct Scene {
     balancer: Balancer,

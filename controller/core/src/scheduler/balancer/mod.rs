@@ -11,22 +11,23 @@ mod traffic;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use chronik_controller_metadata::command::{Command, Outcome, ReassignmentChange};
+use chronik_controller_metadata::config::BalancerSettings;
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::placement_policy;
+use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::raft::ProposeError;
 use chronik_telemetry::step::Step;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::resource_configs::ResourceKind;
 
 use super::run::pause_after_scan;
-use crate::command::{Command, Outcome, ReassignmentChange};
-use crate::config::BalancerSettings;
 use crate::controller::Controller;
-use crate::limits::off_thread;
 use crate::placement::moves::LastPass;
-use crate::placement::plan::{self, Conditions, Move, Plan, Task};
-use crate::placement::policy;
+use crate::placement::plan::{self, Conditions, Move, Plan};
 use crate::placement::presence::Presence;
 use crate::placement::standstill::NewReplica;
-use crate::raft::ProposeError;
 use crate::sample::Usage;
 use crate::sample::soundness::Fault;
 use traffic::Traffic;
@@ -77,7 +78,8 @@ pub async fn run(controller: &Controller) {
         };
         // Healing goes on even if every plan is overtaken, as by a broker that keeps restarting.
         let (now, mut moves) = (controller.image(), plan.moves);
-        if policy::mode(&now, settings.default_mode) != policy::mode(&image, settings.default_mode)
+        if placement_policy::mode(&now, settings.default_mode)
+            != placement_policy::mode(&image, settings.default_mode)
         {
             moves.clear();
         } else if is_outdated(&now) {

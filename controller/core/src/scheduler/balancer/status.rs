@@ -1,5 +1,8 @@
 //! What the balancer is doing, for `GET /v1/balancer`. Only the leading controller has it.
 
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::placement_policy::{self, LeaderRacks};
 use chronik_rest_types::{Balancer, BalancerMoves};
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::TopicId;
@@ -7,9 +10,6 @@ use chronik_types::resource_configs::Configs;
 use tonic::Status;
 
 use crate::controller::{Controller, Role, now};
-use crate::limits::off_thread;
-use crate::placement::plan::Task;
-use crate::placement::policy::{self, LeaderRacks};
 
 /// Most excluded topics that the status names.
 const EXCLUDED_SHOWN: usize = 1_000;
@@ -26,14 +26,14 @@ pub async fn describe(controller: &Controller) -> Result<Balancer, Status> {
         .extend(controller.moves().drain_obstacles.iter().cloned());
     let moves = controller.moves().automatic.clone();
     off_thread(move || {
-        let topics = policy::excluded(&image)
+        let topics = placement_policy::excluded(&image)
             .into_iter()
             .filter_map(|id| image.topic(id));
         let mut excluded = Vec::from_iter(topics.map(|topic| &*topic.name));
         excluded.sort_unstable();
         let no_configs = Configs::new();
         Balancer {
-            mode: policy::mode(&image, settings.default_mode).into(),
+            mode: placement_policy::mode(&image, settings.default_mode).into(),
             paused: last.presence.scope(&image, &settings, now()).1,
             leader_racks: LeaderRacks::of(&image, &no_configs)
                 .0

@@ -1,5 +1,6 @@
 //! Any command sequence gives the same state on every controller, and the invariants hold.
 
+use chronik_controller_fixtures::gateway;
 use chronik_types::cluster_image::{ClusterImage, ClusterSettings, Drain};
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::resource_configs::{Resource, ResourceKind};
@@ -9,7 +10,6 @@ use uuid::Uuid;
 use super::*;
 use crate::command::{GatewaySession, PartitionAt, WantedLeader};
 use crate::state::StateDump;
-use crate::testing::gateway;
 
 fn any_command() -> impl Strategy<Value = Command> {
     let broker = 0..4_i32;

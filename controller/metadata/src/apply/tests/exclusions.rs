@@ -7,7 +7,7 @@ use chronik_types::facts::Fact;
 
 use super::*;
 use crate::command::decision::{Decision, PolicyChange};
-use crate::placement::policy::excluded;
+use crate::placement_policy::excluded;
 
 #[test]
 fn a_requested_move_excludes_its_topic_from_level_2_on() {

@@ -1,8 +1,8 @@
 //! Which broker leads a partition and which replicas are in sync: by reports, after fencing, and on request.
 
 use super::*;
+use crate::command::PartitionAt;
 use crate::command::WantedLeader;
-use crate::placement::plan::at;
 
 #[test]
 fn reports_with_an_outdated_leader_epoch_or_partition_epoch_are_refused() {
@@ -73,7 +73,7 @@ fn a_fenced_broker_loses_leadership_and_isr_except_as_the_last_member() {
 fn a_wanted_leader_must_be_in_sync_and_is_cleared_once_it_leads_or_is_fenced() {
     let mut state = five_brokers();
     let want = |state: &mut State, leader: i32| {
-        let at = at(topic_id(1), &partition(state));
+        let at = PartitionAt::of(topic_id(1), &partition(state));
         let leader = Some(BrokerId(leader));
         let leaders = vec![WantedLeader { at, leader }];
         apply(state, Command::SetWantedLeaders { leaders });

@@ -4,11 +4,11 @@ use chronik_types::cluster_image::Drain;
 use chronik_types::id::ReplicaId;
 
 use super::*;
+use crate::command::PartitionAt;
 use crate::command::ReassignmentRefusal;
-use crate::placement::plan::at;
 
 fn activate(state: &mut State) {
-    let partitions = vec![at(topic_id(1), &partition(state))];
+    let partitions = vec![PartitionAt::of(topic_id(1), &partition(state))];
     apply(state, Command::ActivateReassignments { partitions });
 }
 

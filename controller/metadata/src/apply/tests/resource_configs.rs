@@ -1,9 +1,9 @@
 //! A resource's configs are replaced as a whole. A resource without any is removed.
 
+use chronik_controller_fixtures::configs;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::*;
-use crate::testing::configs;
 
 #[test]
 fn only_a_change_of_its_configs_changes_a_resource() {

@@ -1,0 +1,60 @@
+//! The part of a recovery that concerns groups which wait for their offsets.
+
+use std::collections::HashSet;
+
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::rpc::decisions::DecisionsRpc;
+use chronik_controller_metadata::command::decision::Decision;
+use chronik_rest::error::ApiError;
+use chronik_rest_types::PlannedRecovery;
+use chronik_types::id::PartitionIndex;
+
+/// The partitions of `__consumer_offsets` whose restores need no further recovery. A restored offset must be within its
+/// partition's log, so the others may wait for a later request.
+pub fn unblocked_restores(chosen: &[PlannedRecovery]) -> Vec<PartitionIndex> {
+    let name = |plan: &PlannedRecovery| format!("{}-{}", plan.topic, plan.partition);
+    let names = HashSet::<_>::from_iter(chosen.iter().map(name));
+    let is_unblocked = |plan: &&PlannedRecovery| {
+        let saved = plan.saved_offsets.as_ref();
+        saved.is_some_and(|saved| {
+            saved
+                .needed_partitions
+                .iter()
+                .all(|one| names.contains(one))
+        })
+    };
+    let unblocked = chosen.iter().filter(is_unblocked);
+    unblocked
+        .map(|plan| PartitionIndex(plan.partition))
+        .collect()
+}
+
+/// Lets the groups that wait in the chosen partitions go on without the offsets that they still lack.
+pub async fn end_waits(
+    controller: &Controller,
+    chosen: &[PlannedRecovery],
+) -> Result<(), ApiError> {
+    let image = controller.image();
+    let mut restores = Vec::new();
+    for plan in chosen.iter().filter(|plan| plan.waits_for_offsets) {
+        let index = PartitionIndex(plan.partition);
+        restores.extend(
+            image
+                .facts
+                .restoring_offsets
+                .get(&index)
+                .map(|at| (index, *at)),
+        );
+    }
+    if !restores.is_empty() {
+        let partition_count = restores.len();
+        DecisionsRpc(controller.clone())
+            .submit(&Decision::FinishOffsetRestores(restores))
+            .await?;
+        tracing::warn!(
+            partition_count,
+            "an operator has given up the restore of group offsets"
+        );
+    }
+    Ok(())
+}

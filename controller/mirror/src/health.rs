@@ -1,0 +1,32 @@
+//! The mirrors' findings for the cluster's health.
+
+use chronik_controller_core::health::{HealthFindings, problem};
+use chronik_rest_types::ProblemKind;
+
+use crate::controller::MirrorController;
+use crate::status;
+
+/// The warnings also name the stalled partitions, because programs for 0.2 look for them there.
+pub async fn findings(controller: &MirrorController) -> HealthFindings {
+    let health = status::health(controller).await;
+    let stalled = problem(
+        ProblemKind::MirrorsStalled,
+        "mirror partitions that do not advance",
+        &health.stalled,
+    );
+    let failed = problem(
+        ProblemKind::MirrorsFailed,
+        "mirror partitions that copy nothing more",
+        &health.failed,
+    );
+    let incomplete = problem(
+        ProblemKind::MirrorsIncomplete,
+        "mirrors do not copy everything",
+        &health.incomplete,
+    );
+    HealthFindings {
+        problems: Vec::from_iter(stalled),
+        warnings: failed.into_iter().chain(incomplete).collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,55 @@
+//! The list of the controller's features.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::feature::{Feature, Features};
+use chronik_controller_mirror::MirrorController;
+use chronik_controller_tier::TierController;
+use prometheus_client::registry::Registry;
+
+/// Creates the features, which register their metrics.
+pub fn open(controller: &Controller, registry: &mut Registry) -> anyhow::Result<Features> {
+    let mirrors = MirrorController::new(controller.clone(), registry);
+    let tier =
+        TierController::open(controller.clone(), registry).context("cannot start threads")?;
+    let features: [Box<dyn Feature>; 2] = [Box::new(mirrors), Box::new(tier)];
+    Ok(Arc::new(features))
+}
+
+/// The document of `/openapi.json`.
+#[cfg(feature = "testing")]
+pub fn rest_description() -> serde_json::Value {
+    chronik_controller_admin_api::description(vec![
+        chronik_controller_mirror::route_table().without_handlers(),
+        chronik_controller_tier::route_table().without_handlers(),
+    ])
+}
+
+/// All metrics with every value of their labels, for the manual.
+#[cfg(feature = "testing")]
+pub fn metric_examples() -> Registry {
+    let mut registry = chronik_controller_core::metrics::Metrics::examples();
+    chronik_controller_mirror::register_metric_examples(&mut registry);
+    chronik_controller_tier::register_metric_examples(&mut registry);
+    registry
+}
+
+/// A second router for a running controller, which a test calls without a socket. Its features, metrics and probes are
+/// its own.
+#[cfg(feature = "testing")]
+pub fn rest_router(controller: &Controller) -> anyhow::Result<axum::Router> {
+    let (_, mut registry) =
+        chronik_controller_core::metrics::Metrics::with_tls(&Default::default());
+    let (features, health) = (
+        open(controller, &mut registry)?,
+        chronik_service::http::Health::new(),
+    );
+    Ok(chronik_controller_admin_api::router(
+        controller.clone(),
+        features,
+        registry.into(),
+        health,
+    )?)
+}

@@ -1,0 +1,31 @@
+//! The tasks that the leading controller runs for the bucket.
+
+use chronik_controller_core::controller::lanes;
+use chronik_proto::v1;
+
+use crate::controller::TierController;
+use crate::{backup, heartbeat, mount, offset_restore, purge, strays};
+
+/// The leader's work. Never returns.
+pub async fn run(controller: &TierController) {
+    let own = controller.clone();
+    lanes::run(controller, lanes::Kind::Upkeep, |_| async move {
+        keep_bucket(&own).await
+    })
+    .await;
+}
+
+async fn keep_bucket(controller: &TierController) {
+    if let Some(bucket) = controller.bucket() {
+        *controller.bucket_health() = v1::BucketHealth::default();
+        tokio::join!(
+            backup::run(controller, bucket),
+            offset_restore::run(controller, bucket),
+            heartbeat::run(controller, bucket),
+            strays::run(controller, bucket),
+            purge::run(controller, bucket),
+            mount::follow_partitions(controller, bucket)
+        );
+    }
+    std::future::pending().await
+}
