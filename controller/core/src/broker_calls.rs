@@ -26,6 +26,7 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// In place of a time in `offsets_at`.
 pub const LOG_START: i64 = -2;
+pub const LOCAL_START: i64 = -4;
 pub const HIGH_WATERMARK: i64 = -1;
 
 pub type Offsets = HashMap<RaftGroupId, i64>;

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use chronik_controller_metadata::command::{Command, SetTopicConfigs, TopicRefusal};
 use chronik_controller_metadata::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
+use chronik_controller_metadata::mirror_configs;
 use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
@@ -69,26 +70,15 @@ async fn alter(
         let Some(topic) = image.topic_by_name(&changes.name) else {
             return Ok(Err(TopicRefusal::Unknown.into()));
         };
-        let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(
-            |configs| {
-                chronik_controller_metadata::mirror_configs::check_change(&image, topic, &configs)?;
-                super::tier_configs::check_configs(
-                    controller.config(),
-                    &image,
-                    &topic.name,
-                    &topic.configs,
-                    &configs,
-                )
-                .map(|()| configs)
-            },
-        );
-        let checked = checked.and_then(|next| super::internal_topics::checked_configs(topic, next));
-        let checked = checked.and_then(|next| {
-            LeaderRacks::check_level(&image, &next)
-                .map(|()| next)
-                .map_err(invalid)
-        });
-        let configs = match checked {
+        let checked = async {
+            let next = altered(&image.resource_configs, &topic.configs, &changes.changes)?;
+            mirror_configs::check_change(&image, topic, &next)?;
+            super::tier_configs::check_change(controller, &image, topic, &next).await?;
+            let next = super::internal_topics::checked_configs(topic, next)?;
+            LeaderRacks::check_level(&image, &next).map_err(invalid)?;
+            Ok::<_, Refused>(next)
+        };
+        let configs = match checked.await {
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),
         };
