@@ -24,14 +24,14 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use chronik_client::names::Names;
 use chronik_client::rpc::OwnCluster;
-use chronik_controller_core::controller::security::Security;
-use chronik_controller_core::controller::{Controller, lanes};
+use chronik_controller_core::controller::security::SecurityState;
+use chronik_controller_core::controller::{Controller, work_pools};
 use chronik_controller_core::members::readiness;
 use chronik_controller_core::metrics::Metrics;
 use chronik_controller_core::{backup, leader, rpc, sampler, security, stalls};
 use chronik_controller_metadata::config::Config;
 use chronik_controller_metadata::peers::Peers;
-use chronik_controller_metadata::raft::joining::{Joining, open_database};
+use chronik_controller_metadata::raft::joining::{JoiningNode, open_database};
 use chronik_rest::console::Console;
 use chronik_service::http::{self, Health};
 use chronik_service::process::ServiceConfig;
@@ -100,7 +100,7 @@ async fn start_parts(
     config.rest_listen = listeners.rest.local_addr()?;
     config.validate().map_err(|why| anyhow!(why))?;
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
-    let security = Security::open(&config)?;
+    let security = SecurityState::open(&config)?;
     let stop = CancellationToken::new();
     let cluster = own_cluster(&config).with_tls(tls.clone());
     let (metrics, mut registry) = Metrics::with_tls(&tls);
@@ -138,7 +138,7 @@ async fn start_parts(
 
     // 2. Raft, and the state that it recovers. A controller that took part before does so again at once.
     let peers = Peers::new(&config, &cluster);
-    let (joining, feed) = Joining::prepare(&config, peers.separate(), db, contents).await?;
+    let (joining, feed) = JoiningNode::prepare(&config, peers.separate(), db, contents).await?;
     let node = joining.node().clone();
 
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
@@ -185,7 +185,7 @@ async fn start_parts(
     });
     tasks.spawn(
         "sample",
-        lanes::run(&controller, lanes::Kind::Upkeep, |own| {
+        work_pools::run(&controller, work_pools::WorkKind::Upkeep, |own| {
             sampler::run(own, stop.clone())
         })
         .map(Ok),
@@ -285,7 +285,7 @@ impl Running {
             }
         }
         controller.node().shut_down().await;
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, controller.lanes().close()).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, controller.work_pools().close()).await;
         controller.audit().flush();
         drop(controller);
         if tokio::time::timeout(DRAIN_TIMEOUT, db_worker)

@@ -40,7 +40,8 @@ pub async fn backup_cluster(State(api): State<Api>) -> Result<Response, ApiError
             "this controller already serves as many backups as it may; try again later",
         )
     })?;
-    let dump = controller.node().dump().await.map_err(ApiError::internal)?;
+    let dump = controller.node().dump().await;
+    let dump = dump.map_err(|error| ApiError::internal(error.to_string()))?;
     let dump = dump.ok_or_else(|| ApiError::unavailable("this controller has no metadata yet"))?;
     // Continues if the client leaves, because it has to remove its file.
     let folder = controller.config().data_dir.clone();

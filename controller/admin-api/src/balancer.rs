@@ -8,10 +8,10 @@ use axum::extract::State;
 use chronik_controller_core::health::problem;
 use chronik_controller_core::placement::plan::DRAIN_TASK;
 use chronik_controller_core::rpc::decisions::DecisionsRpc;
-use chronik_controller_core::sampler::{self, Query};
+use chronik_controller_core::sampler::{self, SampleQuery};
 use chronik_controller_metadata::command::decision::{Decision, PolicyChange};
 use chronik_controller_metadata::limits::{TOPICS_MAX, check_count};
-use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::placement_policy::BalancerTask;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::v1::config_change::Operation;
@@ -82,12 +82,12 @@ pub(super) async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
     };
     let blocked = [
         (
-            Task::Heal.name(),
+            BalancerTask::Heal.name(),
             ProblemKind::HealingBlocked,
             "brokers that are down and not being replaced",
         ),
         (
-            Task::Disk.name(),
+            BalancerTask::Disk.name(),
             ProblemKind::ReliefBlocked,
             "nearly full brokers that cannot be relieved",
         ),
@@ -111,7 +111,7 @@ pub(super) async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
 }
 
 async fn status(api: &Api) -> Result<dto::Balancer, ApiError> {
-    let json = sampler::ask(&api.controller, Query::Balancer).await?;
+    let json = sampler::query_sample(&api.controller, SampleQuery::Balancer).await?;
     serde_json::from_str(&json).map_err(|error| ApiError::internal(error.to_string()))
 }
 

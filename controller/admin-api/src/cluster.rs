@@ -4,7 +4,7 @@
 use axum::Json;
 use axum::extract::State;
 use chronik_controller_core::page::page_of;
-use chronik_controller_core::sample::memory::Findings;
+use chronik_controller_core::sample::memory::MemoryFindings;
 use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types as dto;
 use chronik_rest_types::PageQuery;
@@ -109,7 +109,7 @@ pub async fn describe_broker(
     let report = survey.reports.get(&BrokerId(broker_id));
     let mut problems = health::brokers::problems(&survey);
     problems.extend(memory::stalled_pools(&memory::with_brokers(
-        Findings::default(),
+        MemoryFindings::default(),
         &survey,
     )));
     Ok(Json(dto::Broker {

@@ -38,7 +38,7 @@ pub async fn add_controller(
         rpc_address: new.rpc_address,
         rest_address: new.rest_address,
     };
-    check_addresses(&addresses).map_err(ApiError::invalid_request)?;
+    check_addresses(&addresses).map_err(|error| ApiError::invalid_request(error.to_string()))?;
     submit(&api.controller, &Decision::AddController(addresses)).await
 }
 

@@ -30,6 +30,7 @@ use tonic::Status;
 
 use crate::needs::Needs;
 
+const NOT_SET_UP: &str = "single sign-on needs the table [sso] on all controllers";
 const BACKUP_PATH: &str = "/v1/cluster/backup";
 
 /// An extension of a request for a new session, once its password or code is checked.

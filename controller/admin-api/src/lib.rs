@@ -42,7 +42,7 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
 use chronik_controller_core::admin::service::AdminRpc;
-use chronik_controller_core::controller::{Controller, lanes};
+use chronik_controller_core::controller::{Controller, work_pools};
 use chronik_controller_core::feature::Features;
 use chronik_controller_core::route_table::RouteTable;
 use chronik_rest::login::Logins;
@@ -91,7 +91,10 @@ pub fn router(
     // As a tree of values, it would take megabytes.
     let document = Bytes::from(document.to_string());
     Ok(router
-        .layer(middleware::from_fn_with_state(controller.clone(), in_lane))
+        .layer(middleware::from_fn_with_state(
+            controller.clone(),
+            in_work_pool,
+        ))
         .layer(checked)
         .route(
             "/openapi.json",
@@ -116,8 +119,15 @@ pub fn router(
         )))
 }
 
-async fn in_lane(State(controller): State<Controller>, request: Request, next: Next) -> Response {
-    lanes::run(&controller, lanes::Kind::Rest, |_| next.run(request)).await
+async fn in_work_pool(
+    State(controller): State<Controller>,
+    request: Request,
+    next: Next,
+) -> Response {
+    work_pools::run(&controller, work_pools::WorkKind::Rest, |_| {
+        next.run(request)
+    })
+    .await
 }
 
 /// Updates the gauges before `/metrics` is answered.

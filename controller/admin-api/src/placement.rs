@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use chronik_controller_core::page::page_of;
-use chronik_controller_core::placement::plan::{Conditions, balance};
+use chronik_controller_core::placement::plan::{PlanConditions, balance};
 use chronik_controller_core::scheduler::run::conditions;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
@@ -244,7 +244,7 @@ fn accepted(
     accepted.map(|(one, _)| one).collect()
 }
 
-fn plan_rebalance(image: &ClusterImage, conditions: &Conditions) -> Vec<dto::RebalanceMove> {
+fn plan_rebalance(image: &ClusterImage, conditions: &PlanConditions) -> Vec<dto::RebalanceMove> {
     let moves = balance(image, conditions)
         .moves
         .into_iter()

@@ -84,7 +84,7 @@ pub fn merge(own: RouteTable<()>, of_features: Vec<RouteTable<()>>) -> (Router, 
     (router, Needs(needs), document)
 }
 
-/// Without a role, the lists show only what is `Visible` to the user.
+/// Without a role, the lists show only what is `VisibleResources` to the user.
 fn any_user() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(session::describe_identity))

@@ -12,7 +12,7 @@ use chronik_controller_core::security::find_user;
 use chronik_oauth::TokenError;
 use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
-use chronik_rest::sign_on::{self, Flow};
+use chronik_rest::sign_on;
 use chronik_rest::{Forwarded, session};
 use chronik_rest_types as dto;
 use chronik_security::change::Change;
@@ -21,12 +21,9 @@ use chronik_security::principal::{Principal, Source};
 use chronik_security::secret::Secret;
 use chronik_security::session::{Token, is_current};
 use chronik_types::cluster_level::ClusterLevel;
-use tonic::Status;
 
 use crate::api::Api;
 use crate::guard::{NewToken, flow, requires_login};
-
-const NOT_SET_UP: &str = "single sign-on needs the table [sso] on all controllers";
 
 /// The user that sent this request, and its role.
 #[utoipa::path(get, path = "/v1/whoami", tag = "security", responses((status = 200, body = dto::Identity)))]

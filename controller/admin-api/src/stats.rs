@@ -4,9 +4,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chronik_controller_core::sample::Subject;
-use chronik_controller_core::sampler::{self, Query};
-use chronik_controller_core::visible::Visible;
+use chronik_controller_core::sample::HistorySubject;
+use chronik_controller_core::sampler::{self, SampleQuery};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, QueryOf};
 use chronik_rest_types as dto;
@@ -20,7 +19,7 @@ use crate::visible::visible_to;
 /// Rates, sizes and free space of the cluster, its brokers and its gateways.
 #[utoipa::path(get, path = "/v1/stats", tag = "stats", responses((status = 200, body = dto::Stats)))]
 pub async fn describe_stats(State(api): State<Api>) -> Result<Response, ApiError> {
-    ask(&api, Query::Stats).await
+    ask(&api, SampleQuery::Stats).await
 }
 
 /// Topics with their sizes, rates and lag.
@@ -34,7 +33,7 @@ pub async fn list_topic_stats(
     if let Some(name) = &query.topic {
         topic_id(&api, name)?;
     }
-    ask(&api, Query::Topics(query, page)).await
+    ask(&api, SampleQuery::Topics(query, page)).await
 }
 
 /// Groups of all types, with their lag. Without a role: the groups and topics that ACLs let the user describe.
@@ -54,7 +53,7 @@ pub async fn list_groups(
         topic_id(&api, name)?;
     }
     if visible.is_everything() {
-        return ask(&api, Query::Groups(query, page)).await;
+        return ask(&api, SampleQuery::Groups(query, page)).await;
     }
     Ok(answer(
         sampler::visible_groups(&api.controller, &query, &page, &visible).await?,
@@ -71,17 +70,17 @@ pub async fn describe_history(
     QueryOf(query): QueryOf<HistoryQuery>,
 ) -> Result<Response, ApiError> {
     let subject = match (query.broker.map(BrokerId), query.topic, query.group) {
-        (None, None, None) => Subject::Cluster,
+        (None, None, None) => HistorySubject::Cluster,
         (Some(id), None, None) if api.controller.image().brokers.contains_key(&id) => {
-            Subject::Broker(id)
+            HistorySubject::Broker(id)
         }
         (Some(id), None, None) => {
             return Err(ApiError::not_found(format!(
                 "broker {id} is not registered"
             )));
         }
-        (None, Some(name), None) => Subject::Topic(topic_id(&api, &name)?),
-        (None, None, Some(id)) => Subject::Group(id.into()),
+        (None, Some(name), None) => HistorySubject::Topic(topic_id(&api, &name)?),
+        (None, None, Some(id)) => HistorySubject::Group(id.into()),
         _ => {
             return Err(ApiError::invalid_request(
                 "set at most one of broker, topic and group",
@@ -89,7 +88,7 @@ pub async fn describe_history(
         }
     };
     let after_ms = query.after_ms;
-    ask(&api, Query::History { subject, after_ms }).await
+    ask(&api, SampleQuery::History { subject, after_ms }).await
 }
 
 fn topic_id(api: &Api, name: &str) -> Result<TopicId, ApiError> {
@@ -97,8 +96,8 @@ fn topic_id(api: &Api, name: &str) -> Result<TopicId, ApiError> {
     id.ok_or_else(|| ApiError::unknown_topic(name))
 }
 
-async fn ask(api: &Api, query: Query) -> Result<Response, ApiError> {
-    Ok(answer(sampler::ask(&api.controller, query).await?))
+async fn ask(api: &Api, query: SampleQuery) -> Result<Response, ApiError> {
+    Ok(answer(sampler::query_sample(&api.controller, query).await?))
 }
 
 fn answer(json: String) -> Response {

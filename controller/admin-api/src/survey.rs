@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_client::rpc::{self, Channel};
 use chronik_controller_core::broker_calls::call_each_broker;
 use chronik_controller_core::controller::Controller;
-use chronik_controller_core::sample::soundness::Fault;
+use chronik_controller_core::sample::soundness::BrokerFault;
 use chronik_controller_metadata::partition_state;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types::PartitionState;
@@ -114,7 +114,7 @@ impl Survey {
     /// Whether the broker is up, and its disks have no fault.
     pub fn is_sound(&self, id: BrokerId) -> bool {
         let report = self.reports.get(&id);
-        self.is_up(id) && report.is_none_or(|report| Fault::of_disks(disks(report)).is_none())
+        self.is_up(id) && report.is_none_or(|report| BrokerFault::of_disks(disks(report)).is_none())
     }
 
     /// Whether the partition is in this state. For `Offline`, the survey must come from `take`.

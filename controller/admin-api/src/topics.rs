@@ -5,7 +5,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use chronik_controller_core::page::page_of;
-use chronik_controller_core::visible::Visible;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest::Caller;

@@ -3,7 +3,7 @@
 //! Invariant: the decision is the one that gateways make for Kafka clients. Where gateways differ, the stricter counts.
 
 use chronik_controller_core::security;
-use chronik_controller_core::visible::{Limits, Visible};
+use chronik_controller_core::visible::{CallerAcls, VisibleResources};
 use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_security::access::Access;
@@ -11,9 +11,9 @@ use chronik_security::principal::host_text;
 
 use crate::api::Api;
 
-pub async fn visible_to(api: &Api, caller: Caller) -> Result<Visible, ApiError> {
+pub async fn visible_to(api: &Api, caller: Caller) -> Result<VisibleResources, ApiError> {
     if caller.role.is_some() {
-        return Ok(Visible::default());
+        return Ok(VisibleResources::default());
     }
     let members = security::members(&api.controller).await?;
     let gateways = members.iter().filter(|member| member.role == "gateway");
@@ -29,7 +29,7 @@ pub async fn visible_to(api: &Api, caller: Caller) -> Result<Visible, ApiError> 
     let access = api
         .run_aside(move || Access::new(&image.resource_configs))
         .await?;
-    Ok(Visible::within(Limits {
+    Ok(VisibleResources::within(CallerAcls {
         access,
         host: caller.host.parse().map(host_text).unwrap_or_default(),
         principal: caller.principal,

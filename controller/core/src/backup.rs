@@ -32,7 +32,7 @@ const OUTGOING_SUFFIX: &str = ".tmp";
 
 /// An open backup file that is already unlinked: nothing is left of it when it is closed.
 #[derive(Debug)]
-pub struct Outgoing {
+pub struct BackupFile {
     pub file: File,
     pub size_bytes: u64,
     pub backup_id: Uuid,
@@ -41,7 +41,7 @@ pub struct Outgoing {
 
 /// Why a backup could not be made.
 #[derive(Debug, thiserror::Error)]
-pub enum OutgoingError {
+pub enum BackupFileError {
     #[error(transparent)]
     Db(#[from] DbError),
     #[error("{}: {source}", .path.display())]
@@ -52,7 +52,7 @@ pub enum OutgoingError {
 pub fn write<'a>(
     folder: &'a Path,
     dump: &'a StateDump,
-) -> BoxFuture<'a, Result<Outgoing, OutgoingError>> {
+) -> BoxFuture<'a, Result<BackupFile, BackupFileError>> {
     Box::pin(async move {
         let backup_id = Uuid::new_v4();
         let path = folder.join(format!("{OUTGOING_PREFIX}{backup_id}{OUTGOING_SUFFIX}"));
@@ -65,13 +65,13 @@ pub fn write<'a>(
         // An open file stays readable after it is removed.
         let removed = fs::remove_file(&path);
         written?;
-        let io = |source| OutgoingError::Io {
+        let io = |source| BackupFileError::Io {
             path: path.clone(),
             source,
         };
         let (size_bytes, file) = opened.map_err(io)?;
         removed.map_err(io)?;
-        Ok(Outgoing {
+        Ok(BackupFile {
             file,
             size_bytes,
             backup_id,
@@ -81,7 +81,7 @@ pub fn write<'a>(
 }
 
 /// Makes a backup from a controller's data folder, for when the controllers have no leader.
-pub fn of_folder(folder: &Path) -> BoxFuture<'_, anyhow::Result<Outgoing>> {
+pub fn of_folder(folder: &Path) -> BoxFuture<'_, anyhow::Result<BackupFile>> {
     Box::pin(async move {
         let dump = backup::read_folder(folder)
             .await
@@ -109,7 +109,7 @@ const NO_PAUSE: &str = "the backup is from below cluster level 3, so a broker wi
 
 /// What was restored, to be reported to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     pub cluster_id: String,
     pub backup_id: Uuid,
     pub revision: u64,
@@ -118,7 +118,10 @@ pub struct Restored {
 }
 
 /// Makes the data folder of a controller from a backup, or from the database of a stopped controller.
-pub fn restore<'a>(config: &'a Config, from: &'a Path) -> BoxFuture<'a, anyhow::Result<Restored>> {
+pub fn restore<'a>(
+    config: &'a Config,
+    from: &'a Path,
+) -> BoxFuture<'a, anyhow::Result<RestoreSummary>> {
     Box::pin(async move {
         let folder = &config.data_dir;
         fs::create_dir_all(folder)
@@ -140,7 +143,7 @@ pub fn restore<'a>(config: &'a Config, from: &'a Path) -> BoxFuture<'a, anyhow::
     })
 }
 
-async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> {
+async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<RestoreSummary> {
     let folder = &config.data_dir;
     let copy = folder.join(COPY_NAME);
     copy_privately(from, &copy).with_context(|| format!("cannot copy {}", from.display()))?;
@@ -155,7 +158,7 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
         .with_context(|| format!("{} cannot be restored", from.display()))?;
     let revived = revived_rights(&state.image.resource_configs);
     let unpaused = (state.image.level() < ClusterLevel::V0_3).then(|| NO_PAUSE.to_owned());
-    let restored = Restored {
+    let restored = RestoreSummary {
         cluster_id: dump.cluster_id.clone(),
         backup_id: label.backup_id,
         revision: dump.revision,

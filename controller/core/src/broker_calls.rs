@@ -26,18 +26,18 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// In place of a time in `offsets_at`.
 pub const LOG_START: i64 = -2;
-pub const LOCAL_START: i64 = -4;
+pub(crate) const LOCAL_START: i64 = -4;
 pub const HIGH_WATERMARK: i64 = -1;
 
-pub type Offsets = HashMap<RaftGroupId, i64>;
+pub type PartitionOffsets = HashMap<RaftGroupId, i64>;
 
 /// A live broker that leads a partition.
-pub struct Leader {
+pub struct PartitionLeader {
     pub broker_id: BrokerId,
     channel: Channel,
 }
 
-impl Leader {
+impl PartitionLeader {
     pub fn of(
         controller: &Controller,
         image: &ClusterImage,
@@ -54,7 +54,7 @@ impl Leader {
         self.channel.clone()
     }
 
-    pub async fn answer<T>(
+    pub async fn response<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, ApiError> {
@@ -85,7 +85,7 @@ impl Leader {
         partitions: Vec<&Partition>,
         timestamp: i64,
         read_committed: bool,
-    ) -> Offsets {
+    ) -> PartitionOffsets {
         let mut request = v1::ListOffsetsRequest {
             read_committed,
             partitions: Vec::new(),
@@ -98,7 +98,7 @@ impl Leader {
             });
         }
         let answer = self
-            .answer(rpc::data(self.channel()).list_offsets(request))
+            .response(rpc::data(self.channel()).list_offsets(request))
             .await;
         let results = answer.unwrap_or_default().partitions.into_iter();
         results
@@ -113,13 +113,18 @@ pub fn by_leader<'a>(
     controller: &Controller,
     image: &ClusterImage,
     partitions: &[&'a Partition],
-) -> Vec<(Leader, Vec<&'a Partition>)> {
+) -> Vec<(PartitionLeader, Vec<&'a Partition>)> {
     let mut led = BTreeMap::<_, Vec<_>>::new();
     for partition in partitions {
         led.entry(partition.leader).or_default().push(*partition);
     }
     led.into_values()
-        .filter_map(|partitions| Some((Leader::of(controller, image, partitions[0])?, partitions)))
+        .filter_map(|partitions| {
+            Some((
+                PartitionLeader::of(controller, image, partitions[0])?,
+                partitions,
+            ))
+        })
         .collect()
 }
 
@@ -129,7 +134,7 @@ pub fn offsets_at<'a>(
     image: &'a ClusterImage,
     partitions: &'a [&'a Partition],
     timestamp: i64,
-) -> BoxFuture<'a, Offsets> {
+) -> BoxFuture<'a, PartitionOffsets> {
     Box::pin(async move {
         let leaders = by_leader(controller, image, partitions).into_iter();
         let calls = leaders.map(|(leader, led)| leader.list_offsets(led, timestamp, false));
@@ -142,7 +147,7 @@ pub fn last_stable_offsets<'a>(
     controller: &'a Controller,
     image: &'a ClusterImage,
     partitions: &'a [&'a Partition],
-) -> BoxFuture<'a, Offsets> {
+) -> BoxFuture<'a, PartitionOffsets> {
     Box::pin(async move {
         let leaders = by_leader(controller, image, partitions).into_iter();
         let calls = leaders.map(|(leader, led)| leader.list_offsets(led, HIGH_WATERMARK, true));
@@ -220,7 +225,7 @@ where
 }
 
 /// `None`: the call failed, or took longer than `RESPONSE_TIMEOUT`.
-pub async fn response_in_time<T>(
+pub(crate) async fn response_in_time<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Option<T> {
     Some(

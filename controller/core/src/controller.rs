@@ -4,10 +4,10 @@
 //! first command. By then it has applied everything that was committed before.
 
 pub mod forwarding;
-pub mod lanes;
 pub(crate) mod member_levels;
 pub mod security;
-pub mod short_passwords;
+pub(crate) mod short_passwords;
+pub mod work_pools;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ use chronik_controller_metadata::command::{Command, Outcome};
 use chronik_controller_metadata::config::Config;
 use chronik_controller_metadata::image_feed::ImageFeed;
 use chronik_controller_metadata::peers::Peers;
-use chronik_controller_metadata::raft::caught_up::CaughtUp;
+use chronik_controller_metadata::raft::caught_up::CatchUpTimes;
 use chronik_controller_metadata::raft::{NO_MEMBER, ProposeError, RaftNode};
 use chronik_controller_metadata::rules;
 use chronik_oauth::Provider;
@@ -31,9 +31,9 @@ use tokio::sync::watch;
 use tonic::metadata::MetadataValue;
 use tonic::{Response, Status};
 
-use crate::controller::lanes::Lanes;
 use crate::controller::member_levels::MemberLevels;
-use crate::controller::security::Security;
+use crate::controller::security::SecurityState;
+use crate::controller::work_pools::WorkPools;
 use crate::liveness::Liveness;
 use crate::metrics::{Metrics, Readings};
 use crate::placement::moves::Moves;
@@ -66,13 +66,13 @@ struct Inner {
     peers: Peers,
     brokers: Channels,
     samples: Samples,
-    lanes: Lanes,
-    security: Security,
+    work_pools: WorkPools,
+    security: SecurityState,
     liveness: Mutex<Liveness>,
     member_levels: Mutex<MemberLevels>,
     admission: tokio::sync::RwLock<()>,
     moves: Mutex<Moves>,
-    caught_up: Mutex<CaughtUp>,
+    caught_up: Mutex<CatchUpTimes>,
     behind: Mutex<Option<String>>,
     /// Held while the cluster's settings are read, changed and written, so that no change undoes another.
     settings: tokio::sync::Mutex<()>,
@@ -89,7 +89,7 @@ impl Controller {
         feed: ImageFeed,
         peers: Peers,
         metrics: Metrics,
-        security: Security,
+        security: SecurityState,
     ) -> Self {
         let liveness = Mutex::new(Liveness::new(config.session_timeout()));
         let role = watch::Sender::new(Role::Waiting);
@@ -100,7 +100,7 @@ impl Controller {
             brokers: Channels::new(peers.cluster().clone()),
             peers,
             samples: Samples::default(),
-            lanes: Lanes::default(),
+            work_pools: WorkPools::default(),
             security,
             liveness,
             member_levels: Mutex::default(),
@@ -164,11 +164,11 @@ impl Controller {
         &self.inner.samples
     }
 
-    pub fn lanes(&self) -> &Lanes {
-        &self.inner.lanes
+    pub fn work_pools(&self) -> &WorkPools {
+        &self.inner.work_pools
     }
 
-    pub fn security(&self) -> &Security {
+    pub fn security(&self) -> &SecurityState {
         &self.inner.security
     }
 
@@ -189,11 +189,11 @@ impl Controller {
         &self.inner.role
     }
 
-    pub fn liveness(&self) -> MutexGuard<'_, Liveness> {
+    pub(crate) fn liveness(&self) -> MutexGuard<'_, Liveness> {
         self.inner.liveness.lock()
     }
 
-    pub fn member_levels(&self) -> MutexGuard<'_, MemberLevels> {
+    pub(crate) fn member_levels(&self) -> MutexGuard<'_, MemberLevels> {
         self.inner.member_levels.lock()
     }
 
@@ -201,7 +201,7 @@ impl Controller {
         self.inner.moves.lock()
     }
 
-    pub fn caught_up(&self) -> MutexGuard<'_, CaughtUp> {
+    pub(crate) fn caught_up(&self) -> MutexGuard<'_, CatchUpTimes> {
         self.inner.caught_up.lock()
     }
 
@@ -212,7 +212,7 @@ impl Controller {
 
     /// Shared by registrations, and exclusive while the cluster level is raised. Otherwise an old member could register
     /// between the check of all members and the command.
-    pub fn admission(&self) -> &tokio::sync::RwLock<()> {
+    pub(crate) fn admission(&self) -> &tokio::sync::RwLock<()> {
         &self.inner.admission
     }
 
@@ -220,11 +220,11 @@ impl Controller {
         self.inner.settings.lock().await
     }
 
-    pub fn set_rules_known(&self, are_known: bool) {
+    pub(crate) fn set_rules_known(&self, are_known: bool) {
         self.inner.rules_known.store(are_known, Ordering::Release);
     }
 
-    pub fn are_rules_known(&self) -> bool {
+    pub(crate) fn are_rules_known(&self) -> bool {
         self.inner.rules_known.load(Ordering::Acquire)
     }
 

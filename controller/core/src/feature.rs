@@ -7,7 +7,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use chronik_controller_metadata::command::decision::PartitionRecovery;
-use chronik_controller_metadata::recovery::partitions::Uploaded;
+use chronik_controller_metadata::recovery::partitions::UploadedLog;
 use chronik_proto::v1;
 use chronik_rest_types::PlannedRecovery;
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -51,7 +51,7 @@ pub trait RemoteStorage: Send + Sync {
         image: &'a ClusterImage,
         topic: &'a Topic,
         partition: PartitionIndex,
-    ) -> BoxFuture<'a, Result<Uploaded, RemoteStorageUnreadable>>;
+    ) -> BoxFuture<'a, Result<UploadedLog, RemoteStorageUnreadable>>;
 
     /// Adds the restore of group offsets to the plans for partitions of `__consumer_offsets`.
     fn plan_offset_restores<'a>(

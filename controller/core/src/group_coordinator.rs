@@ -10,20 +10,20 @@ use chronik_types::id::TopicId;
 use futures::future::BoxFuture;
 use tonic::{Response, Status};
 
-use crate::broker_calls::{Leader, response_in_time};
+use crate::broker_calls::{PartitionLeader, response_in_time};
 use crate::controller::Controller;
 
 type Call<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 
 /// The live broker that coordinates a group. Its calls have no time limit of their own.
 pub struct GroupCoordinator {
-    pub leader: Leader,
+    pub leader: PartitionLeader,
     pub group: v1::GroupRef,
 }
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Debug, Clone, PartialEq)]
-pub struct GroupOffset {
+pub struct CommittedOffset {
     pub topic_id: TopicId,
     pub partition: i32,
     pub offset: i64,
@@ -45,7 +45,7 @@ impl GroupCoordinator {
     pub fn of(controller: &Controller, image: &ClusterImage, id: &str) -> Option<Self> {
         let partition = image.partition_of_group(id)?;
         Some(Self {
-            leader: Leader::of(controller, image, partition)?,
+            leader: PartitionLeader::of(controller, image, partition)?,
             group: v1::GroupRef {
                 raft_group_id: partition.raft_group_id.0,
                 consumer_group: id.to_owned(),
@@ -74,7 +74,7 @@ impl GroupCoordinator {
         &self,
         offsets: Vec<v1::OffsetToCommit>,
         keeps_present: bool,
-    ) -> Call<v1::CommitTransactionOffsetsResponse> {
+    ) -> Call<v1::CommitOffsetsResponse> {
         let request = v1::CommitOffsetsRequest {
             raft_group_id: self.group.raft_group_id,
             consumer_group: self.group.consumer_group.clone(),
@@ -118,7 +118,7 @@ pub async fn fetch_offsets(
     image: &ClusterImage,
     id: &str,
     is_share_group: bool,
-) -> Option<Vec<(GroupOffset, bool)>> {
+) -> Option<Vec<(CommittedOffset, bool)>> {
     if image.is_restoring_offsets(id) {
         return None;
     }
@@ -131,14 +131,14 @@ pub fn fetch_present_offsets<'a>(
     image: &'a ClusterImage,
     id: &'a str,
     is_share_group: bool,
-) -> BoxFuture<'a, Option<Vec<(GroupOffset, bool)>>> {
+) -> BoxFuture<'a, Option<Vec<(CommittedOffset, bool)>>> {
     Box::pin(async move {
         let coordinator = GroupCoordinator::of(controller, image, id)?;
         if is_share_group {
             let response = response_in_time(coordinator.describe_share_offsets()).await?;
             let started = response.offsets.iter().filter(|one| one.start_offset >= 0);
             let offsets = started.filter_map(|one| {
-                let offset = GroupOffset {
+                let offset = CommittedOffset {
                     topic_id: TopicId(uuid("topic_id", &one.topic_id).ok()?),
                     partition: one.partition,
                     offset: one.start_offset,
@@ -152,7 +152,7 @@ pub fn fetch_present_offsets<'a>(
         let group = response.groups.pop();
         let group = group.filter(|group| group.error() == GroupError::None)?;
         let offsets = group.offsets.into_iter().filter_map(|one| {
-            let offset = GroupOffset {
+            let offset = CommittedOffset {
                 topic_id: *image.topic_ids.get(one.topic.as_str())?,
                 partition: one.partition,
                 offset: one.offset,
@@ -169,7 +169,7 @@ pub fn commit_offsets<'a>(
     controller: &'a Controller,
     id: &'a str,
     is_share_group: bool,
-    offsets: &'a [(&'a str, GroupOffset)],
+    offsets: &'a [(&'a str, CommittedOffset)],
     mode: CommitMode,
 ) -> BoxFuture<'a, Option<GroupError>> {
     Box::pin(async move {

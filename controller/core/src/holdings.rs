@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::rpc;
-use chronik_controller_metadata::recovery::{Holdings, topics};
+use chronik_controller_metadata::recovery::{BrokerHoldings, topics};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::{Broker, ClusterImage};
 use chronik_types::id::RaftGroupId;
@@ -26,7 +26,7 @@ pub fn fetch_holdings<'a>(
     image: &'a ClusterImage,
     raft_group_ids: Vec<u64>,
     limit: Duration,
-) -> BoxFuture<'a, Holdings> {
+) -> BoxFuture<'a, BrokerHoldings> {
     Box::pin(async move {
         let request = &v1::DescribeHoldingsRequest {
             raft_group_ids,
@@ -43,7 +43,7 @@ pub fn fetch_holdings<'a>(
                 if response.incarnation_id != incarnation_id {
                     return None;
                 }
-                let images = answer
+                let images = response
                     .images_before_restores
                     .into_iter()
                     .map(ClusterImage::try_from);
@@ -52,7 +52,7 @@ pub fn fetch_holdings<'a>(
         };
         let calls = call_each_broker(controller, image.brokers.values(), call);
         let mut responses = BTreeMap::from_iter(calls.await);
-        let (mut holdings, mut all_images) = (Holdings::default(), Vec::new());
+        let (mut holdings, mut all_images) = (BrokerHoldings::default(), Vec::new());
         for &broker_id in image.brokers.keys() {
             let Some((logs, images)) = responses.remove(&broker_id).flatten().flatten() else {
                 holdings.unreachable.push(broker_id);
@@ -64,14 +64,14 @@ pub fn fetch_holdings<'a>(
             holdings.logs.insert(broker_id, logs.collect());
             all_images.extend(images.into_iter().map(|image| (broker_id, image)));
         }
-        holdings.images = Holdings::of_images(all_images).images;
+        holdings.images = BrokerHoldings::of_images(all_images).images;
         holdings
     })
 }
 
 /// Refuses to create an internal topic that restored controllers have forgotten. An empty one would take its name, and
 /// groups would go on without their offsets.
-pub async fn check_not_forgotten(
+pub(crate) async fn check_not_forgotten(
     controller: &Controller,
     new: &[v1::NewTopic],
 ) -> Result<(), Status> {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use chronik_controller_metadata::census::{Census, STATES};
+use chronik_controller_metadata::census::{PartitionCensus, STATES};
 use chronik_controller_metadata::command::Outcome;
 use chronik_controller_metadata::events::EventCounts;
 use chronik_controller_metadata::raft::ProposeError;
@@ -30,29 +30,29 @@ use crate::metrics::security::SecurityMetrics;
 use crate::sample::metrics::SampleMetrics;
 
 /// Commands that this controller proposed; `result`: applied, not_leader, unknown, failed.
-pub const COMMANDS: &str = "chronik_controller_commands";
+pub(crate) const COMMANDS: &str = "chronik_controller_commands";
 /// Heartbeats of brokers and gateways that this controller received as leader; `kind`: broker, gateway.
-pub const HEARTBEATS: &str = "chronik_controller_heartbeats";
+pub(crate) const HEARTBEATS: &str = "chronik_controller_heartbeats";
 /// Open watch streams of this controller.
-pub const WATCHERS: &str = "chronik_controller_watchers";
+pub(crate) const WATCHERS: &str = "chronik_controller_watchers";
 /// Full images sent to watchers. All other updates are sent as changes.
-pub const FULL_IMAGES: &str = "chronik_controller_full_images_sent";
+pub(crate) const FULL_IMAGES: &str = "chronik_controller_full_images_sent";
 /// 1 while this controller leads, else 0.
-pub const IS_LEADER: &str = "chronik_controller_is_leader";
-pub const REVISION: &str = "chronik_controller_image_revision";
+pub(crate) const IS_LEADER: &str = "chronik_controller_is_leader";
+pub(crate) const REVISION: &str = "chronik_controller_image_revision";
 /// Brokers by `state`: active, fenced.
-pub const BROKERS: &str = "chronik_controller_brokers";
+pub(crate) const BROKERS: &str = "chronik_controller_brokers";
 /// Events that this controller recorded, by `category` and `severity`.
-pub const EVENTS: &str = "chronik_controller_events";
-pub const GATEWAYS: &str = "chronik_controller_gateways";
-pub const TOPICS: &str = "chronik_controller_topics";
+pub(crate) const EVENTS: &str = "chronik_controller_events";
+pub(crate) const GATEWAYS: &str = "chronik_controller_gateways";
+pub(crate) const TOPICS: &str = "chronik_controller_topics";
 /// Partitions by `state`: led, leaderless, and those that need attention: under_replicated,
 /// under_min_isr, at_min_isr, offline, reassigning, not_preferred_leader.
-pub const PARTITIONS: &str = "chronik_controller_partitions";
+pub(crate) const PARTITIONS: &str = "chronik_controller_partitions";
 /// Moves of replicas by `state`: active, waiting.
-pub const REASSIGNMENTS: &str = "chronik_controller_reassignments";
+pub(crate) const REASSIGNMENTS: &str = "chronik_controller_reassignments";
 /// Log entries that the replicas being filled still lack, in total. Only the leader reports it.
-pub const REASSIGNMENT_LAG: &str = "chronik_controller_reassignment_lag_entries";
+pub(crate) const REASSIGNMENT_LAG: &str = "chronik_controller_reassignment_lag_entries";
 
 type NumberGauge = Gauge<u64, AtomicU64>;
 
@@ -97,7 +97,7 @@ pub struct Metrics {
 /// The state of the controller at the time of a request for `/metrics`.
 pub struct Readings<'a> {
     pub image: &'a ClusterImage,
-    pub census: &'a Census,
+    pub census: &'a PartitionCensus,
     pub leads: bool,
     pub audit: &'a AuditLog,
     pub reassignment_lag: u64,
@@ -193,13 +193,13 @@ impl Metrics {
         for state in ["active", "fenced"] {
             set_count(&metrics.brokers, state, 0);
         }
-        metrics.observe_partitions(&Census::default());
+        metrics.observe_partitions(&PartitionCensus::default());
         metrics.node.add_examples();
         chronik_controller_metadata::events::EventLog::default().count_in(&metrics.events);
         Arc::into_inner(registry).expect("no other owner")
     }
 
-    pub fn proposed(&self, result: &Result<Outcome, ProposeError>) {
+    pub(crate) fn proposed(&self, result: &Result<Outcome, ProposeError>) {
         if let Err(error) = result {
             self.node.raft.proposal_failed(match error {
                 ProposeError::NotLeader | ProposeError::Behind(_) => ProposalFailure::NotLeader,
@@ -251,7 +251,7 @@ impl Metrics {
         self.node.observe(readings);
     }
 
-    fn observe_partitions(&self, census: &Census) {
+    fn observe_partitions(&self, census: &PartitionCensus) {
         set_count(
             &self.partitions,
             "led",

@@ -72,7 +72,7 @@ pub fn blockers(members: &[v1::MemberLevel], level: ClusterLevel) -> Vec<String>
 
 /// A new cluster starts at the highest level that all controllers support. `None`: the cluster exists, or a controller
 /// may be of a release before 0.2.
-pub async fn founding(controller: &Controller) -> Option<Founding> {
+pub(crate) async fn founding(controller: &Controller) -> Option<Founding> {
     if !controller.image().cluster_id.is_empty() || controller.feed().is_held_back() {
         return None;
     }

@@ -6,18 +6,18 @@ use chronik_security::principal::Principal;
 
 /// Made for one request. The default sees everything.
 #[derive(Default)]
-pub struct Visible(Option<Limits>);
+pub struct VisibleResources(Option<CallerAcls>);
 
 /// What decides for a caller without a role.
-pub struct Limits {
+pub struct CallerAcls {
     pub access: Access,
     pub principal: Principal,
     pub host: String,
     pub allow_if_no_acl: bool,
 }
 
-impl Visible {
-    pub fn within(limits: Limits) -> Self {
+impl VisibleResources {
+    pub fn within(limits: CallerAcls) -> Self {
         Self(Some(limits))
     }
 

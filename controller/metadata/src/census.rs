@@ -26,7 +26,7 @@ pub const STATES: [(&str, PartitionState); 6] = [
 
 /// An image with its counts. It never changes once it is published.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Census {
+pub struct PartitionCensus {
     pub image: Arc<ClusterImage>,
     pub partition_count: usize,
     pub leaderless_count: usize,
@@ -49,12 +49,12 @@ pub struct BrokerCounts {
 /// Keeps the census. Owned by the state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Tally {
-    census: Arc<Census>,
+    census: Arc<PartitionCensus>,
     /// The partitions that name a broker in their assignment or ISR, or as a leader.
     naming: BTreeMap<BrokerId, BTreeSet<PartitionKey>>,
 }
 
-impl Census {
+impl PartitionCensus {
     pub fn count_in(&self, state: PartitionState) -> usize {
         let at = STATES.iter().position(|(_, one)| *one == state);
         self.state_counts[at.expect("all states are listed")]
@@ -109,12 +109,12 @@ impl Census {
 }
 
 impl Tally {
-    pub fn census(&self) -> &Arc<Census> {
+    pub fn census(&self) -> &Arc<PartitionCensus> {
         &self.census
     }
 
     /// The partitions that name one of the brokers, ordered by topic id and index.
-    pub fn naming(
+    pub(crate) fn naming(
         &self,
         brokers: &BTreeSet<BrokerId>,
     ) -> impl Iterator<Item = (&Topic, &Partition)> {

@@ -8,10 +8,10 @@ use uuid::Uuid;
 const CONTROLLER_ID_BITS: u32 = 16;
 
 /// Largest `controller-id`.
-pub const CONTROLLER_ID_MAX: u64 = (1 << CONTROLLER_ID_BITS) - 1;
+pub(crate) const CONTROLLER_ID_MAX: u64 = (1 << CONTROLLER_ID_BITS) - 1;
 
 /// Exclusive upper bound of incarnations, so that a node id fits into a signed 64-bit integer.
-pub const INCARNATION_END: u64 = 1 << 47;
+pub(crate) const INCARNATION_END: u64 = 1 << 47;
 
 /// Id of a member of the controllers' Raft group: one controller on one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,11 +29,11 @@ impl NodeId {
         Self(controller_id & CONTROLLER_ID_MAX)
     }
 
-    pub fn of_raft(number: u64) -> Self {
+    pub(crate) fn of_raft(number: u64) -> Self {
         Self(number)
     }
 
-    pub fn to_raft(self) -> u64 {
+    pub(crate) fn to_raft(self) -> u64 {
         self.0
     }
 
@@ -92,7 +92,7 @@ impl Identity {
     }
 
     /// False if either side names no history.
-    pub fn is_other_history(&self, theirs: Option<&str>) -> bool {
+    pub(crate) fn is_other_history(&self, theirs: Option<&str>) -> bool {
         let both = self.history().zip(theirs);
         both.is_some_and(|(ours, theirs)| ours != theirs)
     }

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use crate::census::Census;
+use crate::census::PartitionCensus;
 use crate::events::EventLog;
 use crate::limits::off_thread;
 use crate::state_hash::StateHasher;
@@ -30,7 +30,7 @@ const CHANGES_PER_READ_MAX: usize = 256;
 pub struct ImageFeed {
     history: Arc<Mutex<History>>,
     image: watch::Sender<Arc<ClusterImage>>,
-    census: Arc<ArcSwap<Census>>,
+    census: Arc<ArcSwap<PartitionCensus>>,
     /// True while readers must not see the image yet.
     held_back: Arc<AtomicBool>,
     /// The last image that was encoded, without and with credentials.
@@ -44,7 +44,7 @@ pub struct ImageFeed {
 
 /// What a watcher needs next.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Missing {
+pub enum PendingUpdate {
     Nothing,
     /// In order; the first change follows the watcher's revision.
     Changes(Vec<Arc<Published>>),
@@ -124,7 +124,7 @@ impl ImageFeed {
     }
 
     /// Its image is at least as new as the one that `image` returned before.
-    pub fn census(&self) -> Arc<Census> {
+    pub fn census(&self) -> Arc<PartitionCensus> {
         if self.is_held_back() {
             return Arc::default();
         }
@@ -132,7 +132,7 @@ impl ImageFeed {
     }
 
     /// Call it before the image is published.
-    pub fn set_census(&self, census: Arc<Census>) {
+    pub(crate) fn set_census(&self, census: Arc<PartitionCensus>) {
         self.census.store(census);
     }
 
@@ -178,18 +178,18 @@ impl ImageFeed {
     }
 
     /// What a watcher at `revision` needs; revision 0 means that it has no image.
-    pub fn missing_since(&self, revision: u64) -> Missing {
+    pub fn missing_since(&self, revision: u64) -> PendingUpdate {
         let history = self.lock();
         let image = self.image();
         if revision == image.revision && revision != 0 {
-            return Missing::Nothing;
+            return PendingUpdate::Nothing;
         }
         let Some(first) = history.changes.front().map(|change| change.revision()) else {
-            return Missing::Image(image);
+            return PendingUpdate::Image(image);
         };
         let next = revision + 1;
         if revision == 0 || next < first || revision > image.revision {
-            return Missing::Image(image);
+            return PendingUpdate::Image(image);
         }
         let skipped = usize::try_from(next - first).unwrap_or(usize::MAX);
         let changes = history
@@ -197,7 +197,7 @@ impl ImageFeed {
             .iter()
             .skip(skipped)
             .take(CHANGES_PER_READ_MAX);
-        Missing::Changes(changes.cloned().collect())
+        PendingUpdate::Changes(changes.cloned().collect())
     }
 
     /// Encodes the image at `wanted` or a later revision. All watchers that wait meanwhile share the next result, so
@@ -285,9 +285,11 @@ mod tests {
         feed
     }
 
-    fn revisions(missing: Missing) -> Vec<u64> {
+    fn revisions(missing: PendingUpdate) -> Vec<u64> {
         match missing {
-            Missing::Changes(changes) => changes.iter().map(|change| change.revision()).collect(),
+            PendingUpdate::Changes(changes) => {
+                changes.iter().map(|change| change.revision()).collect()
+            }
             other => panic!("expected changes, got {other:?}"),
         }
     }
@@ -296,7 +298,7 @@ mod tests {
     async fn watchers_share_the_bytes_of_an_event_but_get_no_outdated_image() {
         let feed = feed(10, 5);
         let delta = || match feed.missing_since(4) {
-            Missing::Changes(changes) => changes[0].event(false, &feed.traces).delta.unwrap(),
+            PendingUpdate::Changes(changes) => changes[0].event(false, &feed.traces).delta.unwrap(),
             other => panic!("{other:?}"),
         };
         assert_eq!(delta().as_ptr(), delta().as_ptr());
@@ -317,20 +319,20 @@ mod tests {
     fn a_watcher_gets_exactly_the_missing_changes() {
         let feed = feed(10, 5);
         assert_eq!(revisions(feed.missing_since(2)), [3, 4, 5]);
-        assert_eq!(feed.missing_since(5), Missing::Nothing);
-        assert_eq!(feed.missing_since(0), Missing::Image(feed.image()));
+        assert_eq!(feed.missing_since(5), PendingUpdate::Nothing);
+        assert_eq!(feed.missing_since(0), PendingUpdate::Image(feed.image()));
     }
 
     #[test]
     fn a_watcher_too_far_behind_or_of_another_cluster_gets_a_full_image() {
         let feed = feed(3, 10);
         assert_eq!(revisions(feed.missing_since(7)), [8, 9, 10]);
-        assert_eq!(feed.missing_since(6), Missing::Image(feed.image()));
-        assert_eq!(feed.missing_since(11), Missing::Image(feed.image()));
+        assert_eq!(feed.missing_since(6), PendingUpdate::Image(feed.image()));
+        assert_eq!(feed.missing_since(11), PendingUpdate::Image(feed.image()));
         feed.reset(Arc::new(ClusterImage {
             revision: 20,
             ..Default::default()
         }));
-        assert_eq!(feed.missing_since(10), Missing::Image(feed.image()));
+        assert_eq!(feed.missing_since(10), PendingUpdate::Image(feed.image()));
     }
 }

@@ -103,7 +103,7 @@ impl Peers {
     }
 
     /// The setting `discovery`.
-    pub fn seeds(&self) -> &[String] {
+    pub(crate) fn seeds(&self) -> &[String] {
         &self.directory.seeds
     }
 
@@ -119,7 +119,7 @@ impl Peers {
     }
 
     /// Every other controller that has an address here, whether or not it is a member.
-    pub fn contacts(&self) -> BTreeSet<u64> {
+    pub(crate) fn contacts(&self) -> BTreeSet<u64> {
         let mut ids = BTreeSet::from_iter(self.image().controllers.keys().map(|id| id.0));
         ids.extend(self.directory.listed.keys());
         ids.extend(self.directory.met.lock().keys());
@@ -163,7 +163,7 @@ impl Peers {
     }
 
     /// Notes the addresses from a greeting. Those of a member are replaced only if the news `is_reliable`.
-    pub fn meet(&self, addresses: Addresses, is_reliable: bool) {
+    pub(crate) fn meet(&self, addresses: Addresses, is_reliable: bool) {
         let (id, image) = (addresses.controller_id, self.image());
         let instead_of = image.controllers.get(&id).cloned();
         let mut met = self.directory.met.lock();
@@ -203,7 +203,7 @@ impl Peers {
     }
 
     /// The channels to the others among `ids`.
-    pub fn channels(&self) -> impl Iterator<Item = (u64, Channel)> {
+    pub(crate) fn channels(&self) -> impl Iterator<Item = (u64, Channel)> {
         self.ids()
             .into_iter()
             .filter_map(|id| Some((id, self.channel(id)?)))

@@ -67,7 +67,7 @@ pub fn exclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Fact> {
 }
 
 /// What to record to end a topic's exclusion, if anything.
-pub fn inclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Fact> {
+pub(crate) fn inclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Fact> {
     let is_excluded = image.facts.excluded_topics.contains(&topic_id);
     is_excluded.then_some(Fact::ExcludedTopic(topic_id, false))
 }
@@ -104,7 +104,7 @@ impl<'a> LeaderRacks<'a> {
 
 /// What a move is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Task {
+pub enum BalancerTask {
     Heal,
     Racks,
     Disk,
@@ -113,7 +113,7 @@ pub enum Task {
     Traffic,
 }
 
-impl Task {
+impl BalancerTask {
     pub const ALL: [Self; 6] = [
         Self::Heal,
         Self::Racks,

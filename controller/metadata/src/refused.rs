@@ -4,7 +4,7 @@ use chronik_proto::v1;
 use chronik_service::config::shortened;
 use chronik_tier::TierError;
 
-use crate::command::TopicRefusal;
+use crate::command::{BrokerRefusal, ReassignmentRefusal, TopicRefusal};
 use crate::limits;
 
 /// Why one topic, partition or broker of a request was refused.
@@ -52,5 +52,36 @@ impl From<TopicRefusal> for Refused {
 impl From<TierError> for Refused {
     fn from(error: TierError) -> Refused {
         Refused::new(v1::AdminError::BucketFailed, error.to_string())
+    }
+}
+
+impl From<BrokerRefusal> for Refused {
+    fn from(refusal: BrokerRefusal) -> Self {
+        use v1::AdminError as E;
+        let error = match refusal {
+            BrokerRefusal::Unknown(_) => E::UnknownBroker,
+            BrokerRefusal::Active(_)
+            | BrokerRefusal::HoldsReplicas { .. }
+            | BrokerRefusal::OnlyLeader
+            | BrokerRefusal::TooFewLeft { .. } => E::BrokerNeeded,
+        };
+        Self::new(error, refusal.to_string())
+    }
+}
+
+impl From<ReassignmentRefusal> for Refused {
+    fn from(refusal: ReassignmentRefusal) -> Self {
+        use v1::AdminError as E;
+        let error = match refusal {
+            ReassignmentRefusal::UnknownPartition => E::UnknownPartition,
+            ReassignmentRefusal::UnknownBroker(_) | ReassignmentRefusal::InvalidTarget => {
+                E::InvalidReplicaAssignment
+            }
+            ReassignmentRefusal::NoneInProgress => E::NoReassignmentInProgress,
+            ReassignmentRefusal::NeverLed => E::LeaderNotAvailable,
+            ReassignmentRefusal::ReplicaCount { .. } => E::InvalidReplicationFactor,
+            ReassignmentRefusal::Changed => E::Changed,
+        };
+        Self::new(error, refusal.to_string())
     }
 }

@@ -15,11 +15,11 @@ use chronik_types::stored::Unreadable;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::census::{Census, Tally};
+use crate::census::{PartitionCensus, Tally};
 use crate::command::PartitionKey;
 
 /// Version of `StateDump`. A snapshot with a higher one is refused, so it stays: new fields go by the cluster level.
-pub const SCHEMA_VERSION: u32 = 4;
+pub(crate) const SCHEMA_VERSION: u32 = 4;
 
 /// All metadata at one point of the log. Owned by the Raft state machine.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ pub struct PendingRestore {
 
 impl PendingRestore {
     /// Name of the restored state. Controllers that found a group together must have the same one.
-    pub fn base(&self) -> String {
+    pub(crate) fn base(&self) -> String {
         format!("{} of revision {}", self.backup_id, self.backup_revision)
     }
 }
@@ -66,17 +66,17 @@ impl Default for State {
 }
 
 impl State {
-    pub fn next_revision(&self) -> u64 {
+    pub(crate) fn next_revision(&self) -> u64 {
         self.image.revision + 1
     }
 
-    pub fn census(&mut self) -> Arc<Census> {
+    pub fn census(&mut self) -> Arc<PartitionCensus> {
         self.tally.follow(&self.image);
         self.tally.census().clone()
     }
 
     /// A cheap copy that lacks the indexes, and is only good for a `StateDump`.
-    pub fn for_dump(&self) -> Self {
+    pub(crate) fn for_dump(&self) -> Self {
         Self {
             image: self.image.clone(),
             storage_ids: self.storage_ids.clone(),
@@ -207,7 +207,7 @@ impl TryFrom<StateDump> for State {
 }
 
 /// Table row of a broker in the image.
-pub fn broker_row(state: &State, broker: &Broker) -> BrokerRow {
+pub(crate) fn broker_row(state: &State, broker: &Broker) -> BrokerRow {
     let storage_id = state
         .storage_ids
         .get(&broker.broker_id)

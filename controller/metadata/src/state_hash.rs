@@ -30,7 +30,7 @@ pub struct StateHasher {
 impl StateHasher {
     /// Hashes what the image lacks: the counters of ids, and the brokers' data folders. A counter can rise without a
     /// new revision, so these are compared by log index.
-    pub fn note_counters(&self, log_index: Option<u64>, state: &State) {
+    pub(crate) fn note_counters(&self, log_index: Option<u64>, state: &State) {
         let folders = Vec::from_iter(&state.storage_ids);
         let hash = crc(&(state.next_raft_group_id, state.next_producer_id, folders));
         *self.counters.lock() = log_index.map(|revision| StateHash { revision, hash });
@@ -42,7 +42,7 @@ impl StateHasher {
     }
 
     /// `None` if the process is stopping.
-    pub async fn hash(&self, image: Arc<ClusterImage>) -> Option<StateHash> {
+    pub(crate) async fn hash(&self, image: Arc<ClusterImage>) -> Option<StateHash> {
         let hasher = self.clone();
         let hashed = tokio::task::spawn_blocking(move || hasher.follow(image));
         hashed.await.ok()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_controller_core::controller::forwarding::LeaderRoute;
-use chronik_controller_core::controller::lanes;
+use chronik_controller_core::controller::work_pools;
 use chronik_controller_core::leader_call;
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits::MESSAGE_BYTES_MAX;
@@ -80,7 +80,7 @@ impl MirrorAdmin for MirrorRpc {
         allowed?;
         let step = server_step(&request, "controller.mirror");
         let own = self.0.clone();
-        let work = lanes::run(&self.0, lanes::Kind::Upkeep, |_| async move {
+        let work = work_pools::run(&self.0, work_pools::WorkKind::Upkeep, |_| async move {
             answer(&own, ask).await
         });
         match tokio::time::timeout(limit, step.run(work)).await {

@@ -5,7 +5,6 @@
 //! and the leading controller, and brokers of every release obey it.
 
 use chronik_controller_metadata::mirror_configs::COPIED;
-use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs, ResourceKind};
 use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_config::{self as config, InvalidConfig};

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use chronik_controller_core::group_coordinator::{
-    CommitMode, GroupOffset, commit_offsets, fetch_offsets,
+    CommitMode, CommittedOffset, commit_offsets, fetch_offsets,
 };
 use chronik_kafka_client::{Error, ErrorCode, Group, GroupOffset, Metadata};
 use chronik_proto::v1::{GroupError, MirrorPhase};
@@ -47,7 +47,7 @@ struct Copier<'a> {
 
 #[derive(Debug, Default, PartialEq)]
 struct Plan<'a> {
-    commits: Vec<(&'a str, GroupOffset)>,
+    commits: Vec<(&'a str, CommittedOffset)>,
     /// The group is further here than at the source.
     is_ahead: bool,
     /// Without the commits, the group would start some partition by `auto.offset.reset`.
@@ -191,7 +191,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    async fn offsets_here(&self, group: &Group) -> Result<Vec<(GroupOffset, bool)>, Remark> {
+    async fn offsets_here(&self, group: &Group) -> Result<Vec<(CommittedOffset, bool)>, Remark> {
         if self
             .controller
             .image()
@@ -214,7 +214,7 @@ impl Copier<'_> {
     async fn commit(
         &self,
         group: &Group,
-        mut commits: Vec<(&str, GroupOffset)>,
+        mut commits: Vec<(&str, CommittedOffset)>,
     ) -> Result<(), Remark> {
         // A topic may have been switched while the source was read.
         let image = self.controller.image();
@@ -281,7 +281,7 @@ fn no_coordinator() -> Remark {
 /// Each offset `here` comes with whether it has the mark of a copy.
 fn plan<'a>(
     there: &'a [GroupOffset],
-    here: &[(GroupOffset, bool)],
+    here: &[(CommittedOffset, bool)],
     memory: &SeenOffsets,
     limits: &Limits,
     refreshes: bool,
@@ -305,7 +305,7 @@ fn plan<'a>(
         } else {
             String::new()
         };
-        let wanted = GroupOffset {
+        let wanted = CommittedOffset {
             topic_id,
             partition: one.partition,
             offset,
@@ -371,7 +371,7 @@ mod tests {
                 error: None,
             }];
             let here = self.here.map(|(offset, is_marked)| {
-                let saved = GroupOffset {
+                let saved = CommittedOffset {
                     topic_id: topic_id(1),
                     partition: 0,
                     offset,

@@ -5,7 +5,7 @@ mod acls_test;
 use chronik_controller_fixtures::{broker_ids, configs, topic_id};
 use chronik_controller_metadata::apply::apply;
 use chronik_controller_metadata::command::RegisterBroker;
-use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
 use chronik_controller_metadata::command::{
     Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal,
 };
@@ -39,13 +39,13 @@ pub(super) fn mirror() -> Mirror {
     }
 }
 
-fn run(state: &mut State, action: Action) -> Outcome {
+fn run(state: &mut State, action: MirrorAction) -> Outcome {
     let command = serde_json::to_string(&action.planned_on(&state.image, NAME)).unwrap();
     apply(state, serde_json::from_str(&command).unwrap()).0
 }
 
 /// Topic `tN` has the id N in both clusters.
-fn creation(numbers: impl IntoIterator<Item = u128>) -> Action {
+fn creation(numbers: impl IntoIterator<Item = u128>) -> MirrorAction {
     let plan = |number| TopicPlan {
         topic_id: topic_id(number),
         name: format!("t{number}"),
@@ -53,7 +53,7 @@ fn creation(numbers: impl IntoIterator<Item = u128>) -> Action {
         assignments: vec![broker_ids(&[1])],
         by_hand: false,
     };
-    Action::CreateTopics(
+    MirrorAction::CreateTopics(
         numbers
             .into_iter()
             .map(|number| (plan(number), topic_id(number)))
@@ -68,7 +68,7 @@ pub(super) fn with_topics(count: u128) -> State {
         Command::SetResourceConfigs(ClusterLevel::V0_2.resource()),
     );
     apply(&mut state, Command::RegisterBroker(registration(1, 1, 1)));
-    run(&mut state, Action::store(&mirror(), Vec::new()));
+    run(&mut state, MirrorAction::store(&mirror(), Vec::new()));
     run(&mut state, creation(1..=count));
     state
 }
@@ -91,9 +91,9 @@ fn stop_first(state: &mut State, count: usize) {
 fn settle(state: &mut State) {
     let steps = members(&state.image, NAME)
         .iter()
-        .map(|member| Step::to(MirrorState::Stopped, member))
+        .map(|member| MirrorStep::to(MirrorState::Stopped, member))
         .collect();
-    let action = Action::store(&state.image.mirror(NAME).unwrap(), steps);
+    let action = MirrorAction::store(&state.image.mirror(NAME).unwrap(), steps);
     assert_eq!(run(state, action), Outcome::Done);
 }
 
@@ -142,7 +142,7 @@ fn thousands_of_topics_stop_in_one_revision_that_a_snapshot_keeps() {
 
 #[test]
 fn a_switch_leaves_out_no_topic_or_partition_that_a_sync_has_just_added() {
-    for added in [creation([2]), Action::CreatePartitions(growth())] {
+    for added in [creation([2]), MirrorAction::CreatePartitions(growth())] {
         let mut state = with_topics(1);
         let planned = stopping(&state, 1);
         run(&mut state, added);
@@ -154,8 +154,8 @@ fn a_switch_leaves_out_no_topic_or_partition_that_a_sync_has_just_added() {
 fn a_sync_that_was_planned_before_a_switch_changes_nothing() {
     let of_first_topic = || {
         [
-            Action::SetConfigs(vec![set_config("retention.ms")]),
-            Action::CreatePartitions(growth()),
+            MirrorAction::SetConfigs(vec![set_config("retention.ms")]),
+            MirrorAction::CreatePartitions(growth()),
         ]
     };
     let mut state = with_topics(2);
@@ -215,9 +215,9 @@ fn a_mirror_is_deleted_only_when_its_topics_take_writes_and_leaves_them_and_its_
         },
     );
     stop_first(&mut state, 1);
-    assert_eq!(run(&mut state, Action::Delete), Outcome::Outdated);
+    assert_eq!(run(&mut state, MirrorAction::Delete), Outcome::Outdated);
     settle(&mut state);
-    assert_eq!(run(&mut state, Action::Delete), Outcome::Done);
+    assert_eq!(run(&mut state, MirrorAction::Delete), Outcome::Done);
     assert_eq!(
         (
             state.image.topics.len(),
@@ -225,7 +225,7 @@ fn a_mirror_is_deleted_only_when_its_topics_take_writes_and_leaves_them_and_its_
         ),
         (1, 0)
     );
-    run(&mut state, Action::store(&mirror(), Vec::new()));
+    run(&mut state, MirrorAction::store(&mirror(), Vec::new()));
     check_acls(&mut state, &[], &acls);
 }
 

@@ -1,7 +1,7 @@
 //! Proposes the command that changes a mirror and its topics.
 
 use chronik_controller_metadata::command::Outcome;
-use chronik_controller_metadata::command::mirror::Action;
+use chronik_controller_metadata::command::mirror::MirrorAction;
 use chronik_controller_metadata::error;
 use chronik_types::cluster_image::ClusterImage;
 use tonic::Status;
@@ -13,7 +13,7 @@ pub async fn propose(
     controller: &MirrorController,
     image: &ClusterImage,
     name: &str,
-    action: Action,
+    action: MirrorAction,
 ) -> Result<(), Status> {
     match controller
         .propose(action.planned_on(image, name))

@@ -15,9 +15,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chronik_controller_core::broker_calls::{
-    HIGH_WATERMARK, Offsets, last_stable_offsets, offsets_at,
+    HIGH_WATERMARK, PartitionOffsets, last_stable_offsets, offsets_at,
 };
-use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
 use chronik_controller_metadata::mirror_configs::COPIED;
 use chronik_kafka_client::{Metadata, TopicMetadata};
 use chronik_proto::v1::MirrorPhase;
@@ -102,7 +102,7 @@ pub async fn reverse(
         controller,
         &image,
         &mirror.name,
-        Action::store(mirror, steps),
+        MirrorAction::store(mirror, steps),
     )
     .await?;
     let (deadline, mut poll) = (Instant::now() + timeout, POLL);
@@ -168,7 +168,7 @@ impl Reversal<'_> {
         members
     }
 
-    fn plan(&self, image: &ClusterImage, metadata: &Metadata) -> (Vec<Step>, Findings) {
+    fn plan(&self, image: &ClusterImage, metadata: &Metadata) -> (Vec<MirrorStep>, Findings) {
         let copies: HashMap<_, _> = metadata
             .topics
             .iter()
@@ -207,7 +207,7 @@ impl Reversal<'_> {
         image: &ClusterImage,
         topic: &Topic,
         copy: Option<&TopicMetadata>,
-    ) -> Result<Option<Step>, &'static str> {
+    ) -> Result<Option<MirrorStep>, &'static str> {
         let copy = copy.ok_or("the copy does not exist, or the credentials may not describe it")?;
         let record = image.mirror_topic(topic.topic_id);
         if let Some(record) = record.filter(|record| record.state != MirrorState::Stopped) {
@@ -224,7 +224,7 @@ impl Reversal<'_> {
         if !self.holds_only && copy.partitions.len() != topic.partitions.len() {
             return Err("the copy has another number of partitions");
         }
-        Ok(Some(Step {
+        Ok(Some(MirrorStep {
             topic_id: topic.topic_id,
             epoch: record.map(|record| record.epoch),
             partition_count: topic.partitions.len(),
@@ -234,9 +234,13 @@ impl Reversal<'_> {
     }
 
     /// Waits until the copies have what the topics of `steps` have now, while those still take records.
-    async fn await_copies(&self, steps: &[Step], timeout: Duration) -> Result<Findings, Status> {
+    async fn await_copies(
+        &self,
+        steps: &[MirrorStep],
+        timeout: Duration,
+    ) -> Result<Findings, Status> {
         let (deadline, mut poll) = (Instant::now() + timeout, POLL);
-        let mut goals = Offsets::new();
+        let mut goals = PartitionOffsets::new();
         loop {
             let image = self.controller.image();
             let topics =
@@ -312,13 +316,13 @@ impl Reversal<'_> {
             let mirror = find(&survey.image, &self.source.mirror.name)?;
             let steps = held
                 .iter()
-                .map(|member| Step::to(MirrorState::Copying, member))
+                .map(|member| MirrorStep::to(MirrorState::Copying, member))
                 .collect();
             propose(
                 self.controller,
                 &survey.image,
                 &mirror.name,
-                Action::store(&mirror, steps),
+                MirrorAction::store(&mirror, steps),
             )
             .await?;
         }
@@ -352,7 +356,7 @@ impl Reversal<'_> {
 }
 
 /// A topic that a dry run would hold.
-fn planned(image: &ClusterImage, step: &Step) -> Option<dto::MirrorTopic> {
+fn planned(image: &ClusterImage, step: &MirrorStep) -> Option<dto::MirrorTopic> {
     Some(dto::MirrorTopic {
         name: image.topic(step.topic_id)?.name.to_string(),
         source_topic_id: step.source_topic_id.0,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a mirror is stored with an address only after its source cluster has answered there.
 
-use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
 use chronik_controller_metadata::error::invalid;
 use chronik_controller_metadata::mirror_configs::COPIED;
 use chronik_proto::v1::MirrorPhase;
@@ -41,7 +41,7 @@ pub async fn create(controller: &MirrorController, request: dto::NewMirror) -> R
         controller,
         &image,
         &mirror.name,
-        Action::store(&mirror, Vec::new()),
+        MirrorAction::store(&mirror, Vec::new()),
     )
     .await?;
     controller
@@ -79,10 +79,16 @@ pub async fn alter(
         steps.extend(
             failed
                 .iter()
-                .map(|member| Step::to(MirrorState::Copying, member)),
+                .map(|member| MirrorStep::to(MirrorState::Copying, member)),
         );
     }
-    propose(controller, &image, name, Action::store(&mirror, steps)).await
+    propose(
+        controller,
+        &image,
+        name,
+        MirrorAction::store(&mirror, steps),
+    )
+    .await
 }
 
 pub async fn delete(controller: &MirrorController, name: &str) -> Result<(), Status> {
@@ -98,7 +104,7 @@ pub async fn delete(controller: &MirrorController, name: &str) -> Result<(), Sta
             record.state.name()
         )));
     }
-    propose(controller, &image, name, Action::Delete).await
+    propose(controller, &image, name, MirrorAction::Delete).await
 }
 
 /// Without the id of the source.

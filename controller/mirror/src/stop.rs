@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_controller_core::controller::Role;
-use chronik_controller_metadata::command::mirror::{Action, Step};
+use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
 use chronik_kafka_client::Metadata;
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
@@ -282,7 +282,7 @@ pub(super) fn keep_judged(
 }
 
 /// The mirror stops with its last topic.
-pub(super) fn stop(image: &ClusterImage, mirror: &Mirror, chosen: &[Member]) -> Action {
+pub(super) fn stop(image: &ClusterImage, mirror: &Mirror, chosen: &[Member]) -> MirrorAction {
     let running = image
         .mirror_topics()
         .filter(|(_, one)| one.mirror == mirror.name && one.state < MirrorState::Stopping);
@@ -290,11 +290,11 @@ pub(super) fn stop(image: &ClusterImage, mirror: &Mirror, chosen: &[Member]) -> 
         is_stopped: running.count() == chosen.len(),
         ..mirror.clone()
     };
-    Action::store(
+    MirrorAction::store(
         &mirror,
         chosen
             .iter()
-            .map(|member| Step::to(MirrorState::Stopping, member))
+            .map(|member| MirrorStep::to(MirrorState::Stopping, member))
             .collect(),
     )
 }
@@ -328,13 +328,13 @@ pub async fn settle(
     }
     let steps = ended
         .iter()
-        .map(|member| Step::to(MirrorState::Stopped, member))
+        .map(|member| MirrorStep::to(MirrorState::Stopped, member))
         .collect();
     propose(
         controller,
         &survey.image,
         &mirror.name,
-        Action::store(mirror, steps),
+        MirrorAction::store(mirror, steps),
     )
     .await
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller_core::controller::lanes;
+use chronik_controller_core::controller::work_pools;
 use chronik_kafka_client::Metadata;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
@@ -41,7 +41,7 @@ impl Drop for Entry<'_> {
 /// The leader's work. Never returns.
 pub async fn run(controller: &MirrorController) {
     let own = controller.clone();
-    lanes::run(controller, lanes::Kind::Upkeep, |_| async move {
+    work_pools::run(controller, work_pools::WorkKind::Upkeep, |_| async move {
         tokio::join!(sync_all(&own), settle_all(&own))
     })
     .await;

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller_core::admin::Planner;
-use chronik_controller_metadata::command::mirror::Action;
+use chronik_controller_core::admin::TopicPlanner;
+use chronik_controller_metadata::command::mirror::MirrorAction;
 use chronik_controller_metadata::command::{PartitionsPlan, SetTopicConfigs, TopicPlan};
 use chronik_controller_metadata::limits::off_thread;
 use chronik_controller_metadata::mirror_configs::COPIED;
@@ -148,7 +148,7 @@ impl Plan {
         off_thread(move || {
             let (mut plan, mut planner) = (
                 Self::default(),
-                Planner::new(controller.config(), &image, &controller.feed().census())
+                TopicPlanner::new(controller.config(), &image, &controller.feed().census())
                     .avoiding_faults(&controller.samples().last_usage()),
             );
             for topic in &topics {
@@ -163,29 +163,29 @@ impl Plan {
         .await
     }
 
-    fn actions(&self) -> Vec<Action> {
+    fn actions(&self) -> Vec<MirrorAction> {
         let configured = self
             .configured
             .chunks(TOPICS_PER_COMMAND)
             .map(Vec::from)
-            .map(Action::SetConfigs);
+            .map(MirrorAction::SetConfigs);
         let grown = self
             .grown
             .chunks(TOPICS_PER_COMMAND)
             .map(Vec::from)
-            .map(Action::CreatePartitions);
+            .map(MirrorAction::CreatePartitions);
         let created = self
             .created
             .chunks(TOPICS_PER_COMMAND)
             .map(Vec::from)
-            .map(Action::CreateTopics);
+            .map(MirrorAction::CreateTopics);
         configured.chain(grown).chain(created).collect()
     }
 
     /// The configs and the partitions of a copy follow independently, so each has its outcome.
     fn add(
         &mut self,
-        planner: &mut Planner,
+        planner: &mut TopicPlanner,
         image: &ClusterImage,
         mirror: &Mirror,
         topic: &TopicMetadata,
@@ -210,7 +210,7 @@ impl Plan {
 
     fn create(
         &mut self,
-        planner: &mut Planner,
+        planner: &mut TopicPlanner,
         image: &ClusterImage,
         mirror: &Mirror,
         topic: &TopicMetadata,
@@ -239,7 +239,7 @@ impl Plan {
 
     fn grow(
         &mut self,
-        planner: &mut Planner,
+        planner: &mut TopicPlanner,
         image: &ClusterImage,
         present: &Topic,
         topic: &TopicMetadata,
@@ -346,7 +346,7 @@ fn refused_configs(error: impl std::fmt::Display) -> Obstacle {
 #[cfg(test)]
 mod tests {
     use chronik_controller_fixtures::{configs, topic_id};
-    use chronik_controller_metadata::census::Census;
+    use chronik_controller_metadata::census::PartitionCensus;
     use chronik_controller_metadata::config::Config;
     use chronik_kafka_client::{ErrorCode, PartitionMetadata};
     use chronik_types::facts::Fact;
@@ -371,7 +371,7 @@ mod tests {
         });
         let described = Described::from([(topic.name.clone(), source)]);
         let (config, mut plan) = (Config::default(), Plan::default());
-        let mut planner = Planner::new(&config, &image, &Census::default());
+        let mut planner = TopicPlanner::new(&config, &image, &PartitionCensus::default());
         let outcomes = plan.add(&mut planner, &image, &mirror(), &topic, &described);
         let kinds = Vec::from_iter(outcomes.into_iter().filter_map(|one| Some(one.err()?.0)));
         (

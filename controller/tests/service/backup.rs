@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
-use chronik_controller_core::backup::{Restored, restore};
+use chronik_controller_core::backup::{RestoreSummary, restore};
 use chronik_types::cluster_image::ClusterImage;
 use tower::ServiceExt;
 
@@ -62,7 +62,11 @@ async fn lose_all(group: &mut Group) {
     }
 }
 
-pub async fn restore_at(group: &Group, index: usize, from: &Path) -> Result<Restored, String> {
+pub async fn restore_at(
+    group: &Group,
+    index: usize,
+    from: &Path,
+) -> Result<RestoreSummary, String> {
     let restored = within("a restore", restore(&group.config(index), from)).await;
     restored.map_err(|error| format!("{error:#}"))
 }

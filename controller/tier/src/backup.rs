@@ -137,7 +137,7 @@ async fn write_if_changed(
     bucket: &Bucket,
     last: &mut Option<Backup>,
 ) -> anyhow::Result<()> {
-    let Some(dump) = controller.node().dump().await.map_err(anyhow::Error::msg)? else {
+    let Some(dump) = controller.node().dump().await? else {
         return Ok(());
     };
     let owner = Owner::of(&controller.image());

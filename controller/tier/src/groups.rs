@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_client::rpc;
 use chronik_controller_core::broker_calls::call_live_brokers;
 use chronik_controller_core::group_coordinator::{
-    CommitMode, GroupOffset, commit_offsets, fetch_offsets,
+    CommitMode, CommittedOffset, commit_offsets, fetch_offsets,
 };
 use chronik_proto::v1::{self, GroupError};
 use chronik_tier::inventory::PARALLEL_MAX;
@@ -57,8 +57,8 @@ impl SavedOffset {
     }
 }
 
-impl From<GroupOffset> for SavedOffset {
-    fn from(one: GroupOffset) -> Self {
+impl From<CommittedOffset> for SavedOffset {
+    fn from(one: CommittedOffset) -> Self {
         Self {
             topic_id: one.topic_id,
             partition: one.partition,
@@ -68,7 +68,7 @@ impl From<GroupOffset> for SavedOffset {
     }
 }
 
-impl From<SavedOffset> for GroupOffset {
+impl From<SavedOffset> for CommittedOffset {
     fn from(one: SavedOffset) -> Self {
         Self {
             topic_id: one.topic_id,

@@ -1,6 +1,6 @@
 //! The tasks that the leading controller runs for the bucket.
 
-use chronik_controller_core::controller::lanes;
+use chronik_controller_core::controller::work_pools;
 use chronik_proto::v1;
 
 use crate::controller::TierController;
@@ -9,7 +9,7 @@ use crate::{backup, heartbeat, mount, offset_restore, purge, strays};
 /// The leader's work. Never returns.
 pub async fn run(controller: &TierController) {
     let own = controller.clone();
-    lanes::run(controller, lanes::Kind::Upkeep, |_| async move {
+    work_pools::run(controller, work_pools::WorkKind::Upkeep, |_| async move {
         keep_bucket(&own).await
     })
     .await;

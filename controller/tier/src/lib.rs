@@ -30,21 +30,20 @@ mod source;
 mod status;
 mod strays;
 
+#[cfg(test)]
+mod formats_test;
+
+use chronik_controller_core::admin::tier_configs::NO_BUCKET;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::{self, AdminError};
 use chronik_tier::Bucket;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 
-#[cfg(test)]
-mod formats_test;
-
 pub use controller::TierController;
 #[cfg(feature = "testing")]
 pub use metrics::register_metric_examples;
 pub use routes::table as route_table;
-
-use chronik_controller_core::admin::tier_configs::NO_BUCKET;
-use chronik_controller_metadata::refused::Refused;
 
 fn bucket_of(controller: &TierController) -> Result<&Bucket, Refused> {
     controller.bucket().ok_or_else(|| invalid(NO_BUCKET))

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use chronik_controller_core::feature::{RemoteStorage, RemoteStorageUnreadable};
 use chronik_controller_metadata::command::decision::PartitionRecovery;
-use chronik_controller_metadata::recovery::partitions::Uploaded;
+use chronik_controller_metadata::recovery::partitions::UploadedLog;
 use chronik_rest_types::{PlannedRecovery, SavedOffsets};
 use chronik_tier::layout::Place;
 use chronik_tier::writer::read_manifest;
@@ -20,7 +20,6 @@ use futures::future::BoxFuture;
 
 use crate::controller::TierController;
 use crate::offset_restore::SavedGroups;
-use crate::rest::error::ApiError;
 use crate::status;
 
 impl RemoteStorage for TierController {
@@ -33,7 +32,7 @@ impl RemoteStorage for TierController {
         image: &'a ClusterImage,
         topic: &'a Topic,
         partition: PartitionIndex,
-    ) -> BoxFuture<'a, Result<Uploaded, RemoteStorageUnreadable>> {
+    ) -> BoxFuture<'a, Result<UploadedLog, RemoteStorageUnreadable>> {
         Box::pin(uploaded(self, image, topic, partition))
     }
 
@@ -51,11 +50,11 @@ async fn uploaded(
     image: &ClusterImage,
     topic: &Topic,
     partition: PartitionIndex,
-) -> Result<Uploaded, RemoteStorageUnreadable> {
+) -> Result<UploadedLog, RemoteStorageUnreadable> {
     let uses_bucket =
         TierConfig::new(&topic.configs).may_have_objects() || is_backed_up(image, topic);
     let Some(bucket) = controller.bucket().filter(|_| uses_bucket) else {
-        return Ok(Uploaded::default());
+        return Ok(UploadedLog::default());
     };
     let found = read_manifest(
         bucket,
@@ -67,7 +66,7 @@ async fn uploaded(
     .await;
     let found = found.map_err(|error| RemoteStorageUnreadable(error.into()))?;
     Ok(
-        found.map_or_else(Uploaded::default, |(manifest, _)| Uploaded {
+        found.map_or_else(UploadedLog::default, |(manifest, _)| UploadedLog {
             end_offset: manifest.end_offset,
             leader_epoch: manifest.leader_epoch,
         }),

@@ -6,11 +6,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use chronik_tier::layout::Place;
 use chronik_tier::manifest::decode;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_level::{ClusterLevel, Gated};
-use chronik_types::id::TopicId;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{self, Backup, is_complete};

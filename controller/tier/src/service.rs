@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_controller_core::controller::forwarding::LeaderCall;
-use chronik_controller_core::controller::lanes::{self, Kind};
+use chronik_controller_core::controller::work_pools::{self, WorkKind};
 use chronik_controller_core::leader_call;
 use chronik_proto::v1;
 use chronik_proto::v1::tier_admin_server::TierAdmin;
@@ -38,7 +38,9 @@ impl TierAdmin for TierRpc {
                 self.0.clone(),
             );
             let work = |_| async move { mount_topic(&own, request.into_inner()).await };
-            let response = step.run(lanes::run(&self.0, Kind::Upkeep, work)).await?;
+            let response = step
+                .run(work_pools::run(&self.0, WorkKind::Upkeep, work))
+                .await?;
             Ok(self.0.respond(response))
         };
         self.0.on_leader(request, TIME_MAX, forward, local).await
@@ -60,7 +62,9 @@ impl TierAdmin for TierRpc {
                 self.0.clone(),
             );
             let work = |_| async move { restore_cluster(&own, request.into_inner()).await };
-            let response = step.run(lanes::run(&self.0, Kind::Upkeep, work)).await?;
+            let response = step
+                .run(work_pools::run(&self.0, WorkKind::Upkeep, work))
+                .await?;
             Ok(self.0.respond(response))
         };
         self.0.on_leader(request, TIME_MAX, forward, local).await
@@ -90,7 +94,9 @@ impl TierAdmin for TierRpc {
                 self.0.clone(),
             );
             let work = |_| async move { repair_bucket(&own, request.into_inner()).await };
-            let response = step.run(lanes::run(&self.0, Kind::Upkeep, work)).await;
+            let response = step
+                .run(work_pools::run(&self.0, WorkKind::Upkeep, work))
+                .await;
             Ok(Response::new(response))
         };
         self.0

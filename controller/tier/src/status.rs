@@ -6,15 +6,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::rpc::{self, Channel};
+use chronik_client::rpc::{self};
 use chronik_controller_core::broker_calls::{RESPONSE_TIMEOUT, call_live_brokers};
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{RaftGroupId, TopicId};
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use crate::controller::TierController;
 

@@ -98,7 +98,7 @@ impl Coordinator {
         let answer = self
             .calls
             .leader
-            .answer(client.describe_groups(request))
+            .response(client.describe_groups(request))
             .await?;
         let group = self.calls.leader.only(answer.groups)?;
         if group.error() == GroupError::UnknownGroup {
@@ -135,7 +135,7 @@ impl Coordinator {
         let group = self
             .calls
             .leader
-            .answer(client.describe_assigned_group(request))
+            .response(client.describe_assigned_group(request))
             .await?;
         if group.error() == GroupError::UnknownGroup {
             return Ok(None);
@@ -178,7 +178,11 @@ impl Coordinator {
     }
 
     async fn committed_positions(&self) -> Result<BTreeMap<Key, Position>, ApiError> {
-        let answer = self.calls.leader.answer(self.calls.fetch_offsets()).await?;
+        let answer = self
+            .calls
+            .leader
+            .response(self.calls.fetch_offsets())
+            .await?;
         let group = self.calls.leader.only(answer.groups)?;
         self.check(group.error())?;
         let offsets = group.offsets.into_iter();
@@ -191,7 +195,7 @@ impl Coordinator {
         let answer = self
             .calls
             .leader
-            .answer(self.calls.describe_share_offsets())
+            .response(self.calls.describe_share_offsets())
             .await?;
         self.check(answer.error())?;
         let positions = answer.offsets.iter().filter_map(|one| {
@@ -213,7 +217,7 @@ impl Coordinator {
                 let request = v1::DeleteGroupsRequest {
                     groups: vec![group],
                 };
-                let answer = leader.answer(groups.delete_groups(request)).await?;
+                let answer = leader.response(groups.delete_groups(request)).await?;
                 match leader.only(answer.groups)?.error() {
                     // An earlier attempt may have deleted it.
                     GroupError::UnknownGroup => Ok(()),
@@ -222,7 +226,7 @@ impl Coordinator {
             }
             Change::SetOffsets(offsets) => {
                 let call = self.calls.commit_offsets(offsets.clone(), false);
-                let answer = leader.answer(call).await?;
+                let answer = leader.response(call).await?;
                 answer
                     .results
                     .iter()
@@ -235,7 +239,7 @@ impl Coordinator {
                     ));
                 }
                 let call = self.calls.alter_share_offsets(offsets.clone(), false);
-                self.check(leader.answer(call).await?.error())
+                self.check(leader.response(call).await?.error())
             }
             Change::DeleteOffsets(topics) => self.delete_offsets(topics).await,
             Change::DeleteShareOffsets(topic_ids) => {
@@ -246,7 +250,7 @@ impl Coordinator {
                 };
                 self.check(
                     leader
-                        .answer(shares.delete_share_offsets(request))
+                        .response(shares.delete_share_offsets(request))
                         .await?
                         .error(),
                 )
@@ -266,7 +270,7 @@ impl Coordinator {
         let answer = self
             .calls
             .leader
-            .answer(client.delete_offsets(request))
+            .response(client.delete_offsets(request))
             .await?;
         self.check(answer.error())?;
         let mut subscribed = BTreeSet::new();

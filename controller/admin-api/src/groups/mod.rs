@@ -12,7 +12,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use chronik_controller_core::broker_calls::conflict;
-use chronik_controller_core::visible::Visible;
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types as dto;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use chronik_controller_core::health::problem;
-use chronik_controller_core::sample::soundness::Fault;
+use chronik_controller_core::sample::soundness::BrokerFault;
 use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;
 
@@ -16,16 +16,16 @@ pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
     for (broker, report) in &survey.reports {
         for (of, disk) in [("", report.disk), ("WAL of ", report.wal_disk)] {
             let disk = disk.unwrap_or_default();
-            let faults = Fault::of_disk(&disk);
-            if faults.contains(&Fault::DiskFull) {
+            let faults = BrokerFault::of_disk(&disk);
+            if faults.contains(&BrokerFault::DiskFull) {
                 let (free, reserve) = (disk.available_bytes >> 20, disk.reserve_bytes >> 20);
                 full.push(format!(
                     "{of}broker {broker} ({free} MiB free, reserve {reserve} MiB)"
                 ));
             }
-            if faults.contains(&Fault::FolderMissing) {
+            if faults.contains(&BrokerFault::FolderMissing) {
                 stuck.push(format!("{of}broker {broker} (its folder has vanished)"));
-            } else if faults.contains(&Fault::DiskStuck) {
+            } else if faults.contains(&BrokerFault::DiskStuck) {
                 stuck.push(format!("{of}broker {broker}"));
             }
         }

@@ -4,8 +4,8 @@
 
 use chronik_controller_core::controller::Controller;
 use chronik_controller_core::health::problem;
-use chronik_controller_core::sample::memory::Findings;
-use chronik_controller_core::sampler::{self, Query};
+use chronik_controller_core::sample::memory::MemoryFindings;
+use chronik_controller_core::sampler::{self, SampleQuery};
 use chronik_rest_types::{HealthProblem, ProblemKind};
 use tokio::time::timeout;
 
@@ -13,10 +13,10 @@ use super::ANSWER_TIMEOUT;
 use crate::survey::Survey;
 
 /// Only the leading controller gets the gateways' heartbeats. Without its answer there are no findings.
-pub async fn of_gateways(controller: &Controller) -> Findings {
+pub async fn of_gateways(controller: &Controller) -> MemoryFindings {
     let answer = timeout(
         ANSWER_TIMEOUT,
-        sampler::ask(controller, Query::GatewayMemory),
+        sampler::query_sample(controller, SampleQuery::GatewayMemory),
     )
     .await;
     let json = answer.ok().and_then(Result::ok);
@@ -24,7 +24,7 @@ pub async fn of_gateways(controller: &Controller) -> Findings {
         .unwrap_or_default()
 }
 
-pub fn with_brokers(mut findings: Findings, survey: &Survey) -> Findings {
+pub fn with_brokers(mut findings: MemoryFindings, survey: &Survey) -> MemoryFindings {
     for (broker, report) in &survey.reports {
         if let Some(memory) = &report.memory {
             findings.add(&format!("broker {broker}"), memory);
@@ -33,7 +33,7 @@ pub fn with_brokers(mut findings: Findings, survey: &Survey) -> Findings {
     findings
 }
 
-pub fn stalled_pools(findings: &Findings) -> Option<HealthProblem> {
+pub fn stalled_pools(findings: &MemoryFindings) -> Option<HealthProblem> {
     let what = "full memory pools in which waiting work makes no progress";
     let mut found = problem(ProblemKind::MemoryPoolsStalled, what, &findings.stalled)?;
     for cause in &findings.causes {
@@ -44,7 +44,7 @@ pub fn stalled_pools(findings: &Findings) -> Option<HealthProblem> {
 }
 
 /// It is no problem, because the process still works, and a rolling restart with more memory must be possible.
-pub fn over_budget(findings: &Findings) -> Option<HealthProblem> {
+pub fn over_budget(findings: &MemoryFindings) -> Option<HealthProblem> {
     let what = "processes that need more than their memory budget";
     let mut found = problem(ProblemKind::MemoryOverBudget, what, &findings.over_budget)?;
     found.detail += "; raise their memory limit and memory-budget-bytes";
@@ -72,7 +72,7 @@ mod tests {
             resident_bytes: resident_mib.map(|mib| mib * MIB),
             pools: pools.iter().map(pool).collect(),
         };
-        let mut findings = Findings::default();
+        let mut findings = MemoryFindings::default();
         findings.add("broker 2", &memory);
         [stalled_pools(&findings), over_budget(&findings)]
             .map(|found| found.map(|found| found.detail))

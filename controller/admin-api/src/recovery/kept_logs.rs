@@ -5,7 +5,6 @@ use axum::extract::State;
 use chronik_client::rpc;
 use chronik_controller_core::admin::quorum::confirm_current;
 use chronik_controller_core::holdings::fetch_holdings;
-use chronik_controller_metadata::recovery::Holdings;
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types::{KeptLog, KeptLogDeletion, KeptLogs};

@@ -15,7 +15,7 @@ use chronik_client::rpc::Channel;
 use chronik_controller_core::controller::Controller;
 use chronik_controller_core::health::problem;
 use chronik_controller_core::holdings::fetch_holdings;
-use chronik_controller_metadata::recovery::{self, Holdings};
+use chronik_controller_metadata::recovery::{self};
 use chronik_rest::error::ApiError;
 use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;

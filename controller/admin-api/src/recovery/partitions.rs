@@ -9,14 +9,12 @@ use chronik_controller_core::controller::Controller;
 use chronik_controller_core::holdings::fetch_holdings;
 use chronik_controller_core::rpc::decisions::DecisionsRpc;
 use chronik_controller_metadata::command::decision::{Decision, PartitionRecovery};
-use chronik_controller_metadata::recovery::Holdings;
-use chronik_controller_metadata::recovery::partitions::{Uploaded, has_majority, plan};
+use chronik_controller_metadata::recovery::partitions::{UploadedLog, has_majority, plan};
 use chronik_rest::error::{ApiError, JsonBody, QueryOf};
 use chronik_rest_types::{
     NewPartitionRecoveries, PartitionRecoveries, PartitionRecoveriesQuery, PartitionState,
     PlannedRecovery, Problem,
 };
-use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::PartitionIndex;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
@@ -27,6 +25,8 @@ use super::{PLAN_TIMEOUT, conflict, numbers, offsets};
 use crate::api::Api;
 use crate::survey::Survey;
 
+/// Reads from the remote storage at the same time.
+const PARALLEL_READS_MAX: usize = 16;
 /// How long a recovery waits for the new leaders and the offsets of groups.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -162,11 +162,14 @@ async fn plan_all(
             }
         }
     }
-    let manifests: Vec<_> = stream::iter(reads).buffered(PARALLEL_MAX).collect().await;
+    let manifests: Vec<_> = stream::iter(reads)
+        .buffered(PARALLEL_READS_MAX)
+        .collect()
+        .await;
     let holdings = fetch_holdings(controller, &image, groups, PLAN_TIMEOUT).await;
     let mut partitions = Vec::with_capacity(listed.len());
     for ((topic, partition, waits_for_offsets), uploaded) in listed.into_iter().zip(manifests) {
-        let uploaded = uploaded.unwrap_or_else(|| Ok(Uploaded::default()));
+        let uploaded = uploaded.unwrap_or_else(|| Ok(UploadedLog::default()));
         let leader = behind.get(&partition.raft_group_id);
         // After `tier take-back`, the leader reports its conflict until it reads the manifest again.
         if let (Some(leader), Ok(uploaded)) = (leader, &uploaded)

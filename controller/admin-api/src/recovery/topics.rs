@@ -7,7 +7,6 @@ use axum::extract::State;
 use chronik_controller_core::holdings::fetch_holdings;
 use chronik_controller_core::rpc::decisions::DecisionsRpc;
 use chronik_controller_metadata::command::decision::Decision;
-use chronik_controller_metadata::recovery::Holdings;
 use chronik_controller_metadata::recovery::topics::{self, find};
 use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types::{ChosenTopic, ForgottenTopic, ForgottenTopics, NewTopicRecoveries};

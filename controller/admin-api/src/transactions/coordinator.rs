@@ -4,7 +4,7 @@
 
 use chronik_client::rpc;
 use chronik_controller_core::broker_calls::{
-    HIGH_WATERMARK, Leader, after_sending, by_leader, conflict, offsets_at,
+    HIGH_WATERMARK, PartitionLeader, after_sending, by_leader, conflict, offsets_at,
 };
 use chronik_controller_core::controller::Controller;
 use chronik_proto::v1::{self, TransactionError};
@@ -19,7 +19,7 @@ use super::{ONGOING, PREPARE_ABORT, PREPARE_COMMIT, unknown};
 
 /// The leader of one partition of `__transaction_state`.
 pub struct Coordinator {
-    leader: Leader,
+    leader: PartitionLeader,
     raft_group_id: u64,
 }
 
@@ -31,7 +31,7 @@ pub async fn list(controller: &Controller, image: &ClusterImage) -> (Vec<Transac
         calls.push(async move {
             let mut client = rpc::transactions(leader.channel());
             let answer = leader
-                .answer(client.list_transactions(v1::ListTransactionsRequest {}))
+                .response(client.list_transactions(v1::ListTransactionsRequest {}))
                 .await;
             (leader, answer)
         });
@@ -99,7 +99,7 @@ impl Coordinator {
         image: &ClusterImage,
         partition: &Partition,
     ) -> Result<Self, ApiError> {
-        let leader = Leader::of(controller, image, partition).ok_or_else(|| {
+        let leader = PartitionLeader::of(controller, image, partition).ok_or_else(|| {
             let index = partition.partition;
             ApiError::unavailable(format!(
                 "a coordinator is missing: {TRANSACTION_STATE}-{index} has no leader"
@@ -119,7 +119,7 @@ impl Coordinator {
         let mut client = rpc::transactions(self.leader.channel());
         let answer = self
             .leader
-            .answer(client.describe_transactions(request))
+            .response(client.describe_transactions(request))
             .await?;
         let described = self.leader.only(answer.transactions)?;
         match described.error() {
@@ -168,7 +168,7 @@ impl Coordinator {
     ) -> Result<v1::ProducerResponse, ApiError> {
         request.raft_group_id = self.raft_group_id;
         let mut client = rpc::transactions(self.leader.channel());
-        self.leader.answer(client.end_transaction(request)).await
+        self.leader.response(client.end_transaction(request)).await
     }
 
     fn failure(&self, error: TransactionError) -> ApiError {
@@ -195,7 +195,7 @@ fn state_partitions(image: &ClusterImage) -> Vec<&Partition> {
     topic.flat_map(|topic| &topic.partitions).collect()
 }
 
-fn convert(one: v1::TransactionDescription, leader: &Leader, now_ms: i64) -> Transaction {
+fn convert(one: v1::TransactionDescription, leader: &PartitionLeader, now_ms: i64) -> Transaction {
     let is_open = [ONGOING, PREPARE_COMMIT, PREPARE_ABORT].contains(&one.state.as_str());
     let topics = one
         .topics

@@ -8,7 +8,9 @@ use std::collections::HashMap;
 use axum::Json;
 use axum::extract::State;
 use chronik_client::rpc;
-use chronik_controller_core::broker_calls::{Leader, after_sending, by_leader, conflict, retried};
+use chronik_controller_core::broker_calls::{
+    PartitionLeader, after_sending, by_leader, conflict, retried,
+};
 use chronik_controller_core::controller::Controller;
 use chronik_controller_core::page::page_of;
 use chronik_proto::v1::{self, PartitionError};
@@ -94,7 +96,7 @@ async fn abort(
         asked.start_offset,
     );
     let offline = || ApiError::unavailable(format!("no leader of {name} answers"));
-    let leader = Leader::of(controller, &image, partition).ok_or_else(offline)?;
+    let leader = PartitionLeader::of(controller, &image, partition).ok_or_else(offline)?;
     // The marker names the producer's previous one, so it cannot end a later transaction. If there is a previous one,
     // the first attempt only learns its offset.
     let mut last_marker = -1;
@@ -121,7 +123,7 @@ async fn abort(
             markers: vec![open.abort_marker(last_marker)],
         };
         let answer = leader
-            .answer(rpc::data(leader.channel()).write_markers(request))
+            .response(rpc::data(leader.channel()).write_markers(request))
             .await;
         let result = leader.only(answer.map_err(after_sending)?.results)?;
         match result.error() {
@@ -190,12 +192,15 @@ async fn scan<'a>(controller: &Controller, image: &ClusterImage, places: &[Place
 }
 
 /// The producers that have an open transaction.
-async fn in_transactions(leader: Leader, led: Vec<&Partition>) -> Vec<v1::PartitionProducers> {
+async fn in_transactions(
+    leader: PartitionLeader,
+    led: Vec<&Partition>,
+) -> Vec<v1::PartitionProducers> {
     let (mut client, mut found) = (rpc::data(leader.channel()), Vec::new());
     for some in led.chunks(PARTITIONS_PER_CALL) {
         let raft_group_ids = some.iter().map(|one| one.raft_group_id.0).collect();
         let request = v1::DescribeProducersRequest { raft_group_ids };
-        let Ok(answer) = leader.answer(client.describe_producers(request)).await else {
+        let Ok(answer) = leader.response(client.describe_producers(request)).await else {
             break;
         };
         for mut one in answer.partitions {

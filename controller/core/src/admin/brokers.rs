@@ -19,19 +19,6 @@ type E = v1::AdminError;
 /// Upper limit of `reassignment_parallel_max`.
 const PARALLEL_MAX: u32 = 100_000;
 
-impl From<BrokerRefusal> for Refused {
-    fn from(refusal: BrokerRefusal) -> Self {
-        let error = match refusal {
-            BrokerRefusal::Unknown(_) => E::UnknownBroker,
-            BrokerRefusal::Active(_)
-            | BrokerRefusal::HoldsReplicas { .. }
-            | BrokerRefusal::OnlyLeader
-            | BrokerRefusal::TooFewLeft { .. } => E::BrokerNeeded,
-        };
-        Self::new(error, refusal.to_string())
-    }
-}
-
 /// Starts, changes or ends a drain. Ending it also cancels the moves that it requested.
 pub async fn set_broker_drain(
     controller: &Controller,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use chronik_controller_metadata::apply::TopicNames;
-use chronik_controller_metadata::census::Census;
+use chronik_controller_metadata::census::PartitionCensus;
 use chronik_controller_metadata::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use chronik_controller_metadata::config::Config;
 use chronik_controller_metadata::limits::{TOPICS_MAX, check_count, off_thread};
@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::{await_leaders, propose_topics, topic_named_twice, topic_result};
 use crate::controller::Controller;
 use crate::placement::assign::{Candidate, candidates, place};
-use crate::sample::Usage;
+use crate::sample::ClusterUsage;
 
 type E = v1::AdminError;
 
@@ -47,7 +47,7 @@ pub async fn create_topics(
     }
     let usage = controller.samples().last_usage();
     let mut results = off_thread(move || {
-        Planner::new(&config, &census.image, &census)
+        TopicPlanner::new(&config, &census.image, &census)
             .avoiding_faults(&usage)
             .all_topics(&request.topics)
     })
@@ -74,7 +74,7 @@ pub fn create_partitions(
         let (config, census) = (controller.config().clone(), controller.feed().census());
         let usage = controller.samples().last_usage();
         let mut results = off_thread(move || {
-            Planner::new(&config, &census.image, &census)
+            TopicPlanner::new(&config, &census.image, &census)
                 .avoiding_faults(&usage)
                 .all_partitions(&request.topics)
         })
@@ -105,9 +105,9 @@ pub fn plan_topics(
     image: &ClusterImage,
     topics: &[v1::NewTopic],
 ) -> Result<Vec<TopicPlan>, Refused> {
-    let mut planner = Planner {
+    let mut planner = TopicPlanner {
         budget: usize::MAX,
-        ..Planner::new(controller.config(), image, &controller.feed().census())
+        ..TopicPlanner::new(controller.config(), image, &controller.feed().census())
     }
     .avoiding_faults(&controller.samples().last_usage());
     topics
@@ -209,7 +209,7 @@ fn created_topic(
 }
 
 /// Checks and places the topics of one request, one after the other.
-pub struct Planner<'a> {
+pub struct TopicPlanner<'a> {
     config: &'a Config,
     image: &'a ClusterImage,
     candidates: Vec<Candidate>,
@@ -218,8 +218,8 @@ pub struct Planner<'a> {
     budget: usize,
 }
 
-impl<'a> Planner<'a> {
-    pub fn new(config: &'a Config, image: &'a ClusterImage, census: &Census) -> Self {
+impl<'a> TopicPlanner<'a> {
+    pub fn new(config: &'a Config, image: &'a ClusterImage, census: &PartitionCensus) -> Self {
         let budget = usize::try_from(config.partitions_per_request_max).unwrap_or(usize::MAX);
         Self {
             config,
@@ -231,7 +231,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Puts the brokers last that the samples show as unsound.
-    pub fn avoiding_faults(mut self, usage: &Usage) -> Self {
+    pub fn avoiding_faults(mut self, usage: &ClusterUsage) -> Self {
         let faults = usage.soundness.faults(self.image);
         for candidate in &mut self.candidates {
             candidate.is_unsound = faults.contains_key(&candidate.broker_id);
@@ -483,7 +483,7 @@ mod tests {
             total_count: 2,
             ..Default::default()
         };
-        let plan = Planner::new(&config, &image, &Census::default())
+        let plan = TopicPlanner::new(&config, &image, &PartitionCensus::default())
             .partitions(&wanted)
             .unwrap();
         assert_eq!(plan.assignments[0].len(), 2);

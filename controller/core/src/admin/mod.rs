@@ -13,11 +13,15 @@ pub mod quorum;
 mod reassignments;
 mod resource_configs;
 pub mod service;
-pub(crate) mod tier_configs;
+pub mod tier_configs;
 
 use std::collections::HashSet;
 use std::time::Duration;
 
+use chronik_controller_metadata::command::{Command, Outcome, TopicRefusal};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits;
+use chronik_controller_metadata::refused::Refused;
 use chronik_proto::{uuid, uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::cluster_level::ClusterLevel;
@@ -26,18 +30,13 @@ use tonic::Status;
 
 pub use brokers::{alter_cluster_settings, set_broker_drain, unregister_broker};
 pub use configs::alter_topic_configs;
-pub use create::{Planner, create_partitions, create_planned, create_topics, plan_topics};
+pub use create::{TopicPlanner, create_partitions, create_planned, create_topics, plan_topics};
 pub use internal_topics::ensure_offsets_topic;
 pub use leaders::elect_leaders;
 pub use producer_ids::allocate_producer_ids;
 pub use quorum::describe_quorum;
 pub use reassignments::{alter_reassignments, list_reassignments};
 pub use resource_configs::alter_resource_configs;
-
-use chronik_controller_metadata::command::{Command, Outcome, TopicRefusal};
-use chronik_controller_metadata::error;
-use chronik_controller_metadata::limits;
-use chronik_controller_metadata::refused::Refused;
 
 use crate::controller::Controller;
 

@@ -14,7 +14,7 @@ use crate::controller::{Controller, revision_of};
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows the members' progress while this controller leads. Never returns.
-pub async fn watch_progress(controller: &Controller) {
+pub(crate) async fn watch_progress(controller: &Controller) {
     loop {
         if let Some(quorum) = controller.node().quorum() {
             controller.caught_up().observe(&quorum, Instant::now());

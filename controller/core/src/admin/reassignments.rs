@@ -21,22 +21,6 @@ type E = v1::AdminError;
 /// Most changes in one command.
 const CHANGES_PER_COMMAND: usize = 5_000;
 
-impl From<ReassignmentRefusal> for Refused {
-    fn from(refusal: ReassignmentRefusal) -> Self {
-        let error = match refusal {
-            ReassignmentRefusal::UnknownPartition => E::UnknownPartition,
-            ReassignmentRefusal::UnknownBroker(_) | ReassignmentRefusal::InvalidTarget => {
-                E::InvalidReplicaAssignment
-            }
-            ReassignmentRefusal::NoneInProgress => E::NoReassignmentInProgress,
-            ReassignmentRefusal::NeverLed => E::LeaderNotAvailable,
-            ReassignmentRefusal::ReplicaCount { .. } => E::InvalidReplicationFactor,
-            ReassignmentRefusal::Changed => E::Changed,
-        };
-        Self::new(error, refusal.to_string())
-    }
-}
-
 pub async fn alter_reassignments(
     controller: &Controller,
     request: v1::AlterReassignmentsRequest,

@@ -6,12 +6,12 @@ use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_telemetry::rpc::server_step;
 use chronik_telemetry::step::Step;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::admin;
 use crate::controller::Controller;
 use crate::controller::forwarding::ResponseFuture;
-use crate::controller::lanes::{self, Kind};
+use crate::controller::work_pools::{self, WorkKind};
 use crate::leader_call;
 
 #[derive(Clone)]
@@ -50,7 +50,7 @@ macro_rules! decided_by_leader {
             let local = move |request: Request<$request>| async move {
                 let request = request.into_inner();
                 let work = |own| async move { admin::$name(&own, request).await };
-                let response = lanes::run(&self.controller, Kind::Calls, work).await?;
+                let response = work_pools::run(&self.controller, WorkKind::Calls, work).await?;
                 Ok(self.controller.respond(response))
             };
             let response =

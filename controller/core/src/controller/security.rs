@@ -40,7 +40,7 @@ impl FirstAdmin {
 }
 
 /// One per controller.
-pub struct Security {
+pub struct SecurityState {
     pub audit: AuditLog,
     pub first_admin: FirstAdmin,
     pub short_passwords: short_passwords::ShortPasswords,
@@ -52,7 +52,7 @@ pub struct Security {
     pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Security {
+impl SecurityState {
     pub fn open(config: &Config) -> anyhow::Result<Self> {
         let settings = &config.security;
         let provider = Provider::open(&config.oauth).map_err(anyhow::Error::msg)?;

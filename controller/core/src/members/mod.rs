@@ -2,7 +2,7 @@
 //!
 //! Invariant: a controller is in the image before it votes, and until it has lost its vote.
 
-pub mod reach;
+pub(crate) mod reach;
 pub mod readiness;
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub fn ids(controller: &Controller) -> BTreeSet<u64> {
 }
 
 /// The addresses for a new leader's first command. A longer list in its settings adds members, as in release 0.1.
-pub fn at_take_over(controller: &Controller) -> Vec<Addresses> {
+pub(crate) fn at_take_over(controller: &Controller) -> Vec<Addresses> {
     let mut ids = controller.node().voter_ids();
     ids.extend(controller.config().controllers.iter().map(|one| one.id));
     ids.into_iter()
@@ -38,7 +38,7 @@ pub fn at_take_over(controller: &Controller) -> Vec<Addresses> {
 }
 
 /// Takes a controller out of Raft's group. Returns the refusal, if there is one. Needs the `membership_lock`.
-pub async fn take_vote(
+pub(crate) async fn take_vote(
     controller: &Controller,
     id: ControllerId,
 ) -> Result<Option<String>, Status> {
@@ -53,7 +53,7 @@ pub async fn take_vote(
 }
 
 /// Writes what the voters announce into the log, for brokers, gateways and later leaders. Never returns.
-pub async fn record_addresses(controller: &Controller) {
+pub(crate) async fn record_addresses(controller: &Controller) {
     loop {
         for id in controller.node().voter_ids() {
             let _membership = controller.node().membership_lock().lock().await;

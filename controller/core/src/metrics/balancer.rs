@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use chronik_controller_metadata::config::BalancerSettings;
 use chronik_controller_metadata::placement_policy;
-use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::placement_policy::BalancerTask;
 use chronik_rest_types::BalancerMode;
 use chronik_telemetry::metrics::on_scrape;
 use chronik_types::cluster_image::ClusterImage;
@@ -23,8 +23,8 @@ struct Values {
     mode: Option<BalancerMode>,
     is_paused: bool,
     took: Duration,
-    moves: [u64; Task::ALL.len()],
-    obstacles: [u64; Task::ALL.len()],
+    moves: [u64; BalancerTask::ALL.len()],
+    obstacles: [u64; BalancerTask::ALL.len()],
 }
 
 impl BalancerMetrics {
@@ -32,7 +32,7 @@ impl BalancerMetrics {
         let values = self.0.clone();
         on_scrape(registry, move |scrape| {
             let values = *values.lock();
-            let tasks = || Task::ALL.into_iter().map(Task::name);
+            let tasks = || BalancerTask::ALL.into_iter().map(BalancerTask::name);
             let help = "1 for the balancer's mode; valid on the leader";
             let modes =
                 BalancerMode::ALL.map(|mode| (mode.name(), u64::from(values.mode == Some(mode))));
@@ -81,7 +81,7 @@ impl BalancerMetrics {
             .1
             .is_some();
         values.took = took;
-        values.obstacles = Task::ALL.map(|task| {
+        values.obstacles = BalancerTask::ALL.map(|task| {
             last.obstacles
                 .iter()
                 .filter(|one| one.task == task.name())
@@ -89,7 +89,7 @@ impl BalancerMetrics {
         });
     }
 
-    pub(crate) fn requested(&self, task: Task, count: usize) {
+    pub(crate) fn requested(&self, task: BalancerTask, count: usize) {
         self.0.lock().moves[task as usize] += count as u64;
     }
 }

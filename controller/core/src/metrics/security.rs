@@ -107,7 +107,7 @@ impl SecurityMetrics {
         self.observe(&ClusterImage::default(), &AuditLog::default());
     }
 
-    pub fn count_change(&self, kind: Kind, is_applied: bool) {
+    pub(crate) fn count_change(&self, kind: Kind, is_applied: bool) {
         self.changes(kind, is_applied).inc();
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller_metadata::census::Census;
+use chronik_controller_metadata::census::PartitionCensus;
 use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_types::cluster_image::{ClusterImage, Drain};
 use chronik_types::id::BrokerId;
@@ -50,7 +50,7 @@ pub enum PlacementError {
 }
 
 /// All registered brokers with their present load.
-pub fn candidates(image: &ClusterImage, census: &Census) -> Vec<Candidate> {
+pub fn candidates(image: &ClusterImage, census: &PartitionCensus) -> Vec<Candidate> {
     image
         .brokers
         .values()

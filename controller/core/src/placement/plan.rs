@@ -18,7 +18,7 @@ use std::time::Instant;
 
 use chronik_controller_metadata::command::{PartitionAt, ReassignmentChange};
 use chronik_controller_metadata::config::BalancerSettings;
-use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::placement_policy::BalancerTask;
 use chronik_rest_types::BalancerObstacle;
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
@@ -45,7 +45,7 @@ pub enum Scope {
 
 /// What a plan depends on besides the image.
 #[derive(Debug, Clone, Default)]
-pub struct Conditions {
+pub struct PlanConditions {
     pub settings: BalancerSettings,
     pub scope: Scope,
     /// Brokers that have been down for so long that their replicas are due for replacement.
@@ -75,12 +75,12 @@ pub struct Plan {
 pub struct Move {
     pub at: PartitionAt,
     pub group: RaftGroupId,
-    pub task: Task,
+    pub task: BalancerTask,
     pub from: Vec<BrokerId>,
     pub to: Vec<BrokerId>,
 }
 
-impl Conditions {
+impl PlanConditions {
     /// Whether the broker sends heartbeats, and has no fault that counts as a failure.
     fn is_up(&self, image: &ClusterImage, id: BrokerId) -> bool {
         image.is_live(id) && self.faults.get(&id).is_none_or(|fault| !fault.is_failure())
@@ -106,7 +106,7 @@ impl Move {
 }
 
 /// Heals and balances. Each step improves one measure and worsens none of an earlier step, so plans come to an end.
-pub fn balance(image: &ClusterImage, conditions: &Conditions) -> Plan {
+pub fn balance(image: &ClusterImage, conditions: &PlanConditions) -> Plan {
     let (mut layout, scope) = (Layout::of(image, conditions), conditions.scope);
     layout.report_standstills();
     layout.heal();
@@ -137,9 +137,9 @@ pub fn balance(image: &ClusterImage, conditions: &Conditions) -> Plan {
 
 /// Moves replicas off brokers that are being emptied, until `max` such moves are unfinished. Also returns what
 /// cannot move.
-pub fn drain_moves(
+pub(crate) fn drain_moves(
     image: &ClusterImage,
-    conditions: &Conditions,
+    conditions: &PlanConditions,
     max: usize,
 ) -> (Vec<ReassignmentChange>, Vec<BalancerObstacle>) {
     let mut layout = Layout::of(image, conditions);
@@ -150,7 +150,11 @@ pub fn drain_moves(
 }
 
 /// How many replicas would find no room if this broker were emptied, along with those that are being emptied already.
-pub fn replicas_without_room(image: &ClusterImage, conditions: &Conditions, id: BrokerId) -> usize {
+pub(crate) fn replicas_without_room(
+    image: &ClusterImage,
+    conditions: &PlanConditions,
+    id: BrokerId,
+) -> usize {
     Layout::of(image, conditions).try_drain(id)
 }
 
@@ -166,7 +170,7 @@ pub fn partitions(image: &ClusterImage) -> Vec<(TopicId, &Partition)> {
 
 /// Whether a majority of the replicas is on live brokers. Those that are being added count only in a majority
 /// that is in sync: each of them then votes in the place of an old one.
-pub fn has_live_majority(image: &ClusterImage, partition: &Partition) -> bool {
+pub(crate) fn has_live_majority(image: &ClusterImage, partition: &Partition) -> bool {
     let moving = partition.reassignment.as_deref();
     let voters = || {
         partition

@@ -16,8 +16,8 @@ use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::BrokerId;
 
 use crate::placement::plan::Scope;
-use crate::sample::Usage;
-use crate::sample::soundness::Fault;
+use crate::sample::ClusterUsage;
+use crate::sample::soundness::BrokerFault;
 
 #[derive(Debug, Clone, Default)]
 pub struct Presence(BTreeMap<BrokerId, Seen>);
@@ -27,7 +27,7 @@ struct Seen {
     broker_epoch: BrokerEpoch,
     is_up: bool,
     /// Why it is down although it sends heartbeats.
-    failure: Option<Fault>,
+    failure: Option<BrokerFault>,
     since: Instant,
     is_sampled: bool,
     /// Counted only while it is down. A broker that is down and empty holds nothing up.
@@ -41,7 +41,7 @@ impl Seen {
 }
 
 impl Presence {
-    pub fn observe(&mut self, image: &ClusterImage, usage: &Usage, now: Instant) {
+    pub fn observe(&mut self, image: &ClusterImage, usage: &ClusterUsage, now: Instant) {
         let before = std::mem::take(self);
         let faults = usage.soundness.faults(image);
         for (id, broker) in &image.brokers {

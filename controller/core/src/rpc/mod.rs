@@ -2,8 +2,8 @@
 
 pub mod decisions;
 pub mod rest;
-pub mod sessions;
-pub mod settings;
+pub(crate) mod sessions;
+pub(crate) mod settings;
 pub mod watch;
 
 use chronik_client::rpc;

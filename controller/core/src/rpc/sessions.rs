@@ -19,7 +19,7 @@ use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::incarnation::have_same_lock;
 use chronik_types::topic_name::TRANSACTION_STATE;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::controller::forwarding::ResponseFuture;
 use crate::controller::member_levels::Support;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::rpc::ServiceRole;
-use chronik_controller_metadata::image_feed::Missing;
+use chronik_controller_metadata::image_feed::PendingUpdate;
 use chronik_proto::v1;
 use chronik_proto::v1::watch_server::Watch;
 use chronik_types::cluster_image::ClusterImage;
@@ -88,14 +88,14 @@ async fn feed_watcher(
     loop {
         images.borrow_and_update();
         match feed.missing_since(revision) {
-            Missing::Nothing => images.changed().await.ok()?,
-            Missing::Image(image) => {
+            PendingUpdate::Nothing => images.changed().await.ok()?,
+            PendingUpdate::Image(image) => {
                 let (sent, event) = feed.image_event(image, request.with_credentials).await?;
                 controller.metrics().full_images.inc();
                 revision = sent;
                 events.send(Ok(event)).await.ok()?;
             }
-            Missing::Changes(changes) => {
+            PendingUpdate::Changes(changes) => {
                 for change in changes {
                     revision = change.revision();
                     let event = change.event(request.with_credentials, &feed.traces);

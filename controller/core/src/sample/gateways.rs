@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::rates::per_second;
 use crate::sample::answer::ClockOffset;
 use crate::sample::convert::process_usage;
-use crate::sample::memory::Findings;
+use crate::sample::memory::MemoryFindings;
 
 /// By incarnation id.
 #[derive(Default)]
@@ -58,8 +58,8 @@ impl Gateways {
         (reports.last, reports.memory, reports.arrived_ms) = (sample, memory, now_ms);
     }
 
-    pub(crate) fn memory_findings(&self, image: &ClusterImage) -> Findings {
-        let (all, mut findings) = (self.0.lock(), Findings::default());
+    pub(crate) fn memory_findings(&self, image: &ClusterImage) -> MemoryFindings {
+        let (all, mut findings) = (self.0.lock(), MemoryFindings::default());
         for (id, gateway) in &image.gateways {
             let reports = all.get(&gateway.incarnation_id);
             if let Some(memory) = reports.and_then(|reports| reports.memory.as_ref()) {

@@ -21,7 +21,7 @@ pub(crate) const SERIES_MAX: usize = 1000;
 const WATCHED_MAX: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Subject {
+pub enum HistorySubject {
     Cluster,
     Broker(BrokerId),
     Topic(TopicId),
@@ -32,9 +32,9 @@ pub enum Subject {
 pub(crate) struct History {
     /// The samples by both clocks. The wall clock's times ascend.
     times: VecDeque<(Instant, i64)>,
-    series: HashMap<Subject, VecDeque<(i64, Values)>>,
+    series: HashMap<HistorySubject, VecDeque<(i64, Values)>>,
     /// The subjects that were last asked for. They get a series before others.
-    watched: VecDeque<Subject>,
+    watched: VecDeque<HistorySubject>,
 }
 
 /// Half the size of a `HistoryPoint`: `u64::MAX` is unknown, and rates are the bits of floats. A group has only the
@@ -62,19 +62,19 @@ impl History {
             self.times.pop_front();
         }
         let mut all = vec![(
-            Subject::Cluster,
+            HistorySubject::Cluster,
             Values::new(rates.cluster, sample.disk_bytes(), sample.lag()),
         )];
         all.extend(sample.image.brokers.keys().map(|id| {
             let disk_bytes = sample.brokers.get(id).map(|one| one.disk_bytes);
             (
-                Subject::Broker(*id),
+                HistorySubject::Broker(*id),
                 Values::new(rates.of_broker(*id), disk_bytes, None),
             )
         }));
         let topics = sample.topics.iter().map(|(id, topic)| {
             (
-                Subject::Topic(*id),
+                HistorySubject::Topic(*id),
                 Values::new(rates.of_topic(*id), topic.disk_bytes, topic.lag),
             )
         });
@@ -85,7 +85,7 @@ impl History {
                 ..Default::default()
             };
             (
-                Subject::Group(id.clone()),
+                HistorySubject::Group(id.clone()),
                 Values::new(consumed, None, group.lag(|_| true)),
             )
         });
@@ -109,7 +109,11 @@ impl History {
     }
 
     /// A subject without a series gets one with the next sample.
-    pub fn points(&mut self, subject: &Subject, after_ms: Option<i64>) -> Vec<dto::HistoryPoint> {
+    pub fn points(
+        &mut self,
+        subject: &HistorySubject,
+        after_ms: Option<i64>,
+    ) -> Vec<dto::HistoryPoint> {
         self.watched.retain(|other| other != subject);
         self.watched.push_front(subject.clone());
         self.watched.truncate(WATCHED_MAX);
@@ -131,7 +135,7 @@ impl History {
     }
 
     /// Prefers watched subjects, then those with traffic or lag in the last hour. Among equals, a series stays.
-    fn choose(&self, mut all: Vec<(Subject, Values)>) -> Vec<(Subject, Values)> {
+    fn choose(&self, mut all: Vec<(HistorySubject, Values)>) -> Vec<(HistorySubject, Values)> {
         if all.len() > SERIES_MAX {
             all.sort_by_cached_key(|(subject, values)| {
                 let series = self.series.get(subject);
@@ -166,9 +170,9 @@ impl Values {
             .any(|value| known(*value) > Some(0))
     }
 
-    fn point(self, subject: &Subject, time_ms: i64) -> dto::HistoryPoint {
+    fn point(self, subject: &HistorySubject, time_ms: i64) -> dto::HistoryPoint {
         let [first, bytes_in, bytes_out] = self.rates.map(|bits| known(bits).map(f64::from_bits));
-        let is_group = matches!(subject, Subject::Group(_));
+        let is_group = matches!(subject, HistorySubject::Group(_));
         dto::HistoryPoint {
             time_ms,
             rates: dto::Rates {

@@ -12,7 +12,7 @@ use super::View;
 use super::ranking::{of_rate, page_of};
 use super::summary::{GROUP_STATES, GROUP_TYPES};
 use crate::sample::convert::is_tiered;
-use crate::visible::Visible;
+use crate::visible::VisibleResources;
 
 pub(crate) fn topics(
     view: &View,
@@ -68,7 +68,7 @@ pub(crate) fn groups(
     image: &ClusterImage,
     query: &dto::GroupQuery,
     page: &PageQuery,
-    visible: &Visible,
+    visible: &VisibleResources,
 ) -> Result<dto::Groups, Status> {
     let View { sample, rates } = view;
     let group_type = one_of("group_type", query.group_type.as_deref(), &GROUP_TYPES)?;

@@ -14,7 +14,7 @@ const STALLED_FROM: Duration = Duration::from_secs(10);
 
 /// What is wrong with the memory of some processes. Controllers of different releases exchange this as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Findings {
+pub struct MemoryFindings {
     /// Such as "`log` of broker 1 (31 of 32 MiB used, for 25 s)".
     pub stalled: Vec<String>,
     /// What to check for those pools.
@@ -22,7 +22,7 @@ pub struct Findings {
     pub over_budget: Vec<String>,
 }
 
-impl Findings {
+impl MemoryFindings {
     /// `process` is a role and an id.
     pub fn add(&mut self, process: &str, memory: &v1::MemoryHealth) {
         for pool in &memory.pools {

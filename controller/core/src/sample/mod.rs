@@ -4,11 +4,11 @@
 //! Invariants: samples never enter Raft. What a member did not report is unknown, never 0.
 
 pub(crate) mod answer;
-pub(crate) mod convert;
+pub mod convert;
 mod gateways;
 pub(crate) mod history;
 pub(crate) mod lists;
-pub(crate) mod memory;
+pub mod memory;
 pub mod metrics;
 mod ranking;
 pub(crate) mod rates;
@@ -26,9 +26,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub use history::Subject;
-pub(crate) use summary::distance;
-pub use usage::Usage;
+pub use history::HistorySubject;
+pub use summary::distance;
+pub use usage::ClusterUsage;
 
 use gateways::Gateways;
 use history::History;

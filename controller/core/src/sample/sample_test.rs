@@ -350,7 +350,7 @@ fn history_keeps_an_hour_and_drops_deleted_groups() {
     let (mut history, mut view, group) = (
         History::default(),
         first(Vec::new()),
-        Subject::Group("a".into()),
+        HistorySubject::Group("a".into()),
     );
     for step in 0..400 {
         view = next(&view, answers(step / 7, &[("a", &[0])]));
@@ -369,10 +369,13 @@ fn history_keeps_an_hour_and_drops_deleted_groups() {
     );
     history.record(&next(&view, answers(0, &[])));
     assert_eq!(history.points(&group, None), []);
-    assert_eq!(history.points(&Subject::Cluster, None).len(), POINTS_MAX);
+    assert_eq!(
+        history.points(&HistorySubject::Cluster, None).len(),
+        POINTS_MAX
+    );
     history.record(&view);
     assert_eq!(
-        history.points(&Subject::Cluster, None).len(),
+        history.points(&HistorySubject::Cluster, None).len(),
         1,
         "the clock was set back"
     );
@@ -387,7 +390,11 @@ fn a_full_history_makes_room_for_lagging_and_watched_groups() {
     all.extend([("lagging", &[0][..]), ("idle", &[10])]);
     let mut record = |view: &View| {
         history.record(view);
-        ["lagging", "idle"].map(|id| history.points(&Subject::Group(id.into()), None).len())
+        ["lagging", "idle"].map(|id| {
+            history
+                .points(&HistorySubject::Group(id.into()), None)
+                .len()
+        })
     };
     let view = next(&view, answers(10, &all));
     assert_eq!(record(&view), [1, 0]);

@@ -18,7 +18,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why a broker is not sound, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum BrokerFault {
     Unreachable,
     FolderMissing,
     DiskStuck,
@@ -26,7 +26,7 @@ pub enum Fault {
 }
 
 /// Live brokers without an entry are sound.
-pub type Faults = BTreeMap<BrokerId, Fault>;
+pub type Faults = BTreeMap<BrokerId, BrokerFault>;
 
 /// What a series of samples shows. Each sample has its own.
 #[derive(Debug, Clone, Default)]
@@ -35,13 +35,13 @@ pub struct Soundness(BTreeMap<BrokerId, Judged>);
 #[derive(Debug, Clone, Copy)]
 struct Judged {
     incarnation_id: Uuid,
-    fault: Option<Fault>,
+    fault: Option<BrokerFault>,
     has_answered: bool,
     /// When the first of the samples began that the broker has missed in a row.
     silent_since: Option<Instant>,
 }
 
-impl Fault {
+impl BrokerFault {
     /// All faults of one disk.
     pub fn of_disk(disk: &v1::DiskHealth) -> Vec<Self> {
         let all = [
@@ -60,7 +60,7 @@ impl Fault {
     }
 
     /// Whether the broker counts as down. One with a full disk still serves what it has, and is relieved instead.
-    pub fn is_failure(self) -> bool {
+    pub(crate) fn is_failure(self) -> bool {
         self != Self::DiskFull
     }
 
@@ -79,7 +79,7 @@ impl Soundness {
     pub fn after(
         &self,
         image: &ClusterImage,
-        answers: &BTreeMap<BrokerId, Option<Fault>>,
+        answers: &BTreeMap<BrokerId, Option<BrokerFault>>,
         begun: Instant,
     ) -> Self {
         let live = Vec::from_iter(image.brokers.values().filter(|broker| !broker.fenced));
@@ -102,7 +102,7 @@ impl Soundness {
                 let since = known.and_then(|known| known.silent_since).unwrap_or(begun);
                 judged.silent_since = Some(since);
                 if begun.saturating_duration_since(since) >= SILENCE_MAX {
-                    judged.fault = Some(Fault::Unreachable);
+                    judged.fault = Some(BrokerFault::Unreachable);
                 }
             }
             all.insert(id, judged);
@@ -112,17 +112,19 @@ impl Soundness {
 
     /// Takes back the silence of brokers that were only late. Healing would add to their load. An address that
     /// drops all packets looks late too, but has never answered.
-    pub fn excuse(&mut self, late: &[BrokerId]) {
+    pub(crate) fn excuse(&mut self, late: &[BrokerId]) {
         for id in late {
             if let Some(judged) = self.0.get_mut(id).filter(|one| one.has_answered) {
                 judged.silent_since = None;
-                judged.fault = judged.fault.filter(|fault| *fault != Fault::Unreachable);
+                judged.fault = judged
+                    .fault
+                    .filter(|fault| *fault != BrokerFault::Unreachable);
             }
         }
     }
 
     /// Only of the processes that are live in `image`, which may be newer than the sample.
-    pub fn faults(&self, image: &ClusterImage) -> Faults {
+    pub(crate) fn faults(&self, image: &ClusterImage) -> Faults {
         let faults = self.0.iter().filter_map(|(id, judged)| {
             let broker = image.brokers.get(id)?;
             let is_same = !broker.fenced && broker.incarnation_id == judged.incarnation_id;
@@ -153,7 +155,7 @@ mod tests {
 
     #[test]
     fn only_lasting_silence_of_a_minority_is_a_fault() {
-        let unreachable = Faults::from([(BrokerId(3), Fault::Unreachable)]);
+        let unreachable = Faults::from([(BrokerId(3), BrokerFault::Unreachable)]);
         assert_eq!(faults_after(&[(0, &[1, 2]), (10, &[1, 2])]), unreachable);
         assert!(faults_after(&[(0, &[1, 2]), (9, &[1, 2])]).is_empty());
         assert!(faults_after(&[(0, &[1, 2]), (5, &[1, 2, 3]), (10, &[1, 2])]).is_empty());
@@ -171,7 +173,7 @@ mod tests {
         for second in [10, 20, 600] {
             soundness = soundness.after(&image, &answers, start + Duration::from_secs(second));
             soundness.excuse(&[BrokerId(3), BrokerId(4)]);
-            let expected = Faults::from([(BrokerId(4), Fault::Unreachable)]);
+            let expected = Faults::from([(BrokerId(4), BrokerFault::Unreachable)]);
             assert_eq!(soundness.faults(&image), expected);
         }
     }
@@ -185,12 +187,15 @@ mod tests {
             ..Default::default()
         };
         let (mut image, now) = (image(1, &[]), Instant::now());
-        let answers = BTreeMap::from([(BrokerId(1), Fault::of_disks([disk].iter()))]);
+        let answers = BTreeMap::from([(BrokerId(1), BrokerFault::of_disks([disk].iter()))]);
         let soundness =
             Soundness::default()
                 .after(&image, &answers, now)
                 .after(&image, &BTreeMap::new(), now);
-        assert_eq!(soundness.faults(&image)[&BrokerId(1)], Fault::FolderMissing);
+        assert_eq!(
+            soundness.faults(&image)[&BrokerId(1)],
+            BrokerFault::FolderMissing
+        );
         broker_mut(&mut image, 1).incarnation_id = Uuid::from_u128(2);
         assert!(soundness.faults(&image).is_empty());
     }

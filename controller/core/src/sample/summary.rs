@@ -16,7 +16,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 use uuid::Uuid;
 
 use crate::sample::answer::{Answer, ClockOffset};
-use crate::sample::soundness::{Fault, Soundness};
+use crate::sample::soundness::{BrokerFault, Soundness};
 
 /// The state of a group whose coordinator did not answer.
 const UNKNOWN: &str = "Unknown";
@@ -226,7 +226,7 @@ fn judge(
     let mut answers = BTreeMap::new();
     for (id, BrokerSums { report, .. }) in brokers {
         let disks = report.disk.iter().chain(&report.wal_disk);
-        answers.insert(*id, Fault::of_disks(disks));
+        answers.insert(*id, BrokerFault::of_disks(disks));
     }
     let before = last.map(|last| last.soundness.clone()).unwrap_or_default();
     before.after(image, &answers, begun)

@@ -14,7 +14,7 @@ use crate::sample::soundness::Soundness;
 
 /// What has no entry is unknown.
 #[derive(Clone, Default)]
-pub struct Usage {
+pub struct ClusterUsage {
     /// The bytes that a broker's logs can have: their present size and the free space, without the reserve. Other files
     /// on the disk do not count as load, because no move removes them.
     pub capacities: BTreeMap<BrokerId, u64>,
@@ -24,7 +24,7 @@ pub struct Usage {
     rates: Arc<Rates>,
 }
 
-impl Usage {
+impl ClusterUsage {
     fn of(View { sample, rates }: &View) -> Self {
         let measured = sample
             .brokers
@@ -67,20 +67,20 @@ impl Usage {
 
 impl Samples {
     /// Never waits. Only the leader takes samples by itself.
-    pub fn last_usage(&self) -> Usage {
+    pub fn last_usage(&self) -> ClusterUsage {
         self.latest
             .borrow()
             .as_ref()
-            .map(Usage::of)
+            .map(ClusterUsage::of)
             .unwrap_or_default()
     }
 
-    pub fn recent_usage(&self) -> BoxFuture<'_, Usage> {
+    pub fn recent_usage(&self) -> BoxFuture<'_, ClusterUsage> {
         Box::pin(async move {
             timeout(2 * ANSWER_TIMEOUT, self.view())
                 .await
                 .as_ref()
-                .map(Usage::of)
+                .map(ClusterUsage::of)
                 .unwrap_or_default()
         })
     }

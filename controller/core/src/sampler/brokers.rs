@@ -63,7 +63,7 @@ pub(super) async fn take_samples(
 }
 
 /// The replicas of these partitions as they are now, on the brokers that answer.
-pub(crate) fn describe_replicas<'a>(
+pub fn describe_replicas<'a>(
     controller: &'a Controller,
     image: &'a ClusterImage,
     partitions: &'a [&'a Partition],

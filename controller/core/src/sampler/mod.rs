@@ -9,8 +9,8 @@ mod brokers;
 mod overview;
 mod query;
 
-pub(crate) use brokers::describe_replicas;
-pub use query::{Query, SamplesRpc, ask, outdate, visible_groups};
+pub use brokers::describe_replicas;
+pub use query::{SampleQuery, SamplesRpc, outdate, query_sample, visible_groups};
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
 use super::overview;
-use crate::controller::lanes::{self, Kind};
+use crate::controller::work_pools::{self, WorkKind};
 use crate::controller::{Controller, Role};
 use crate::sample::answer::ANSWER_TIMEOUT;
-use crate::sample::{Subject, View, lists};
-use crate::visible::Visible;
+use crate::sample::{HistorySubject, View, lists};
+use crate::visible::VisibleResources;
 
 /// Longer than the sample in progress and the next one take together.
 const SAMPLE_WAIT: Duration = ANSWER_TIMEOUT.saturating_mul(5);
@@ -25,7 +25,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// Controllers of different releases exchange this as JSON.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Query {
+pub enum SampleQuery {
     Stats,
     /// Not from the sample, but also only in the memory of the leader.
     Balancer,
@@ -34,7 +34,7 @@ pub enum Query {
     Topics(dto::TopicStatsQuery, PageQuery),
     Groups(dto::GroupQuery, PageQuery),
     History {
-        subject: Subject,
+        subject: HistorySubject,
         after_ms: Option<i64>,
     },
     Outdate,
@@ -43,7 +43,10 @@ pub enum Query {
 pub struct SamplesRpc(pub Controller);
 
 /// Returns the answer as JSON.
-pub fn ask(controller: &Controller, query: Query) -> BoxFuture<'_, Result<String, Status>> {
+pub fn query_sample(
+    controller: &Controller,
+    query: SampleQuery,
+) -> BoxFuture<'_, Result<String, Status>> {
     Box::pin(async move {
         let role = *controller.role().borrow();
         if let Role::Follower { leader } = role
@@ -68,7 +71,7 @@ pub fn visible_groups<'a>(
     controller: &'a Controller,
     query: &'a dto::GroupQuery,
     page: &'a PageQuery,
-    visible: &'a Visible,
+    visible: &'a VisibleResources,
 ) -> BoxFuture<'a, Result<String, Status>> {
     Box::pin(async move {
         let view = view(controller).await?;
@@ -85,7 +88,7 @@ pub fn visible_groups<'a>(
 /// Makes the next list show a change of a group that is complete now.
 pub async fn outdate(controller: &Controller) {
     // If this fails, the sample's age limit still applies.
-    let _ = ask(controller, Query::Outdate).await;
+    let _ = query_sample(controller, SampleQuery::Outdate).await;
 }
 
 #[tonic::async_trait]
@@ -101,37 +104,39 @@ impl v1::samples_server::Samples for SamplesRpc {
     }
 }
 
-async fn answer(controller: &Controller, query: Query) -> Result<String, Status> {
-    lanes::run(controller, Kind::Calls, |own| async move {
+async fn answer(controller: &Controller, query: SampleQuery) -> Result<String, Status> {
+    work_pools::run(controller, WorkKind::Calls, |own| async move {
         evaluate(&own, query).await
     })
     .await
 }
 
-async fn evaluate(controller: &Controller, query: Query) -> Result<String, Status> {
+async fn evaluate(controller: &Controller, query: SampleQuery) -> Result<String, Status> {
     let samples = controller.samples();
     match query {
-        Query::Stats => json(&overview::stats(controller, &view(controller).await?)),
-        Query::Balancer => json(&crate::scheduler::balancer::status::describe(controller).await?),
-        Query::GatewayMemory => json(&samples.gateways.memory_findings(&controller.image())),
-        Query::Topics(query, page) => json(&lists::topics(
+        SampleQuery::Stats => json(&overview::stats(controller, &view(controller).await?)),
+        SampleQuery::Balancer => {
+            json(&crate::scheduler::balancer::status::describe(controller).await?)
+        }
+        SampleQuery::GatewayMemory => json(&samples.gateways.memory_findings(&controller.image())),
+        SampleQuery::Topics(query, page) => json(&lists::topics(
             &view(controller).await?,
             &controller.image(),
             &query,
             &page,
         )?),
-        Query::Groups(query, page) => json(&lists::groups(
+        SampleQuery::Groups(query, page) => json(&lists::groups(
             &view(controller).await?,
             &controller.image(),
             &query,
             &page,
-            &Visible::default(),
+            &VisibleResources::default(),
         )?),
-        Query::History { subject, after_ms } => json(&dto::History {
+        SampleQuery::History { subject, after_ms } => json(&dto::History {
             interval_ms: controller.config().sample_interval_ms,
             points: samples.history.lock().points(&subject, after_ms),
         }),
-        Query::Outdate => {
+        SampleQuery::Outdate => {
             *samples.changed.lock() = Some(Instant::now());
             json(&())
         }

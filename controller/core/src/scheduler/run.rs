@@ -23,9 +23,9 @@ use super::balancer;
 use super::unsettled::Unsettled;
 use crate::controller::Controller;
 use crate::placement::plan::{
-    Conditions, Scope, activations, drain_moves, has_live_majority, wanted_leaders,
+    PlanConditions, Scope, activations, drain_moves, has_live_majority, wanted_leaders,
 };
-use crate::sample::Usage;
+use crate::sample::ClusterUsage;
 
 /// Pause between two passes while the image keeps changing.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -206,9 +206,9 @@ async fn drain(controller: &Controller) {
 }
 
 /// For the plans that an operator asks for.
-pub fn conditions(controller: &Controller, usage: Usage) -> Conditions {
+pub fn conditions(controller: &Controller, usage: ClusterUsage) -> PlanConditions {
     let stood_still = controller.moves().standstill.recent();
-    Conditions {
+    PlanConditions {
         settings: BalancerSettings {
             moves_max: REBALANCE_MOVES_MAX,
             ..controller.config().balancer.clone()
@@ -218,7 +218,7 @@ pub fn conditions(controller: &Controller, usage: Usage) -> Conditions {
         stood_still,
         capacities: usage.capacities,
         sizes: usage.sizes,
-        ..Conditions::default()
+        ..PlanConditions::default()
     }
 }
 

@@ -6,7 +6,7 @@ use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
 const NAMES_MAX: usize = 100;
 
 /// For a restore of the controllers, which brings back everything. `None` if it has no rights at all.
-pub fn revived_rights(resources: &ResourceConfigs) -> Option<String> {
+pub(crate) fn revived_rights(resources: &ResourceConfigs) -> Option<String> {
     let users: Vec<_> = User::all(resources)
         .into_iter()
         .map(|user| user.name)

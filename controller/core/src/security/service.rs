@@ -1,4 +1,4 @@
-//! The services `Security`, for gateways, and `SecurityAdmin`, for other controllers.
+//! The services `SecurityState`, for gateways, and `SecurityAdmin`, for other controllers.
 //!
 //! Invariant: a gateway can act only for a Kafka client.
 

@@ -12,7 +12,7 @@ use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::topics;
-use crate::command::mirror::{Action, MirrorCommand, Step, settings_of};
+use crate::command::mirror::{MirrorAction, MirrorCommand, MirrorStep, settings_of};
 use crate::command::{Outcome, TopicPlan};
 use crate::state::State;
 
@@ -33,24 +33,28 @@ pub fn apply(state: &mut State, command: MirrorCommand, change: &mut ImageChange
             .is_some_and(|one| one.mirror == name && one.state == MirrorState::Copying)
     };
     match action {
-        Action::Store { settings, steps } => match Mirror::of_settings(&name, settings) {
+        MirrorAction::Store { settings, steps } => match Mirror::of_settings(&name, settings) {
             Ok(mirror) => store(image, &mirror, &steps, change),
             Err(error) => Outcome::Unreadable(error),
         },
-        Action::Delete => delete(image, &name, change),
-        Action::CreateTopics(plans) if is_active => create(state, &name, plans, change),
-        Action::CreatePartitions(plans) if plans.iter().all(|plan| is_copied(plan.topic_id)) => {
+        MirrorAction::Delete => delete(image, &name, change),
+        MirrorAction::CreateTopics(plans) if is_active => create(state, &name, plans, change),
+        MirrorAction::CreatePartitions(plans)
+            if plans.iter().all(|plan| is_copied(plan.topic_id)) =>
+        {
             topics::create_partitions(state, plans, Some(&name), change)
         }
-        Action::SetConfigs(commands) if commands.iter().all(|one| is_copied(one.topic_id)) => {
+        MirrorAction::SetConfigs(commands)
+            if commands.iter().all(|one| is_copied(one.topic_id)) =>
+        {
             let results = commands
                 .into_iter()
                 .map(|one| topics::replace_configs(state, one, change));
             Outcome::Topics(results.collect())
         }
-        Action::CreateTopics(_) | Action::CreatePartitions(_) | Action::SetConfigs(_) => {
-            Outcome::Outdated
-        }
+        MirrorAction::CreateTopics(_)
+        | MirrorAction::CreatePartitions(_)
+        | MirrorAction::SetConfigs(_) => Outcome::Outdated,
     }
 }
 
@@ -66,10 +70,10 @@ pub fn forget_deleted(image: &ClusterImage, change: &mut ImageChange) {
 fn store(
     image: &ClusterImage,
     mirror: &Mirror,
-    steps: &[Step],
+    steps: &[MirrorStep],
     change: &mut ImageChange,
 ) -> Outcome {
-    let is_current = |step: &Step| {
+    let is_current = |step: &MirrorStep| {
         image
             .topic(step.topic_id)
             .is_some_and(|topic| topic.partitions.len() == step.partition_count)

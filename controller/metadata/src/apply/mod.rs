@@ -39,7 +39,7 @@ pub fn apply(state: &mut State, command: Command) -> (Outcome, Option<ImageChang
 }
 
 /// Like `apply`. `observe` sees a change before the image has it.
-pub fn apply_observed(
+pub(crate) fn apply_observed(
     state: &mut State,
     command: Command,
     observe: &mut dyn FnMut(&State, &ImageChange, &Outcome),

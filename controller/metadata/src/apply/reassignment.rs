@@ -16,7 +16,7 @@ use super::brokers::following;
 use crate::command::{
     Outcome, PartitionAt, PartitionKey, ReassignmentChange, ReassignmentRefusal, WantedLeader,
 };
-use crate::placement_policy::{self, Task};
+use crate::placement_policy::{self, BalancerTask};
 use crate::rules;
 use crate::state::State;
 
@@ -55,7 +55,7 @@ pub fn alter(state: &State, changes: Vec<ReassignmentChange>, change: &mut Image
 
 /// Whether an operator places the partition, or cancels a move that the balancer would request again.
 fn overrules_balancer(partition: &Partition, asked: &ReassignmentChange) -> bool {
-    let is_balanced = Task::of(partition).is_some_and(|task| task != Task::Heal);
+    let is_balanced = BalancerTask::of(partition).is_some_and(|task| task != BalancerTask::Heal);
     asked.cause == ReassignmentCause::Request && (asked.target.is_some() || is_balanced)
 }
 

@@ -14,7 +14,7 @@ use crate::apply::apply;
 use crate::apply::tests::{accepted, create, partition, report};
 use crate::command::decision::Decision;
 use crate::command::{Command, HeldReplica, Outcome, RegisterBroker, SetTopicConfigs};
-use crate::recovery::Holdings;
+use crate::recovery::BrokerHoldings;
 use crate::recovery::topics::find;
 use crate::state::{PendingRestore, State, StateDump};
 use crate::testing::registration;
@@ -212,9 +212,9 @@ fn a_topic_that_is_recovered_without_a_broker_stays_paused_and_open_to_its_newer
             topics: vec![Arc::new(topic)],
             ..ImageChange::default()
         });
-        Holdings {
+        BrokerHoldings {
             images: vec![(BrokerId(broker_id), image)],
-            ..Holdings::default()
+            ..BrokerHoldings::default()
         }
     };
     let mut state = restored(&backup, FLOOR);
@@ -274,9 +274,9 @@ fn a_recovery_keeps_the_configs_and_defaults_that_have_changed_since_the_restore
     let mut state = restored(&old, FLOOR);
     set_configs(&mut old, &[removed, forgotten]);
     assert!(old.image.facts.changed_at.is_empty());
-    let holdings = Holdings {
+    let holdings = BrokerHoldings {
         images: vec![(BrokerId(1), ClusterImage::clone(&old.image))],
-        ..Holdings::default()
+        ..BrokerHoldings::default()
     };
     let defaults = Resource {
         kind: ResourceKind::Broker,
@@ -365,7 +365,7 @@ fn the_image_of_a_broker_that_was_down_adds_no_config_that_the_newest_one_contra
     let mut newest = ClusterImage::clone(&old.image);
     newest.remove_topic(topic_id(1));
 
-    let holdings = Holdings::of_images(vec![(BrokerId(1), outdated), (BrokerId(2), newest)]);
+    let holdings = BrokerHoldings::of_images(vec![(BrokerId(1), outdated), (BrokerId(2), newest)]);
     let plan = find(&state.image, &holdings)[0].recovery(&state.image, &holdings, "t1", false);
     assert_eq!((plan.topic_id, plan.configs), (topic_id(1), configs(&[])));
     assert!(holdings.forgotten_groups(&state.image)["g"].is_empty());
@@ -385,7 +385,7 @@ fn a_second_restore_from_an_older_backup_brings_back_the_state_from_between_the_
     let mut agreed = ClusterImage::clone(&old.image);
     agreed.remove_topic(topic_id(1));
 
-    let holdings = Holdings::of_images(vec![
+    let holdings = BrokerHoldings::of_images(vec![
         (BrokerId(1), outdated),
         (BrokerId(2), agreed),
         (BrokerId(2), ClusterImage::clone(&between.image)),

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::PartitionAt;
 
 /// In a `TopicRecovery`, the incarnation of a replica whose broker has no log of it.
-pub const NEW_INCARNATION: u64 = 0;
+pub(crate) const NEW_INCARNATION: u64 = 0;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]

@@ -7,7 +7,7 @@ use chronik_types::cluster_level::{ClusterLevel, Gated};
 
 use super::{Command, ReassignmentChange};
 use crate::command::decision::Decision;
-use crate::command::mirror::Action;
+use crate::command::mirror::MirrorAction;
 
 impl Gated for Command {
     fn needed_level(&self) -> ClusterLevel {
@@ -93,7 +93,7 @@ impl Gated for Decision {
     }
 }
 
-impl Gated for Action {
+impl Gated for MirrorAction {
     fn needed_level(&self) -> ClusterLevel {
         match self {
             Self::Store { .. }

@@ -17,16 +17,16 @@ pub struct MirrorCommand {
     pub name: String,
     /// The mirror's resource when the command was planned; empty if there was none.
     pub expected: Configs,
-    pub action: Action,
+    pub action: MirrorAction,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Action {
+pub enum MirrorAction {
     /// Replaces the mirror's resource, and changes the states of topics: all of it, or nothing.
     Store {
         settings: Configs,
-        steps: Vec<Step>,
+        steps: Vec<MirrorStep>,
     },
     /// Its topics and ACLs stay, as ordinary ones.
     Delete,
@@ -39,7 +39,7 @@ pub enum Action {
 /// The next state of a topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Step {
+pub struct MirrorStep {
     pub topic_id: TopicId,
     /// When the step was planned. `None`: the topic belonged to no mirror.
     pub epoch: Option<u64>,
@@ -48,7 +48,7 @@ pub struct Step {
     pub state: MirrorState,
 }
 
-impl Step {
+impl MirrorStep {
     pub fn to(state: MirrorState, (topic, record): &(&Topic, MirrorTopic<'_>)) -> Self {
         Self {
             topic_id: topic.topic_id,
@@ -60,8 +60,8 @@ impl Step {
     }
 }
 
-impl Action {
-    pub fn store(mirror: &Mirror, steps: Vec<Step>) -> Self {
+impl MirrorAction {
+    pub fn store(mirror: &Mirror, steps: Vec<MirrorStep>) -> Self {
         Self::Store {
             settings: mirror.settings(),
             steps,
@@ -78,7 +78,7 @@ impl Action {
 }
 
 /// The value of `MirrorCommand::expected` for this image.
-pub fn settings_of(image: &ClusterImage, name: &str) -> Configs {
+pub(crate) fn settings_of(image: &ClusterImage, name: &str) -> Configs {
     let mirror = image.facts.mirrors.get(name);
     mirror.map(|mirror| mirror.settings()).unwrap_or_default()
 }

@@ -45,7 +45,7 @@ impl Config {
     }
 
     /// Reads the files of `service-tls` and `http-tls`.
-    pub(crate) fn load_tls(&self) -> Result<ProcessTls, String> {
+    pub fn load_tls(&self) -> Result<ProcessTls, String> {
         let own = self.own_address();
         let advertised = Advertised {
             rpc: Some(own.rpc_address),

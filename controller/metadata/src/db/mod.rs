@@ -119,7 +119,7 @@ pub struct Contents {
 
 impl Contents {
     /// Whether Raft has ever written into this database.
-    pub fn has_raft_data(&self) -> bool {
+    pub(crate) fn has_raft_data(&self) -> bool {
         self.vote.is_some()
             || self.purged.is_some()
             || self.applied.is_some()
@@ -213,7 +213,7 @@ impl Db {
         self.send(Job::Append { rows, done }).await;
     }
 
-    pub async fn save_vote(&self, vote: VoteRow) -> Result<(), DbError> {
+    pub(crate) async fn save_vote(&self, vote: VoteRow) -> Result<(), DbError> {
         self.send_and_wait(|done| Job::SaveVote { vote, done })
             .await
     }
@@ -225,7 +225,7 @@ impl Db {
     }
 
     /// Removes all log entries above `index`; without an `index`, all entries.
-    pub async fn truncate_after(&self, index: Option<u64>) -> Result<(), DbError> {
+    pub(crate) async fn truncate_after(&self, index: Option<u64>) -> Result<(), DbError> {
         self.send_and_wait(|done| Job::TruncateAfter { index, done })
             .await
     }
@@ -234,19 +234,26 @@ impl Db {
         self.send_and_wait(|done| Job::Purge { upto, done }).await
     }
 
-    pub async fn read_log(&self, range: RangeInclusive<u64>) -> Result<Vec<LogRow>, DbError> {
+    pub(crate) async fn read_log(
+        &self,
+        range: RangeInclusive<u64>,
+    ) -> Result<Vec<LogRow>, DbError> {
         let (reply, answer) = oneshot::channel();
         self.send(Job::ReadLog { range, reply }).await;
         answer.await.unwrap_or(Err(DbError::Closed))
     }
 
-    pub async fn save_state(&self, rows: StateRows) -> Result<(), DbError> {
+    pub(crate) async fn save_state(&self, rows: StateRows) -> Result<(), DbError> {
         let rows = Box::new(rows);
         self.send_and_wait(|done| Job::SaveState { rows, done })
             .await
     }
 
-    pub async fn replace_state(&self, dump: StateDump, applied: AppliedRow) -> Result<(), DbError> {
+    pub(crate) async fn replace_state(
+        &self,
+        dump: StateDump,
+        applied: AppliedRow,
+    ) -> Result<(), DbError> {
         let dump = Box::new(dump);
         self.send_and_wait(|done| Job::ReplaceState {
             dump,

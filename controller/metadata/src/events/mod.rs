@@ -59,7 +59,12 @@ struct Draft {
 }
 
 /// The events of one command. `state` does not have its change yet.
-pub fn derive(state: &State, change: &ImageChange, outcome: &Outcome, time_ms: i64) -> Vec<Event> {
+pub(crate) fn derive(
+    state: &State,
+    change: &ImageChange,
+    outcome: &Outcome,
+    time_ms: i64,
+) -> Vec<Event> {
     let (image, mut drafts) = (&state.image, Vec::new());
     if let Some(restore) = image
         .restores
@@ -80,7 +85,7 @@ pub fn derive(state: &State, change: &ImageChange, outcome: &Outcome, time_ms: i
 }
 
 /// The event of a snapshot that took this controller from one revision to another. Only this controller has it.
-pub fn missed(from: u64, to: u64, time_ms: i64) -> Vec<Event> {
+pub(crate) fn missed(from: u64, to: u64, time_ms: i64) -> Vec<Event> {
     let first = from + 1;
     let message = format!(
         "this controller caught up by a snapshot, and has no events of revisions {first} to {to}"

@@ -9,7 +9,7 @@ use crate::raft::{Member, Quorum};
 
 /// When each member last had the leader's whole log. Only in the memory of the leading controller.
 #[derive(Debug, Default)]
-pub struct CaughtUp {
+pub struct CatchUpTimes {
     members: BTreeMap<u64, Follower>,
 }
 
@@ -21,13 +21,13 @@ struct Follower {
     caught_up_at: Option<Instant>,
 }
 
-impl CaughtUp {
+impl CatchUpTimes {
     /// Forgets what an earlier leadership has seen.
     pub fn reset(&mut self) {
         self.members.clear();
     }
 
-    pub(crate) fn observe(&mut self, quorum: &Quorum, now: Instant) {
+    pub fn observe(&mut self, quorum: &Quorum, now: Instant) {
         let leader = quorum.members.iter().find(|m| m.node == quorum.leader);
         let leader_end = leader.and_then(|leader| leader.log_end).unwrap_or(0);
         let is_member = |id: &u64| quorum.members.iter().any(|m| m.node.to_raft() == *id);
@@ -54,7 +54,7 @@ impl CaughtUp {
         }
     }
 
-    pub(crate) fn of(&self, member: &Member) -> Option<Instant> {
+    pub fn of(&self, member: &Member) -> Option<Instant> {
         self.members.get(&member.node.to_raft())?.caught_up_at
     }
 }
@@ -76,7 +76,7 @@ mod tests {
             log_end: Some(log_end),
             last_contact: Some(at(last_contact)),
         };
-        let mut caught_up = CaughtUp::default();
+        let mut caught_up = CatchUpTimes::default();
         let mut check = |now, leader_end, log_end, contact, expected: Option<Instant>| {
             let follower = member(2, log_end, contact);
             let quorum = Quorum {

@@ -16,7 +16,7 @@ pub const OTHER_HISTORY: &str = "the controllers belong to different histories: 
 
 /// What a controller reports about itself to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct PeerState {
     pub identity: Identity,
     /// The restored backup that the controller would found a group with; empty if there is none.
     pub base: String,
@@ -58,7 +58,7 @@ impl fmt::Display for Obstacle {
 }
 
 /// Decides from the peers' answers. `own` belongs to a controller that does not take part yet.
-pub fn decide(own_id: u64, own: &Standing, answers: &BTreeMap<u64, Standing>) -> Decision {
+pub fn decide(own_id: u64, own: &PeerState, answers: &BTreeMap<u64, PeerState>) -> Decision {
     for (peer, answer) in answers {
         if answer.group != own.group {
             return conflict(format!(
@@ -74,7 +74,7 @@ pub fn decide(own_id: u64, own: &Standing, answers: &BTreeMap<u64, Standing>) ->
     let mut members = answers
         .iter()
         .filter(|(_, answer)| answer.identity.node_id.is_some());
-    let is_ours = |member: &Standing| member.identity.founders.contains(&us);
+    let is_ours = |member: &PeerState| member.identity.founders.contains(&us);
     if let Some((peer, member)) = members.clone().find(|(_, member)| !is_ours(member)) {
         if !own.base.is_empty() {
             return conflict(format!(

@@ -7,15 +7,15 @@ use uuid::Uuid;
 use super::*;
 use crate::identity::{CONTROLLER_ID_MAX, INCARNATION_END, NodeId};
 
-fn standing(disk: u128) -> Standing {
-    Standing {
+fn standing(disk: u128) -> PeerState {
+    PeerState {
         identity: Identity::of_new_disk(Uuid::from_u128(disk)),
         base: String::new(),
         group: [1, 2, 3].into(),
     }
 }
 
-fn member(disk: u128, node_id: NodeId, founders: &[(u64, u128)]) -> Standing {
+fn member(disk: u128, node_id: NodeId, founders: &[(u64, u128)]) -> PeerState {
     let mut standing = standing(disk);
     standing.identity.node_id = Some(node_id);
     standing.identity.founders = founders
@@ -79,7 +79,7 @@ fn a_founding_disk_founds_and_another_disk_joins_as_a_new_member() {
     // Controller 3 may belong to another group, so it has to answer too.
     let missing = Decision::Wait(Obstacle::Missing(vec![3]));
     assert_eq!(decide(2, &standing(2), &answers), missing);
-    let mut with_third = |third: Standing| {
+    let mut with_third = |third: PeerState| {
         answers.insert(3, third);
         decide(2, &standing(2), &answers)
     };
@@ -118,8 +118,8 @@ fn contradicting_answers_are_a_conflict() {
 
 /// A controller of the model: its disk, and the answers it has collected since its process started.
 struct Node {
-    standing: Standing,
-    answers: BTreeMap<u64, Standing>,
+    standing: PeerState,
+    answers: BTreeMap<u64, PeerState>,
 }
 
 /// Answers may be arbitrarily old, processes may restart and disks may be lost at any moment.

@@ -13,7 +13,7 @@ use chronik_types::cluster_image::Controller as Addresses;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::timeout;
 
-use super::introduction::{self, ANSWER_TIMEOUT, Introduced};
+use super::introduction::{self, ANSWER_TIMEOUT, PeerDescription};
 use super::node::RaftNode;
 use crate::identity::{CONTROLLER_ID_MAX, NodeId};
 
@@ -22,14 +22,14 @@ pub(super) const ANY_CONTROLLER: u64 = 0;
 
 /// The answers of the other controllers to one round of greetings.
 pub(super) struct Round {
-    pub answers: BTreeMap<u64, Introduced>,
+    pub answers: BTreeMap<u64, PeerDescription>,
     /// Every name of `discovery` has resolved, and each of its addresses has answered.
     pub is_complete: bool,
 }
 
 impl Round {
     /// The answer with the newest image.
-    pub fn newest(&self) -> Option<&Introduced> {
+    pub fn newest(&self) -> Option<&PeerDescription> {
         self.answers
             .values()
             .filter(|one| !one.members.is_empty())
@@ -37,29 +37,38 @@ impl Round {
     }
 }
 
+/// Why the addresses of a controller cannot be recorded.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidAddresses {
+    #[error("controller id {0} is not from 1 to {CONTROLLER_ID_MAX}")]
+    ControllerId(u64),
+    #[error("{field} has more than {ADDRESS_LENGTH_MAX} bytes")]
+    TooLong { field: &'static str },
+    #[error("{0}")]
+    Malformed(String),
+}
+
 /// Checks addresses that come from an operator or from another controller.
-pub fn check_addresses(addresses: &Addresses) -> Result<(), String> {
+pub fn check_addresses(addresses: &Addresses) -> Result<(), InvalidAddresses> {
     let id = addresses.controller_id.0;
     if !(1..=CONTROLLER_ID_MAX).contains(&id) {
-        return Err(format!(
-            "controller id {id} is not from 1 to {CONTROLLER_ID_MAX}"
-        ));
+        return Err(InvalidAddresses::ControllerId(id));
     }
     for (field, address) in [
         ("rpc_address", &addresses.rpc_address),
         ("rest_address", &addresses.rest_address),
     ] {
         if address.len() > ADDRESS_LENGTH_MAX {
-            return Err(format!("{field} has more than {ADDRESS_LENGTH_MAX} bytes"));
+            return Err(InvalidAddresses::TooLong { field });
         }
-        Address::to_connect(field, address)?;
+        Address::to_connect(field, address).map_err(InvalidAddresses::Malformed)?;
     }
     Ok(())
 }
 
 impl RaftNode {
     /// Asks controller `id` to open a connection to this one. `None`: it does not answer.
-    pub fn ask_to_call_back(&self, id: u64) -> BoxFuture<'_, Option<Introduced>> {
+    pub fn ask_to_call_back(&self, id: u64) -> BoxFuture<'_, Option<PeerDescription>> {
         Box::pin(async move { self.greet(self.peers().channel(id)?, id, true).await })
     }
 
@@ -93,7 +102,7 @@ impl RaftNode {
     }
 
     /// Uses new connections, because a balancer may lead each one to another controller.
-    async fn greet_seed(&self, seed: &str) -> Vec<Option<(u64, Introduced)>> {
+    async fn greet_seed(&self, seed: &str) -> Vec<Option<(u64, PeerDescription)>> {
         let cluster = self.peers().cluster();
         let Ok(Ok(places)) = timeout(ANSWER_TIMEOUT, cluster.names().resolve(seed)).await else {
             return vec![None];
@@ -109,7 +118,7 @@ impl RaftNode {
         join_all(greetings).await
     }
 
-    async fn greet(&self, channel: Channel, to: u64, call_back: bool) -> Option<Introduced> {
+    async fn greet(&self, channel: Channel, to: u64, call_back: bool) -> Option<PeerDescription> {
         let request = v1::ControllerDescribeRequest {
             to_controller: to,
             from_controller: self.controller_id(),

@@ -15,7 +15,7 @@ use super::membership::Admission;
 use super::node::RaftNode;
 use crate::identity::{Founder, Identity, NodeId};
 use crate::peers::Peers;
-use crate::raft::founding::Standing;
+use crate::raft::founding::PeerState;
 use crate::state_hash::StateHash;
 
 /// Longest wait for a peer's identity.
@@ -27,8 +27,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a peer reported about itself.
 #[derive(Debug, Clone)]
-pub struct Introduced {
-    pub standing: Standing,
+pub struct PeerDescription {
+    pub standing: PeerState,
     /// The peer takes part in Raft: it answers vote requests.
     pub takes_part: bool,
     /// The rules by which the peer applies commands.
@@ -47,7 +47,7 @@ pub fn describe(
     channel: Channel,
     from: u64,
     to: u64,
-) -> BoxFuture<'static, Result<Introduced, Status>> {
+) -> BoxFuture<'static, Result<PeerDescription, Status>> {
     Box::pin(async move {
         let request = v1::ControllerDescribeRequest {
             to_controller: to,
@@ -88,7 +88,7 @@ pub fn state_hashes(
 pub(super) async fn ask(
     channel: Channel,
     request: v1::ControllerDescribeRequest,
-) -> Result<Introduced, Status> {
+) -> Result<PeerDescription, Status> {
     let limit = ANSWER_TIMEOUT * if request.call_back { 2 } else { 1 };
     let mut client = rpc::controller_raft(channel);
     let description = within(limit, client.describe(request)).await?;
@@ -171,7 +171,7 @@ pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
     }
 }
 
-fn from_wire(wire: v1::ControllerDescription) -> Result<Introduced, InvalidMessage> {
+fn from_wire(wire: v1::ControllerDescription) -> Result<PeerDescription, InvalidMessage> {
     let founders = wire
         .founders
         .into_iter()
@@ -182,8 +182,8 @@ fn from_wire(wire: v1::ControllerDescription) -> Result<Introduced, InvalidMessa
             })
         })
         .collect::<Result<_, InvalidMessage>>()?;
-    Ok(Introduced {
-        standing: Standing {
+    Ok(PeerDescription {
+        standing: PeerState {
             identity: Identity {
                 disk_id: uuid("disk_id", &wire.disk_id)?,
                 node_id: wire.node_id.map(NodeId::of_raft),

@@ -22,7 +22,7 @@ use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
 use crate::raft::founding::{Decision, Obstacle, decide};
 use crate::raft::greeting::Round;
-use crate::raft::{RaftNode, Unstarted};
+use crate::raft::{RaftNode, UnstartedNode};
 use crate::state::PendingRestore;
 
 /// First pause between two rounds of requests to the peers; it doubles each time. A peer that starts sends a request
@@ -60,16 +60,16 @@ pub fn open_database(
 }
 
 /// A controller that is joining the group.
-pub struct Joining {
+pub struct JoiningNode {
     config: Config,
     db: Db,
     node: RaftNode,
     /// `None` once the controller takes part.
-    unstarted: Option<Unstarted>,
+    unstarted: Option<UnstartedNode>,
     obstacle: watch::Sender<Option<String>>,
 }
 
-impl Joining {
+impl JoiningNode {
     /// Recovers from the database. A controller takes part at once if it has no peers or took part before.
     pub fn prepare(
         config: &Config,

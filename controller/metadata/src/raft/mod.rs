@@ -3,7 +3,7 @@
 
 pub mod caught_up;
 mod codec;
-pub mod founding;
+pub(crate) mod founding;
 mod gauges;
 mod greeting;
 mod introduction;
@@ -26,11 +26,14 @@ mod fuzz_test;
 mod tests;
 
 pub use codec::restored_start;
-pub use greeting::check_addresses;
+pub use greeting::{InvalidAddresses, check_addresses};
 pub use introduction::describe;
-pub(crate) use introduction::state_hashes;
+pub use introduction::state_hashes;
 pub use membership::RemovalError;
 pub use network::RaftRpc;
-pub use node::{Leadership, ProposeError, RaftNode, RaftStartError, RaftStatus, Unstarted};
+pub use node::{
+    Leadership, ProposeError, RaftNode, RaftStartError, RaftStatus, SnapshotUnavailable,
+    UnstartedNode,
+};
 pub use presence::NO_MEMBER;
 pub use quorum::{Member, Quorum};

@@ -33,7 +33,7 @@ use crate::db::{Contents, Db, DbError};
 use crate::identity::{Identity, NodeId};
 use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
-use crate::raft::founding::Standing;
+use crate::raft::founding::PeerState;
 use crate::state::StateDump;
 use crate::state_hash::{StateHash, StateHasher};
 
@@ -92,7 +92,7 @@ struct Inner {
     leadership: watch::Receiver<Leadership>,
     /// Set once this controller takes part.
     member: OnceLock<(NodeId, ControllersRaft)>,
-    standing: Mutex<Standing>,
+    standing: Mutex<PeerState>,
     presence: Presence,
     /// Peers that have to answer before this controller's node id can be decided.
     awaited: Mutex<BTreeSet<u64>>,
@@ -105,8 +105,13 @@ struct Inner {
     hasher: StateHasher,
 }
 
+/// Raft could not provide the applied state, because it has stopped or its storage has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SnapshotUnavailable(String);
+
 /// A node that does not take part yet.
-pub struct Unstarted {
+pub struct UnstartedNode {
     node: RaftNode,
     config: openraft::Config,
     log_store: LogStore,
@@ -126,7 +131,7 @@ pub enum RaftStartError {
     Raft(String),
 }
 
-impl Unstarted {
+impl UnstartedNode {
     pub fn node(&self) -> &RaftNode {
         &self.node
     }
@@ -171,14 +176,14 @@ impl RaftNode {
         db: Db,
         mut contents: Contents,
         base: String,
-    ) -> Result<(Unstarted, ImageFeed), RaftStartError> {
+    ) -> Result<(UnstartedNode, ImageFeed), RaftStartError> {
         let group = match &contents.applied {
             Some(applied) if !base.is_empty() && !config.discovery.is_empty() => {
                 super::codec::restored_group(applied)?
             }
             _ => config.founder_ids(),
         };
-        let standing = Standing {
+        let standing = PeerState {
             identity: contents.identity.clone(),
             base,
             group,
@@ -203,7 +208,7 @@ impl RaftNode {
             log_ends: Mutex::default(),
             hasher: feed.hasher.clone(),
         };
-        let unstarted = Unstarted {
+        let unstarted = UnstartedNode {
             node: RaftNode {
                 inner: Arc::new(inner),
             },
@@ -251,7 +256,7 @@ impl RaftNode {
     }
 
     /// What this controller reports about itself to its peers.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> PeerState {
         self.inner.standing.lock().clone()
     }
 
@@ -267,13 +272,13 @@ impl RaftNode {
         *self.inner.awaited.lock() = awaited;
     }
 
-    pub async fn awaited_contact(&self) {
+    pub(crate) async fn awaited_contact(&self) {
         self.inner.awaited_contact.notified().await;
     }
 
     /// Writes the first membership if the group has none. Every founder writes the same
     /// voters, so the first entry is the same on all of them, whichever starts first.
-    pub async fn found_group(&self, config: &Config) -> Result<(), RaftStartError> {
+    pub(crate) async fn found_group(&self, config: &Config) -> Result<(), RaftStartError> {
         let Some((_, raft)) = self.member() else {
             return Ok(());
         };
@@ -300,7 +305,7 @@ impl RaftNode {
 
     /// Starts the first election as soon as a majority takes part, instead of waiting for an election
     /// timeout. Only the controller with the lowest id does so, because two candidates would split the votes.
-    pub async fn campaign_first(&self) {
+    pub(crate) async fn campaign_first(&self) {
         let (group, own_id) = (self.standing().group, self.inner.controller_id);
         let mut waiting = Vec::from_iter(group.iter().copied().filter(|id| *id != own_id));
         let Some((_, raft)) = self.member() else {
@@ -394,7 +399,7 @@ impl RaftNode {
     }
 
     /// The applied state; `None` if nothing has been applied yet.
-    pub fn dump(&self) -> BoxFuture<'_, Result<Option<StateDump>, String>> {
+    pub fn dump(&self) -> BoxFuture<'_, Result<Option<StateDump>, SnapshotUnavailable>> {
         Box::pin(async move {
             let Some((_, raft)) = self.member() else {
                 return Ok(None);
@@ -402,13 +407,13 @@ impl RaftNode {
             let snapshot = raft
                 .get_snapshot()
                 .await
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| SnapshotUnavailable(error.to_string()))?;
             Ok(snapshot.map(|snapshot| snapshot.snapshot))
         })
     }
 
     /// The hashes of the published image and of the counters.
-    pub(crate) fn state_hashes(&self) -> BoxFuture<'_, [Option<StateHash>; 2]> {
+    pub fn state_hashes(&self) -> BoxFuture<'_, [Option<StateHash>; 2]> {
         Box::pin(async move {
             let hasher = &self.inner.hasher;
             let counters = hasher.counters();

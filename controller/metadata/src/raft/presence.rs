@@ -59,7 +59,7 @@ impl Presence {
     }
 
     /// A leader that has taken over has all that was committed before.
-    pub(crate) fn took_over(&self) {
+    pub fn took_over(&self) {
         self.first_committed.lock().get_or_insert(0);
     }
 

@@ -20,7 +20,7 @@ use super::state_machine::StateMachine;
 use super::type_config::{Entry, LogId, Proposal, RaftVote, TypeConfig};
 use crate::command::{BecomeLeader, Command, RegisterBroker, TopicPlan};
 use crate::db::{Contents, Db, LogPosition};
-use crate::image_feed::{ImageFeed, Missing};
+use crate::image_feed::{ImageFeed, PendingUpdate};
 use crate::state::{PendingRestore, StateDump};
 use crate::testing::registration;
 
@@ -266,7 +266,7 @@ async fn a_snapshot_round_trips_and_replaces_the_whole_state() {
         .await
         .unwrap();
     assert_eq!(dump(&mut other).await, snapshot.snapshot);
-    assert!(matches!(feed.missing_since(1), Missing::Image(_)));
+    assert!(matches!(feed.missing_since(1), PendingUpdate::Image(_)));
     let (_log, mut other, feed) = reopen(&target, (log_store, other)).await;
     assert_eq!(dump(&mut other).await, snapshot.snapshot);
 

@@ -14,7 +14,7 @@ use chronik_types::resource_configs::{Configs, ResourceKind};
 
 /// What the brokers have on their disks.
 #[derive(Default)]
-pub struct Holdings {
+pub struct BrokerHoldings {
     /// For each broker that answered, its kept logs and those that were asked for.
     pub logs: BTreeMap<BrokerId, BTreeMap<RaftGroupId, v1::HeldLog>>,
     /// The brokers' images from before restores, newest first.
@@ -23,7 +23,7 @@ pub struct Holdings {
     pub unreachable: Vec<BrokerId>,
 }
 
-impl Holdings {
+impl BrokerHoldings {
     /// Holdings without logs. The images may be in any order.
     pub fn of_images(mut images: Vec<(BrokerId, ClusterImage)>) -> Self {
         images.sort_by_key(|(_, image)| image.revision);
@@ -43,7 +43,10 @@ impl Holdings {
             .unwrap_or(image)
     }
 
-    pub fn logs_of(&self, group: RaftGroupId) -> impl Iterator<Item = (BrokerId, &v1::HeldLog)> {
+    pub(crate) fn logs_of(
+        &self,
+        group: RaftGroupId,
+    ) -> impl Iterator<Item = (BrokerId, &v1::HeldLog)> {
         self.logs
             .iter()
             .filter_map(move |(broker_id, logs)| Some((*broker_id, logs.get(&group)?)))

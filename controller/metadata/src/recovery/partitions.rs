@@ -10,7 +10,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId, TopicId};
 use chronik_types::recovery::RecoverySource;
 
-use super::Holdings;
+use super::BrokerHoldings;
 use crate::command::PartitionAt;
 use crate::command::decision::PartitionRecovery;
 
@@ -19,7 +19,7 @@ const LEADER_EPOCH_STEP: i32 = 1000;
 
 /// Where a partition's manifest ends; the default if it has none.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Uploaded {
+pub struct UploadedLog {
     pub end_offset: i64,
     pub leader_epoch: i32,
 }
@@ -33,7 +33,7 @@ pub struct Plan {
 
 /// Whether one of the running voters can win an election without a recovery. It is not enough to count them: a replica
 /// that was replaced while it was down still takes itself for a voter.
-pub fn has_majority(partition: &Partition, holdings: &Holdings) -> bool {
+pub fn has_majority(partition: &Partition, holdings: &BrokerHoldings) -> bool {
     let logs = holdings.logs_of(partition.raft_group_id);
     let running = Vec::from_iter(logs.filter(|(_, log)| log.is_voter));
     // Brokers before 0.4 name no voters, so those from before any move are assumed.
@@ -58,8 +58,8 @@ pub fn plan(
     image: &ClusterImage,
     topic_id: TopicId,
     partition: &Partition,
-    holdings: &Holdings,
-    uploaded: Uploaded,
+    holdings: &BrokerHoldings,
+    uploaded: UploadedLog,
 ) -> Option<Plan> {
     let logs = || holdings.logs_of(partition.raft_group_id);
     // Raft's order of logs.
@@ -134,7 +134,7 @@ mod tests {
     fn check(logs: &[(i32, u64, i64)], end_offset: i64) -> (RecoverySource, i64, Vec<i32>) {
         let image = image(4, &[&[1, 2, 3]]);
         let partition = &image.topic(topic_id(1)).unwrap().partitions[0];
-        let mut holdings = Holdings::default();
+        let mut holdings = BrokerHoldings::default();
         for &(broker, last_term, log_end_offset) in logs {
             let log = v1::HeldLog {
                 last_term,
@@ -147,7 +147,7 @@ mod tests {
                 .logs
                 .insert(BrokerId(broker), [(partition.raft_group_id, log)].into());
         }
-        let uploaded = Uploaded {
+        let uploaded = UploadedLog {
             end_offset,
             leader_epoch: 3,
         };
@@ -178,7 +178,7 @@ mod tests {
         let set = |ids: &[i32; 3]| v1::VoterSet {
             replicas: ids.map(replica).into(),
         };
-        let mut holdings = Holdings::default();
+        let mut holdings = BrokerHoldings::default();
         for &(broker, last_index, voters) in logs {
             let log = v1::HeldLog {
                 is_voter: true,

@@ -13,7 +13,7 @@ use chronik_types::mirror::{Mirror, MirrorTopic};
 use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::check_together;
 
-use super::Holdings;
+use super::BrokerHoldings;
 use crate::command::decision::{NEW_INCARNATION, TopicRecovery};
 
 pub struct ForgottenTopic<'a> {
@@ -26,7 +26,7 @@ pub struct ForgottenTopic<'a> {
 }
 
 /// Sorted by name.
-pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<ForgottenTopic<'a>> {
+pub fn find<'a>(image: &'a ClusterImage, holdings: &'a BrokerHoldings) -> Vec<ForgottenTopic<'a>> {
     let mut found = BTreeMap::new();
     for (broker_id, before) in &holdings.images {
         let newest_in_history = holdings.newest_in_history_of(before);
@@ -89,7 +89,7 @@ fn updated<'a>(
 }
 
 /// Adds to the topics of `image` what it had forgotten itself, if the next restore came before the operator's decision.
-pub(super) fn complete(image: &mut ClusterImage, older: &Holdings) {
+pub(super) fn complete(image: &mut ClusterImage, older: &BrokerHoldings) {
     let mut change = ImageChange {
         revision: image.revision,
         ..ImageChange::default()
@@ -161,7 +161,7 @@ impl ForgottenTopic<'_> {
     pub fn recovery(
         &self,
         image: &ClusterImage,
-        holdings: &Holdings,
+        holdings: &BrokerHoldings,
         name: &str,
         is_partial: bool,
     ) -> TopicRecovery {

@@ -9,20 +9,20 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::tests::{by_broker, by_group, cluster, complete, counts, fence, request_move, rotated};
 use super::*;
-use crate::sample::soundness::Fault;
+use crate::sample::soundness::BrokerFault;
 
 const MB: u64 = 1_000_000;
 
-fn within(scope: Scope) -> Conditions {
-    Conditions {
+fn within(scope: Scope) -> PlanConditions {
+    PlanConditions {
         scope,
-        ..Conditions::default()
+        ..PlanConditions::default()
     }
 }
 
 /// Carries one plan out, which must leave nothing for the next.
 #[track_caller]
-fn settle(image: &mut ClusterImage, conditions: &Conditions) -> Vec<Move> {
+fn settle(image: &mut ClusterImage, conditions: &PlanConditions) -> Vec<Move> {
     let moves = balance(image, conditions).moves;
     complete(image, &moves);
     assert_eq!(balance(image, conditions).moves, []);
@@ -30,7 +30,7 @@ fn settle(image: &mut ClusterImage, conditions: &Conditions) -> Vec<Move> {
 }
 
 #[track_caller]
-fn assert_blocked(image: &ClusterImage, conditions: &Conditions, why: &str) {
+fn assert_blocked(image: &ClusterImage, conditions: &PlanConditions, why: &str) {
     let plan = balance(image, conditions);
     assert!(
         plan.moves.is_empty() && plan.obstacles.iter().any(|one| one.detail.contains(why)),
@@ -38,9 +38,9 @@ fn assert_blocked(image: &ClusterImage, conditions: &Conditions, why: &str) {
     );
 }
 
-fn lose(image: &mut ClusterImage, id: i32) -> Conditions {
+fn lose(image: &mut ClusterImage, id: i32) -> PlanConditions {
     fence(image, id);
-    Conditions {
+    PlanConditions {
         lost: [BrokerId(id)].into(),
         ..within(Scope::Heal)
     }
@@ -65,7 +65,7 @@ fn a_new_broker_gets_its_share_of_every_topic_with_the_fewest_copies() {
 #[test]
 fn the_smallest_replicas_even_out_the_totals() {
     let mut image = cluster("--", &vec![vec![vec![1]]; 4]);
-    let conditions = Conditions {
+    let conditions = PlanConditions {
         sizes: by_group(&[9, 1, 8, 2]).into(),
         ..within(Scope::Everything)
     };
@@ -127,7 +127,7 @@ fn healing_says_what_it_lacks() {
         ("abca", vec![1, 2, 3], "has room"),
     ] {
         let mut image = cluster(racks, &[vec![replicas]]);
-        let conditions = Conditions {
+        let conditions = PlanConditions {
             sizes: by_group(&[95]).into(),
             capacities: by_broker(&[100; 4]),
             ..lose(&mut image, 1)
@@ -140,9 +140,13 @@ fn healing_says_what_it_lacks() {
 fn healing_passes_over_unsound_brokers_and_those_where_a_move_stood_still() {
     let mut image = cluster("-----", &[rotated(1)]);
     let mut conditions = lose(&mut image, 2);
-    let target = |conditions: &Conditions| balance(&image, conditions).moves[0].to[1].0;
+    let target = |conditions: &PlanConditions| balance(&image, conditions).moves[0].to[1].0;
     assert_eq!(target(&conditions), 4);
-    for fault in [Fault::Unreachable, Fault::FolderMissing, Fault::DiskFull] {
+    for fault in [
+        BrokerFault::Unreachable,
+        BrokerFault::FolderMissing,
+        BrokerFault::DiskFull,
+    ] {
         conditions.faults = [(BrokerId(4), fault)].into();
         assert_eq!(target(&conditions), 5);
     }
@@ -159,17 +163,20 @@ fn healing_passes_over_unsound_brokers_and_those_where_a_move_stood_still() {
 fn a_drain_fills_no_disk_and_waits_for_sizes() {
     let rows = Vec::from_iter((0..12).map(|index| vec![index % 4 + 1]));
     let mut image = cluster("----", &[rows]);
-    let sized = |size: u64| Conditions {
+    let sized = |size: u64| PlanConditions {
         sizes: by_group(&[size; 12]).into(),
         capacities: by_broker(&[100; 4]),
-        ..Conditions::default()
+        ..PlanConditions::default()
     };
     assert_eq!(replicas_without_room(&image, &sized(24), BrokerId(4)), 3);
     assert_eq!(replicas_without_room(&image, &sized(22), BrokerId(4)), 0);
     broker_mut(&mut image, 4).drain = Drain::Replicas;
     assert_eq!(drain_moves(&image, &sized(22), 100).0.len(), 3);
     assert_eq!(replicas_without_room(&image, &sized(22), BrokerId(3)), 4);
-    for (conditions, why) in [(sized(24), "has room"), (Conditions::default(), "sizes")] {
+    for (conditions, why) in [
+        (sized(24), "has room"),
+        (PlanConditions::default(), "sizes"),
+    ] {
         let (changes, obstacles) = drain_moves(&image, &conditions, 100);
         assert!(changes.is_empty());
         assert_eq!(obstacles[0].partition_count, 3);
@@ -214,7 +221,7 @@ fn partitions_are_spread_over_all_racks() {
 #[test]
 fn a_full_disk_is_relieved_but_nearly_full_ones_trade_nothing() {
     let mut image = cluster("--", &[[1, 1, 1, 1, 2].map(|id| vec![id]).into()]);
-    let sized = |own, other| Conditions {
+    let sized = |own, other| PlanConditions {
         sizes: by_group(&[own, 4, 4, 4, other]).into(),
         capacities: by_broker(&[100, 100]),
         ..within(Scope::Everything)
@@ -225,14 +232,14 @@ fn a_full_disk_is_relieved_but_nearly_full_ones_trade_nothing() {
     let moves = settle(&mut image, &sized(69, 60));
     assert_eq!(
         Vec::from_iter(moves.iter().map(|one| one.task)),
-        [Task::Disk; 2]
+        [BalancerTask::Disk; 2]
     );
 }
 
 #[test]
 fn a_broker_with_twice_the_average_traffic_sheds_leaders() {
     let mut image = cluster("---", &[rotated(6)]);
-    let with = |traffic: [u64; 4]| Conditions {
+    let with = |traffic: [u64; 4]| PlanConditions {
         traffic: by_group(&traffic.map(|rate| rate * MB)),
         ..within(Scope::Everything)
     };
@@ -244,7 +251,7 @@ fn a_broker_with_twice_the_average_traffic_sheds_leaders() {
     let shed = Vec::from_iter(
         moves
             .iter()
-            .filter(|one| one.task == Task::Traffic)
+            .filter(|one| one.task == BalancerTask::Traffic)
             .map(|one| one.to[0].0),
     );
     assert_eq!(shed, [3]);
@@ -270,7 +277,7 @@ fn leaders_go_to_their_racks_also_those_of_internal_topics() {
         [[0, 0, 8, 0], [8, 0, 8, 0]]
     );
     assert_eq!(counts(&image, 2, 1), [1, 0, 0, 0]);
-    let busy = Conditions {
+    let busy = PlanConditions {
         traffic: by_group(&[50 * MB; 8]),
         ..within(Scope::Everything)
     };

@@ -32,19 +32,19 @@ prop_compose! {
         capacities in vec(300..2000_u64, 6),
         traffic in vec(select(vec![0, 0, 0, 1 << 18, 1 << 20, 1 << 24, 1 << 25]), PARTITIONS_MAX),
         lost in proptest::option::weighted(0.3, 1..=5),
-    ) -> (ClusterImage, Conditions) {
+    ) -> (ClusterImage, PlanConditions) {
         let mut image = cluster(&racks, &topics);
         topic_mut(&mut image).configs = configs(&[(LEADER_RACKS, leader_racks)]);
         if let Some(id) = lost {
             fence(&mut image, id);
         }
-        let conditions = Conditions {
+        let conditions = PlanConditions {
             scope: Scope::Everything,
             lost: lost.into_iter().map(BrokerId).collect(),
             capacities: by_broker(&capacities),
             sizes: by_group(&sizes).into(),
             traffic: by_group(&traffic),
-            ..Conditions::default()
+            ..PlanConditions::default()
         };
         (image, conditions)
     }
@@ -69,7 +69,11 @@ fn assert_harmless(image: &ClusterImage, one: &Move) {
 }
 
 /// Plans while earlier moves are unfinished. Returns whether that ends.
-fn comes_to_an_end(mut image: ClusterImage, conditions: &Conditions, done_per_plan: usize) -> bool {
+fn comes_to_an_end(
+    mut image: ClusterImage,
+    conditions: &PlanConditions,
+    done_per_plan: usize,
+) -> bool {
     let mut unfinished = Vec::<Move>::new();
     (0..PLANS_MAX).any(|_| {
         for one in balance(&image, conditions).moves {
@@ -105,7 +109,7 @@ proptest! {
     #[test]
     fn one_rebalance_evens_out_each_topic(topics in topics(), racks in "-{6}|[abc]{6}") {
         let mut image = cluster(&racks, &topics);
-        let conditions = Conditions { scope: Scope::Command, ..Conditions::default() };
+        let conditions = PlanConditions { scope: Scope::Command, ..PlanConditions::default() };
         let moves = balance(&image, &conditions).moves;
         moves.iter().for_each(|one| assert_harmless(&image, one));
         complete(&mut image, &moves);

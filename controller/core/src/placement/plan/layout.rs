@@ -12,14 +12,14 @@ use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use super::obstacles::Reason;
-use super::{Conditions, Move, Plan, Scope, Task, has_live_majority};
+use super::{BalancerTask, Move, Plan, PlanConditions, Scope, has_live_majority};
 
 /// Percentage points between the marks of a disk. With one mark, nearly full brokers would trade replicas.
 const DISK_MARGIN: u64 = 5;
 
 pub struct Layout<'a> {
     pub image: &'a ClusterImage,
-    pub conditions: &'a Conditions,
+    pub conditions: &'a PlanConditions,
     pub nodes: Vec<Node<'a>>,
     /// The brokers that are up and not drained.
     pub takers: Vec<usize>,
@@ -31,8 +31,8 @@ pub struct Layout<'a> {
     pub obstacles: BTreeMap<(Reason, Option<usize>), BTreeSet<usize>>,
     /// By `Counted`, for each `key` of a topic and a broker.
     counts: HashMap<usize, [u32; 2]>,
-    /// Unfinished and planned moves, by `Task`, without those that lack a majority.
-    spent: [usize; Task::ALL.len()],
+    /// Unfinished and planned moves, by `BalancerTask`, without those that lack a majority.
+    spent: [usize; BalancerTask::ALL.len()],
     change_count: usize,
 }
 
@@ -65,7 +65,7 @@ pub struct Slot<'a> {
     pub traffic: u64,
     /// Whether it may be changed for the sake of balance.
     pub is_movable: bool,
-    task: Option<Task>,
+    task: Option<BalancerTask>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ pub enum Mark {
 }
 
 impl<'a> Layout<'a> {
-    pub fn of(image: &'a ClusterImage, conditions: &'a Conditions) -> Self {
+    pub fn of(image: &'a ClusterImage, conditions: &'a PlanConditions) -> Self {
         let nodes = Vec::from_iter(image.brokers.values().map(|broker| Node {
             broker,
             rack: broker.rack.as_deref(),
@@ -153,7 +153,7 @@ impl<'a> Layout<'a> {
         for node in Vec::from_iter(partition.adding().into_iter().filter_map(position)) {
             self.nodes[node].is_receiving = true;
         }
-        if let Some(task) = Task::of(partition)
+        if let Some(task) = BalancerTask::of(partition)
             && has_live_majority(self.image, partition)
         {
             self.spent[task as usize] += 1;
@@ -211,7 +211,7 @@ impl<'a> Layout<'a> {
     }
 
     /// How many more partitions the task may change.
-    pub fn budget(&self, task: Task) -> usize {
+    pub fn budget(&self, task: BalancerTask) -> usize {
         self.conditions
             .settings
             .moves_max
@@ -327,7 +327,7 @@ impl<'a> Layout<'a> {
         })
     }
 
-    pub fn replace(&mut self, slot: usize, from: usize, to: usize, task: Task) {
+    pub fn replace(&mut self, slot: usize, from: usize, to: usize, task: BalancerTask) {
         let nodes = self.slots[slot]
             .nodes
             .iter()
@@ -335,14 +335,14 @@ impl<'a> Layout<'a> {
         self.assign(slot, nodes.collect(), task);
     }
 
-    pub fn lead_from(&mut self, slot: usize, leader: usize, task: Task) {
+    pub fn lead_from(&mut self, slot: usize, leader: usize, task: BalancerTask) {
         let mut nodes = self.slots[slot].nodes.clone();
         nodes.sort_by_key(|node| *node != leader);
         self.assign(slot, nodes, task);
     }
 
     /// Sets the assignment, in the order of `leader.racks`. The first task that changes a partition pays for it.
-    pub fn assign(&mut self, slot: usize, mut nodes: Vec<usize>, task: Task) {
+    pub fn assign(&mut self, slot: usize, mut nodes: Vec<usize>, task: BalancerTask) {
         nodes.sort_by_key(|node| self.rank(slot, *node));
         self.book(slot, false);
         self.slots[slot].nodes = nodes;

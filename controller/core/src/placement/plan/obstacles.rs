@@ -2,7 +2,7 @@
 
 use chronik_rest_types::BalancerObstacle;
 
-use super::Task;
+use super::BalancerTask;
 use super::layout::Layout;
 
 /// Most partitions that an obstacle names.
@@ -35,49 +35,49 @@ pub enum Reason {
 impl Reason {
     fn describe(self) -> (&'static str, &'static str) {
         match self {
-            Self::NotHealing => (Task::Heal.name(), "the balancer is off or paused"),
+            Self::NotHealing => (BalancerTask::Heal.name(), "the balancer is off or paused"),
             Self::NoMajority => (
-                Task::Heal.name(),
+                BalancerTask::Heal.name(),
                 "there is no leader with a majority: start the broker, or see `chronik partition recover`",
             ),
             Self::RequestedMove => (
-                Task::Heal.name(),
+                BalancerTask::Heal.name(),
                 "a requested move waits for this broker: see `chronik partition cancel`",
             ),
             Self::NoBroker => (
-                Task::Heal.name(),
+                BalancerTask::Heal.name(),
                 "every broker that is up and not drained has a replica already: add a broker",
             ),
             Self::FewerRacks => (
-                Task::Heal.name(),
+                BalancerTask::Heal.name(),
                 "the replicas would be on fewer racks: add a broker in this rack, or decommission this one",
             ),
             Self::NoRoom => (
-                Task::Heal.name(),
+                BalancerTask::Heal.name(),
                 "no suitable broker has room: add a broker or disk space",
             ),
             Self::DiskStaysFull => (
-                Task::Disk.name(),
+                BalancerTask::Disk.name(),
                 "its replicas fit no other broker, or may not move: add a broker or disk space",
             ),
             Self::RackWithoutRoom => (
-                Task::Racks.name(),
+                BalancerTask::Racks.name(),
                 "the brokers of the better racks are too full, or have just given these replicas up",
             ),
             Self::NoLeaderRack => (
-                Task::Leaders.name(),
+                BalancerTask::Leaders.name(),
                 "no live replica is in a rack that leader.racks names",
             ),
             Self::TooFullForShare => (
-                Task::Spread.name(),
+                BalancerTask::Spread.name(),
                 "its disk is too full for its share of the replicas",
             ),
             Self::WithoutRack => (
-                Task::Spread.name(),
+                BalancerTask::Spread.name(),
                 "it has no rack, so it gets no replicas from brokers that have one",
             ),
             Self::StaysBusy => (
-                Task::Traffic.name(),
+                BalancerTask::Traffic.name(),
                 "it has twice the average traffic, and no allowed leader change would help",
             ),
             Self::DrainWithoutBroker => (

@@ -9,7 +9,7 @@ use chronik_controller_metadata::placement_policy;
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
-use super::{Conditions, Scope, Task, has_live_majority, partitions};
+use super::{BalancerTask, PlanConditions, Scope, has_live_majority, partitions};
 
 /// Waiting moves to activate, up to the cluster's limit. A broker receives at most `copies_max` of the balancer's
 /// moves at a time. An active move that waits for a broker does not count, or it would hold up all others.
@@ -21,7 +21,7 @@ pub fn activations(
     let max = usize::try_from(image.settings.reassignment_parallel_max).unwrap_or(usize::MAX);
     let mut queue = Vec::from_iter(partitions.iter().filter_map(|&(topic_id, partition)| {
         let moving = partition.reassignment.as_deref()?;
-        if Task::of(partition).is_some() && !has_live_majority(image, partition) {
+        if BalancerTask::of(partition).is_some() && !has_live_majority(image, partition) {
             return None;
         }
         // Healing does not wait for a second broker that is down.
@@ -38,7 +38,7 @@ pub fn activations(
     queue.sort_by_key(|(.., moving)| (!moving.active, turn(moving.cause)));
     let mut copies = BTreeMap::<BrokerId, usize>::new();
     let admitted = queue.into_iter().filter(|(_, partition, moving)| {
-        let receivers = Task::of(partition)
+        let receivers = BalancerTask::of(partition)
             .map(|_| partition.adding())
             .unwrap_or_default();
         if !moving.active
@@ -75,13 +75,13 @@ fn turn(cause: ReassignmentCause) -> u8 {
 /// new replica `is_stuck`. A later plan gives them another target.
 pub fn withdrawals(
     image: &ClusterImage,
-    conditions: &Conditions,
+    conditions: &PlanConditions,
     is_stuck: impl Fn(RaftGroupId, BrokerId) -> bool,
 ) -> Vec<ReassignmentChange> {
     let (scope, excluded) = (conditions.scope, placement_policy::excluded(image));
     let withdrawal = |(topic_id, partition): (TopicId, &Partition)| {
         let moving = partition.reassignment.as_deref()?;
-        let (task, adding) = (Task::of(partition), partition.adding());
+        let (task, adding) = (BalancerTask::of(partition), partition.adding());
         let is_wanted = |task| match task {
             _ if !adding
                 .iter()
@@ -89,7 +89,7 @@ pub fn withdrawals(
             {
                 false
             }
-            Task::Heal => {
+            BalancerTask::Heal => {
                 scope >= Scope::Heal
                     && !partition
                         .removing()
@@ -97,7 +97,7 @@ pub fn withdrawals(
                         .all(|id| conditions.is_up(image, *id))
             }
             _ if excluded.contains(&topic_id) => false,
-            Task::Disk => scope >= Scope::Disks,
+            BalancerTask::Disk => scope >= Scope::Disks,
             _ => scope >= Scope::Everything,
         };
         let is_automatic = task.is_some() || moving.cause == ReassignmentCause::Drain;

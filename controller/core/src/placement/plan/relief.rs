@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use super::Task;
+use super::BalancerTask;
 use super::layout::{Layout, Mark};
 use super::obstacles::Reason;
 
@@ -35,15 +35,15 @@ impl Layout<'_> {
                     && self.keeps_racks(slot, from, to)
                     && self.may_receive(slot, to, Mark::Relieved)
             };
-            if self.budget(Task::Disk) > 0
+            if self.budget(BalancerTask::Disk) > 0
                 && !self.has_room(from, 0, Mark::Relieved)
                 && let Some(to) = self.best_target(slot, from, fits)
             {
-                self.replace(slot, from, to, Task::Disk);
+                self.replace(slot, from, to, BalancerTask::Disk);
             }
         }
         for node in 0..self.nodes.len() {
-            if self.budget(Task::Disk) > 0 && is_full(self, node) {
+            if self.budget(BalancerTask::Disk) > 0 && is_full(self, node) {
                 self.report(Reason::DiskStaysFull, Some(node), None);
             }
         }
@@ -93,16 +93,16 @@ impl Layout<'_> {
                 .iter()
                 .copied()
                 .filter(|to| self.may_lead(slot, *to));
-            if self.budget(Task::Traffic) > 0
+            if self.budget(BalancerTask::Traffic) > 0
                 && own > self.busy_traffic / 4 * 3
                 && let Some(to) = others.min_by_key(|to| self.nodes[*to].traffic)
                 && self.nodes[to].traffic + part <= own / 5 * 4
             {
-                self.lead_from(slot, to, Task::Traffic);
+                self.lead_from(slot, to, BalancerTask::Traffic);
             }
         }
         for node in 0..self.nodes.len() {
-            if self.budget(Task::Traffic) > 0 && is_busy(self, node) {
+            if self.budget(BalancerTask::Traffic) > 0 && is_busy(self, node) {
                 self.report(Reason::StaysBusy, Some(node), None);
             }
         }

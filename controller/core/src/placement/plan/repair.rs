@@ -11,7 +11,7 @@ use chronik_types::id::BrokerId;
 
 use super::layout::{Counted, Layout, Mark};
 use super::obstacles::Reason;
-use super::{Scope, Task, has_live_majority};
+use super::{BalancerTask, Scope, has_live_majority};
 
 impl Layout<'_> {
     /// Also covers excluded topics, and partitions that are being moved.
@@ -21,7 +21,9 @@ impl Layout<'_> {
             self.replicas_on(|node| lost.contains(&self.nodes[node].broker.broker_id))
         {
             match self.replacement(slot, from) {
-                Ok(to) if self.budget(Task::Heal) > 0 => self.replace(slot, from, to, Task::Heal),
+                Ok(to) if self.budget(BalancerTask::Heal) > 0 => {
+                    self.replace(slot, from, to, BalancerTask::Heal)
+                }
                 Ok(_) => {}
                 Err(reason) => self.report(reason, Some(from), Some(slot)),
             }
@@ -72,7 +74,7 @@ impl Layout<'_> {
             }
             match self.drain_target(slot, from) {
                 Ok(to) => {
-                    self.replace(slot, from, to, Task::Heal);
+                    self.replace(slot, from, to, BalancerTask::Heal);
                     count += usize::from(is_next);
                     last = Some(slot);
                 }
@@ -93,7 +95,7 @@ impl Layout<'_> {
             broker.broker_id == id || broker.drain == Drain::Replicas
         }) {
             match self.drain_target(slot, from) {
-                Ok(to) => self.replace(slot, from, to, Task::Heal),
+                Ok(to) => self.replace(slot, from, to, BalancerTask::Heal),
                 Err(Reason::DrainWithoutRoom) => {
                     count += usize::from(is_taker || self.nodes[from].broker.broker_id == id);
                 }
@@ -153,7 +155,7 @@ impl Layout<'_> {
                 .filter_map(|node| Some((self.nodes[*node].rack?, *node))),
         );
         for slot in 0..self.slots.len() {
-            if self.budget(Task::Racks) == 0 || !self.slots[slot].is_movable {
+            if self.budget(BalancerTask::Racks) == 0 || !self.slots[slot].is_movable {
                 continue;
             }
             let nodes = self.slots[slot].nodes.iter().copied();
@@ -176,7 +178,7 @@ impl Layout<'_> {
                     .is_some()
             };
             if let Some((from, to)) = found {
-                self.replace(slot, from, to, Task::Racks);
+                self.replace(slot, from, to, BalancerTask::Racks);
             } else if misplaced.iter().any(has_broker) {
                 self.report(Reason::RackWithoutRoom, None, Some(slot));
             }
@@ -209,10 +211,10 @@ impl Layout<'_> {
             {
                 self.report(Reason::NoLeaderRack, None, Some(slot));
             }
-            if self.budget(Task::Leaders) > 0
+            if self.budget(BalancerTask::Leaders) > 0
                 && !nodes.is_sorted_by_key(|node| self.rank(slot, *node))
             {
-                self.assign(slot, nodes, Task::Leaders);
+                self.assign(slot, nodes, BalancerTask::Leaders);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::layout::{Counted, Layout, Mark};
 use super::obstacles::Reason;
-use super::{Scope, Task};
+use super::{BalancerTask, Scope};
 
 /// The balancer tolerates a difference of this part of the higher count.
 const TOLERATED_PART: u32 = 20;
@@ -26,7 +26,7 @@ struct Offer<'a> {
 impl<'a> Layout<'a> {
     pub fn spread_replicas(&mut self) {
         for topic in self.topics_to_spread().into_iter().map(Some).chain([None]) {
-            self.sweep(Counted::Replicas, topic, Task::Spread);
+            self.sweep(Counted::Replicas, topic, BalancerTask::Spread);
         }
         let most = self
             .takers
@@ -52,17 +52,17 @@ impl<'a> Layout<'a> {
 
     pub fn spread_leaders(&mut self) {
         for topic in self.topics_to_spread() {
-            self.sweep(Counted::Leaders, Some(topic), Task::Leaders);
+            self.sweep(Counted::Leaders, Some(topic), BalancerTask::Leaders);
             while let Some(chain) = self
                 .leader_chain(topic)
-                .filter(|chain| chain.len() <= self.budget(Task::Leaders))
+                .filter(|chain| chain.len() <= self.budget(BalancerTask::Leaders))
             {
                 for (slot, to) in chain {
-                    self.lead_from(slot, to, Task::Leaders);
+                    self.lead_from(slot, to, BalancerTask::Leaders);
                 }
             }
         }
-        self.sweep(Counted::Leaders, None, Task::Leaders);
+        self.sweep(Counted::Leaders, None, BalancerTask::Leaders);
     }
 
     fn topics_to_spread(&self) -> Vec<usize> {
@@ -77,7 +77,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Gives from the brokers with the most to those with the fewest, in one topic or in all.
-    fn sweep(&mut self, counted: Counted, topic: Option<usize>, task: Task) {
+    fn sweep(&mut self, counted: Counted, topic: Option<usize>, task: BalancerTask) {
         if self.budget(task) == 0 {
             return;
         }

@@ -221,23 +221,26 @@ fn replicas_of_a_drained_broker_move_to_the_emptiest_suitable_one() {
         broker_mut(&mut image, id).rack = Some(rack.to_owned());
     }
     assert!(
-        drain_moves(&image, &Conditions::default(), 100)
+        drain_moves(&image, &PlanConditions::default(), 100)
             .0
             .is_empty()
     );
     broker_mut(&mut image, 1).drain = Drain::Replicas;
-    let moves = drain_moves(&image, &Conditions::default(), 100).0;
+    let moves = drain_moves(&image, &PlanConditions::default(), 100).0;
     // Partition 0 keeps racks b and c, so broker 4 of rack a. Partition 2 keeps racks c and a, so broker 5 of rack b.
     assert_eq!(
         targets(&moves),
         [(0, vec![4, 2, 3]), (2, vec![5, 3, 4])],
         "{moves:?}"
     );
-    assert_eq!(drain_moves(&image, &Conditions::default(), 1).0.len(), 1);
+    assert_eq!(
+        drain_moves(&image, &PlanConditions::default(), 1).0.len(),
+        1
+    );
     broker_mut(&mut image, 4).fenced = true;
     broker_mut(&mut image, 5).fenced = true;
     assert!(
-        targets(&drain_moves(&image, &Conditions::default(), 100).0)
+        targets(&drain_moves(&image, &PlanConditions::default(), 100).0)
             .iter()
             .all(|(p, _)| *p == 2),
         "partition 0 has nowhere to go"
@@ -277,9 +280,9 @@ fn automatic_moves_are_taken_back_when_they_are_stuck_or_obsolete() {
         request_move(&mut image, index, &[1, 4], cause, false);
     }
     let taken = |image: &ClusterImage, scope: Scope, down: i32| {
-        let conditions = Conditions {
+        let conditions = PlanConditions {
             scope,
-            ..Conditions::default()
+            ..PlanConditions::default()
         };
         Vec::from_iter(
             withdrawals(image, &conditions, |_, id| id.0 == down)

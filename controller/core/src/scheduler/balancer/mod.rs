@@ -5,7 +5,7 @@
 
 #[cfg(test)]
 mod balancer_test;
-pub mod status;
+pub(crate) mod status;
 mod traffic;
 
 use std::collections::HashSet;
@@ -15,7 +15,7 @@ use chronik_controller_metadata::command::{Command, Outcome, ReassignmentChange}
 use chronik_controller_metadata::config::BalancerSettings;
 use chronik_controller_metadata::limits::off_thread;
 use chronik_controller_metadata::placement_policy;
-use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::placement_policy::BalancerTask;
 use chronik_controller_metadata::raft::ProposeError;
 use chronik_telemetry::step::Step;
 use chronik_types::cluster_image::ClusterImage;
@@ -25,18 +25,18 @@ use chronik_types::resource_configs::ResourceKind;
 use super::run::pause_after_scan;
 use crate::controller::Controller;
 use crate::placement::moves::LastPass;
-use crate::placement::plan::{self, Conditions, Move, Plan};
+use crate::placement::plan::{self, Move, Plan, PlanConditions};
 use crate::placement::presence::Presence;
 use crate::placement::standstill::NewReplica;
-use crate::sample::Usage;
-use crate::sample::soundness::Fault;
+use crate::sample::ClusterUsage;
+use crate::sample::soundness::BrokerFault;
 use traffic::Traffic;
 
 /// What lasts from one pass to the next.
 struct Balancer {
     presence: Presence,
     traffic: Traffic,
-    conditions: Conditions,
+    conditions: PlanConditions,
 }
 
 /// Runs while this controller leads, until dropped.
@@ -83,7 +83,7 @@ pub async fn run(controller: &Controller) {
         {
             moves.clear();
         } else if is_outdated(&now) {
-            moves.retain(|one| one.task == Task::Heal);
+            moves.retain(|one| one.task == BalancerTask::Heal);
         }
         drop(now);
         match request(controller, withdrawals, moves).await {
@@ -128,7 +128,7 @@ async fn request(
             .zip(results)
             .filter_map(|(one, result)| result.is_ok().then_some(one)),
     );
-    for task in Task::ALL {
+    for task in BalancerTask::ALL {
         let partitions = accepted.iter().filter(|one| one.task == task).count();
         if partitions > 0 {
             tracing::info!(task = %task.name(), partitions, "the balancer requested moves");
@@ -143,9 +143,9 @@ impl Balancer {
         Self {
             presence: Presence::default(),
             traffic: Traffic::default(),
-            conditions: Conditions {
+            conditions: PlanConditions {
                 settings,
-                ..Conditions::default()
+                ..PlanConditions::default()
             },
         }
     }
@@ -154,7 +154,7 @@ impl Balancer {
     fn pass(
         &mut self,
         image: &ClusterImage,
-        usage: Usage,
+        usage: ClusterUsage,
         standing_still: &HashSet<NewReplica>,
         now: Instant,
     ) -> (Vec<ReassignmentChange>, Plan) {
@@ -181,7 +181,7 @@ impl Balancer {
         }
         let is_stuck = |group: RaftGroupId, id: BrokerId| {
             (!presence.is_up(id) && presence.is_steady(id, settings, now))
-                || conditions.faults.get(&id) == Some(&Fault::DiskFull)
+                || conditions.faults.get(&id) == Some(&BrokerFault::DiskFull)
                 || standing_still.contains(&(group, id))
         };
         (
@@ -192,12 +192,12 @@ impl Balancer {
 
     /// Healing is not remembered: a broker that returns gets its share again.
     fn remember(&mut self, moves: &[Move], now: Instant) {
-        for one in moves.iter().filter(|one| one.task != Task::Heal) {
+        for one in moves.iter().filter(|one| one.task != BalancerTask::Heal) {
             let left = one.from.iter().filter(|id| !one.to.contains(id));
             self.conditions
                 .moved_off
                 .extend(left.map(|id| ((one.group, *id), now)));
-            if one.task == Task::Traffic {
+            if one.task == BalancerTask::Traffic {
                 self.conditions.shed.insert((one.group, one.from[0]), now);
             }
         }

@@ -1,7 +1,7 @@
 //! What the balancer is doing, for `GET /v1/balancer`. Only the leading controller has it.
 
 use chronik_controller_metadata::limits::off_thread;
-use chronik_controller_metadata::placement_policy::Task;
+use chronik_controller_metadata::placement_policy::BalancerTask;
 use chronik_controller_metadata::placement_policy::{self, LeaderRacks};
 use chronik_rest_types::{Balancer, BalancerMoves};
 use chronik_types::cluster_image::Partition;
@@ -56,13 +56,13 @@ pub async fn describe(controller: &Controller) -> Result<Balancer, Status> {
 
 /// The balancer's unfinished moves among these partitions.
 pub fn count_moves(partitions: &[(TopicId, &Partition)]) -> Vec<BalancerMoves> {
-    let mut counts = Task::ALL.map(|task| BalancerMoves {
+    let mut counts = BalancerTask::ALL.map(|task| BalancerMoves {
         task: task.name().to_owned(),
         active_count: 0,
         waiting_count: 0,
     });
     for (_, partition) in partitions {
-        match Task::of(partition) {
+        match BalancerTask::of(partition) {
             Some(task) if partition.active_reassignment().is_some() => {
                 counts[task as usize].active_count += 1
             }

@@ -8,19 +8,19 @@ use std::collections::HashMap;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::RaftGroupId;
 
-use crate::sample::{Usage, distance};
+use crate::sample::{ClusterUsage, distance};
 
 const READINGS: usize = 5;
 
 #[derive(Default)]
 pub struct Traffic {
-    last: Usage,
+    last: ClusterUsage,
     /// Bytes per second, newest first. Idle partitions have no entry.
     readings: HashMap<RaftGroupId, [u64; READINGS]>,
 }
 
 impl Traffic {
-    pub fn observe(&mut self, image: &ClusterImage, usage: &Usage) {
+    pub fn observe(&mut self, image: &ClusterImage, usage: &ClusterUsage) {
         if usage.has_rates_of(&self.last) {
             return;
         }

@@ -6,7 +6,7 @@ use chronik_fuzz::{allocations, held_bytes};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 
 use super::*;
-use crate::image_feed::{ImageFeed, Missing};
+use crate::image_feed::{ImageFeed, PendingUpdate};
 
 /// `three_brokers`, and more partitions. Those have no replicas, which only makes them quicker to set up.
 fn cluster(topic_count: u128, partitions_per_topic: i32) -> State {
@@ -48,7 +48,7 @@ fn cost(state: &mut State, command: Command) -> [u64; 2] {
     let (_, change) = apply(state, command);
     feed.set_census(state.census());
     feed.publish(state.image.clone(), Vec::from_iter(change));
-    let Missing::Changes(changes) = feed.missing_since(before.image.revision) else {
+    let PendingUpdate::Changes(changes) = feed.missing_since(before.image.revision) else {
         panic!("the command changed nothing");
     };
     let delta = changes[0]

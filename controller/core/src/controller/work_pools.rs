@@ -1,6 +1,6 @@
 //! Keeps work that grows with the cluster off the worker thread, which serves Raft, sessions and watches.
 //!
-//! Invariant: work in one lane may wait for a later lane, but never for its own or an earlier one.
+//! Invariant: work in one pool may wait for a later pool, but never for its own or an earlier one.
 
 use chronik_service::lane::{Lane, Work};
 
@@ -8,11 +8,12 @@ use crate::controller::Controller;
 
 /// In a smaller cluster, a change of threads would cost more than most of the work.
 const LARGE_PARTITION_COUNT: usize = 5_000;
-/// For each lane. With several, a long list does not hold up a short request.
+/// For each pool. With several, a long list does not hold up a short request.
 const THREAD_COUNT: u16 = 4;
 
+/// Chooses the pool.
 #[derive(Clone, Copy)]
-pub enum Kind {
+pub enum WorkKind {
     /// The routes below `/v1`.
     Rest,
     /// The sample, and the work of features.
@@ -21,16 +22,16 @@ pub enum Kind {
     Calls,
 }
 
-/// One lane of each kind. Owned by the controller.
-pub struct Lanes([Lane; 3]);
+/// One pool of threads for each kind of work. Owned by the controller.
+pub struct WorkPools([Lane; 3]);
 
-impl Default for Lanes {
+impl Default for WorkPools {
     fn default() -> Self {
         Self(std::array::from_fn(|_| Lane::new(THREAD_COUNT)))
     }
 }
 
-impl Lanes {
+impl WorkPools {
     pub async fn close(&self) {
         for lane in &self.0 {
             lane.close().await;
@@ -40,7 +41,7 @@ impl Lanes {
 
 pub fn run<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     controller: &Controller,
-    kind: Kind,
+    kind: WorkKind,
     work: impl FnOnce(Controller) -> F,
 ) -> Work<T> {
     Box::pin(run_boxed(
@@ -50,9 +51,9 @@ pub fn run<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     ))
 }
 
-async fn run_boxed<T: Send + 'static>(controller: Controller, kind: Kind, work: Work<T>) -> T {
+async fn run_boxed<T: Send + 'static>(controller: Controller, kind: WorkKind, work: Work<T>) -> T {
     let is_large = || controller.feed().census().partition_count >= LARGE_PARTITION_COUNT;
-    controller.lanes().0[kind as usize]
+    controller.work_pools().0[kind as usize]
         .run(is_large, work)
         .await
 }
