@@ -5,6 +5,8 @@ use std::sync::Arc;
 use chronik_controller_core::admin::service::AdminRpc;
 use chronik_controller_core::controller::Controller;
 use chronik_controller_core::feature::{Features, RemoteStorage};
+use chronik_controller_core::security;
+use chronik_controller_metadata::error;
 use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_rest::login::Logins;
@@ -51,13 +53,13 @@ impl Api {
         for change in &changes {
             change
                 .check_level(&self.controller.image())
-                .map_err(chronik_controller_metadata::error::refusal)?;
+                .map_err(error::refusal)?;
         }
         let batch = Batch::new(
             Actor::new(&caller.principal, &caller.host, Via::Rest),
             changes,
         );
-        let changed = chronik_controller_core::security::change(&self.controller, batch).await?;
+        let changed = security::change(&self.controller, batch).await?;
         let done = changed.accepted()?;
         let revision = changed.image.ok_or_else(ApiError::not_shown)?.revision;
         let is_applied = self

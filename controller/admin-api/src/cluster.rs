@@ -4,6 +4,8 @@
 use axum::Json;
 use axum::extract::State;
 use chronik_controller_core::page::page_of;
+use chronik_controller_core::rpc::rest::gateway_urls;
+use chronik_controller_core::sample;
 use chronik_controller_core::sample::memory::MemoryFindings;
 use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types as dto;
@@ -113,12 +115,10 @@ pub async fn describe_broker(
         &survey,
     )));
     Ok(Json(dto::Broker {
-        disk: report
-            .and_then(|one| one.disk)
-            .map(chronik_controller_core::sample::convert::disk),
+        disk: report.and_then(|one| one.disk).map(sample::convert::disk),
         wal_disk: report
             .and_then(|one| one.wal_disk)
-            .map(chronik_controller_core::sample::convert::disk),
+            .map(sample::convert::disk),
         problems,
         ..broker
     }))
@@ -132,9 +132,7 @@ pub async fn list_gateways(
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Gateways>, ApiError> {
     let image = api.controller.image();
-    let urls = chronik_controller_core::rpc::rest::gateway_urls(&api.controller)
-        .await
-        .unwrap_or_default();
+    let urls = gateway_urls(&api.controller).await.unwrap_or_default();
     let gateways = Vec::from_iter(
         image
             .gateways

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_controller_core::security;
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits::off_thread;
 use chronik_kafka_client::Metadata;
@@ -87,9 +88,7 @@ pub async fn copy(
             validate_only: dry_run,
             ..Batch::new(Actor::controller(), chunk.to_vec())
         };
-        for result in
-            chronik_controller_core::security::change_here(controller, batch, false).await?
-        {
+        for result in security::change_here(controller, batch, false).await? {
             result.map_err(error::refusal)?;
         }
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use chronik_controller_core::admin::ensure_offsets_topic;
 use chronik_controller_core::group_coordinator::{
     CommitMode, CommittedOffset, commit_offsets, fetch_offsets,
 };
@@ -201,8 +202,7 @@ impl Copier<'_> {
             if self.purpose == Purpose::DryRun {
                 return Ok(Vec::new());
             }
-            let created =
-                chronik_controller_core::admin::ensure_offsets_topic(self.controller).await;
+            let created = ensure_offsets_topic(self.controller).await;
             created.map_err(|status| (Blocker, "offsets-refused", status.message().to_owned()))?;
         }
         let image = self.controller.image();

@@ -220,14 +220,14 @@ async fn described(
 ) -> Result<Json<dto::Mirror>, ApiError> {
     let mirror = find(&image, name)?;
     Ok(Json(
-        status::describe(&controller, image, vec![mirror])
+        status::describe(controller, image, vec![mirror])
             .await
             .remove(0),
     ))
 }
 
 async fn answer(controller: &MirrorController, request: Ask) -> Result<Response, ApiError> {
-    let response = ask(&controller, &request).await?;
+    let response = ask(controller, &request).await?;
     controller.await_revision_of(&response).await;
     Ok((
         [(CONTENT_TYPE, "application/json")],

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a mirror is stored with an address only after its source cluster has answered there.
 
+use chronik_controller_core::admin::tier_configs;
 use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
 use chronik_controller_metadata::error::invalid;
 use chronik_controller_metadata::mirror_configs::COPIED;
@@ -193,7 +194,7 @@ pub fn checked(controller: &MirrorController, mut mirror: Mirror) -> Result<Mirr
         }
         *value = topic_config::canonical(name, value).map_err(invalid)?;
     }
-    chronik_controller_core::admin::tier_configs::check_configs(
+    tier_configs::check_configs(
         controller.config(),
         &controller.image(),
         "",

@@ -7,7 +7,6 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, StatusCode, header};
 use chronik_controller::{rest_description, rest_router};
 use chronik_controller_core::controller::Controller;
-use chronik_service::http::Health;
 use chronik_types::cluster_image::TWO_REPLICAS;
 use serde_json::{Value, json};
 use tower::ServiceExt;

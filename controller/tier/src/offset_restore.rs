@@ -20,6 +20,7 @@ use chronik_controller_core::group_coordinator::{
 };
 use chronik_controller_metadata::command::Command;
 use chronik_controller_metadata::command::decision::Decision;
+use chronik_controller_metadata::error;
 use chronik_proto::v1::GroupError;
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::manifest::Owner;
@@ -136,12 +137,7 @@ async fn restore(controller: &TierController, bucket: &Bucket) -> anyhow::Result
             .sum();
         let decision = Decision::FinishOffsetRestores(finished);
         let proposed = controller.propose(Command::Decide { decision }).await;
-        proposed.map_err(|failed| {
-            anyhow::anyhow!(
-                "{}",
-                chronik_controller_metadata::error::proposal(failed).message()
-            )
-        })?;
+        proposed.map_err(|failed| anyhow::anyhow!("{}", error::proposal(failed).message()))?;
         let backup_ms = saved.created_ms;
         tracing::info!(
             group_count,

@@ -96,6 +96,7 @@ mod tests {
     use chronik_controller_fixtures::topic_id;
 
     use super::*;
+    use crate::ends::UNKNOWN_END;
     use crate::groups::SavedOffset;
 
     #[test]

@@ -9,6 +9,7 @@ use chronik_client::rpc;
 use chronik_controller_core::broker_calls::{after_sending, conflict, retried};
 use chronik_controller_core::controller::Controller;
 use chronik_controller_core::group_coordinator::GroupCoordinator;
+use chronik_controller_core::sampler;
 use chronik_proto::uuid_bytes;
 use chronik_proto::v1::{self, GroupError, GroupKind};
 use chronik_rest::error::ApiError;
@@ -44,7 +45,7 @@ pub async fn find(controller: &Controller, id: &str) -> Result<Option<Group>, Ap
 
 pub async fn change(controller: &Controller, id: &str, change: Change) -> Result<(), ApiError> {
     let outcome = retried(|| async { Coordinator::of(controller, id)?.write(&change).await }).await;
-    chronik_controller_core::sampler::outdate(controller).await;
+    sampler::outdate(controller).await;
     outcome.map_err(after_sending)
 }
 

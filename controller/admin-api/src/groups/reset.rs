@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use chronik_controller_core::admin::ensure_offsets_topic;
 use chronik_controller_core::broker_calls::{
     HIGH_WATERMARK, LOG_START, conflict, offsets_at, retried,
 };
@@ -63,7 +64,7 @@ pub async fn reset_group(
     let plan =
         retried(|| plan(&api.controller, &target, body.topics.as_deref(), &positions)).await?;
     if !body.dry_run {
-        chronik_controller_core::admin::ensure_offsets_topic(&api.controller).await?;
+        ensure_offsets_topic(&api.controller).await?;
         coordinator::change(&api.controller, &id, change(&plan, is_share_group)).await?;
     }
     Ok(Json(dto::OffsetReset {

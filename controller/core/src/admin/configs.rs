@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 
 use chronik_controller_metadata::command::{Command, SetTopicConfigs, TopicRefusal};
+use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
 use chronik_controller_metadata::mirror_configs;
 use chronik_controller_metadata::placement_policy::LeaderRacks;
@@ -97,9 +98,7 @@ async fn alter(
                 Some(Err(refusal)) => return Ok(Err(refusal.into())),
                 Some(Ok(_)) => {}
                 None => {
-                    return Err(chronik_controller_metadata::error::unexpected(
-                        "SetTopicConfigs",
-                    ));
+                    return Err(error::unexpected("SetTopicConfigs"));
                 }
             }
         }
@@ -134,7 +133,7 @@ pub(super) async fn confirm(
         let fact = Fact::ChangedAt(item, Some(image.revision));
         let command = Command::SetResourceConfigs(fact.resource());
         let proposed = controller.propose(command).await;
-        proposed.map_err(chronik_controller_metadata::error::proposal)?;
+        proposed.map_err(error::proposal)?;
     }
     Ok(())
 }

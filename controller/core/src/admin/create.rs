@@ -7,6 +7,7 @@ use chronik_controller_metadata::census::PartitionCensus;
 use chronik_controller_metadata::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use chronik_controller_metadata::config::Config;
 use chronik_controller_metadata::limits::{TOPICS_MAX, check_count, off_thread};
+use chronik_controller_metadata::mirror_configs;
 use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_controller_metadata::refused::Refused;
 use chronik_proto::{uuid_bytes, v1};
@@ -265,7 +266,7 @@ impl<'a> TopicPlanner<'a> {
             let result = if seen.insert(topic.name.as_str()) {
                 let present = self.image.topic_by_name(&topic.name);
                 let allowed = present.map_or(Ok(()), |present| {
-                    chronik_controller_metadata::mirror_configs::check_growth(self.image, present)
+                    mirror_configs::check_growth(self.image, present)
                 });
                 allowed.and_then(|()| self.partitions(topic))
             } else {

@@ -40,7 +40,8 @@ pub fn check_configs(
     }
 }
 
-/// Like `check_configs`, for a topic that exists. A refusal to turn the tier off names the offsets that it could delete.
+/// Like `check_configs`, for a topic that exists. A refusal to turn the tier off names the offsets that it could
+/// delete.
 pub(crate) async fn check_change(
     controller: &Controller,
     image: &ClusterImage,

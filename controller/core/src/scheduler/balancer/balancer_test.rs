@@ -21,14 +21,14 @@ use crate::placement::plan::tests::{
 struct Scene {
     balancer: Balancer,
     image: ClusterImage,
-    usage: Usage,
+    usage: ClusterUsage,
     now: Instant,
 }
 
 impl Scene {
     /// An upgraded cluster, with six partitions on its first three brokers.
     fn new(broker_count: usize) -> Self {
-        let mut usage = Usage::default();
+        let mut usage = ClusterUsage::default();
         usage.capacities = by_broker(&vec![1000; broker_count]);
         Self {
             balancer: Balancer::new(BalancerSettings::default()),
@@ -89,20 +89,23 @@ fn an_upgraded_cluster_only_heals_and_not_before_it_is_finalized() {
     let mut scene = Scene::new(4);
     scene.assert_waits(3600, "(Heal, None)");
     scene.image.set_fact(Fact::Level(ClusterLevel::V0_1));
-    assert_eq!(policy::exclusion(&scene.image, topic_id(1)), None);
+    assert_eq!(placement_policy::exclusion(&scene.image, topic_id(1)), None);
     fence(&mut scene.image, 1);
     scene.assert_waits(3600, "upgrade finalize");
     scene.image.set_fact(Fact::Level(ClusterLevel::V0_2));
     assert_eq!(scene.after(0).len(), 6);
     scene.image.set_fact(Fact::Founding(Uuid::nil()));
-    assert_eq!(policy::mode(&scene.image, None), BalancerMode::Full);
+    assert_eq!(
+        placement_policy::mode(&scene.image, None),
+        BalancerMode::Full
+    );
 }
 
 #[test]
 fn healing_waits_its_time_but_for_no_sample_and_empty_brokers_are_no_mass_failure() {
     let mut scene = Scene::new(5);
     scene.set_mode(BalancerMode::Full);
-    scene.usage = Usage::default();
+    scene.usage = ClusterUsage::default();
     for id in [1, 2] {
         fence(&mut scene.image, id);
         scene.assert_waits(899, "due for replacement in");
@@ -126,7 +129,7 @@ fn a_failure_during_maintenance_or_while_off_is_healed_afterwards() {
 
 impl Scene {
     /// The next sample shows this fault.
-    fn impair(&mut self, id: i32, fault: Fault) {
+    fn impair(&mut self, id: i32, fault: BrokerFault) {
         let ids = self.image.brokers.keys();
         let answers = BTreeMap::from_iter(ids.map(|one| (*one, (one.0 == id).then_some(fault))));
         self.usage.soundness = self.usage.soundness.after(&self.image, &answers, self.now);
@@ -146,7 +149,7 @@ impl Scene {
 #[test]
 fn a_broker_whose_folder_has_vanished_is_healed() {
     let mut scene = Scene::new(4);
-    scene.impair(1, Fault::FolderMissing);
+    scene.impair(1, BrokerFault::FolderMissing);
     scene.assert_waits(899, "its folder has vanished; its replicas are due");
     request_move(
         &mut scene.image,
@@ -173,9 +176,9 @@ fn a_move_that_stands_still_or_goes_to_an_unsound_broker_is_taken_back() {
     );
     assert_eq!(scene.withdrawn(0, &[]), 0);
     assert_eq!(scene.withdrawn(0, &[(RaftGroupId(0), BrokerId(4))]), 1);
-    scene.impair(4, Fault::DiskFull);
+    scene.impair(4, BrokerFault::DiskFull);
     assert_eq!(scene.withdrawn(0, &[]), 1);
-    scene.impair(4, Fault::Unreachable);
+    scene.impair(4, BrokerFault::Unreachable);
     assert_eq!(scene.withdrawn(0, &[]), 0);
     assert_eq!(scene.withdrawn(60, &[]), 1);
 }
@@ -237,10 +240,10 @@ proptest! {
             for one in scene.after(60) {
                 prop_assert!(one.to.iter().all(|id| !left.contains(&(one.group, *id))), "{one:?}");
                 left.extend(one.from.iter().filter(|id| !one.to.contains(id)).map(|id| (one.group, *id)));
-                if matches!(one.task, Task::Leaders | Task::Traffic) && one.to[0] != one.from[0] {
+                if matches!(one.task, BalancerTask::Leaders | BalancerTask::Traffic) && one.to[0] != one.from[0] {
                     prop_assert!(!shed.contains(&(one.group, one.to[0])), "{one:?}");
                 }
-                shed.extend((one.task == Task::Traffic).then_some((one.group, one.from[0])));
+                shed.extend((one.task == BalancerTask::Traffic).then_some((one.group, one.from[0])));
             }
         }
     }
