@@ -18,6 +18,7 @@ use chronik_client::rpc::{self, Channel, Channels, REVISION_HEADER};
 use chronik_controller_metadata::command::{Command, Outcome};
 use chronik_controller_metadata::config::Config;
 use chronik_controller_metadata::image_feed::ImageFeed;
+use chronik_controller_metadata::opaque_arc::OpaqueArc;
 use chronik_controller_metadata::peers::Peers;
 use chronik_controller_metadata::raft::caught_up::CatchUpTimes;
 use chronik_controller_metadata::raft::{NO_MEMBER, ProposeError, RaftNode};
@@ -56,7 +57,7 @@ pub enum Role {
 /// Shared by all services of the process. Cheap to clone.
 #[derive(Clone)]
 pub struct Controller {
-    inner: Arc<Inner>,
+    inner: OpaqueArc<Inner>,
 }
 
 struct Inner {
@@ -114,7 +115,7 @@ impl Controller {
             metrics,
         };
         Self {
-            inner: Arc::new(inner),
+            inner: OpaqueArc::new(inner),
         }
     }
 

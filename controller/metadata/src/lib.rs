@@ -10,6 +10,7 @@ pub mod config;
 pub mod events;
 pub mod identity;
 pub mod limits;
+pub mod opaque_arc;
 pub mod partition_state;
 pub mod refused;
 pub mod state;

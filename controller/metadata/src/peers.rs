@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::config::{Config, ControllerAddress};
 use crate::image_feed::ImageFeed;
+use crate::opaque_arc::OpaqueArc;
 
 /// Bounds what callers can make a controller remember.
 const MET_MAX: usize = 64;
@@ -23,7 +24,7 @@ const MET_MAX: usize = 64;
 /// Cheap to clone; clones share their channels.
 #[derive(Clone)]
 pub struct Peers {
-    directory: Arc<Directory>,
+    directory: OpaqueArc<Directory>,
     channels: Arc<Mutex<BTreeMap<u64, Channel>>>,
 }
 
@@ -68,7 +69,7 @@ impl Peers {
             met: Mutex::default(),
         };
         Self {
-            directory: Arc::new(directory),
+            directory: OpaqueArc::new(directory),
             channels: Arc::default(),
         }
     }

@@ -2,9 +2,9 @@
 
 use std::io;
 use std::ops::Deref;
-use std::sync::Arc;
 
 use chronik_controller_core::controller::Controller;
+use chronik_controller_metadata::opaque_arc::OpaqueArc;
 use chronik_proto::v1;
 use chronik_tier::Bucket;
 use parking_lot::{Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use crate::metrics::TierMetrics;
 
 /// The feature of the tier. There is one for each controller, also without a bucket, and its clones share the state.
 #[derive(Clone)]
-pub struct TierController(Arc<Shared>);
+pub struct TierController(OpaqueArc<Shared>);
 
 /// What the leader's tasks and the operators' requests share.
 struct Shared {
@@ -31,7 +31,7 @@ impl TierController {
         let metrics = TierMetrics::register(registry);
         let level = controller.feed().level.clone();
         let bucket = Bucket::open(&controller.config().bucket, metrics.requests.clone(), level)?;
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(OpaqueArc::new(Shared {
             controller,
             bucket,
             turn: tokio::sync::Mutex::default(),

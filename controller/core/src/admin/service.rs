@@ -10,7 +10,7 @@ use tonic::{Request, Status};
 
 use crate::admin;
 use crate::controller::Controller;
-use crate::controller::forwarding::ResponseFuture;
+use crate::controller::forwarding::{LeaderCall, ResponseFuture};
 use crate::controller::work_pools::{self, WorkKind};
 use crate::leader_call;
 
@@ -44,6 +44,7 @@ macro_rules! decided_by_leader {
             'a: 'b,
             Self: 'b,
         {
+            const FORWARD: LeaderCall<$request, $response> = leader_call!(admin, $name);
             let step = server_step(&request, concat!("controller.", stringify!($name)));
             let timeout: fn(&$request) -> u32 = $timeout;
             let extra = Duration::from_millis(u64::from(timeout(request.get_ref())));
@@ -53,9 +54,7 @@ macro_rules! decided_by_leader {
                 let response = work_pools::run(&self.controller, WorkKind::Calls, work).await?;
                 Ok(self.controller.respond(response))
             };
-            let response =
-                self.controller
-                    .on_leader(request, extra, leader_call!(admin, $name), local);
+            let response = self.controller.on_leader(request, extra, FORWARD, local);
             Box::pin(rpc_step(step, response))
         }
     };

@@ -21,7 +21,7 @@ use chronik_types::incarnation::have_same_lock;
 use chronik_types::topic_name::TRANSACTION_STATE;
 use tonic::{Request, Status};
 
-use crate::controller::forwarding::ResponseFuture;
+use crate::controller::forwarding::{LeaderCall, ResponseFuture};
 use crate::controller::member_levels::Support;
 use crate::controller::{Controller, now};
 use crate::history;
@@ -339,11 +339,12 @@ macro_rules! decided_by_leader {
             'a: 'b,
             Self: 'b,
         {
+            const FORWARD: LeaderCall<$request, $response> = leader_call!(sessions, $name);
             let local = move |request: Request<$request>| async move {
                 let response = self.$here($(number_in(&request, $header)?,)? request.into_inner()).await?;
                 Ok(self.controller.respond(response))
             };
-            self.controller.on_leader(request, Duration::ZERO, leader_call!(sessions, $name), local)
+            self.controller.on_leader(request, Duration::ZERO, FORWARD, local)
         }
     };
 }

@@ -32,6 +32,7 @@ use crate::config::Config;
 use crate::db::{Contents, Db, DbError};
 use crate::identity::{Identity, NodeId};
 use crate::image_feed::ImageFeed;
+use crate::opaque_arc::OpaqueArc;
 use crate::peers::Peers;
 use crate::raft::founding::PeerState;
 use crate::state::StateDump;
@@ -82,7 +83,7 @@ pub struct RaftStatus {
 /// Handle of the Raft node. Cheap to clone.
 #[derive(Clone)]
 pub struct RaftNode {
-    inner: Arc<Inner>,
+    inner: OpaqueArc<Inner>,
 }
 
 struct Inner {
@@ -210,7 +211,7 @@ impl RaftNode {
         };
         let unstarted = UnstartedNode {
             node: RaftNode {
-                inner: Arc::new(inner),
+                inner: OpaqueArc::new(inner),
             },
             config: raft_config(config, feed.image().controllers.len())
                 .map_err(RaftStartError::Config)?,
