@@ -1,67 +1,22 @@
 //! Chronik's controller. The controllers keep the cluster's metadata in one Raft group and
 //! serve it to brokers and gateways over gRPC, and to operators over REST.
 //!
-//! Invariant: every change of the metadata is a command, and becomes visible only after a
-//! majority of the controllers has it on disk.
+//! This crate puts the parts together, and is the only one that names the features.
 
-// The metadata, its commands, and the settings.
-pub mod census;
-pub mod command;
-pub mod config;
-pub mod events;
-pub mod identity;
-pub mod limits;
-mod partition_state;
-pub mod refused;
-pub mod state;
-mod state_hash;
-
-// Rules and plans, which call no other process.
-pub mod apply;
-pub mod liveness;
-pub mod mirror_configs;
-pub mod placement;
-mod rules;
-pub mod sample;
-pub mod visible;
-
-// The database and Raft.
-pub mod db;
-pub mod error;
-pub mod image_feed;
-mod peers;
-pub mod raft;
-
-// What all services of a controller share.
-pub mod controller;
-pub mod metrics;
-pub mod mirror_syncs;
-
-// What a controller does.
-pub mod admin;
-pub mod backup;
-mod broker_calls;
-mod history;
-mod members;
-pub mod mirror;
-mod recovery;
-pub mod sampler;
-pub mod scheduler;
-pub mod security;
-pub mod tier;
-mod upgrade;
-
-// The leader's loop, and the servers.
-pub mod leader;
-pub mod rest;
-pub mod rpc;
-mod stalls;
-
+mod features;
 mod program;
-#[cfg(test)]
-mod testing;
 
 pub use program::run;
+
+/// The settings, for the program and the manual.
+pub mod config {
+    pub use chronik_controller_metadata::config::{Args, Config, MEMORY_NEEDS};
+}
+
+/// The topic configs that a mirror copies.
+pub use chronik_controller_metadata::mirror_configs::COPIED as MIRRORED_CONFIGS;
+#[cfg(feature = "testing")]
+pub use features::{metric_examples, rest_description, rest_router};
 
 use std::io;
 use std::time::Duration;
@@ -69,10 +24,17 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use chronik_client::names::Names;
 use chronik_client::rpc::OwnCluster;
+use chronik_controller_core::controller::security::SecurityState;
+use chronik_controller_core::controller::{Controller, work_pools};
+use chronik_controller_core::members::readiness;
+use chronik_controller_core::metrics::Metrics;
+use chronik_controller_core::{backup, leader, rpc, sampler, security, stalls};
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::peers::Peers;
+use chronik_controller_metadata::raft::joining::{JoiningNode, open_database};
 use chronik_rest::console::Console;
 use chronik_service::http::{self, Health};
 use chronik_service::process::ServiceConfig;
-use chronik_tier::Bucket;
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
 use futures::FutureExt;
@@ -81,14 +43,6 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-
-use crate::config::Config;
-use crate::controller::security::Security;
-use crate::controller::{Controller, lanes};
-use crate::members::readiness;
-use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::raft::joining::{Joining, open_database};
 
 /// Longest wait for each task when the process stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -146,7 +100,7 @@ async fn start_parts(
     config.rest_listen = listeners.rest.local_addr()?;
     config.validate().map_err(|why| anyhow!(why))?;
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
-    let security = Security::open(&config)?;
+    let security = SecurityState::open(&config)?;
     let stop = CancellationToken::new();
     let cluster = own_cluster(&config).with_tls(tls.clone());
     let (metrics, mut registry) = Metrics::with_tls(&tls);
@@ -184,34 +138,27 @@ async fn start_parts(
 
     // 2. Raft, and the state that it recovers. A controller that took part before does so again at once.
     let peers = Peers::new(&config, &cluster);
-    let (joining, feed) = Joining::prepare(&config, peers.separate(), db, contents).await?;
+    let (joining, feed) = JoiningNode::prepare(&config, peers.separate(), db, contents).await?;
     let node = joining.node().clone();
 
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
     feed.events().keep_at_most(config.events_max);
     feed.events().count_in(&metrics.events);
-    let bucket = Bucket::open(
-        &config.bucket,
-        metrics.bucket_requests.clone(),
-        feed.level.clone(),
-    )
-    .context("cannot start threads")?;
-    let controller = Controller::new(
-        config.clone(),
-        node.clone(),
-        feed,
-        peers,
-        metrics,
-        bucket,
-        security,
-    );
+    let controller = Controller::new(config.clone(), node.clone(), feed, peers, metrics, security);
+    let features = features::open(&controller, &mut registry)?;
     let (rpc_address, rest_address) = (config.rpc_listen, config.rest_listen);
-    let rest = rest::router(controller.clone(), registry.into(), health.clone())?
-        .layer(axum::Extension(console));
+    let rest = chronik_controller_admin_api::router(
+        controller.clone(),
+        features.clone(),
+        registry.into(),
+        health.clone(),
+    )?
+    .layer(axum::Extension(console));
 
     let rpc = rpc::serve(
         listeners.rpc,
         controller.clone(),
+        features.clone(),
         node.rpc(),
         rest.clone(),
         stop.clone(),
@@ -231,14 +178,14 @@ async fn start_parts(
             cluster.names().learn(&image);
         }
     });
-    let leader = leader::run(controller.clone(), stop.clone());
+    let leader = leader::run(controller.clone(), features, stop.clone());
     tasks.spawn("leader", async move {
         leader.await;
         Ok(())
     });
     tasks.spawn(
         "sample",
-        lanes::run(&controller, lanes::Kind::Upkeep, |own| {
+        work_pools::run(&controller, work_pools::WorkKind::Upkeep, |own| {
             sampler::run(own, stop.clone())
         })
         .map(Ok),
@@ -338,7 +285,7 @@ impl Running {
             }
         }
         controller.node().shut_down().await;
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, controller.lanes().close()).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, controller.work_pools().close()).await;
         controller.audit().flush();
         drop(controller);
         if tokio::time::timeout(DRAIN_TIMEOUT, db_worker)

@@ -1,0 +1,307 @@
+//! Routes for ACLs, and the explanation of a decision.
+//!
+//! Invariant: a request with an invalid ACL changes nothing, so no ALLOW is stored without the DENY that came with it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::security;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{AclQuery, AclQuestion, PageQuery};
+use chronik_security::access::{self, Access, Decision};
+use chronik_security::acl::{ANY_USER, Acl, UnknownName, WILDCARD};
+use chronik_security::acl_filter::{AclFilter, PatternFilter};
+use chronik_security::change::{CHANGES_MAX, Change};
+use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, Principal, Source, host_text};
+use chronik_security::user::{Role, check_source};
+use chronik_types::resource_configs::ResourceConfigs;
+
+use crate::api::Api;
+use crate::users::describe_group;
+
+/// ACLs, by resource.
+#[utoipa::path(get, path = "/v1/acls", tag = "security", params(AclQuery, PageQuery),
+    responses((status = 200, body = dto::Acls)))]
+pub async fn list_acls(
+    State(api): State<Api>,
+    QueryOf(query): QueryOf<AclQuery>,
+    QueryOf(page): QueryOf<PageQuery>,
+) -> Result<Json<dto::Acls>, ApiError> {
+    let filter = AclFilter {
+        resource_type: query
+            .resource_type
+            .map(|text| parse("resource_type", &text))
+            .transpose()?,
+        pattern: PatternFilter::Match,
+        resource_name: query.resource_name,
+        ..AclFilter::default()
+    };
+    search(&api, move |resources| {
+        let is_wanted = |acl: &Acl| {
+            filter.matches(acl) && query.principal.as_ref().is_none_or(|own| applies(acl, own))
+        };
+        let found = Acl::all(resources).filter(is_wanted).collect();
+        let page = page_of(&page, found, |acl| (acl.resource().name, 0))?;
+        let acls = page.items.iter().map(|acl| dto::Acl {
+            mirror: acl.copied_by(resources).map(str::to_owned),
+            ..describe(acl)
+        });
+        Ok(Json(dto::Acls {
+            acls: acls.collect(),
+            next_page_token: page.next_page_token,
+        }))
+    })
+    .await
+}
+
+/// Adds ACLs. One that exists already is no error.
+#[utoipa::path(post, path = "/v1/acls", tag = "security", request_body = dto::AclChanges,
+    responses((status = 200, body = dto::Acls, description = "The ACLs as they are stored")))]
+pub async fn add_acls(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(body): JsonBody<dto::AclChanges>,
+) -> Result<Json<dto::Acls>, ApiError> {
+    let mut acls = Vec::from_iter(read(body)?.iter().map(with_matching_host));
+    // Denials first, in case the cluster's limit is reached halfway.
+    acls.sort_by_key(|acl| acl.permission);
+    api.change_security(&caller, acls.iter().cloned().map(Change::AddAcl).collect())
+        .await?;
+    Ok(listed(&acls))
+}
+
+/// Removes exactly these ACLs. One that does not exist is no error. One that a mirror copies is refused.
+#[utoipa::path(post, path = "/v1/acls/delete", tag = "security", request_body = dto::AclChanges,
+    responses((status = 200, body = dto::Acls, description = "The ACLs that were removed")))]
+pub async fn remove_acls(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(body): JsonBody<dto::AclChanges>,
+) -> Result<Json<dto::Acls>, ApiError> {
+    // Kafka's API stores a host as it is written.
+    let acls = BTreeSet::from_iter(
+        read(body)?
+            .into_iter()
+            .flat_map(|acl| [with_matching_host(&acl), acl]),
+    );
+    let changes = acls.into_iter().map(|acl| Change::RemoveAcls(acl.into()));
+    let done = api.change_security(&caller, changes.collect()).await?;
+    Ok(listed(done.iter().flat_map(|one| &one.removed)))
+}
+
+/// Whether a principal may do something through Kafka's protocol, and why.
+#[utoipa::path(get, path = "/v1/acls/explain", tag = "security", params(AclQuestion),
+    responses((status = 200, body = dto::AclExplanation)))]
+pub async fn explain_acls(
+    State(api): State<Api>,
+    QueryOf(question): QueryOf<AclQuestion>,
+) -> Result<Json<dto::AclExplanation>, ApiError> {
+    let members = security::members(&api.controller).await?;
+    let (mut modes, mut defaults) = (Vec::new(), BTreeSet::new());
+    for gateway in members
+        .into_iter()
+        .filter(|member| member.role == "gateway")
+    {
+        match gateway.report {
+            Some(report) => {
+                defaults.insert(report.allow_everyone_if_no_acl_found);
+                if report.acls != "enforce" {
+                    modes.push(format!(
+                        "gateway {} denies nothing: its security.acls is {}",
+                        gateway.id, report.acls
+                    ));
+                }
+            }
+            None => modes.push(format!(
+                "gateway {} has not reported whether it enforces ACLs",
+                gateway.id
+            )),
+        }
+    }
+    if defaults.len() > 1 {
+        modes.push(
+            "only some gateways set allow-everyone-if-no-acl-found; this is their decision"
+                .to_owned(),
+        );
+    }
+    let allow_if_no_acl = defaults.contains(&true);
+    let mut explanation = search(&api, move |resources| {
+        explain(resources, &question, allow_if_no_acl)
+    })
+    .await?;
+    explanation.notes.extend(modes);
+    Ok(Json(explanation))
+}
+
+fn explain(
+    resources: &ResourceConfigs,
+    question: &AclQuestion,
+    allow_if_no_acl: bool,
+) -> Result<dto::AclExplanation, ApiError> {
+    let principal = &principal_of(question)?;
+    let address = question.host.as_deref().map(IpAddr::from_str).transpose();
+    let address = address.map_err(|_| ApiError::invalid_request("host must be an IP address"))?;
+    let operation = parse("operation", &question.operation)?;
+    let resource_type = parse("resource_type", &question.resource_type)?;
+    let (access, name) = (Access::new(resources), &question.resource_name);
+    let decide = |host: &str| {
+        access.decide(
+            access::Caller {
+                principal,
+                host,
+                allow_if_no_acl,
+            },
+            operation,
+            resource_type,
+            name,
+        )
+    };
+    let decision = decide(&address.map(host_text).unwrap_or_default());
+    let covering = Vec::from_iter(
+        access
+            .acls()
+            .filter(|acl| acl.resource_type == resource_type && acl.covers_name(name)),
+    );
+    let is_own = |acl: &Acl| principal.acl_names().any(|own| own == acl.principal);
+    let mut notes = Vec::new();
+    if address.is_none()
+        && covering
+            .iter()
+            .any(|acl| acl.host != WILDCARD && is_own(acl))
+    {
+        notes.push(
+            "ACLs for single hosts were left out; give the client's host to include them"
+                .to_owned(),
+        );
+    }
+    let other_groups = covering.iter().filter(|acl| !is_own(acl));
+    let other_groups = BTreeSet::from_iter(
+        other_groups.filter_map(|acl| acl.principal.strip_prefix(GROUP_PREFIX)),
+    );
+    if !other_groups.is_empty() {
+        let names = Vec::from_iter(other_groups.into_iter().map(str::to_owned));
+        notes.push(format!(
+            "ACLs for these groups were left out; give the groups of the client's token to include them: {}",
+            security::restores::listed(&names)
+        ));
+    }
+    let groups = principal
+        .groups()
+        .map(|group| describe_group(group, Role::of_group(resources, group)));
+    let groups = groups.collect();
+    if let Err(reason) = check_source(resources, principal) {
+        return Ok(dto::AclExplanation {
+            allowed: false,
+            reason,
+            acl: None,
+            groups,
+            notes: Vec::new(),
+        });
+    }
+    Ok(dto::AclExplanation {
+        allowed: decision.is_allowed(),
+        reason: decision.to_string(),
+        acl: match decision {
+            Decision::ByAcl(acl) => Some(describe(acl)),
+            Decision::SuperUser | Decision::Unprotected | Decision::NotAllowed => None,
+        },
+        groups,
+        notes,
+    })
+}
+
+fn principal_of(question: &AclQuestion) -> Result<Principal, ApiError> {
+    let name = question.principal.strip_prefix("User:").ok_or_else(|| {
+        ApiError::invalid_request("principal must start with 'User:'; give its groups separately")
+    })?;
+    let groups = Vec::from_iter(question.groups.iter().flat_map(|text| text.lines()));
+    let source = match question.source.as_deref() {
+        Some(given) => Source::from_name(given).ok_or_else(|| {
+            ApiError::invalid_request("source must be one of password, token, certificate")
+        })?,
+        None if groups.is_empty() => Source::Password,
+        None => Source::Token,
+    };
+    if !groups.is_empty() && (source != Source::Token || groups.len() > GROUPS_MAX) {
+        return Err(ApiError::invalid_request(format!(
+            "only a token has groups, and at most {GROUPS_MAX}"
+        )));
+    }
+    Ok(Principal::new(name, source, groups))
+}
+
+/// Reading all ACLs can take too long for the thread that also runs Raft.
+async fn search<T: Send + 'static>(
+    api: &Api,
+    work: impl FnOnce(&ResourceConfigs) -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let image = api.controller.image();
+    api.run_aside(move || work(&image.resource_configs)).await?
+}
+
+fn applies(acl: &Acl, principal: &str) -> bool {
+    acl.principal == principal || acl.principal == ANY_USER
+}
+
+/// Hosts are compared as text, so an IPv6 address matches in only one of its spellings.
+fn with_matching_host(acl: &Acl) -> Acl {
+    let mut acl = acl.clone();
+    if let Ok(address) = acl.host.parse() {
+        acl.host = host_text(address);
+    }
+    acl
+}
+
+fn read(body: dto::AclChanges) -> Result<BTreeSet<Acl>, ApiError> {
+    if !(1..=CHANGES_MAX).contains(&body.acls.len()) {
+        return Err(ApiError::invalid_request(format!(
+            "acls must list 1 to {CHANGES_MAX} ACLs"
+        )));
+    }
+    let read_one = |given: dto::Acl| {
+        let acl = Acl {
+            resource_type: parse("resource_type", &given.resource_type)?,
+            pattern_type: parse("pattern_type", &given.pattern_type)?,
+            resource_name: given.resource_name,
+            principal: given.principal,
+            host: given.host,
+            operation: parse("operation", &given.operation)?,
+            permission: parse("permission", &given.permission)?,
+        };
+        acl.validate()
+            .map_err(|why| ApiError::invalid_request(format!("{why}: {acl}")))?;
+        Ok(acl)
+    };
+    body.acls.into_iter().map(read_one).collect()
+}
+
+fn parse<T: FromStr<Err = UnknownName>>(field: &str, text: &str) -> Result<T, ApiError> {
+    text.parse()
+        .map_err(|error| ApiError::invalid_request(format!("{field}: {error}")))
+}
+
+fn listed<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> Json<dto::Acls> {
+    Json(dto::Acls {
+        acls: acls.into_iter().map(describe).collect(),
+        next_page_token: None,
+    })
+}
+
+fn describe(acl: &Acl) -> dto::Acl {
+    dto::Acl {
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        permission: acl.permission.to_string(),
+        operation: acl.operation.to_string(),
+        resource_type: acl.resource_type.to_string(),
+        pattern_type: acl.pattern_type.to_string(),
+        resource_name: acl.resource_name.clone(),
+        mirror: None,
+    }
+}

@@ -1,0 +1,151 @@
+//! Converts the image and gRPC messages to the answers of the REST API.
+
+use chronik_controller_core::sample::convert::is_tiered;
+use chronik_proto::v1;
+use chronik_rest_types as dto;
+use chronik_types::connection_limits::ConnectionLimits;
+use chronik_types::{cluster_image as image, topic_config};
+
+pub fn topic_summary(image: &image::ClusterImage, topic: &image::Topic) -> dto::TopicSummary {
+    dto::TopicSummary {
+        name: topic.name.to_string(),
+        topic_id: topic.topic_id.to_string(),
+        partition_count: topic.partitions.len(),
+        replication_factor: replication_factor(topic),
+        internal: topic.is_internal(),
+        tiered: is_tiered(image, topic),
+        mirror: image.mirrored_by(topic.topic_id).map(str::to_owned),
+    }
+}
+
+pub fn topic(image: &image::ClusterImage, topic: &image::Topic) -> dto::Topic {
+    let has_no_effect = |name: &&String| topic_config::key(name).is_some_and(|key| !key.has_effect);
+    dto::Topic {
+        name: topic.name.to_string(),
+        topic_id: topic.topic_id.to_string(),
+        partition_count: topic.partitions.len(),
+        replication_factor: replication_factor(topic),
+        internal: topic.is_internal(),
+        tiered: is_tiered(image, topic),
+        mirror: image.mirrored_by(topic.topic_id).map(str::to_owned),
+        configs: topic.configs.clone(),
+        configs_without_effect: topic
+            .configs
+            .keys()
+            .filter(has_no_effect)
+            .cloned()
+            .collect(),
+        warnings: Vec::from_iter(
+            (topic.partitions.iter())
+                .any(image::Partition::has_two_replicas)
+                .then(|| image::TWO_REPLICAS.to_owned()),
+        ),
+        partitions: topic.partitions.iter().map(partition).collect(),
+    }
+}
+
+pub fn partition(partition: &image::Partition) -> dto::Partition {
+    dto::Partition {
+        partition: partition.partition.0,
+        raft_group_id: Some(partition.raft_group_id.0),
+        leader: partition.leader.map(|id| id.0),
+        leader_epoch: partition.leader_epoch.0,
+        partition_epoch: partition.partition_epoch.0,
+        replicas: partition
+            .replicas
+            .iter()
+            .map(|replica| replica.broker_id.0)
+            .collect(),
+        isr: partition.isr.iter().map(|id| id.0).collect(),
+        adding: partition.adding().iter().map(|id| id.0).collect(),
+        removing: partition.removing().iter().map(|id| id.0).collect(),
+    }
+}
+
+pub fn gateway(gateway: &image::Gateway, urls: &v1::RestUrls) -> dto::Gateway {
+    let endpoint = |e: &image::Endpoint| dto::Endpoint {
+        host: e.host.clone(),
+        port: e.port,
+        listener: e.listener.as_ref().map(|one| one.name.clone()),
+        protocol: e.listener.as_ref().map(|one| one.protocol.to_string()),
+    };
+    let addresses = |one: &v1::ListenerAddresses| dto::BrokerAddresses {
+        listener: one.listener.clone(),
+        form: one.form.clone(),
+        value: (!one.value.is_empty()).then(|| one.value.clone()),
+    };
+    let report = urls.addresses.get(&gateway.gateway_id);
+    let listeners = report.into_iter().flat_map(|report| &report.listeners);
+    dto::Gateway {
+        broker_addresses: listeners.map(addresses).collect(),
+        gateway_id: gateway.gateway_id.clone(),
+        incarnation_id: gateway.incarnation_id.to_string(),
+        rack: gateway.rack.clone(),
+        endpoints: gateway.endpoints.iter().map(endpoint).collect(),
+        rest_url: urls.by_gateway.get(&gateway.gateway_id).cloned(),
+    }
+}
+
+fn replication_factor(topic: &image::Topic) -> usize {
+    topic
+        .partitions
+        .first()
+        .map_or(0, |partition| partition.target_replicas().len())
+}
+
+pub fn reassignment(state: v1::ReassignmentState) -> dto::Reassignment {
+    use v1::reassignment::Cause;
+    let moving = state.reassignment.unwrap_or_default();
+    let cause = match moving.cause() {
+        Cause::Request => "request",
+        Cause::Drain => "drain",
+        Cause::Balance => "balance",
+        Cause::Heal => "heal",
+        Cause::Racks => "racks",
+        Cause::Disk => "disk",
+        Cause::Spread => "spread",
+    };
+    let replica = |replica: v1::move_progress::Replica| dto::ReplicaProgress {
+        broker_id: replica.broker_id,
+        lag_entries: replica.lag_entries,
+        copy: replica.copy.map(|copy| dto::CopyProgress {
+            copied_bytes: copy.copied_bytes,
+            total_bytes: copy.total_bytes,
+        }),
+    };
+    let progress = state.progress.map(|progress| dto::MoveProgress {
+        log_entries: progress.log_entries,
+        replicas: progress.replicas.into_iter().map(replica).collect(),
+    });
+    dto::Reassignment {
+        topic: state.topic,
+        partition: state.partition,
+        adding: state.adding,
+        removing: state.removing,
+        active: moving.active,
+        cause: cause.to_owned(),
+        target: moving.target,
+        original: moving.original,
+        progress,
+    }
+}
+
+pub fn drain_kind(drain: image::Drain) -> dto::DrainKind {
+    match drain {
+        image::Drain::None => dto::DrainKind::None,
+        image::Drain::Leaders => dto::DrainKind::Leaders,
+        image::Drain::Replicas => dto::DrainKind::Replicas,
+    }
+}
+
+pub fn cluster_settings(
+    settings: v1::ClusterSettings,
+    image: &image::ClusterImage,
+) -> dto::ClusterSettings {
+    dto::ClusterSettings {
+        reassignment_parallel_max: settings.reassignment_parallel_max,
+        reassignment_bytes_per_second: settings.reassignment_bytes_per_second,
+        leader_balance_enable: settings.leader_balance_enable,
+        connection_limits: ConnectionLimits::of(&image.resource_configs).configs(),
+    }
+}

@@ -1,0 +1,192 @@
+//! `GET /v1/cluster/health`: whether the cluster works as it should, for scripts and alerts.
+//!
+//! Invariant: every reported problem needs an operator's attention. What an operator requested, such as a move or a
+//! decommissioned broker, is not a problem. A risk that does not keep the cluster from working is a warning.
+
+mod broker_ports;
+pub(super) mod brokers;
+pub(super) mod controllers;
+mod gateways;
+pub(super) mod may_stop;
+pub(super) mod memory;
+mod oauth_keys;
+
+use axum::Json;
+use axum::extract::State;
+use chronik_controller_core::health::{HealthFindings, problem};
+use chronik_rest_types::{self as dto, PartitionState, ProblemKind};
+use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Topic};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
+use futures::future::join_all;
+
+use crate::api::Api;
+use crate::survey::{ANSWER_TIMEOUT, Survey};
+
+/// Whether the cluster works as it should.
+///
+/// Healthy means that every partition takes writes and has all its replicas in sync, every registered broker and every
+/// controller is up and reports no problem, there are gateways, which reach the brokers, and no mirror fails. The
+/// status is 200 also if the cluster is not healthy.
+#[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
+    responses((status = 200, body = dto::ClusterHealth)))]
+pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
+    let (mut problems, survey, unaccounted, of_features, blocked, memory, reports, keys) = tokio::join!(
+        controllers::problems(&api),
+        Survey::take(&api.controller),
+        crate::recovery::problems(&api.controller),
+        join_all(api.features.iter().map(|feature| feature.health())),
+        crate::balancer::warnings(&api),
+        memory::of_gateways(&api.controller),
+        gateways::reports(&api.controller),
+        oauth_keys::reports(&api.controller)
+    );
+    let (keys, keys_unknown) = keys;
+    let of_features = HealthFindings::from_iter(of_features);
+    let memory = memory::with_brokers(memory, &survey);
+    problems.extend(member_problems(&survey.image));
+    problems.extend(brokers::problems(&survey));
+    problems.extend(broker_ports::unbound_in(&reports));
+    problems.extend(gateways::cut_off(&reports, &survey));
+    problems.extend(memory::stalled_pools(&memory));
+    problems.extend(oauth_keys::missing(&keys));
+    problems.extend(partition_problems(&survey));
+    problems.extend(unaccounted);
+    problems.extend(of_features.recovery_problems);
+    problems.extend(of_features.problems);
+    let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
+    warnings.extend(two_replicas(&survey.image));
+    warnings.extend(upgrade_not_finalized(&survey.image));
+    warnings.extend(survey.image.deletions_paused_at().map(|_| dto::HealthProblem {
+        kind: ProblemKind::DeletionsPaused.into(),
+        count: 1,
+        detail: "retention and compaction are paused since the restore (see `chronik topic recover --all`)".to_owned(),
+    }));
+    warnings.extend(of_features.warnings);
+    warnings.extend(brokers::files_set_aside(&survey));
+    warnings.extend(blocked);
+    warnings.extend(memory::over_budget(&memory));
+    warnings.extend(oauth_keys::outdated(&keys));
+    warnings.extend(keys_unknown);
+    warnings.extend(of_features.cleanup_warnings);
+    Json(dto::ClusterHealth {
+        healthy: problems.is_empty(),
+        problems,
+        warnings,
+    })
+}
+
+/// Brokers and gateways.
+fn member_problems(image: &ClusterImage) -> Vec<dto::HealthProblem> {
+    let mut problems = Vec::new();
+    if image.brokers.is_empty() {
+        problems.push(dto::HealthProblem {
+            kind: ProblemKind::NoBrokers.into(),
+            count: 1,
+            detail: "no broker is registered: no records can be stored".to_owned(),
+        });
+    }
+    let is_used = |broker: &&Broker| {
+        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        broker.drain != Drain::Replicas
+            || partitions.any(|partition| partition.replica_on(broker.broker_id).is_some())
+    };
+    let fenced = image.brokers.values().filter(|broker| broker.fenced);
+    let fenced: Vec<String> = fenced
+        .filter(is_used)
+        .map(|broker| format!("broker {}", broker.broker_id))
+        .collect();
+    let what = "registered brokers that send no heartbeats";
+    problems.extend(problem(ProblemKind::BrokersDown, what, &fenced));
+    if image.gateways.is_empty() {
+        problems.push(dto::HealthProblem {
+            kind: ProblemKind::NoGateways.into(),
+            count: 1,
+            detail: "no gateway is registered: Kafka clients have nothing to connect to".to_owned(),
+        });
+    }
+    problems
+}
+
+fn partition_problems(survey: &Survey) -> Vec<dto::HealthProblem> {
+    let states = [
+        (
+            ProblemKind::PartitionsOffline,
+            PartitionState::Offline,
+            "partitions without a leader that can take writes",
+        ),
+        (
+            ProblemKind::PartitionsUnderMinIsr,
+            PartitionState::UnderMinIsr,
+            "partitions with fewer replicas in sync than min.insync.replicas, where acks=all is refused",
+        ),
+        (
+            ProblemKind::PartitionsUnderReplicated,
+            PartitionState::UnderReplicated,
+            "partitions with fewer replicas in sync than assigned",
+        ),
+    ];
+    let in_state = |(kind, state, what)| {
+        let names = partition_names(&survey.image, |topic, partition| {
+            survey.is_in(topic, partition, state)
+        });
+        problem(kind, what, &names)
+    };
+    states.into_iter().filter_map(in_state).collect()
+}
+
+fn upgrade_not_finalized(image: &ClusterImage) -> Option<dto::HealthProblem> {
+    let (level, top) = (image.level(), ClusterLevel::TOP);
+    (level < top && !image.cluster_id.is_empty()).then(|| dto::HealthProblem {
+        kind: ProblemKind::UpgradeNotFinalized.into(),
+        count: 1,
+        detail: format!("cluster level {level} of {top} (see `chronik cluster upgrade status`)"),
+    })
+}
+
+fn too_few_replicas(image: &ClusterImage) -> Option<dto::HealthProblem> {
+    let names = partition_names(image, |topic, partition| {
+        let min = effective_number(
+            &image.configs_of(topic, partition.leader),
+            MIN_INSYNC_REPLICAS,
+        );
+        usize::try_from(min).is_ok_and(|min| partition.planned_brokers().len() < min)
+    });
+    let what = "partitions with fewer replicas than min.insync.replicas, where acks=all waits only for those";
+    problem(ProblemKind::PartitionsTooFewReplicas, what, &names)
+}
+
+fn two_replicas(image: &ClusterImage) -> Option<dto::HealthProblem> {
+    let names = partition_names(image, |_, partition| partition.has_two_replicas());
+    let what = "partitions with two replicas, which can be neither written nor read while either broker is down";
+    problem(ProblemKind::PartitionsTwoReplicas, what, &names)
+}
+
+fn partition_names(
+    image: &ClusterImage,
+    is_wanted: impl Fn(&Topic, &Partition) -> bool,
+) -> Vec<String> {
+    let mut names = Vec::new();
+    for topic in image.topics.values() {
+        let wanted = topic
+            .partitions
+            .iter()
+            .filter(|partition| is_wanted(topic, partition));
+        names.extend(wanted.map(|partition| {
+            (
+                topic.is_internal(),
+                format!("{}-{}", topic.name, partition.partition),
+            )
+        }));
+    }
+    internal_last(names)
+}
+
+/// Sorts names, each with whether its topic is internal. A problem shows only the first few.
+fn internal_last(mut names: Vec<(bool, String)>) -> Vec<String> {
+    names.sort_unstable();
+    names.into_iter().map(|(_, name)| name).collect()
+}
+
+#[cfg(test)]
+mod health_test;

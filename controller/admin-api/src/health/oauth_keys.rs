@@ -1,0 +1,75 @@
+//! Reports the controllers and gateways that cannot read the identity provider's keys.
+
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::security::members;
+use chronik_proto::v1;
+use chronik_rest_types::{HealthProblem, ProblemKind};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::ANSWER_TIMEOUT;
+
+/// The members' reports, and the warning if they cannot be collected.
+pub async fn reports(controller: &Controller) -> (Vec<v1::MemberSecurity>, Option<HealthProblem>) {
+    let answer = timeout(ANSWER_TIMEOUT, members(controller)).await;
+    or_warning(answer.ok())
+}
+
+/// `None`: the time was up.
+fn or_warning(
+    answer: Option<Result<Vec<v1::MemberSecurity>, Status>>,
+) -> (Vec<v1::MemberSecurity>, Option<HealthProblem>) {
+    let cause = match answer {
+        Some(Ok(reports)) => return (reports, None),
+        Some(Err(status)) => status.message().to_owned(),
+        None => "a controller does not answer in time".to_owned(),
+    };
+    let what = "the keys of an identity provider, if there is one, were not checked";
+    (
+        Vec::new(),
+        problem(ProblemKind::OauthKeysUnknown, what, &[cause]),
+    )
+}
+
+pub fn missing(reports: &[v1::MemberSecurity]) -> Option<HealthProblem> {
+    let what = "services without a key of the identity provider, where no token logs in";
+    problem(
+        ProblemKind::OauthKeysMissing,
+        what,
+        &failing(reports, false),
+    )
+}
+
+pub fn outdated(reports: &[v1::MemberSecurity]) -> Option<HealthProblem> {
+    let what =
+        "services that cannot read the identity provider's keys again, and use the last ones";
+    problem(
+        ProblemKind::OauthKeysOutdated,
+        what,
+        &failing(reports, true),
+    )
+}
+
+fn failing(reports: &[v1::MemberSecurity], has_keys: bool) -> Vec<String> {
+    let named = reports.iter().filter_map(|member| {
+        let keys = member.report.as_ref()?.oauth_keys.as_ref()?;
+        let cause = keys.failure.as_ref()?;
+        (keys.has_keys == has_keys).then(|| format!("{} {} ({cause})", member.role, member.id))
+    });
+    named.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_that_cannot_be_collected_are_a_warning() {
+        let detail = |answer| or_warning(answer).1.map(|warning| warning.detail);
+        assert_eq!(detail(Some(Ok(Vec::new()))), None);
+        let failed = detail(Some(Err(Status::unavailable("no leader"))));
+        assert!(failed.unwrap().ends_with("not checked: no leader"));
+        assert!(detail(None).unwrap().ends_with("in time"));
+    }
+}

@@ -1,0 +1,353 @@
+//! Routes for placement: partitions by state, moves of replicas, leader elections, rebalancing.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use chronik_controller_core::page::page_of;
+use chronik_controller_core::placement::plan::{PlanConditions, balance};
+use chronik_controller_core::scheduler::run::conditions;
+use chronik_proto::v1;
+use chronik_proto::v1::admin_server::Admin;
+use chronik_rest::error::{ApiError, JsonBody, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{CancelQuery, PageQuery, PartitionQuery};
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::BrokerId;
+use tonic::{Request, Response};
+
+use crate::api::Api;
+use crate::convert;
+use crate::survey::Survey;
+
+const TIMEOUT_MS: u32 = 10_000;
+
+/// Partitions of all topics, or only those of one topic, on one broker or in one state that needs attention.
+#[utoipa::path(get, path = "/v1/partitions", tag = "placement",
+    params(PartitionQuery, PageQuery),
+    responses((status = 200, body = dto::Partitions)))]
+pub async fn list_partitions(
+    State(api): State<Api>,
+    QueryOf(query): QueryOf<PartitionQuery>,
+    QueryOf(page): QueryOf<PageQuery>,
+) -> Result<Json<dto::Partitions>, ApiError> {
+    let survey = if query.state == Some(dto::PartitionState::Offline) {
+        Survey::take(&api.controller).await
+    } else {
+        Survey::new(api.controller.image(), Vec::new())
+    };
+    let image = &survey.image;
+    let topics: Vec<&Topic> = match &query.topic {
+        None => image.topics.values().map(|topic| &**topic).collect(),
+        Some(name) => {
+            let topic = image.topic_by_name(name);
+            vec![topic.ok_or_else(|| ApiError::unknown_topic(name))?]
+        }
+    };
+    let partitions = topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
+    let wanted = partitions.filter(|(topic, partition)| {
+        let is_in = |state| survey.is_in(topic, partition, state);
+        query.state.is_none_or(is_in)
+            && query
+                .internal
+                .is_none_or(|internal| internal == topic.is_internal())
+            && query
+                .broker
+                .is_none_or(|id| partition.replica_on(BrokerId(id)).is_some())
+    });
+    let page = page_of(&page, wanted.collect(), |(topic, partition)| {
+        // A tilde sorts after every character of a topic's name.
+        let last = if topic.is_internal() { "~" } else { "" };
+        (
+            format!("{last}{}", topic.name),
+            partition.partition.0.into(),
+        )
+    })?;
+    let shown = page.items.into_iter();
+    let shown = shown.map(|(topic, partition)| dto::PartitionOfTopic {
+        topic: topic.name.to_string(),
+        min_insync_replicas: partition
+            .min_insync_replicas(&image.configs_of(topic, partition.leader)),
+        partition: convert::partition(partition),
+    });
+    Ok(Json(dto::Partitions {
+        partitions: shown.collect(),
+        next_page_token: page.next_page_token,
+    }))
+}
+
+/// Requested moves of replicas that are not finished, with their progress.
+#[utoipa::path(get, path = "/v1/reassignments", tag = "placement", params(PageQuery),
+    responses((status = 200, body = dto::Reassignments)))]
+pub async fn list_reassignments(
+    State(api): State<Api>,
+
+    QueryOf(query): QueryOf<PageQuery>,
+) -> Result<Json<dto::Reassignments>, ApiError> {
+    let reassignments = list(&api).await?.into_inner().reassignments;
+    let page = page_of(&query, reassignments, |one| {
+        (one.topic.clone(), one.partition.into())
+    })?;
+    Ok(Json(dto::Reassignments {
+        reassignments: page.items.into_iter().map(convert::reassignment).collect(),
+        next_page_token: page.next_page_token,
+    }))
+}
+
+/// Requests moves of replicas. Each partition has its own result; the moves continue in the background.
+#[utoipa::path(post, path = "/v1/reassignments", tag = "placement",
+    request_body = dto::NewReassignments,
+    responses((status = 200, body = dto::PartitionResults)))]
+pub async fn alter_reassignments(
+    State(api): State<Api>,
+
+    JsonBody(wanted): JsonBody<dto::NewReassignments>,
+) -> Result<Json<dto::PartitionResults>, ApiError> {
+    let change = |one: dto::NewReassignment| v1::ReassignmentChange {
+        topic: one.topic,
+        partition: one.partition,
+        target: Some(v1::BrokerList {
+            broker_ids: one.replicas,
+        }),
+        planned_from: None,
+    };
+    let request = v1::AlterReassignmentsRequest {
+        changes: wanted.partitions.into_iter().map(change).collect(),
+        validate_only: wanted.validate_only,
+        ..Default::default()
+    };
+    alter(&api, request).await
+}
+
+/// Cancels moves of replicas: all, those of a topic, or one. The partitions return to their original replicas.
+#[utoipa::path(delete, path = "/v1/reassignments", tag = "placement", params(CancelQuery),
+    responses((status = 200, body = dto::PartitionResults)))]
+pub async fn cancel_reassignments(
+    State(api): State<Api>,
+
+    QueryOf(query): QueryOf<CancelQuery>,
+) -> Result<Json<dto::PartitionResults>, ApiError> {
+    if query.partition.is_some() && query.topic.is_none() {
+        return Err(ApiError::invalid_request("'partition' needs 'topic'"));
+    }
+    let listed = list(&api).await?;
+    let moving = listed.get_ref().reassignments.iter().filter(|one| {
+        query.topic.as_ref().is_none_or(|topic| *topic == one.topic)
+            && query.partition.is_none_or(|index| index == one.partition)
+    });
+    let request = v1::AlterReassignmentsRequest {
+        changes: moving
+            .map(|one| v1::ReassignmentChange {
+                topic: one.topic.clone(),
+                partition: one.partition,
+                target: None,
+                planned_from: None,
+            })
+            .collect(),
+        ..Default::default()
+    };
+    if request.changes.is_empty() {
+        let image = image_of(&api, &listed).await?;
+        if let Some(topic) = &query.topic
+            && image.topic_by_name(topic).is_none()
+        {
+            return Err(ApiError::unknown_topic(topic));
+        }
+        if query.partition.is_some() {
+            return Err(ApiError::not_found("no move of the partition is under way"));
+        }
+    }
+    alter(&api, request).await
+}
+
+/// Makes preferred leaders take over at once, for the given partitions or for all.
+#[utoipa::path(post, path = "/v1/leader-elections", tag = "placement",
+    request_body = dto::NewElections,
+    responses((status = 200, body = dto::PartitionResults)))]
+pub async fn elect_leaders(
+    State(api): State<Api>,
+
+    JsonBody(wanted): JsonBody<dto::NewElections>,
+) -> Result<Json<dto::PartitionResults>, ApiError> {
+    let reference = |one: dto::PartitionRef| v1::PartitionRef {
+        topic: one.topic,
+        partition: one.partition,
+    };
+    let request = v1::ElectLeadersRequest {
+        all: wanted.partitions.is_none(),
+        partitions: wanted
+            .partitions
+            .unwrap_or_default()
+            .into_iter()
+            .map(reference)
+            .collect(),
+        unclean: wanted.unclean,
+        timeout_ms: wanted.timeout_ms.unwrap_or(TIMEOUT_MS),
+    };
+    let response = api.admin.elect_leaders(Request::new(request)).await?;
+    api.controller.await_revision_of(&response).await;
+    results(response.into_inner())
+}
+
+/// Balances replicas and preferred leaders over the brokers.
+///
+/// Plans as the balancer does, but all at once and also for excluded topics. Requests the moves unless it is a dry run.
+#[utoipa::path(post, path = "/v1/rebalance", tag = "placement", request_body = dto::NewRebalance,
+    responses((status = 200, body = dto::Rebalance)))]
+pub async fn rebalance(
+    State(api): State<Api>,
+
+    JsonBody(wanted): JsonBody<dto::NewRebalance>,
+) -> Result<Json<dto::Rebalance>, ApiError> {
+    let conditions = conditions(
+        &api.controller,
+        api.controller.samples().recent_usage().await,
+    );
+    let image = current_image(&api).await?;
+    let mut moves = api
+        .run_aside(move || plan_rebalance(&image, &conditions))
+        .await?;
+    if !wanted.dry_run && !moves.is_empty() {
+        let brokers = |ids: &[i32]| {
+            let broker_ids = ids.to_vec();
+            Some(v1::BrokerList { broker_ids })
+        };
+        let change = |one: &dto::RebalanceMove| v1::ReassignmentChange {
+            topic: one.topic.clone(),
+            partition: one.partition,
+            target: brokers(&one.to),
+            planned_from: brokers(&one.from),
+        };
+        let request = v1::AlterReassignmentsRequest {
+            changes: moves.iter().map(change).collect(),
+            cause: v1::reassignment::Cause::Balance.into(),
+            ..Default::default()
+        };
+        let Json(answered) = alter(&api, request).await?;
+        moves = accepted(moves, answered);
+    }
+    Ok(Json(dto::Rebalance {
+        executed: !wanted.dry_run,
+        moves,
+    }))
+}
+
+/// The moves without those that were refused because their partition or a broker has changed since they were planned.
+fn accepted(
+    moves: Vec<dto::RebalanceMove>,
+    answered: dto::PartitionResults,
+) -> Vec<dto::RebalanceMove> {
+    let answered = moves.into_iter().zip(answered.partitions);
+    let accepted = answered.filter(|(_, result)| result.problem.is_none());
+    accepted.map(|(one, _)| one).collect()
+}
+
+fn plan_rebalance(image: &ClusterImage, conditions: &PlanConditions) -> Vec<dto::RebalanceMove> {
+    let moves = balance(image, conditions)
+        .moves
+        .into_iter()
+        .filter_map(|one| {
+            Some(dto::RebalanceMove {
+                topic: image.topic(one.at.topic_id)?.name.to_string(),
+                partition: one.at.partition.0,
+                from: ids(&one.from),
+                to: ids(&one.to),
+            })
+        });
+    moves.collect()
+}
+
+fn ids(brokers: &[BrokerId]) -> Vec<i32> {
+    brokers.iter().map(|id| id.0).collect()
+}
+
+type Listed = Response<v1::ListReassignmentsResponse>;
+
+/// All moves, as the leader knows them.
+async fn list(api: &Api) -> Result<Listed, ApiError> {
+    let request = v1::ListReassignmentsRequest::default();
+    let listed = api.admin.list_reassignments(Request::new(request));
+    Ok(listed.await?)
+}
+
+/// The leader's image, or a later one.
+pub(super) async fn current_image(api: &Api) -> Result<Arc<ClusterImage>, ApiError> {
+    // Any answer has the leader's revision. Naming one partition spares it the search for all moves.
+    let request = v1::ListReassignmentsRequest {
+        partitions: vec![v1::PartitionRef::default()],
+    };
+    image_of(
+        api,
+        &api.admin.list_reassignments(Request::new(request)).await?,
+    )
+    .await
+}
+
+/// The image from which the leader listed the moves, or a later one. This controller may lag behind.
+async fn image_of(api: &Api, listed: &Listed) -> Result<Arc<ClusterImage>, ApiError> {
+    let image = api.controller.image_after(listed).await;
+    image.ok_or_else(|| ApiError::unavailable("this controller lags behind: ask another one"))
+}
+
+async fn alter(
+    api: &Api,
+
+    request: v1::AlterReassignmentsRequest,
+) -> Result<Json<dto::PartitionResults>, ApiError> {
+    let response = api.admin.alter_reassignments(Request::new(request)).await?;
+    api.controller.await_revision_of(&response).await;
+    results(response.into_inner())
+}
+
+/// The results of all partitions. If all were refused, the problem of the first one.
+fn results(results: v1::PartitionResults) -> Result<Json<dto::PartitionResults>, ApiError> {
+    let mut partitions = Vec::with_capacity(results.partitions.len());
+    for result in results.partitions {
+        let place = format!("{}-{}", result.topic, result.partition);
+        let error = result.error();
+        let detail = format!("{place}: {}", result.error_message);
+        partitions.push(dto::PartitionResult {
+            topic: result.topic,
+            partition: result.partition,
+            problem: ApiError::of_result(error, detail).map(|error| error.0),
+        });
+    }
+    if partitions.iter().all(|one| one.problem.is_some())
+        && let Some(problem) = partitions.iter_mut().find_map(|one| one.problem.take())
+    {
+        return Err(ApiError(problem));
+    }
+    Ok(Json(dto::PartitionResults { partitions }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rebalance_shows_only_the_moves_that_were_accepted() {
+        let one = |partition| dto::RebalanceMove {
+            topic: "t".to_owned(),
+            partition,
+            from: vec![1],
+            to: vec![2],
+        };
+        let result = |partition, error: v1::AdminError| v1::PartitionResult {
+            topic: "t".to_owned(),
+            partition,
+            error: error.into(),
+            error_message: String::new(),
+        };
+        let refused = v1::AdminError::UnknownPartition;
+        let answer = |first| v1::PartitionResults {
+            partitions: vec![result(0, first), result(1, refused)],
+        };
+        let Json(answered) = results(answer(v1::AdminError::None)).unwrap();
+        let left = accepted(vec![one(0), one(1)], answered);
+        let left: Vec<i32> = left.iter().map(|one| one.partition).collect();
+        assert_eq!(left, [0]);
+        assert!(results(answer(refused)).is_err(), "none was accepted");
+    }
+}

@@ -1,0 +1,159 @@
+//! Routes for the session of a browser. The guard has checked the login.
+
+use std::time::SystemTime;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use chronik_controller_core::admin::quorum::confirm_current;
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::security::find_user;
+use chronik_oauth::TokenError;
+use chronik_rest::Caller;
+use chronik_rest::error::ApiError;
+use chronik_rest::sign_on;
+use chronik_rest::{Forwarded, session};
+use chronik_rest_types as dto;
+use chronik_security::change::Change;
+use chronik_security::logout::Session;
+use chronik_security::principal::{Principal, Source};
+use chronik_security::secret::Secret;
+use chronik_security::session::{Token, is_current};
+use chronik_types::cluster_level::ClusterLevel;
+
+use crate::api::Api;
+use crate::guard::{NewToken, flow, requires_login};
+
+/// The user that sent this request, and its role.
+#[utoipa::path(get, path = "/v1/whoami", tag = "security", responses((status = 200, body = dto::Identity)))]
+pub async fn describe_identity(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> Json<dto::Identity> {
+    identity(&api, &caller, &request)
+}
+
+/// Logs a browser in: sets a cookie that controllers and gateways accept for 12 hours.
+#[utoipa::path(post, path = "/v1/session", tag = "security", request_body = dto::NewSession,
+    responses((status = 200, body = dto::Identity)))]
+pub async fn create_session(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> impl IntoResponse {
+    (cookie(&api, &request), identity(&api, &caller, &request))
+}
+
+/// Ends the session on all controllers and gateways, also for copies of its cookie.
+#[utoipa::path(delete, path = "/v1/session", tag = "security", responses((status = 204)))]
+pub async fn delete_session(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> impl IntoResponse {
+    let (image, removal) = (api.controller.image(), cookie(&api, &request));
+    let ended = match session::token(request.headers(), &image.cluster_id) {
+        Some(token) if image.level() >= ClusterLevel::V0_3 => end(&api, caller, token).await,
+        _ => Ok(()),
+    };
+    let status = ended.map(|()| StatusCode::NO_CONTENT);
+    (removal, status.map_err(session::logout_failed))
+}
+
+/// Whether the console offers single sign-on.
+#[utoipa::path(get, path = "/v1/sso", tag = "security", responses((status = 200, body = dto::SignOnOffer)))]
+pub async fn describe_sign_on(State(api): State<Api>) -> Json<dto::SignOnOffer> {
+    let enabled = flow(&api.controller).is_ok();
+    Json(dto::SignOnOffer { enabled })
+}
+
+/// Begins a single sign-on: sets a cookie, and names the identity provider's login page.
+#[utoipa::path(post, path = "/v1/sso/start", tag = "security", request_body = dto::NewSignOn,
+    responses((status = 200, body = dto::SignOnRedirect)))]
+pub async fn start_sign_on(
+    State(api): State<Api>,
+    mut request: Request,
+) -> Result<(HeaderMap, Json<dto::SignOnRedirect>), ApiError> {
+    let dto::NewSignOn { console_url } = session::body(&mut request).await?;
+    let (url, secret) = flow(&api.controller)?.start(&console_url).await?;
+    let cookie = session::sign_on_cookie(&request, &api.controller.image().cluster_id, &secret);
+    Ok((cookie, Json(dto::SignOnRedirect { url })))
+}
+
+/// Logs a browser in with the identity provider's code: sets a cookie that lasts as long as the ID token.
+#[utoipa::path(post, path = "/v1/sso/finish", tag = "security", request_body = dto::SignOnCode,
+    responses((status = 200, body = dto::Identity)))]
+pub async fn finish_sign_on(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> impl IntoResponse {
+    (cookie(&api, &request), identity(&api, &caller, &request))
+}
+
+/// Succeeds only if the token is no longer valid.
+async fn end(api: &Api, mut caller: Caller, token: Secret) -> Result<(), ApiError> {
+    // The route needs no login, but its check costs as much as one.
+    let mut attempt = api.logins.begin(&caller).await?;
+    let found = find_session(&api.controller, &token).await;
+    attempt.set_failed(matches!(found, Ok(None)));
+    drop(attempt);
+    let found = found?;
+    let image = api.controller.image();
+    let live = found.filter(|(_, session)| !session.has_ended(&image.resource_configs));
+    let Some((principal, session)) = live else {
+        return Ok(());
+    };
+    caller.principal = principal;
+    let changes = vec![Change::Logout(session)];
+    api.change_security(&caller, changes).await.map(drop)
+}
+
+/// `None` if the token is not valid. This does not look for a logout.
+async fn find_session(
+    controller: &Controller,
+    token: &Secret,
+) -> Result<Option<(Principal, Session)>, ApiError> {
+    if sign_on::is_token(token) {
+        return match flow(controller)?.sessions.check(token).await {
+            Ok(found) => Ok(Some(found)),
+            Err(TokenError::Invalid(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        };
+    }
+    let Some(token) = Token::parse(token.expose()) else {
+        return Ok(None);
+    };
+    if of_password(controller, &token).is_none() {
+        // This controller may lack the user's latest password.
+        confirm_current(controller).await?;
+    }
+    Ok(of_password(controller, &token))
+}
+
+fn of_password(controller: &Controller, token: &Token) -> Option<(Principal, Session)> {
+    let user = find_user(controller, &token.user)?;
+    let session = user.credentials.iter().find_map(|one| token.session(one))?;
+    is_current(session.began(), SystemTime::now()).then(|| (Principal::user(&token.user), session))
+}
+
+/// Stores the token that the guard has issued. Without one, it removes the cookie.
+fn cookie(api: &Api, request: &Request) -> HeaderMap {
+    let token = request.extensions().get().map(|NewToken(token)| token);
+    session::cookies(request, &api.controller.image().cluster_id, token)
+}
+
+fn identity(api: &Api, caller: &Caller, request: &Request) -> Json<dto::Identity> {
+    let source = caller.principal.source();
+    Json(dto::Identity {
+        source: (source != Source::None).then(|| source.name().to_owned()),
+        groups: caller.principal.groups().map(str::to_owned).collect(),
+        name: caller.principal.name().to_owned(),
+        role: caller.role.map(|role| role.name().to_owned()),
+        login_required: requires_login(&api.controller, request),
+        serves_records: request.extensions().get::<Forwarded>().is_some(),
+        without_controller: false,
+    })
+}

@@ -1,0 +1,255 @@
+//! Routes for topics. They make the same requests as gRPC clients.
+
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use chronik_controller_core::page::page_of;
+use chronik_proto::v1::admin_server::Admin;
+use chronik_proto::{uuid_bytes, v1};
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, PathOf, QueryOf};
+use chronik_rest_types as dto;
+use chronik_rest_types::{PageQuery, TopicIdQuery};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::topic_config::{TOPIC_CONFIGS, described};
+use tonic::Request;
+
+use crate::api::Api;
+use crate::convert;
+use crate::visible::visible_to;
+
+const TIMEOUT_MS: u32 = 10_000;
+
+/// All topics, by name. Without a role: those that ACLs let the user describe.
+#[utoipa::path(get, path = "/v1/topics", tag = "topics", params(PageQuery),
+    responses((status = 200, body = dto::Topics)))]
+pub async fn list_topics(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    QueryOf(query): QueryOf<PageQuery>,
+) -> Result<Json<dto::Topics>, ApiError> {
+    let visible = visible_to(&api, caller).await?;
+    let image = api.controller.image();
+    let topics = image
+        .topics
+        .values()
+        .filter(|topic| visible.topic(&topic.name));
+    let page = page_of(&query, topics.collect(), |one| (one.name.to_string(), 0))?;
+    Ok(Json(dto::Topics {
+        topics: page
+            .items
+            .into_iter()
+            .map(|topic| convert::topic_summary(&image, topic))
+            .collect(),
+        next_page_token: page.next_page_token,
+    }))
+}
+
+/// Creates a topic, and answers when its partitions have leaders.
+#[utoipa::path(post, path = "/v1/topics", tag = "topics", request_body = dto::NewTopic,
+    responses((status = 201, body = dto::Topic),
+        (status = 200, description = "The request is valid and was only checked")))]
+pub async fn create_topic(
+    State(api): State<Api>,
+
+    JsonBody(topic): JsonBody<dto::NewTopic>,
+) -> Result<Response, ApiError> {
+    let name = topic.name.clone();
+    let validate_only = topic.validate_only;
+    let request = v1::CreateTopicsRequest {
+        timeout_ms: topic.timeout_ms.unwrap_or(TIMEOUT_MS),
+        validate_only,
+        topics: vec![v1::NewTopic {
+            name: topic.name,
+            partition_count: topic.partition_count.unwrap_or(-1),
+            replication_factor: topic.replication_factor.unwrap_or(-1),
+            configs: topic.configs.into_iter().collect(),
+            assignments: broker_lists(topic.assignments),
+        }],
+    };
+    let response = api.admin.create_topics(Request::new(request)).await?;
+    let image = api.image_after(&response).await;
+    let created = response.into_inner().topics.pop().ok_or_else(no_result)?;
+    if let Some(problem) = ApiError::of_result(created.error(), created.error_message) {
+        return Err(problem);
+    }
+    if validate_only {
+        return Ok(StatusCode::OK.into_response());
+    }
+    let location = [(header::LOCATION, format!("/v1/topics/{name}"))];
+    Ok((StatusCode::CREATED, location, topic_in(&*image?, &name)?).into_response())
+}
+
+/// One topic with its partitions.
+#[utoipa::path(get, path = "/v1/topics/{name}", tag = "topics",
+    params(("name" = String, Path, description = "Topic name")),
+    responses((status = 200, body = dto::Topic)))]
+pub async fn describe_topic(
+    State(api): State<Api>,
+    PathOf(name): PathOf<String>,
+) -> Result<Json<dto::Topic>, ApiError> {
+    topic_in(&api.controller.image(), &name)
+}
+
+/// All configs of a topic, with their values and where those come from.
+#[utoipa::path(get, path = "/v1/topics/{name}/configs", tag = "topics",
+    params(("name" = String, Path, description = "Topic name")),
+    responses((status = 200, body = dto::TopicConfigList)))]
+pub async fn describe_configs(
+    State(api): State<Api>,
+    PathOf(name): PathOf<String>,
+) -> Result<Json<dto::TopicConfigList>, ApiError> {
+    let image = api.controller.image();
+    let topic = image
+        .topic_by_name(&name)
+        .ok_or_else(|| ApiError::unknown_topic(&name))?;
+    let in_force = image.configs_of(topic, None);
+    let mut configs = Vec::from_iter(TOPIC_CONFIGS.iter().map(|key| {
+        let source = if topic.configs.contains_key(key.name) {
+            "topic"
+        } else if in_force.contains_key(key.name) {
+            "cluster"
+        } else {
+            "default"
+        };
+        dto::TopicConfig {
+            name: key.name.to_owned(),
+            value: described(&in_force, key),
+            source: source.to_owned(),
+            has_effect: key.has_effect,
+            documentation: key.documentation.to_owned(),
+        }
+    }));
+    configs.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(Json(dto::TopicConfigList { configs }))
+}
+
+/// Deletes a topic and its records.
+#[utoipa::path(delete, path = "/v1/topics/{name}", tag = "topics",
+    params(("name" = String, Path, description = "Topic name"), TopicIdQuery),
+    responses((status = 204)))]
+pub async fn delete_topic(
+    State(api): State<Api>,
+
+    PathOf(name): PathOf<String>,
+    QueryOf(query): QueryOf<TopicIdQuery>,
+) -> Result<StatusCode, ApiError> {
+    if let Some(id) = query.topic_id {
+        let image = api.controller.image();
+        if image
+            .topic_by_name(&name)
+            .is_none_or(|topic| topic.topic_id.0 != id)
+        {
+            return Err(ApiError::not_found(format!(
+                "there is no topic '{name}' with the id {id}"
+            )));
+        }
+    }
+    let topics = vec![v1::TopicRef {
+        name,
+        topic_id: query.topic_id.map(uuid_bytes).unwrap_or_default(),
+    }];
+    let request = v1::DeleteTopicsRequest {
+        topics,
+        timeout_ms: TIMEOUT_MS,
+    };
+    let response = api.admin.delete_topics(Request::new(request)).await?;
+    api.controller.await_revision_of(&response).await;
+    done(response.into_inner())?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Changes configs of a topic.
+#[utoipa::path(patch, path = "/v1/topics/{name}/configs", tag = "topics",
+    params(("name" = String, Path, description = "Topic name")),
+    request_body = dto::ConfigChanges,
+    responses((status = 200, body = dto::Topic)))]
+pub async fn alter_configs(
+    State(api): State<Api>,
+
+    PathOf(name): PathOf<String>,
+    JsonBody(changes): JsonBody<dto::ConfigChanges>,
+) -> Result<Json<dto::Topic>, ApiError> {
+    use v1::config_change::Operation;
+    let change = |name: String, operation: Operation, value: String| v1::ConfigChange {
+        name,
+        operation: operation.into(),
+        value,
+    };
+    let set = changes
+        .configs
+        .into_iter()
+        .map(|(name, value)| match value {
+            Some(value) => change(name, Operation::Set, value),
+            None => change(name, Operation::Delete, String::new()),
+        });
+    let append = changes
+        .append
+        .into_iter()
+        .map(|(n, value)| change(n, Operation::Append, value));
+    let subtract = changes
+        .subtract
+        .into_iter()
+        .map(|(n, value)| change(n, Operation::Subtract, value));
+    let request = v1::AlterTopicConfigsRequest {
+        validate_only: changes.validate_only,
+        topics: vec![v1::TopicConfigChanges {
+            name: name.clone(),
+            changes: set.chain(append).chain(subtract).collect(),
+        }],
+    };
+    let response = api.admin.alter_topic_configs(Request::new(request)).await?;
+    let image = api.image_after(&response).await;
+    done(response.into_inner())?;
+    topic_in(&*image?, &name)
+}
+
+/// Adds partitions to a topic.
+#[utoipa::path(post, path = "/v1/topics/{name}/partitions", tag = "topics",
+    params(("name" = String, Path, description = "Topic name")),
+    request_body = dto::NewPartitions,
+    responses((status = 200, body = dto::Topic)))]
+pub async fn add_partitions(
+    State(api): State<Api>,
+
+    PathOf(name): PathOf<String>,
+    JsonBody(partitions): JsonBody<dto::NewPartitions>,
+) -> Result<Json<dto::Topic>, ApiError> {
+    let request = v1::CreatePartitionsRequest {
+        timeout_ms: partitions.timeout_ms.unwrap_or(TIMEOUT_MS),
+        validate_only: partitions.validate_only,
+        topics: vec![v1::NewPartitions {
+            name: name.clone(),
+            total_count: partitions.total_count,
+            assignments: broker_lists(partitions.assignments),
+        }],
+    };
+    let response = api.admin.create_partitions(Request::new(request)).await?;
+    let image = api.image_after(&response).await;
+    done(response.into_inner())?;
+    topic_in(&*image?, &name)
+}
+
+fn broker_lists(assignments: Vec<Vec<i32>>) -> Vec<v1::BrokerList> {
+    assignments
+        .into_iter()
+        .map(|broker_ids| v1::BrokerList { broker_ids })
+        .collect()
+}
+
+fn done(results: v1::TopicResults) -> Result<(), ApiError> {
+    let result = results.topics.into_iter().next().ok_or_else(no_result)?;
+    ApiError::of_result(result.error(), result.error_message).map_or(Ok(()), Err)
+}
+
+fn topic_in(image: &ClusterImage, name: &str) -> Result<Json<dto::Topic>, ApiError> {
+    let topic = image
+        .topic_by_name(name)
+        .ok_or_else(|| ApiError::unknown_topic(name))?;
+    Ok(Json(convert::topic(image, topic)))
+}
+
+fn no_result() -> ApiError {
+    ApiError::internal("the controller returned no result")
+}

@@ -1,0 +1,336 @@
+//! Changes topic configs: the leader computes the new configs and proposes them on condition that the old ones are
+//! still in force. Other resources use the same computation.
+
+use std::collections::HashSet;
+
+use chronik_controller_metadata::command::{Command, SetTopicConfigs, TopicRefusal};
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
+use chronik_controller_metadata::mirror_configs;
+use chronik_controller_metadata::placement_policy::LeaderRacks;
+use chronik_controller_metadata::refused::Refused;
+use chronik_proto::v1;
+use chronik_types::facts::{Changed, Fact};
+use chronik_types::id::TopicId;
+use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs};
+use chronik_types::topic_config::tier::MOUNT;
+use chronik_types::topic_config::{self, VALUE_BYTES_MAX};
+use tonic::Status;
+
+use super::{propose_topics, topic_named_twice, topic_result};
+use crate::controller::Controller;
+
+/// Attempts to change a topic's configs when other changes come first.
+const ATTEMPTS: usize = 5;
+
+/// What is known of the configs of one type of resource.
+pub struct Schema {
+    /// False only for a config that is known to be no list.
+    pub is_list: fn(&str) -> bool,
+    pub effective: for<'a, 'b> fn(&'a Configs, &'b str) -> &'a str,
+    pub canonical: fn(&str, &str) -> Result<String, Refused>,
+}
+
+const TOPICS: Schema = Schema {
+    is_list: |name| topic_config::key(name).is_none_or(|key| key.kind.is_list()),
+    effective: topic_config::effective,
+    canonical: |name, value| topic_config::canonical(name, value).map_err(invalid),
+};
+
+pub fn invalid(why: impl ToString) -> Refused {
+    Refused::new(v1::AdminError::InvalidConfig, why.to_string())
+}
+
+pub async fn alter_topic_configs(
+    controller: &Controller,
+    request: v1::AlterTopicConfigsRequest,
+) -> Result<v1::TopicResults, Status> {
+    check_count("topics", request.topics.len(), TOPICS_MAX)?;
+    let mut seen = HashSet::new();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        // A topic that needs no proposal does not yield otherwise.
+        tokio::task::yield_now().await;
+        let result = if seen.insert(topic.name.clone()) {
+            alter(controller, &topic, request.validate_only).await?
+        } else {
+            Err(topic_named_twice())
+        };
+        topics.push(topic_result(topic.name, result));
+    }
+    Ok(v1::TopicResults { topics })
+}
+
+async fn alter(
+    controller: &Controller,
+    changes: &v1::TopicConfigChanges,
+    validate_only: bool,
+) -> Result<Result<TopicId, Refused>, Status> {
+    for _ in 0..ATTEMPTS {
+        let image = controller.image();
+        let Some(topic) = image.topic_by_name(&changes.name) else {
+            return Ok(Err(TopicRefusal::Unknown.into()));
+        };
+        let checked = async {
+            let next = altered(&image.resource_configs, &topic.configs, &changes.changes)?;
+            mirror_configs::check_change(&image, topic, &next)?;
+            super::tier_configs::check_change(controller, &image, topic, &next).await?;
+            let next = super::internal_topics::checked_configs(topic, next)?;
+            LeaderRacks::check_level(&image, &next).map_err(invalid)?;
+            Ok::<_, Refused>(next)
+        };
+        let configs = match checked.await {
+            Ok(configs) => configs,
+            Err(refused) => return Ok(Err(refused)),
+        };
+        if validate_only {
+            return Ok(Ok(topic.topic_id));
+        }
+        let confirmed = unchanged(&topic.configs, &configs, &changes.changes);
+        if configs != topic.configs {
+            let command = Command::SetTopicConfigs(SetTopicConfigs {
+                topic_id: topic.topic_id,
+                expected: topic.configs.clone(),
+                configs,
+            });
+            match propose_topics(controller, command).await?.pop() {
+                Some(Err(TopicRefusal::Changed)) => continue,
+                Some(Err(refusal)) => return Ok(Err(refusal.into())),
+                Some(Ok(_)) => {}
+                None => {
+                    return Err(error::unexpected("SetTopicConfigs"));
+                }
+            }
+        }
+        let item = |name| Changed::TopicConfig(topic.topic_id, name);
+        confirm(controller, confirmed.into_iter().map(item)).await?;
+        return Ok(Ok(topic.topic_id));
+    }
+    Err(Status::aborted(
+        "other requests keep changing the configs of the topic: try again",
+    ))
+}
+
+/// The configs that `changes` set to the values that they have already.
+pub(super) fn unchanged(old: &Configs, new: &Configs, changes: &[v1::ConfigChange]) -> Vec<String> {
+    let names = changes.iter().map(|change| &change.name);
+    names
+        .filter(|name| new.contains_key(*name) && old.get(*name) == new.get(*name))
+        .cloned()
+        .collect()
+}
+
+/// After a restore, setting a config to the value that it has overrules the one that the brokers remember.
+pub(super) async fn confirm(
+    controller: &Controller,
+    items: impl Iterator<Item = Changed>,
+) -> Result<(), Status> {
+    let image = controller.image();
+    if image.deletions_paused_at().is_none() {
+        return Ok(());
+    }
+    for item in items {
+        let fact = Fact::ChangedAt(item, Some(image.revision));
+        let command = Command::SetResourceConfigs(fact.resource());
+        let proposed = controller.propose(command).await;
+        proposed.map_err(error::proposal)?;
+    }
+    Ok(())
+}
+
+/// The configs of a topic after the changes.
+fn altered(
+    defaults: &ResourceConfigs,
+    present: &Configs,
+    changes: &[v1::ConfigChange],
+) -> Result<Configs, Refused> {
+    // Words are appended to the list that is in force.
+    let mut start = defaults.with_defaults(present, ALL_BROKERS);
+    start.retain(|name, _| {
+        present.contains_key(name) || changes.iter().any(|change| change.name == *name)
+    });
+    let mut configs = changed(&TOPICS, &start, changes)?;
+    configs.extend(
+        present
+            .get(MOUNT)
+            .map(|mount| (MOUNT.to_owned(), mount.clone())),
+    );
+    // A topic whose configs contradict each other, because an earlier version allowed it, can still be changed.
+    if defaults.check_with_defaults(present).is_ok() {
+        defaults.check_with_defaults(&configs).map_err(invalid)?;
+    }
+    Ok(configs)
+}
+
+/// The configs after the changes, or what is wrong with the changes.
+pub fn changed(
+    schema: &Schema,
+    present: &Configs,
+    changes: &[v1::ConfigChange],
+) -> Result<Configs, Refused> {
+    use v1::config_change::Operation;
+    if changes.len() > CHANGES_MAX {
+        return Err(invalid(format!(
+            "one request can change at most {CHANGES_MAX} configs of a resource"
+        )));
+    }
+    let named: HashSet<&str> = changes.iter().map(|change| change.name.as_str()).collect();
+    let mut configs = present.clone();
+    let mut seen = HashSet::new();
+    for change in changes {
+        let name = change.name.as_str();
+        if !seen.insert(name) {
+            return Err(invalid(format!("the request names config '{name}' twice")));
+        }
+        if change.value.len() > VALUE_BYTES_MAX {
+            return Err(invalid(format!(
+                "the value of '{name}' is longer than {VALUE_BYTES_MAX} bytes"
+            )));
+        }
+        let operation = Operation::try_from(change.operation)
+            .map_err(|_| invalid(format!("unknown operation on config '{name}'")))?;
+        let value = match operation {
+            Operation::Set => change.value.clone(),
+            Operation::Delete => {
+                // Deleting an unknown config is no error, as in Apache Kafka: mirroring
+                // tools delete every config that has its default value in the other cluster.
+                configs.remove(name);
+                continue;
+            }
+            Operation::ResetOthers => {
+                configs.retain(|name, _| named.contains(name.as_str()));
+                continue;
+            }
+            Operation::Append | Operation::Subtract => {
+                if !(schema.is_list)(name) {
+                    return Err(invalid(format!("config '{name}' is not a list")));
+                }
+                let present = (schema.effective)(&configs, name);
+                combined(present, &change.value, operation == Operation::Append)
+            }
+        };
+        configs.insert(name.to_owned(), (schema.canonical)(name, &value)?);
+    }
+    Ok(configs)
+}
+
+fn combined(present: &str, words: &str, append: bool) -> String {
+    fn split(list: &str) -> impl Iterator<Item = &str> {
+        list.split(',')
+            .map(str::trim)
+            .filter(|word| !word.is_empty())
+    }
+    let mut list: Vec<&str> = split(present).collect();
+    if append {
+        let mut seen: HashSet<&str> = split(present).collect();
+        list.extend(split(words).filter(|word| seen.insert(word)));
+    } else {
+        let removed: HashSet<&str> = split(words).collect();
+        list.retain(|word| !removed.contains(word));
+    }
+    list.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller_fixtures::configs;
+    use v1::config_change::Operation;
+
+    use super::*;
+
+    fn altered(present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
+        super::altered(&ResourceConfigs::default(), present, changes)
+    }
+
+    fn change(name: &str, operation: Operation, value: &str) -> v1::ConfigChange {
+        v1::ConfigChange {
+            name: name.to_owned(),
+            operation: operation.into(),
+            value: value.to_owned(),
+        }
+    }
+
+    fn check(
+        present: &[(&str, &str)],
+        change: v1::ConfigChange,
+        expected: Option<&[(&str, &str)]>,
+    ) {
+        let altered = altered(&configs(present), &[change]);
+        assert_eq!(altered.ok(), expected.map(configs));
+    }
+
+    #[test]
+    fn configs_are_set_deleted_appended_and_subtracted() {
+        let retention = |operation, value| change("retention.ms", operation, value);
+        let five = [("retention.ms", "5")];
+        check(&[], retention(Operation::Set, "5"), Some(&five));
+        check(&[], retention(Operation::Set, "x"), None);
+        check(&[], change("no.such", Operation::Set, "1"), None);
+        check(&five, retention(Operation::Delete, ""), Some(&[]));
+        check(&[], retention(Operation::Append, "1"), None);
+        let policy = |value| [("cleanup.policy", value)];
+        let append = || change("cleanup.policy", Operation::Append, "compact");
+        let subtract = || change("cleanup.policy", Operation::Subtract, "delete");
+        check(&[], append(), Some(&policy("delete,compact")));
+        check(
+            &policy("compact,delete"),
+            subtract(),
+            Some(&policy("compact")),
+        );
+        check(&[], subtract(), Some(&policy("")));
+        check(&policy(""), append(), Some(&policy("compact")));
+    }
+
+    #[test]
+    fn changes_start_from_the_defaults_that_are_set() {
+        use chronik_types::resource_configs::{Resource, ResourceKind};
+        let mut defaults = ResourceConfigs::default();
+        defaults.set(Resource {
+            kind: ResourceKind::Broker,
+            name: ALL_BROKERS.to_owned(),
+            configs: configs(&[("log.cleanup.policy", ""), ("log.retention.ms", "-1")]),
+        });
+        let append = change("cleanup.policy", Operation::Append, "compact");
+        let appended = super::altered(&defaults, &Configs::new(), &[append]);
+        assert_eq!(appended, Ok(configs(&[("cleanup.policy", "compact")])));
+        let tiered = configs(&[("remote.storage.enable", "true")]);
+        let local = [change("local.retention.ms", Operation::Set, "9999999999")];
+        assert!(super::altered(&defaults, &tiered, &local).is_ok());
+        assert!(altered(&tiered, &local).is_err());
+    }
+
+    #[test]
+    fn all_configs_of_a_topic_are_replaced() {
+        let present = configs(&[
+            ("retention.ms", "5"),
+            ("segment.ms", "6"),
+            ("flush.ms", "7"),
+        ]);
+        let others = change("", Operation::ResetOthers, "");
+        let set = change("segment.ms", Operation::Set, "8");
+        let expected = Ok(configs(&[("segment.ms", "8")]));
+        assert_eq!(altered(&present, &[set.clone(), others.clone()]), expected);
+        assert_eq!(altered(&present, &[others.clone(), set]), expected);
+        assert_eq!(altered(&present, &[others]), Ok(Configs::new()));
+    }
+
+    #[test]
+    fn resetting_an_unknown_config_does_nothing() {
+        let retention = [("retention.ms", "5")];
+        let unknown = change("no.such", Operation::Delete, "");
+        check(&retention, unknown.clone(), Some(&retention));
+        let set = change("segment.ms", Operation::Set, "7");
+        let both = altered(&Configs::new(), &[unknown, set]).unwrap();
+        assert_eq!(both, configs(&[("segment.ms", "7")]));
+    }
+
+    #[test]
+    fn a_topic_with_contradicting_configs_can_still_be_changed() {
+        let lag = |value| change("min.compaction.lag.ms", Operation::Set, value);
+        let max = ("max.compaction.lag.ms", "5");
+        check(&[max], lag("6"), None);
+        let stored = [max, ("min.compaction.lag.ms", "6")];
+        let expected = [max, ("min.compaction.lag.ms", "7")];
+        check(&stored, lag("7"), Some(&expected));
+    }
+}

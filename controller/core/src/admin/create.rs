@@ -1,0 +1,492 @@
+//! CreateTopics and CreatePartitions: checks, placement, and the wait for leaders.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use chronik_controller_metadata::apply::TopicNames;
+use chronik_controller_metadata::census::PartitionCensus;
+use chronik_controller_metadata::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
+use chronik_controller_metadata::config::Config;
+use chronik_controller_metadata::limits::{TOPICS_MAX, check_count, off_thread};
+use chronik_controller_metadata::mirror_configs;
+use chronik_controller_metadata::placement_policy::LeaderRacks;
+use chronik_controller_metadata::refused::Refused;
+use chronik_proto::{uuid_bytes, v1};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::resource_configs::Configs;
+use chronik_types::topic_config::{self, InvalidConfig};
+use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
+use futures::future::BoxFuture;
+use tonic::Status;
+use uuid::Uuid;
+
+use super::{await_leaders, propose_topics, topic_named_twice, topic_result};
+use crate::controller::Controller;
+use crate::placement::assign::{Candidate, candidates, place};
+use crate::sample::ClusterUsage;
+
+type E = v1::AdminError;
+
+/// Kafka's replication factor is a 16-bit integer.
+const REPLICATION_FACTOR_MAX: i32 = i16::MAX as i32;
+
+pub async fn create_topics(
+    controller: &Controller,
+    mut request: v1::CreateTopicsRequest,
+) -> Result<v1::CreateTopicsResponse, Status> {
+    crate::holdings::check_not_forgotten(controller, &request.topics).await?;
+    check_count("topics", request.topics.len(), TOPICS_MAX)?;
+    let (config, census) = (controller.config().clone(), controller.feed().census());
+    let mut placed = request
+        .topics
+        .iter_mut()
+        .filter(|topic| topic.assignments.is_empty());
+    if let Some(topic) = placed.find(|topic| topic.name == CONSUMER_OFFSETS) {
+        controller
+            .member_levels()
+            .complete_offsets_topic(&census.image, topic);
+    }
+    let usage = controller.samples().last_usage();
+    let mut results = off_thread(move || {
+        TopicPlanner::new(&config, &census.image, &census)
+            .avoiding_faults(&usage)
+            .all_topics(&request.topics)
+    })
+    .await?;
+    let mut leaderless = HashSet::new();
+    if !request.validate_only {
+        let command = |topics| Command::CreateTopics { topics };
+        let created = propose_plans(controller, &mut results, command).await?;
+        leaderless = await_leaders(controller, &created, request.timeout_ms).await;
+    }
+    let topics = results
+        .into_iter()
+        .map(|(name, result)| created_topic(name, result, &leaderless))
+        .collect();
+    Ok(v1::CreateTopicsResponse { topics })
+}
+
+pub fn create_partitions(
+    controller: &Controller,
+    request: v1::CreatePartitionsRequest,
+) -> BoxFuture<'_, Result<v1::TopicResults, Status>> {
+    Box::pin(async move {
+        check_count("topics", request.topics.len(), TOPICS_MAX)?;
+        let (config, census) = (controller.config().clone(), controller.feed().census());
+        let usage = controller.samples().last_usage();
+        let mut results = off_thread(move || {
+            TopicPlanner::new(&config, &census.image, &census)
+                .avoiding_faults(&usage)
+                .all_partitions(&request.topics)
+        })
+        .await?;
+        let mut leaderless = HashSet::new();
+        if !request.validate_only {
+            let command = |topics| Command::CreatePartitions { topics };
+            let grown = propose_plans(controller, &mut results, command).await?;
+            leaderless = await_leaders(controller, &grown, request.timeout_ms).await;
+        }
+        let topics = results
+            .into_iter()
+            .map(|(name, result)| match result {
+                Ok(plan) if leaderless.contains(&plan.topic_id) => v1::TopicResult {
+                    topic_id: uuid_bytes(plan.topic_id.0),
+                    ..topic_result(name, Err(timed_out()))
+                },
+                result => topic_result(name, result.map(|plan| plan.topic_id)),
+            })
+            .collect();
+        Ok(v1::TopicResults { topics })
+    })
+}
+
+/// Checks and places topics that have to be created together. The error is that of the first one that cannot.
+pub fn plan_topics(
+    controller: &Controller,
+    image: &ClusterImage,
+    topics: &[v1::NewTopic],
+) -> Result<Vec<TopicPlan>, Refused> {
+    let mut planner = TopicPlanner {
+        budget: usize::MAX,
+        ..TopicPlanner::new(controller.config(), image, &controller.feed().census())
+    }
+    .avoiding_faults(&controller.samples().last_usage());
+    topics
+        .iter()
+        .map(|topic| {
+            planner
+                .topic(&super::internal_topics::restorable(topic))
+                .map_err(|refused| about(&topic.name, refused))
+        })
+        .collect()
+}
+
+/// Does not wait for leaders. The error is that of the first topic that was refused.
+pub fn create_planned(
+    controller: &Controller,
+    plans: Vec<TopicPlan>,
+) -> BoxFuture<'_, Result<Result<(), Refused>, Status>> {
+    Box::pin(async move {
+        let mut results: Vec<_> = plans
+            .into_iter()
+            .map(|plan| (plan.name.clone(), Ok(plan)))
+            .collect();
+        let command = |topics| Command::CreateTopics { topics };
+        propose_plans(controller, &mut results, command).await?;
+        Ok(results.into_iter().try_for_each(|(name, result)| {
+            result.map(drop).map_err(|refused| about(&name, refused))
+        }))
+    })
+}
+
+fn about(topic: &str, refused: Refused) -> Refused {
+    Refused::new(
+        refused.error,
+        format!("topic '{topic}': {}", refused.message),
+    )
+}
+
+/// Proposes the plans, and replaces refused ones with the refusals. Returns the topics of the others.
+async fn propose_plans<Plan: Clone>(
+    controller: &Controller,
+    results: &mut [(String, Result<Plan, Refused>)],
+    command: fn(Vec<Plan>) -> Command,
+) -> Result<Vec<TopicId>, Status> {
+    let plans: Vec<Plan> = results
+        .iter()
+        .filter_map(|(_, result)| result.as_ref().ok().cloned())
+        .collect();
+    if plans.is_empty() {
+        return Ok(Vec::new());
+    }
+    let outcomes = propose_topics(controller, command(plans)).await?;
+    let accepted = outcomes
+        .iter()
+        .filter_map(|outcome| outcome.as_ref().ok().copied())
+        .collect();
+    let planned = results.iter_mut().filter(|(_, result)| result.is_ok());
+    for ((_, result), outcome) in planned.zip(outcomes) {
+        if let Err(refusal) = outcome {
+            *result = Err(refusal.into());
+        }
+    }
+    Ok(accepted)
+}
+
+fn timed_out() -> Refused {
+    Refused::new(
+        E::TimedOut,
+        "created, but not every partition has a leader yet",
+    )
+}
+
+fn created_topic(
+    name: String,
+    result: Result<TopicPlan, Refused>,
+    leaderless: &HashSet<TopicId>,
+) -> v1::CreatedTopic {
+    let plan = match result {
+        Ok(plan) => plan,
+        Err(refused) => {
+            return v1::CreatedTopic {
+                name,
+                error: refused.error.into(),
+                error_message: refused.message,
+                ..Default::default()
+            };
+        }
+    };
+    let late = leaderless.contains(&plan.topic_id).then(timed_out);
+    let first = plan.assignments.first().map_or(0, Vec::len);
+    v1::CreatedTopic {
+        name,
+        error: late.as_ref().map_or(E::None, |late| late.error).into(),
+        error_message: late.map(|late| late.message).unwrap_or_default(),
+        topic_id: uuid_bytes(plan.topic_id.0),
+        partition_count: i32::try_from(plan.assignments.len()).unwrap_or(i32::MAX),
+        replication_factor: i32::try_from(first).unwrap_or(i32::MAX),
+        configs: plan.configs.into_iter().collect(),
+    }
+}
+
+/// Checks and places the topics of one request, one after the other.
+pub struct TopicPlanner<'a> {
+    config: &'a Config,
+    image: &'a ClusterImage,
+    candidates: Vec<Candidate>,
+    names: TopicNames,
+    /// Partitions that this request may still create.
+    budget: usize,
+}
+
+impl<'a> TopicPlanner<'a> {
+    pub fn new(config: &'a Config, image: &'a ClusterImage, census: &PartitionCensus) -> Self {
+        let budget = usize::try_from(config.partitions_per_request_max).unwrap_or(usize::MAX);
+        Self {
+            config,
+            image,
+            candidates: candidates(image, census),
+            names: TopicNames::default(),
+            budget,
+        }
+    }
+
+    /// Puts the brokers last that the samples show as unsound.
+    pub fn avoiding_faults(mut self, usage: &ClusterUsage) -> Self {
+        let faults = usage.soundness.faults(self.image);
+        for candidate in &mut self.candidates {
+            candidate.is_unsound = faults.contains_key(&candidate.broker_id);
+        }
+        self
+    }
+
+    /// One result for each name.
+    fn all_topics(&mut self, topics: &[v1::NewTopic]) -> Vec<(String, Result<TopicPlan, Refused>)> {
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        for topic in topics {
+            *counts.entry(&topic.name).or_default() += 1;
+        }
+        let plan = |topic: &v1::NewTopic| {
+            let result = match counts.remove(topic.name.as_str())? {
+                1 => self.topic(topic),
+                _ => Err(topic_named_twice()),
+            };
+            Some((topic.name.clone(), result))
+        };
+        topics.iter().filter_map(plan).collect()
+    }
+
+    fn all_partitions(
+        &mut self,
+        topics: &[v1::NewPartitions],
+    ) -> Vec<(String, Result<PartitionsPlan, Refused>)> {
+        let mut seen = HashSet::new();
+        let mut results = Vec::with_capacity(topics.len());
+        for topic in topics {
+            let result = if seen.insert(topic.name.as_str()) {
+                let present = self.image.topic_by_name(&topic.name);
+                let allowed = present.map_or(Ok(()), |present| {
+                    mirror_configs::check_growth(self.image, present)
+                });
+                allowed.and_then(|()| self.partitions(topic))
+            } else {
+                Err(topic_named_twice())
+            };
+            results.push((topic.name.clone(), result));
+        }
+        results
+    }
+
+    pub fn topic(&mut self, topic: &v1::NewTopic) -> Result<TopicPlan, Refused> {
+        topic_name::check(&topic.name).map_err(|why| Refused::new(E::InvalidTopicName, why))?;
+        self.names.check(self.image, &topic.name)?;
+        let invalid = |error: InvalidConfig| Refused::new(E::InvalidConfig, error.to_string());
+        let mut configs: BTreeMap<String, String> = BTreeMap::new();
+        for (name, value) in &topic.configs {
+            let value = topic_config::canonical(name, value).map_err(invalid)?;
+            configs.insert(name.clone(), value);
+        }
+        self.image
+            .resource_configs
+            .check_with_defaults(&configs)
+            .map_err(invalid)?;
+        super::tier_configs::check_configs(
+            self.config,
+            self.image,
+            &topic.name,
+            &BTreeMap::new(),
+            &configs,
+        )?;
+        if topic.name == TRANSACTION_STATE && !self.image.has_transactions() {
+            return Err(TopicRefusal::BrokersWithoutTransactions.into());
+        }
+        LeaderRacks::check_level(self.image, &configs).map_err(super::configs::invalid)?;
+        super::internal_topics::prepare(&topic.name, &mut configs)?;
+        let assignments = if topic.assignments.is_empty() {
+            self.place_topic(topic, &configs)?
+        } else {
+            self.take(topic.assignments.len())?;
+            let count = topic
+                .assignments
+                .first()
+                .map_or(0, |list| list.broker_ids.len());
+            self.given(&topic.assignments, count)?
+        };
+        let topic_id = TopicId(Uuid::new_v4());
+        Ok(TopicPlan {
+            topic_id,
+            name: topic.name.clone(),
+            configs,
+            assignments,
+            by_hand: !topic.assignments.is_empty(),
+        })
+    }
+
+    pub fn partitions(&mut self, topic: &v1::NewPartitions) -> Result<PartitionsPlan, Refused> {
+        let present = self
+            .image
+            .topic_by_name(&topic.name)
+            .ok_or_else(|| Refused::from(TopicRefusal::Unknown))?;
+        super::internal_topics::check_growth(present)?;
+        let present_count = present.partitions.len();
+        let total = usize::try_from(topic.total_count).unwrap_or(0);
+        if total <= present_count {
+            return Err(Refused::new(
+                E::InvalidPartitions,
+                format!("the topic already has {present_count} partitions"),
+            ));
+        }
+        let added = total - present_count;
+        self.take(added)?;
+        // While a partition is moved, it also has the replicas that leave.
+        let first = present.partitions.first();
+        let replication_factor = first.map_or(1, |first| first.planned_brokers().len());
+        let assignments = if topic.assignments.is_empty() {
+            self.place(added, replication_factor, &present.configs)?
+        } else if topic.assignments.len() == added {
+            self.given(&topic.assignments, replication_factor)?
+        } else {
+            return Err(Refused::new(
+                E::InvalidReplicaAssignment,
+                format!("{added} new partitions need {added} assignments"),
+            ));
+        };
+        Ok(PartitionsPlan {
+            topic_id: present.topic_id,
+            present_count,
+            replication_factor: Some(replication_factor),
+            assignments,
+            by_hand: !topic.assignments.is_empty(),
+        })
+    }
+
+    fn place_topic(
+        &mut self,
+        topic: &v1::NewTopic,
+        configs: &Configs,
+    ) -> Result<Vec<Vec<BrokerId>>, Refused> {
+        let defaults = &self.config.topic_defaults;
+        let partition_count = match topic.partition_count {
+            -1 if topic.name == CONSUMER_OFFSETS => defaults.consumer_offsets_partition_count,
+            -1 if topic.name == TRANSACTION_STATE => defaults.transaction_state_partition_count,
+            -1 => defaults.partition_count,
+            count => count,
+        };
+        let factor = match topic.replication_factor {
+            -1 => defaults.replication_factor,
+            factor => factor,
+        };
+        // Not lowered if there are fewer brokers, as in Kafka: otherwise a topic that is
+        // created while the cluster starts would have one replica for ever.
+        let replication_factor = match factor {
+            factor @ 1..=REPLICATION_FACTOR_MAX => usize::try_from(factor).unwrap_or(1),
+            _ => {
+                return Err(Refused::new(
+                    E::InvalidReplicationFactor,
+                    "the replication factor must be 1 or more, or -1 for the default",
+                ));
+            }
+        };
+        let partition_count = usize::try_from(partition_count)
+            .ok()
+            .filter(|count| *count > 0)
+            .ok_or_else(|| {
+                let message = "the number of partitions must be 1 or more, or -1 for the default";
+                Refused::new(E::InvalidPartitions, message)
+            })?;
+        self.take(partition_count)?;
+        self.place(partition_count, replication_factor, configs)
+    }
+
+    fn place(
+        &mut self,
+        partition_count: usize,
+        replication_factor: usize,
+        configs: &Configs,
+    ) -> Result<Vec<Vec<BrokerId>>, Refused> {
+        place(
+            &mut self.candidates,
+            partition_count,
+            replication_factor,
+            &LeaderRacks::of(self.image, configs),
+            rand::random_range(0..1024),
+        )
+        .map_err(|error| Refused::new(E::InvalidReplicationFactor, error.to_string()))
+    }
+
+    fn take(&mut self, partition_count: usize) -> Result<(), Refused> {
+        let left = self.budget.checked_sub(partition_count);
+        self.budget = left.ok_or_else(|| {
+            let max = self.config.partitions_per_request_max;
+            Refused::new(
+                E::InvalidPartitions,
+                format!("one request can create at most {max} partitions"),
+            )
+        })?;
+        Ok(())
+    }
+
+    /// Checks an assignment that the client chose.
+    fn given(
+        &self,
+        assignments: &[v1::BrokerList],
+        replication_factor: usize,
+    ) -> Result<Vec<Vec<BrokerId>>, Refused> {
+        let invalid = |why: String| Refused::new(E::InvalidReplicaAssignment, why);
+        let mut given = Vec::with_capacity(assignments.len());
+        for assignment in assignments {
+            let brokers: Vec<BrokerId> = assignment
+                .broker_ids
+                .iter()
+                .copied()
+                .map(BrokerId)
+                .collect();
+            if brokers.is_empty() || brokers.len() != replication_factor {
+                return Err(invalid(
+                    "every partition needs the same number of replicas, 1 or more".to_owned(),
+                ));
+            }
+            let distinct: HashSet<_> = brokers.iter().collect();
+            if distinct.len() != brokers.len() {
+                return Err(invalid("an assignment names a broker twice".to_owned()));
+            }
+            if let Some(unknown) = brokers
+                .iter()
+                .find(|id| !self.image.brokers.contains_key(id))
+            {
+                return Err(invalid(format!("broker {unknown} is not registered")));
+            }
+            given.push(brokers);
+        }
+        Ok(given)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller_fixtures::{image, partition_mut};
+    use chronik_types::cluster_image::{Reassignment, ReassignmentCause};
+
+    use super::*;
+
+    #[test]
+    fn partitions_added_during_a_move_get_the_usual_number_of_replicas() {
+        let mut image = image(4, &[&[3, 4, 1, 2]]);
+        partition_mut(&mut image, 0).reassignment = Some(Box::new(Reassignment {
+            target: vec![BrokerId(3), BrokerId(4)],
+            original: vec![BrokerId(1), BrokerId(2)],
+            active: true,
+            cause: ReassignmentCause::Request,
+        }));
+        let config = Config::default();
+        let wanted = v1::NewPartitions {
+            name: "t".to_owned(),
+            total_count: 2,
+            ..Default::default()
+        };
+        let plan = TopicPlanner::new(&config, &image, &PartitionCensus::default())
+            .partitions(&wanted)
+            .unwrap();
+        assert_eq!(plan.assignments[0].len(), 2);
+    }
+}

@@ -1,0 +1,430 @@
+//! Changes the configs of brokers and groups, and subscriptions to the metrics of Kafka clients.
+//!
+//! Invariant: all stored values are valid.
+
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::error;
+use chronik_controller_metadata::limits::off_thread;
+use chronik_controller_metadata::placement_policy::LeaderRacks;
+use chronik_controller_metadata::refused::Refused;
+use chronik_proto::v1;
+use chronik_proto::v1::AdminError as E;
+use chronik_types::client_metrics::{self, InvalidConfig};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Changed;
+use chronik_types::group_config::{self, Ranges};
+use chronik_types::id::BrokerId;
+use chronik_types::resource_configs::{ALL_BROKERS, Configs, Resource, ResourceKind, Resources};
+use chronik_types::topic_config::LEADER_RACKS;
+use chronik_types::{broker_config, connection_limits};
+use tonic::Status;
+
+use super::configs::{Schema, changed, confirm, invalid, unchanged};
+use crate::controller::Controller;
+
+/// What is known of one kind of resource.
+struct Rules {
+    /// In messages.
+    noun: &'static str,
+    /// Whether the empty name is refused. Among brokers it stands for all of them.
+    needs_name: bool,
+    schema: Schema,
+    check_together: fn(&Configs) -> Result<(), String>,
+    /// Largest size of all resources of the kind together. They are part of the cluster image.
+    all_bytes_max: usize,
+}
+
+const BROKERS: Rules = Rules {
+    noun: "broker",
+    needs_name: false,
+    schema: Schema {
+        is_list: |name| {
+            broker_config::key(name)
+                .ok()
+                .is_none_or(|key| key.kind.is_list())
+        },
+        effective: broker_config::effective,
+        canonical: |name, value| {
+            broker_config::canonical(name, value)
+                .map_err(|why| Refused::new(E::InvalidRequest, why))
+        },
+    },
+    check_together: connection_limits::check_together,
+    all_bytes_max: 1024 * 1024,
+};
+
+const CLIENT_METRICS: Rules = Rules {
+    noun: "subscription",
+    needs_name: true,
+    schema: Schema {
+        is_list: client_metrics::is_list,
+        effective: client_metrics::effective,
+        canonical,
+    },
+    check_together: |_| Ok(()),
+    all_bytes_max: 256 * 1024,
+};
+
+const GROUPS: Rules = Rules {
+    noun: "group",
+    needs_name: true,
+    schema: Schema {
+        is_list: |_| false,
+        effective: group_config::effective,
+        canonical: |name, value| {
+            group_config::canonical(name, value, Ranges::Kafka).map_err(invalid)
+        },
+    },
+    check_together: group_config::check_together,
+    all_bytes_max: 8 * 1024 * 1024,
+};
+
+const WIDE_GROUPS: Rules = Rules {
+    schema: Schema {
+        canonical: |name, value| {
+            group_config::canonical(name, value, Ranges::Wide).map_err(invalid)
+        },
+        ..GROUPS.schema
+    },
+    ..GROUPS
+};
+
+pub async fn alter_resource_configs(
+    controller: &Controller,
+    request: v1::AlterResourceConfigsRequest,
+) -> Result<v1::AlterResourceConfigsResponse, Status> {
+    let kind = chronik_proto::resource_kind(request.kind);
+    let kind = kind.ok_or_else(|| Status::unimplemented("unknown kind of resource"))?;
+    let rules = match kind {
+        ResourceKind::Broker => &BROKERS,
+        ResourceKind::ClientMetrics => &CLIENT_METRICS,
+        ResourceKind::Group if controller.config().wide_group_configs => &WIDE_GROUPS,
+        ResourceKind::Group => &GROUPS,
+        ResourceKind::DeletedTopic
+        | ResourceKind::Cluster
+        | ResourceKind::DeletedGroups
+        | ResourceKind::Role
+        | ResourceKind::GroupRole
+        | ResourceKind::Credentials
+        | ResourceKind::Acl
+        | ResourceKind::Quota
+        | ResourceKind::Mirror
+        | ResourceKind::MirrorTopic
+        | ResourceKind::Logouts
+        | ResourceKind::Partition => {
+            return Err(Status::invalid_argument(
+                "this kind of resource has no configs",
+            ));
+        }
+    };
+    let refuse = |refused: Refused| {
+        Ok(v1::AlterResourceConfigsResponse {
+            error: refused.error.into(),
+            error_message: refused.message,
+        })
+    };
+    let _no_other_change = controller.settings().await;
+    let (image, name) = (controller.image(), request.name);
+    let resources = &image.resource_configs;
+    // Checking a subscription compiles its patterns.
+    let (all, own_name, changes) = (resources.clone(), name.clone(), request.changes.clone());
+    let configs = off_thread(move || altered(rules, all.of(kind), &own_name, &changes)).await?;
+    let checked = configs.and_then(|configs| match kind {
+        ResourceKind::Broker => check_broker(&image, &name, &configs).map(|()| configs),
+        _ => Ok(configs),
+    });
+    let configs = match checked {
+        Ok(configs) => configs,
+        Err(refused) => return refuse(refused),
+    };
+    if request.validate_only {
+        return Ok(v1::AlterResourceConfigsResponse::default());
+    }
+    let confirmed = unchanged(resources.get(kind, &name), &configs, &request.changes);
+    if *resources.get(kind, &name) != configs {
+        if !controller.are_rules_known() {
+            let why = "these configs can be set once all controllers have been upgraded";
+            return refuse(Refused::new(E::InvalidRequest, why));
+        }
+        tracing::info!(kind = rules.noun, name, "changing configs");
+        let command = Command::SetResourceConfigs(Resource {
+            kind,
+            name: name.clone(),
+            configs,
+        });
+        controller.propose(command).await.map_err(error::proposal)?;
+    }
+    if kind == ResourceKind::Broker {
+        let item = |config| Changed::BrokerConfig(name.clone(), config);
+        confirm(controller, confirmed.into_iter().map(item)).await?;
+    }
+    Ok(v1::AlterResourceConfigsResponse::default())
+}
+
+/// Checks that a broker's new configs would take effect, and contradict those of no topic.
+fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(), Refused> {
+    let refuse = |why: String| Err(Refused::new(E::InvalidRequest, why));
+    let is_named = |id: &BrokerId| id.0.to_string() == name;
+    if !configs.is_empty() && name != ALL_BROKERS && !image.brokers.keys().any(is_named) {
+        return refuse(format!("there is no broker '{name}'"));
+    }
+    if !configs.is_empty() && image.level() < ClusterLevel::V0_1 {
+        return refuse(
+            "configs of brokers can be set once the whole cluster has been upgraded".into(),
+        );
+    }
+    LeaderRacks::check_level(image, configs).map_err(invalid)?;
+    for config in configs.keys() {
+        if let Some(new) = broker_config::new_in_0_3(config) {
+            image
+                .require_level(ClusterLevel::V0_3, new)
+                .map_err(invalid)?;
+        }
+        if name != ALL_BROKERS && connection_limits::NAMES.contains(&config.as_str()) {
+            return refuse(format!(
+                "{config} can only be set for all brokers (--entity-default): clients connect to gateways"
+            ));
+        }
+    }
+    if name != ALL_BROKERS && configs.contains_key(LEADER_RACKS) {
+        return refuse(format!(
+            "{LEADER_RACKS} can only be set for all brokers, or for a topic"
+        ));
+    }
+    let (before, mut after) = (&image.resource_configs, image.resource_configs.clone());
+    after.set(Resource {
+        kind: ResourceKind::Broker,
+        name: name.to_owned(),
+        configs: configs.clone(),
+    });
+    if let Err(why) = after.check_with_defaults(&Configs::new()) {
+        return refuse(why.to_string());
+    }
+    for topic in image
+        .topics
+        .values()
+        .filter(|topic| !topic.configs.is_empty())
+    {
+        if let Err(why) = after.check_with_defaults(&topic.configs)
+            && before.check_with_defaults(&topic.configs).is_ok()
+        {
+            return refuse(format!(
+                "topic '{}' would have contradicting configs: {why}",
+                topic.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The configs of a resource after the changes.
+fn altered(
+    rules: &Rules,
+    all: &Resources,
+    name: &str,
+    changes: &[v1::ConfigChange],
+) -> Result<Configs, Refused> {
+    let (noun, bytes_max) = (rules.noun, rules.all_bytes_max);
+    if name.is_empty() && rules.needs_name {
+        return Err(Refused::new(
+            E::InvalidRequest,
+            format!("the {noun} has no name"),
+        ));
+    }
+    let none = Configs::new();
+    let configs = changed(&rules.schema, all.get(name).unwrap_or(&none), changes)?;
+    (rules.check_together)(&configs).map_err(invalid)?;
+    let size = |name: &str, configs: &Configs| {
+        let values = configs.iter().map(|(name, value)| name.len() + value.len());
+        name.len() + values.sum::<usize>()
+    };
+    let others = all.iter().filter(|(other, _)| *other != name);
+    let others: usize = others.map(|(name, configs)| size(name, configs)).sum();
+    if !configs.is_empty() && others + size(name, &configs) > bytes_max {
+        let why = format!("the configs of all {noun}s together may have at most {bytes_max} bytes");
+        return Err(Refused::new(E::InvalidRequest, why));
+    }
+    Ok(configs)
+}
+
+/// Tells errors apart as Apache Kafka does.
+fn canonical(name: &str, value: &str) -> Result<String, Refused> {
+    client_metrics::canonical(name, value).map_err(|invalid| {
+        let error = match &invalid {
+            InvalidConfig::UnknownName(_) | InvalidConfig::IntervalOutOfRange(_) => {
+                E::InvalidRequest
+            }
+            InvalidConfig::NoNumber(_)
+            | InvalidConfig::InvalidPattern(_)
+            | InvalidConfig::TooManyPatterns
+            | InvalidConfig::TooLong(_) => E::InvalidConfig,
+        };
+        Refused::new(error, invalid.to_string())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use chronik_controller_fixtures::{broker_mut, configs, image, topic_mut};
+    use chronik_types::facts::Fact;
+    use v1::config_change::Operation;
+
+    use super::*;
+
+    fn alter(
+        all: &BTreeMap<String, Configs>,
+        name: &str,
+        (config, operation, value): (&str, Operation, &str),
+    ) -> Result<Configs, E> {
+        let change = v1::ConfigChange {
+            name: config.to_owned(),
+            operation: operation.into(),
+            value: value.to_owned(),
+        };
+        altered(
+            &CLIENT_METRICS,
+            &all.clone().into_iter().collect(),
+            name,
+            &[change],
+        )
+        .map_err(|refused| refused.error)
+    }
+
+    #[test]
+    fn values_are_set_appended_and_deleted() {
+        let configs = |value: &str| Configs::from([("metrics".to_owned(), value.to_owned())]);
+        let all = BTreeMap::from([("s".to_owned(), configs("a"))]);
+        let change = |operation, value| alter(&all, "s", ("metrics", operation, value));
+        assert_eq!(change(Operation::Append, "b"), Ok(configs("a,b")));
+        assert_eq!(change(Operation::Subtract, "a"), Ok(configs("")));
+        assert_eq!(change(Operation::Delete, ""), Ok(Configs::new()));
+        let other = alter(&all, "other", ("metrics", Operation::Set, "*"));
+        assert_eq!(other, Ok(configs("*")));
+    }
+
+    #[test]
+    fn errors_are_those_of_kafka() {
+        let none = BTreeMap::new();
+        let set = |name, value| alter(&none, "s", (name, Operation::Set, value));
+        assert_eq!(set("push", "1"), Err(E::InvalidRequest));
+        assert_eq!(set("interval.ms", "1"), Err(E::InvalidRequest));
+        assert_eq!(set("interval.ms", "soon"), Err(E::InvalidConfig));
+        assert_eq!(set("match", "client_id"), Err(E::InvalidConfig));
+        let appended = alter(&none, "s", ("interval.ms", Operation::Append, "200"));
+        assert_eq!(appended, Err(E::InvalidConfig));
+        let nameless = alter(&none, "", ("metrics", Operation::Set, "*"));
+        assert_eq!(nameless, Err(E::InvalidRequest));
+    }
+
+    #[test]
+    fn groups_have_kafkas_ranges_unless_wide_ones_are_allowed() {
+        let set = |rules, configs: &[(&str, &str)]| {
+            let change = |(name, value): &(&str, &str)| v1::ConfigChange {
+                name: (*name).to_owned(),
+                operation: Operation::Set.into(),
+                value: (*value).to_owned(),
+            };
+            let changes: Vec<_> = configs.iter().map(change).collect();
+            let altered = altered(rules, &Resources::default(), "g", &changes);
+            altered
+                .map(|configs| configs.len())
+                .map_err(|refused| refused.error)
+        };
+        let session = ("consumer.session.timeout.ms", "6000");
+        assert_eq!(set(&GROUPS, &[session]), Err(E::InvalidConfig));
+        assert_eq!(set(&WIDE_GROUPS, &[session]), Ok(1));
+        let heartbeat = ("consumer.heartbeat.interval.ms", "6000");
+        assert_eq!(
+            set(&WIDE_GROUPS, &[session, heartbeat]),
+            Err(E::InvalidConfig)
+        );
+    }
+
+    #[track_caller]
+    fn assert_refused(image: &ClusterImage, broker: &str, pairs: &[(&str, &str)], why: &str) {
+        let refused = check_broker(image, broker, &configs(pairs)).unwrap_err();
+        assert!(refused.message.contains(why), "{}", refused.message);
+    }
+
+    #[test]
+    fn defaults_are_refused_where_they_would_be_ignored() {
+        let mut image = image(1, &[]);
+        let for_ever = [("log.retention.ms", "-1")];
+        assert_refused(&image, ALL_BROKERS, &for_ever, "has been upgraded");
+        assert_eq!(check_broker(&image, "2", &Configs::new()), Ok(()));
+        broker_mut(&mut image, 1).transaction_version = 2;
+        assert_refused(&image, "2", &for_ever, "there is no broker '2'");
+        assert_eq!(check_broker(&image, "1", &configs(&for_ever)), Ok(()));
+        assert_refused(
+            &image,
+            ALL_BROKERS,
+            &[(LEADER_RACKS, "a")],
+            "upgrade finalize",
+        );
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
+        assert_refused(&image, "1", &[(LEADER_RACKS, "a")], "for all brokers");
+        let new = [
+            (broker_config::PRODUCER_ID_EXPIRATION_MS, "3600000"),
+            (broker_config::LEADER_THROTTLED_RATE, "1000"),
+            (connection_limits::MAX_CONNECTIONS, "10"),
+        ];
+        for one in new {
+            assert_refused(&image, ALL_BROKERS, &[one], "needs cluster level 3");
+        }
+        image.set_fact(Fact::Level(ClusterLevel::V0_3));
+        assert_eq!(check_broker(&image, ALL_BROKERS, &configs(&new)), Ok(()));
+        assert_eq!(check_broker(&image, "1", &configs(&new[..2])), Ok(()));
+        assert_refused(&image, "1", &new, "clients connect to gateways");
+    }
+
+    #[test]
+    fn defaults_are_refused_if_they_contradict_each_other_or_a_topic() {
+        let mut image = image(1, &[&[1]]);
+        broker_mut(&mut image, 1).transaction_version = 2;
+        let lags = configs(&[
+            ("log.cleaner.min.compaction.lag.ms", "6"),
+            ("log.cleaner.max.compaction.lag.ms", "5"),
+        ]);
+        assert!(check_broker(&image, ALL_BROKERS, &lags).is_err());
+
+        let tiered = |local_ms| {
+            configs(&[
+                ("remote.storage.enable", "true"),
+                ("local.retention.ms", local_ms),
+            ])
+        };
+        topic_mut(&mut image).configs = tiered("1000");
+        let shorter = [("log.retention.ms", "999")];
+        assert_refused(&image, ALL_BROKERS, &shorter, "topic 't'");
+        assert_refused(&image, "1", &shorter, "topic 't'");
+        let as_long = configs(&[("log.retention.ms", "1000")]);
+        assert_eq!(check_broker(&image, ALL_BROKERS, &as_long), Ok(()));
+        // A topic that contradicts the present defaults too does not block a change.
+        topic_mut(&mut image).configs = tiered("9999999999");
+        assert_eq!(check_broker(&image, ALL_BROKERS, &as_long), Ok(()));
+    }
+
+    #[test]
+    fn the_size_of_all_subscriptions_is_bounded() {
+        let value = "m".repeat(30_000);
+        let mut all = BTreeMap::new();
+        let refused = (0..100).find_map(|number: u32| {
+            let name = number.to_string();
+            match alter(&all, &name, ("metrics", Operation::Set, &value)) {
+                Ok(configs) => {
+                    all.insert(name, configs);
+                    None
+                }
+                Err(error) => Some((all.len(), error)),
+            }
+        });
+        assert_eq!(refused, Some((8, E::InvalidRequest)));
+        // What is there can still be changed and removed.
+        for operation in [Operation::Set, Operation::Delete] {
+            assert!(alter(&all, "0", ("metrics", operation, "a")).is_ok());
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Follows Raft leadership: takes over when this controller is elected, and ends expired sessions while it leads.
+//!
+//! Invariant: `Role::Leader` is announced only after this leader's first command is applied here.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use chronik_controller_metadata::command::{BecomeLeader, Command};
+use chronik_controller_metadata::raft::Leadership;
+use chronik_telemetry::step::Step;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ControllerId;
+use futures::future::{BoxFuture, join_all};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::admin::quorum::watch_progress;
+use crate::controller::{Controller, Role};
+use crate::feature::Features;
+use crate::liveness::Expired;
+use crate::members::{self, reach};
+use crate::upgrade::rule_check;
+
+/// Pause between two attempts to take over: right after an election the leader may not have its lease yet.
+const TAKE_OVER_RETRY: Duration = Duration::from_millis(20);
+/// Pause before expired sessions are ended again, after no majority accepted the command.
+const RETRY: Duration = Duration::from_millis(300);
+
+/// Runs until `stop`.
+pub fn run(
+    controller: Controller,
+    features: Features,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut leadership = controller.node().leadership();
+        loop {
+            let current = *leadership.borrow_and_update();
+            let (role, term) = match current {
+                Leadership::Unknown => (Role::Waiting, None),
+                Leadership::Remote { controller_id } => (
+                    Role::Follower {
+                        leader: controller_id,
+                    },
+                    None,
+                ),
+                Leadership::Local { term } => (Role::Waiting, Some(term)),
+            };
+            set_role(&controller, role);
+            // Brokers and restored controllers show the next leader their revisions again.
+            *controller.behind() = None;
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = lead(&controller, &features, term) => {}
+                () = stop.cancelled() => return,
+            }
+        }
+    })
+}
+
+/// Takes over and leads until dropped. Without a `term` this controller does not lead, and the call never returns.
+async fn lead(controller: &Controller, features: &Features, term: Option<u64>) {
+    let Some(term) = term else {
+        return std::future::pending().await;
+    };
+    let config = controller.config();
+    let cluster_id = match config.cluster_id.as_str() {
+        "" => Uuid::new_v4().simple().to_string(),
+        name => name.to_owned(),
+    };
+    let command = Command::BecomeLeader(BecomeLeader {
+        controller_id: ControllerId(config.controller_id),
+        cluster_id,
+        controllers: members::at_take_over(controller),
+        founding: crate::upgrade::founding(controller).await,
+        leadership: (controller.image().level() >= ClusterLevel::V0_3).then(Uuid::new_v4),
+    });
+    let step = Step::event("controller.take_over");
+    step.number("controller_id", config.controller_id)
+        .number("term", term);
+    while let Err(error) = step.run(controller.propose(command.clone())).await {
+        tracing::debug!(%error, term, "cannot take over as leader yet");
+        tokio::time::sleep(TAKE_OVER_RETRY).await;
+    }
+    if controller.feed().is_held_back() {
+        begin_after_restore(controller).await;
+    }
+    let unsure = rule_check::unsure_at_first(controller).await;
+    controller.set_rules_known(unsure.is_empty());
+    let image = controller.image();
+    controller.liveness().reset(&image, Instant::now());
+    controller.caught_up().reset();
+    controller.node().presence().took_over();
+    set_role(controller, Role::Leader);
+    drop(step);
+    tracing::info!(
+        term,
+        cluster_id = image.cluster_id,
+        "this controller is the leader"
+    );
+    tokio::join!(
+        watch_sessions(controller),
+        reach::watch(controller),
+        crate::history::watch_members(controller),
+        members::record_addresses(controller),
+        crate::scheduler::run::run(controller),
+        watch_progress(controller),
+        join_all(features.iter().map(|feature| feature.lead())),
+        rule_check::watch(controller, unsure)
+    );
+}
+
+/// Resumes from a restored backup. Numbers given out from now on must be above all numbers given out since the
+/// backup. The time in microseconds is the first guess; `history::check_broker` raises it above the brokers' revisions.
+async fn begin_after_restore(controller: &Controller) {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    let micros = since_epoch.unwrap_or_default().as_micros();
+    let command = Command::BeginAfterRestore {
+        floor: u64::try_from(micros).unwrap_or(0),
+    };
+    while let Err(error) = controller.propose(command.clone()).await {
+        tracing::debug!(%error, "cannot resume from the restored backup yet");
+        tokio::time::sleep(TAKE_OVER_RETRY).await;
+    }
+    let image = controller.image();
+    tracing::warn!(
+        revision = image.revision,
+        restores = ?image.restores,
+        "the controllers resume from the state of a backup"
+    );
+}
+
+/// Ends sessions when they expire. Never returns.
+async fn watch_sessions(controller: &Controller) {
+    loop {
+        let check = controller.liveness().next_check(Instant::now());
+        tokio::time::sleep_until(check.into()).await;
+        let is_behind = controller.behind().is_some();
+        if is_behind {
+            return std::future::pending().await;
+        }
+        // Sessions that become due during the check of this leader wait for the next round.
+        let now = Instant::now();
+        let is_due = controller.liveness().next_check(now) <= now;
+        if is_due {
+            reach::yield_if_cut_off(controller).await;
+        }
+        let expired = {
+            let mut liveness = controller.liveness();
+            // Read under the lock: sessions that end leave the image first.
+            liveness.adopt(&controller.image(), Instant::now());
+            liveness.expire(now)
+        };
+        if !expired.is_empty() {
+            Step::event("controller.end_sessions")
+                .run(end_sessions(controller, expired))
+                .await;
+        }
+    }
+}
+
+async fn end_sessions(controller: &Controller, expired: Expired) {
+    for session in &expired.brokers {
+        let (broker_id, broker_epoch) = (session.broker_id.0, session.broker_epoch.0);
+        tracing::warn!(
+            broker_id,
+            broker_epoch,
+            "broker missed its heartbeats: fenced"
+        );
+    }
+    for session in &expired.gateways {
+        tracing::warn!(
+            gateway_id = session.gateway_id,
+            "gateway missed its heartbeats: removed"
+        );
+    }
+    let mut result = Ok(());
+    if !expired.brokers.is_empty() {
+        let command = Command::FenceBrokers {
+            brokers: expired.brokers.clone(),
+        };
+        result = controller.propose(command).await.map(|_| ());
+    }
+    if result.is_ok() && !expired.gateways.is_empty() {
+        let command = Command::RemoveGateways {
+            gateways: expired.gateways.clone(),
+        };
+        result = controller.propose(command).await.map(|_| ());
+    }
+    if let Err(error) = result {
+        tracing::warn!(%error, "cannot end expired sessions yet");
+        controller
+            .liveness()
+            .restore(expired, Instant::now() + RETRY);
+    }
+}
+
+fn set_role(controller: &Controller, role: Role) {
+    controller
+        .role()
+        .send_if_modified(|known| std::mem::replace(known, role) != role);
+}

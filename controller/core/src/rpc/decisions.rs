@@ -1,0 +1,127 @@
+//! The `Decisions` service: proposes what operators have decided. Followers forward to the leader.
+
+use std::time::Duration;
+
+use chronik_controller_metadata::command::decision::Decision;
+use chronik_controller_metadata::command::{Command, Outcome};
+use chronik_controller_metadata::error;
+use chronik_proto::v1;
+use chronik_proto::v1::decisions_server::Decisions;
+use chronik_telemetry::rpc::server_step;
+use chronik_types::cluster_level::Gated;
+use futures::future::BoxFuture;
+use tonic::{Request, Response, Status};
+
+use crate::controller::Controller;
+use crate::leader_call;
+use crate::{members, upgrade};
+
+/// The leader may have to ask the other controllers first.
+const TIME_MAX: Duration = Duration::from_secs(5);
+
+pub struct DecisionsRpc(pub Controller);
+
+impl DecisionsRpc {
+    /// Returns once this controller has applied the decision. A refusal is FAILED_PRECONDITION.
+    pub fn submit<'a>(&'a self, decision: &'a Decision) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            let is_own_removal =
+                *decision == Decision::RemoveController(self.0.peers().own().controller_id);
+            let decision = serde_json::to_string(decision).map_err(error::invalid)?;
+            let response = self
+                .decide(Request::new(v1::DecideRequest { decision }))
+                .await?;
+            // A controller does not get the entry that removes it.
+            if !is_own_removal {
+                self.0.await_revision_of(&response).await;
+            }
+            match response.into_inner().refusal {
+                Some(why) => Err(Status::failed_precondition(format!(
+                    "nothing was changed: {why}"
+                ))),
+                None => Ok(()),
+            }
+        })
+    }
+
+    /// Returns the refusal, if there is one.
+    async fn decide_here(&self, decision: Decision) -> Result<Option<String>, Status> {
+        let image = self.0.image();
+        let (_admission, _membership);
+        let changes_members = matches!(
+            decision,
+            Decision::AddController(_) | Decision::RemoveController(_)
+        );
+        let feature = if changes_members {
+            "a change of the controllers"
+        } else {
+            "a recovery"
+        };
+        if let Decision::RaiseLevel(level) = decision {
+            _admission = self.0.admission().write().await;
+            let blockers = upgrade::blockers(&upgrade::members(&self.0).await, level);
+            if image.level() < level && !blockers.is_empty() {
+                return Ok(Some(blockers.join("; ")));
+            }
+        } else if let Err(too_low) = image.require_level(decision.needed_level(), feature) {
+            return Ok(Some(too_low.to_string()));
+        }
+        if changes_members {
+            _membership = self.0.node().membership_lock().lock().await;
+        }
+        if let Decision::RemoveController(id) = decision
+            && let Some(refusal) = members::take_vote(&self.0, id).await?
+        {
+            return Ok(Some(refusal));
+        }
+        match self
+            .0
+            .propose(Command::Decide { decision })
+            .await
+            .map_err(error::proposal)?
+        {
+            Outcome::Decided(result) => Ok(result.err()),
+            _ => Err(error::unexpected("Decide")),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Decisions for DecisionsRpc {
+    async fn decide(
+        &self,
+        request: Request<v1::DecideRequest>,
+    ) -> Result<Response<v1::DecideResponse>, Status> {
+        let local = |request: Request<v1::DecideRequest>| async move {
+            let decision =
+                serde_json::from_str(&request.get_ref().decision).map_err(error::invalid)?;
+            let step = server_step(&request, "controller.decide");
+            let refusal = step.run(self.decide_here(decision)).await?;
+            Ok(self.0.respond(v1::DecideResponse { refusal }))
+        };
+        self.0
+            .on_leader(request, TIME_MAX, leader_call!(decisions, decide), local)
+            .await
+    }
+
+    async fn describe_levels(
+        &self,
+        request: Request<v1::DescribeLevelsRequest>,
+    ) -> Result<Response<v1::DescribeLevelsResponse>, Status> {
+        let local = |_| async move {
+            let members = upgrade::members(&self.0).await;
+            Ok(self.0.respond(v1::DescribeLevelsResponse {
+                level: self.0.image().level().0,
+                members,
+            }))
+        };
+        self.0
+            .on_leader(
+                request,
+                TIME_MAX,
+                leader_call!(decisions, describe_levels),
+                local,
+            )
+            .await
+    }
+}

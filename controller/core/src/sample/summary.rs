@@ -1,0 +1,410 @@
+//! Sums up the brokers' answers by broker, topic and group. Pure.
+//!
+//! Invariants: of two brokers that claim a partition, the one with the higher leader epoch counts. Lag is never
+//! negative, although positions and log ends are read at different times. For the same reason, a position is beyond the
+//! end only if the next sample still finds the end below it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Instant;
+
+use chronik_proto::v1;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
+use uuid::Uuid;
+
+use crate::sample::answer::{Answer, ClockOffset};
+use crate::sample::soundness::{BrokerFault, Soundness};
+
+/// The state of a group whose coordinator did not answer.
+const UNKNOWN: &str = "Unknown";
+pub const GROUP_TYPES: [&str; 3] = ["classic", "consumer", "share"];
+pub const GROUP_STATES: [&str; 7] = [
+    "Empty",
+    "Stable",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    UNKNOWN,
+];
+
+/// Never changes once it is made.
+pub struct Sample {
+    pub begun: Instant,
+    pub time_ms: i64,
+    pub image: Arc<ClusterImage>,
+    /// Those that answered.
+    pub brokers: BTreeMap<BrokerId, BrokerSums>,
+    pub soundness: Soundness,
+    pub topics: HashMap<TopicId, TopicSums>,
+    pub groups: HashMap<Arc<str>, GroupSums>,
+    pub has_all_groups: bool,
+    pub sizes: Arc<HashMap<RaftGroupId, u64>>,
+    pub high_watermarks: Arc<HashMap<RaftGroupId, i64>>,
+}
+
+pub struct BrokerSums {
+    /// Without logs and coordinators.
+    pub report: v1::BrokerSample,
+    pub clock: ClockOffset,
+    pub disk_bytes: u64,
+}
+
+#[derive(Default)]
+pub struct TopicSums {
+    pub size_bytes: Option<u64>,
+    /// With what is only in the bucket, as the leaders report it.
+    pub total_bytes: Option<u64>,
+    pub disk_bytes: Option<u64>,
+    pub offset_count: Option<u64>,
+    pub group_count: u64,
+    pub lag: Option<u64>,
+    pub is_lag_incomplete: bool,
+}
+
+pub struct GroupSums {
+    /// Its partition of `__consumer_offsets`.
+    raft_group_id: u64,
+    pub coordinator: Option<BrokerId>,
+    pub group_type: String,
+    pub state: String,
+    pub member_count: Option<u64>,
+    pub topics: BTreeMap<TopicId, Progress>,
+    /// Its coordinator did not answer, or is too old to report the partitions without a commit.
+    may_lack_partitions: bool,
+    ahead: Ahead,
+}
+
+/// Positions that were above the high watermark, by Raft group id.
+type Ahead = BTreeMap<u64, i64>;
+
+/// A group's progress in one topic.
+#[derive(Clone, Copy, Default)]
+pub struct Progress {
+    pub lag: Option<u64>,
+    /// A position is beyond the end of its log.
+    is_beyond_end: bool,
+    /// A share group has not fetched from a partition of a member, so it has not chosen where to start.
+    lacks_start: bool,
+    /// Partitions with a position; 0 if the coordinator did not answer.
+    pub partition_count: usize,
+    /// Clients may commit any number, so 64 bits are too few.
+    pub position_sum: i128,
+}
+
+/// The replicas of one partition.
+#[derive(Default)]
+struct Replicas {
+    leader: Option<(BrokerId, v1::SampledLog)>,
+    largest_bytes: u64,
+    disk_bytes: u64,
+}
+
+/// By Raft group id.
+type Logs = HashMap<u64, Replicas>;
+
+impl Sample {
+    pub fn new(
+        image: Arc<ClusterImage>,
+        answers: Vec<Answer>,
+        (begun, time_ms): (Instant, i64),
+        last: Option<&Sample>,
+    ) -> Self {
+        let (mut logs, mut brokers, mut coordinators) = (Logs::new(), BTreeMap::new(), Vec::new());
+        for Answer {
+            broker_id,
+            sample: mut report,
+            clock,
+        } in answers
+        {
+            let disk_bytes = report.logs.iter().map(|log| log.size_bytes).sum();
+            for log in take(&mut report.logs) {
+                logs.entry(log.raft_group_id)
+                    .or_default()
+                    .add(broker_id, log);
+            }
+            coordinators.extend(
+                take(&mut report.coordinators)
+                    .into_iter()
+                    .map(|one| (broker_id, one)),
+            );
+            brokers.insert(
+                broker_id,
+                BrokerSums {
+                    report,
+                    clock,
+                    disk_bytes,
+                },
+            );
+        }
+        let partitions = image
+            .topic_by_name(CONSUMER_OFFSETS)
+            .into_iter()
+            .flat_map(|topic| &topic.partitions);
+        let mut silent: BTreeSet<u64> = partitions.map(|one| one.raft_group_id.0).collect();
+        let mut groups = HashMap::new();
+        for (broker_id, coordinator) in coordinators {
+            let id = coordinator.raft_group_id;
+            if leader(&logs, id).is_some_and(|(leader, _)| leader == broker_id)
+                && silent.remove(&id)
+            {
+                for group in coordinator.groups {
+                    let before = last.and_then(|last| last.groups.get(&*group.group_id));
+                    let mut ahead = Ahead::new();
+                    let is_share = group.group_type == "share";
+                    let topics = group
+                        .topics
+                        .iter()
+                        .filter_map(|one| {
+                            progress(&image, &logs, one, is_share, before, &mut ahead)
+                        })
+                        .collect();
+                    let sums = GroupSums {
+                        raft_group_id: id,
+                        coordinator: Some(broker_id),
+                        topics,
+                        may_lack_partitions: group.member_count > 0 && !group.reports_uncommitted,
+                        ahead,
+                        group_type: group.group_type,
+                        state: group.state,
+                        member_count: Some(group.member_count),
+                    };
+                    groups.insert(Arc::from(group.group_id), sums);
+                }
+            }
+        }
+        // A failover must not look as if groups were deleted.
+        let known = last.into_iter().flat_map(|last| &last.groups);
+        let unanswered = known.filter(|(_, group)| silent.contains(&group.raft_group_id));
+        groups.extend(unanswered.map(|(id, group)| (id.clone(), group.without_numbers())));
+        Self {
+            begun,
+            time_ms,
+            soundness: judge(&image, &brokers, begun, last),
+            brokers,
+            topics: topics(&image, &logs, &groups),
+            groups,
+            has_all_groups: silent.is_empty() && !image.brokers.is_empty(),
+            sizes: by_group(&logs, |one| Some(one.size_bytes())),
+            high_watermarks: by_group(&logs, |one| Some(one.leader?.1.high_watermark)),
+            image,
+        }
+    }
+
+    pub fn disk_bytes(&self) -> Option<u64> {
+        self.brokers
+            .values()
+            .map(|broker| broker.disk_bytes)
+            .reduce(u64::saturating_add)
+    }
+
+    /// Unknown if any part is: a partial sum would look as if groups had caught up.
+    pub fn lag(&self) -> Option<u64> {
+        let all = self.groups.values().flat_map(|group| group.topics.values());
+        all.map(|progress| progress.lag)
+            .fold(self.has_all_groups.then_some(0), add)
+    }
+
+    pub fn is_lag_incomplete(&self) -> bool {
+        !self.has_all_groups
+            || self
+                .groups
+                .values()
+                .any(|group| group.is_lag_incomplete(|_| true))
+    }
+}
+
+fn judge(
+    image: &ClusterImage,
+    brokers: &BTreeMap<BrokerId, BrokerSums>,
+    begun: Instant,
+    last: Option<&Sample>,
+) -> Soundness {
+    let mut answers = BTreeMap::new();
+    for (id, BrokerSums { report, .. }) in brokers {
+        let disks = report.disk.iter().chain(&report.wal_disk);
+        answers.insert(*id, BrokerFault::of_disks(disks));
+    }
+    let before = last.map(|last| last.soundness.clone()).unwrap_or_default();
+    before.after(image, &answers, begun)
+}
+
+impl GroupSums {
+    /// Unknown unless it is known in each wanted topic, and there is one.
+    pub fn lag(&self, is_wanted: impl Fn(TopicId) -> bool) -> Option<u64> {
+        let wanted = self.topics.iter().filter(|(id, _)| is_wanted(**id));
+        wanted
+            .map(|(_, progress)| progress.lag)
+            .reduce(add)
+            .flatten()
+    }
+
+    pub fn is_lag_incomplete(&self, is_wanted: impl Fn(TopicId) -> bool) -> bool {
+        self.may_lack_partitions
+            || self
+                .topics
+                .iter()
+                .any(|(id, one)| is_wanted(*id) && self.is_incomplete(one))
+    }
+
+    /// For one of its `topics`.
+    pub fn is_incomplete(&self, progress: &Progress) -> bool {
+        self.may_lack_partitions
+            || progress.lag.is_none()
+            || progress.is_beyond_end
+            || progress.lacks_start
+    }
+
+    fn without_numbers(&self) -> Self {
+        Self {
+            raft_group_id: self.raft_group_id,
+            coordinator: None,
+            group_type: self.group_type.clone(),
+            state: UNKNOWN.to_owned(),
+            member_count: None,
+            may_lack_partitions: true,
+            ahead: Ahead::new(),
+            topics: self
+                .topics
+                .keys()
+                .map(|id| (*id, Progress::default()))
+                .collect(),
+        }
+    }
+}
+
+impl Replicas {
+    fn add(&mut self, broker_id: BrokerId, log: v1::SampledLog) {
+        self.disk_bytes += log.size_bytes;
+        self.largest_bytes = self.largest_bytes.max(log.size_bytes);
+        if log.leader_epoch > self.leader.and_then(|(_, log)| log.leader_epoch) {
+            self.leader = Some((broker_id, log));
+        }
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.leader
+            .map_or(self.largest_bytes, |(_, log)| log.size_bytes)
+    }
+}
+
+pub fn topic_id(bytes: &[u8]) -> Option<TopicId> {
+    Uuid::from_slice(bytes).ok().map(TopicId)
+}
+
+/// The offsets from `from` up to `to`; 0 if `from` is ahead.
+pub fn distance(from: i64, to: i64) -> u64 {
+    to.max(from).abs_diff(from)
+}
+
+fn by_group<T>(logs: &Logs, value: fn(&Replicas) -> Option<T>) -> Arc<HashMap<RaftGroupId, T>> {
+    Arc::new(
+        logs.iter()
+            .filter_map(|(id, one)| Some((RaftGroupId(*id), value(one)?)))
+            .collect(),
+    )
+}
+
+fn add(a: Option<u64>, b: Option<u64>) -> Option<u64> {
+    Some(a?.saturating_add(b?))
+}
+
+fn leader(logs: &Logs, raft_group_id: u64) -> Option<(BrokerId, v1::SampledLog)> {
+    logs.get(&raft_group_id)?.leader
+}
+
+fn progress(
+    image: &ClusterImage,
+    logs: &Logs,
+    group: &v1::GroupPositions,
+    is_share_group: bool,
+    before: Option<&GroupSums>,
+    ahead: &mut Ahead,
+) -> Option<(TopicId, Progress)> {
+    let topic = image.topic(topic_id(&group.topic_id)?)?;
+    let mut progress = Progress {
+        lag: Some(0),
+        ..Progress::default()
+    };
+    let committed = group
+        .partitions
+        .iter()
+        .zip(group.positions.iter().copied().map(Some));
+    let uncommitted = group.uncommitted.iter().map(|index| (index, None));
+    let mut has_partitions = false;
+    for (index, position) in committed.chain(uncommitted) {
+        let Some(partition) = topic.partition(PartitionIndex(*index)) else {
+            continue;
+        };
+        has_partitions = true;
+        if is_share_group && position.is_none() {
+            progress.lacks_start = true;
+            continue;
+        }
+        let id = partition.raft_group_id.0;
+        let log = leader(logs, id).map(|(_, log)| log);
+        let lag = log.map(|log| distance(position.unwrap_or(log.start_offset), log.high_watermark));
+        progress.lag = add(progress.lag, lag);
+        let Some(position) = position else { continue };
+        progress.partition_count += 1;
+        progress.position_sum += i128::from(position);
+        if let Some(log) = log.filter(|log| position > log.high_watermark) {
+            let earlier = before.and_then(|before| before.ahead.get(&id));
+            progress.is_beyond_end |= earlier.is_some_and(|earlier| *earlier > log.high_watermark);
+            ahead.insert(id, position);
+        }
+    }
+    has_partitions.then_some((topic.topic_id, progress))
+}
+
+fn topics(
+    image: &ClusterImage,
+    logs: &Logs,
+    groups: &HashMap<Arc<str>, GroupSums>,
+) -> HashMap<TopicId, TopicSums> {
+    let mut topics: HashMap<_, _> = image
+        .topics
+        .iter()
+        .map(|(id, topic)| (*id, sizes(topic, logs)))
+        .collect();
+    let all = groups
+        .values()
+        .flat_map(|group| group.topics.iter().map(move |one| (group, one)));
+    for (group, (id, progress)) in all {
+        if let Some(topic) = topics.get_mut(id) {
+            topic.is_lag_incomplete |= group.is_incomplete(progress);
+            let highest = if topic.group_count == 0 {
+                Some(0)
+            } else {
+                topic.lag
+            };
+            topic.lag = highest.zip(progress.lag).map(|(a, b)| a.max(b));
+            topic.group_count += 1;
+        }
+    }
+    topics
+}
+
+fn sizes(topic: &Topic, logs: &Logs) -> TopicSums {
+    let all: Vec<_> = topic
+        .partitions
+        .iter()
+        .map(|one| logs.get(&one.raft_group_id.0))
+        .collect();
+    let sum = |of: fn(&Replicas) -> Option<u64>| {
+        all.iter().map(|one| one.and_then(of)).reduce(add).flatten()
+    };
+    TopicSums {
+        size_bytes: sum(|one| Some(one.size_bytes())),
+        total_bytes: sum(|one| one.leader?.1.total_bytes),
+        disk_bytes: sum(|one| Some(one.disk_bytes)),
+        offset_count: sum(|one| {
+            one.leader
+                .map(|(_, log)| distance(log.start_offset, log.high_watermark))
+        }),
+        ..TopicSums::default()
+    }
+}

@@ -1,0 +1,244 @@
+//! Creates, changes and deletes topics and their partitions.
+//!
+//! Invariant: a Raft group id is given out once, and a replica's incarnation is the revision at which it was assigned.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
+use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
+use chronik_types::facts::{Changed, Fact};
+use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
+use chronik_types::topic_config::tier::TierConfig;
+use chronik_types::topic_name::TRANSACTION_STATE;
+
+use super::{TopicNames, since_restore};
+use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
+use crate::mirror_configs::check_change;
+use crate::placement_policy;
+use crate::rules;
+use crate::state::State;
+
+pub fn create(state: &mut State, plans: Vec<TopicPlan>, change: &mut ImageChange) -> Outcome {
+    let mut results = Vec::with_capacity(plans.len());
+    let mut names = TopicNames::default();
+    for plan in plans {
+        if let Some(refusal) = refusal(&state.image, &names, &plan) {
+            results.push(Err(refusal));
+            continue;
+        }
+        names.add(&plan.name);
+        if plan.by_hand {
+            change
+                .facts
+                .extend(placement_policy::exclusion(&state.image, plan.topic_id));
+        }
+        let partitions = plan
+            .assignments
+            .iter()
+            .enumerate()
+            .map(|(index, brokers)| {
+                new_partition(state, plan.topic_id, index, brokers, change.revision)
+            })
+            .collect();
+        change.topics.push(Arc::new(Topic {
+            topic_id: plan.topic_id,
+            name: plan.name.into(),
+            configs: plan.configs,
+            partitions,
+        }));
+        results.push(Ok(plan.topic_id));
+    }
+    Outcome::Topics(results)
+}
+
+pub fn delete(
+    state: &mut State,
+    topic_ids: &[TopicId],
+    purges: bool,
+    change: &mut ImageChange,
+) -> Outcome {
+    let mut removed = BTreeSet::new();
+    let mut results = Vec::with_capacity(topic_ids.len());
+    for topic_id in topic_ids {
+        match state.image.topic(*topic_id) {
+            Some(topic) if removed.insert(*topic_id) => {
+                for partition in &topic.partitions {
+                    state.groups.remove(&partition.raft_group_id);
+                }
+                let tier = TierConfig::new(&topic.configs);
+                if (purges || tier.may_have_objects())
+                    && !tier.is_read_only()
+                    && rules::are_in_force(&state.image)
+                {
+                    let name = Some(topic.name.to_string());
+                    change.facts.push(Fact::DeletedTopic(*topic_id, name));
+                }
+                change
+                    .facts
+                    .extend(placement_policy::inclusion(&state.image, *topic_id));
+                change.removed_topics.push(*topic_id);
+                results.push(Ok(*topic_id));
+            }
+            _ => results.push(Err(TopicRefusal::Unknown)),
+        }
+    }
+    Outcome::Topics(results)
+}
+
+/// Only its own `mirror` can add partitions to a mirror topic.
+pub fn create_partitions(
+    state: &mut State,
+    plans: Vec<PartitionsPlan>,
+    mirror: Option<&str>,
+    change: &mut ImageChange,
+) -> Outcome {
+    let mut results = Vec::with_capacity(plans.len());
+    let mut grown_ids = BTreeSet::new();
+    for plan in plans {
+        let result = match state.image.topic(plan.topic_id).cloned() {
+            None => Err(TopicRefusal::Unknown),
+            Some(topic)
+                if topic.partitions.len() != plan.present_count
+                    || has_other_factor(&state.image, &topic, &plan)
+                    || state.image.mirrored_by(plan.topic_id) != mirror
+                    || grown_ids.contains(&topic.topic_id) =>
+            {
+                Err(TopicRefusal::Changed)
+            }
+            Some(topic) => match unknown_broker(&state.image, &plan.assignments) {
+                Some(broker_id) => Err(TopicRefusal::UnknownBroker(broker_id)),
+                None => {
+                    grown_ids.insert(topic.topic_id);
+                    if plan.by_hand {
+                        change
+                            .facts
+                            .extend(placement_policy::exclusion(&state.image, plan.topic_id));
+                    }
+                    change
+                        .topics
+                        .push(Arc::new(grown(state, &topic, &plan, change.revision)));
+                    Ok(plan.topic_id)
+                }
+            },
+        };
+        results.push(result);
+    }
+    Outcome::Topics(results)
+}
+
+pub fn set_configs(state: &State, command: SetTopicConfigs, change: &mut ImageChange) -> Outcome {
+    let topic = state.image.topic(command.topic_id);
+    if topic.is_some_and(|topic| check_change(&state.image, topic, &command.configs).is_err()) {
+        return Outcome::Topics(vec![Err(TopicRefusal::Changed)]);
+    }
+    Outcome::Topics(vec![replace_configs(state, command, change)])
+}
+
+/// Also those that a mirror copies.
+pub fn replace_configs(
+    state: &State,
+    command: SetTopicConfigs,
+    change: &mut ImageChange,
+) -> Result<TopicId, TopicRefusal> {
+    match state.image.topic(command.topic_id) {
+        None => Err(TopicRefusal::Unknown),
+        Some(topic) if topic.configs != command.expected => Err(TopicRefusal::Changed),
+        Some(topic) => {
+            if topic.configs != command.configs {
+                let item = |name| Changed::TopicConfig(topic.topic_id, name);
+                since_restore::record_configs(
+                    &state.image,
+                    [&topic.configs, &command.configs],
+                    item,
+                    change,
+                );
+                let topic = Topic {
+                    configs: command.configs,
+                    ..(**topic).clone()
+                };
+                change.topics.push(Arc::new(topic));
+            }
+            Ok(command.topic_id)
+        }
+    }
+}
+
+/// Whether the topic's number of replicas was changed after the new partitions were planned.
+fn has_other_factor(image: &ClusterImage, topic: &Topic, plan: &PartitionsPlan) -> bool {
+    let first = topic.partitions.first();
+    let present = first.map(|first| first.planned_brokers().len());
+    plan.replication_factor.is_some()
+        && plan.replication_factor != present
+        && rules::are_in_force(image)
+}
+
+fn refusal(image: &ClusterImage, names: &TopicNames, plan: &TopicPlan) -> Option<TopicRefusal> {
+    let name = plan.name.as_str();
+    if let Err(refusal) = names.check(image, name) {
+        return Some(refusal);
+    }
+    if image.topic(plan.topic_id).is_some() {
+        return Some(TopicRefusal::Changed);
+    }
+    if name == TRANSACTION_STATE && !image.has_transactions() && rules::are_in_force(image) {
+        return Some(TopicRefusal::BrokersWithoutTransactions);
+    }
+    unknown_broker(image, &plan.assignments).map(TopicRefusal::UnknownBroker)
+}
+
+fn unknown_broker(image: &ClusterImage, assignments: &[Vec<BrokerId>]) -> Option<BrokerId> {
+    assignments
+        .iter()
+        .flatten()
+        .copied()
+        .find(|id| !image.brokers.contains_key(id))
+}
+
+fn grown(state: &mut State, topic: &Topic, plan: &PartitionsPlan, revision: u64) -> Topic {
+    let mut topic = topic.clone();
+    let added = (topic.partitions.len()..).zip(&plan.assignments);
+    topic
+        .partitions
+        .extend(added.map(|(index, brokers)| {
+            new_partition(state, topic.topic_id, index, brokers, revision)
+        }));
+    topic
+}
+
+/// A new partition without a leader. Its ISR are the replicas on live brokers, or all replicas if no broker is live.
+fn new_partition(
+    state: &mut State,
+    topic_id: TopicId,
+    index: usize,
+    brokers: &[BrokerId],
+    revision: u64,
+) -> Partition {
+    // The limit of partitions per request is far below this.
+    let partition = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
+    let raft_group_id = RaftGroupId(state.next_raft_group_id);
+    state.next_raft_group_id += 1;
+    state.groups.insert(raft_group_id, (topic_id, partition));
+    let live = |id: &BrokerId| state.image.is_live(*id);
+    let mut isr: Vec<BrokerId> = brokers.iter().copied().filter(live).collect();
+    if isr.is_empty() {
+        isr = brokers.to_vec();
+    }
+    Partition {
+        partition,
+        raft_group_id,
+        replicas: brokers
+            .iter()
+            .map(|id| ReplicaId {
+                broker_id: *id,
+                incarnation: revision,
+            })
+            .collect(),
+        isr,
+        leader: None,
+        leader_epoch: LeaderEpoch(0),
+        partition_epoch: PartitionEpoch(0),
+        reassignment: None,
+        wanted_leader: None,
+    }
+}

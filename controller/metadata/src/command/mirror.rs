@@ -1,0 +1,84 @@
+//! The command that changes a mirror and its topics. It came with `ClusterLevel::V0_2`.
+//!
+//! Invariant: it names the state that it was planned on, and is `Outdated` if that has changed. A switch of any number
+//! of topics is one command, so no crash leaves some of them switched.
+
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::TopicId;
+use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
+use chronik_types::resource_configs::Configs;
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Command, PartitionsPlan, SetTopicConfigs, TopicPlan};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorCommand {
+    pub name: String,
+    /// The mirror's resource when the command was planned; empty if there was none.
+    pub expected: Configs,
+    pub action: MirrorAction,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum MirrorAction {
+    /// Replaces the mirror's resource, and changes the states of topics: all of it, or nothing.
+    Store {
+        settings: Configs,
+        steps: Vec<MirrorStep>,
+    },
+    /// Its topics and ACLs stay, as ordinary ones.
+    Delete,
+    /// Each with its id at the source.
+    CreateTopics(Vec<(TopicPlan, TopicId)>),
+    CreatePartitions(Vec<PartitionsPlan>),
+    SetConfigs(Vec<SetTopicConfigs>),
+}
+
+/// The next state of a topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorStep {
+    pub topic_id: TopicId,
+    /// When the step was planned. `None`: the topic belonged to no mirror.
+    pub epoch: Option<u64>,
+    pub partition_count: usize,
+    pub source_topic_id: TopicId,
+    pub state: MirrorState,
+}
+
+impl MirrorStep {
+    pub fn to(state: MirrorState, (topic, record): &(&Topic, MirrorTopic<'_>)) -> Self {
+        Self {
+            topic_id: topic.topic_id,
+            epoch: Some(record.epoch),
+            partition_count: topic.partitions.len(),
+            source_topic_id: record.source_topic_id,
+            state,
+        }
+    }
+}
+
+impl MirrorAction {
+    pub fn store(mirror: &Mirror, steps: Vec<MirrorStep>) -> Self {
+        Self::Store {
+            settings: mirror.settings(),
+            steps,
+        }
+    }
+
+    pub fn planned_on(self, image: &ClusterImage, name: &str) -> Command {
+        Command::ChangeMirror(MirrorCommand {
+            name: name.to_owned(),
+            expected: settings_of(image, name),
+            action: self,
+        })
+    }
+}
+
+/// The value of `MirrorCommand::expected` for this image.
+pub(crate) fn settings_of(image: &ClusterImage, name: &str) -> Configs {
+    let mirror = image.facts.mirrors.get(name);
+    mirror.map(|mirror| mirror.settings()).unwrap_or_default()
+}

@@ -1,0 +1,484 @@
+//! The controller's SQLite database: Raft log, vote and state tables. The only module with SQL.
+//!
+//! Invariant: one worker owns the only connection and runs jobs in the order in which they were sent. Waiting
+//! jobs share a transaction, which is synced before their results are reported. After a failed write or fsync
+//! nothing more is written: the process has to stop, and the next start makes durable what it finds (`journal`).
+//! A damaged database is not opened (`damage`).
+
+pub mod backup;
+pub mod damage;
+mod end;
+mod events;
+mod identity;
+mod journal;
+mod log_checksums;
+mod migrations;
+pub mod private;
+mod raft_tables;
+mod seal;
+mod state_tables;
+
+use std::fs::{File, TryLockError};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use chronik_rest_types::Event;
+use chronik_telemetry::metrics::RaftMetrics;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::stored::Unreadable;
+use sqlx::migrate::MigrateError;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
+use sqlx::{ConnectOptions, Connection, SqliteConnection};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use uuid::Uuid;
+
+use end::End;
+use log_checksums::LogChecksums;
+use migrations::{migrate, stored_level};
+pub use raft_tables::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP, LogPosition, LogRow, VoteRow};
+use seal::Sealer;
+pub use state_tables::{AppliedRow, ClusterRow, StateRows};
+
+use crate::identity::Identity;
+use crate::state::StateDump;
+
+pub const FILE_NAME: &str = "controller.db";
+const LOCK_NAME: &str = "lock";
+/// Size to which SQLite's write-ahead log shrinks after a large transaction.
+const JOURNAL_BYTES_MAX: &str = "16777216";
+/// 16 MiB, in SQLite's notation. A transaction that touches more pages writes some of them several times.
+const CACHE_SIZE: &str = "-16384";
+/// Most jobs that may wait for the worker.
+const JOBS_MAX: usize = 1024;
+/// Most jobs in one transaction.
+const TRANSACTION_JOBS_MAX: usize = 256;
+
+/// Why the database cannot be used.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum DbError {
+    #[error("data folder {0} is in use by another process")]
+    InUse(PathBuf),
+    #[error("cannot use data folder {folder}: {source}")]
+    Folder {
+        folder: PathBuf,
+        source: Arc<std::io::Error>,
+    },
+    #[error("database: {0}")]
+    Sql(Arc<sqlx::Error>),
+    #[error("database schema: {0}")]
+    Migrate(Arc<MigrateError>),
+    #[error("database holds an unreadable {what}: {why}")]
+    Corrupt { what: &'static str, why: String },
+    #[error("database holds {0}")]
+    Unreadable(Unreadable),
+    #[error("the controller's database is damaged: {0}")]
+    Damaged(String),
+    #[error("cannot record the end of the database: {0}")]
+    End(Arc<std::io::Error>),
+    #[error("database is at cluster level {0}, which needs a later release")]
+    LevelTooHigh(ClusterLevel),
+    #[error("database was closed by an earlier failed write")]
+    Closed,
+}
+
+impl From<sqlx::Error> for DbError {
+    fn from(error: sqlx::Error) -> Self {
+        Self::Sql(Arc::new(error))
+    }
+}
+
+impl From<Unreadable> for DbError {
+    fn from(error: Unreadable) -> Self {
+        Self::Unreadable(error)
+    }
+}
+
+impl From<DbError> for std::io::Error {
+    fn from(error: DbError) -> Self {
+        std::io::Error::other(error)
+    }
+}
+
+/// Called once the job is synced, or has failed.
+pub type Done = Box<dyn FnOnce(Result<(), DbError>) + Send>;
+
+/// What the database held when it was opened.
+#[derive(Debug)]
+pub struct Contents {
+    pub identity: Identity,
+    pub vote: Option<VoteRow>,
+    pub purged: Option<LogPosition>,
+    pub log: Vec<LogRow>,
+    pub applied: Option<AppliedRow>,
+    pub state: Option<StateDump>,
+    pub events: Vec<Event>,
+}
+
+impl Contents {
+    /// Whether Raft has ever written into this database.
+    pub(crate) fn has_raft_data(&self) -> bool {
+        self.vote.is_some()
+            || self.purged.is_some()
+            || self.applied.is_some()
+            || !self.log.is_empty()
+    }
+}
+
+/// Sends jobs to the worker. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Db {
+    jobs: mpsc::Sender<Job>,
+    metrics: Arc<RaftMetrics>,
+}
+
+enum Job {
+    Append {
+        rows: Vec<LogRow>,
+        done: Done,
+    },
+    SaveVote {
+        vote: VoteRow,
+        done: Done,
+    },
+    SaveIdentity {
+        identity: Box<Identity>,
+        done: Done,
+    },
+    TruncateAfter {
+        index: Option<u64>,
+        done: Done,
+    },
+    Purge {
+        upto: LogPosition,
+        done: Done,
+    },
+    ReadLog {
+        range: RangeInclusive<u64>,
+        reply: oneshot::Sender<Result<Vec<LogRow>, DbError>>,
+    },
+    SaveState {
+        rows: Box<StateRows>,
+        done: Done,
+    },
+    ReplaceState {
+        dump: Box<StateDump>,
+        applied: AppliedRow,
+        done: Done,
+    },
+}
+
+impl Db {
+    /// Locks `folder` for this process, opens or creates the database in it, and starts the
+    /// worker. The worker ends when the last `Db` is dropped. The database and its Raft node feed `metrics`.
+    pub async fn open(
+        folder: &Path,
+        metrics: Arc<RaftMetrics>,
+    ) -> Result<(Db, Contents, JoinHandle<()>), DbError> {
+        let lock = lock_folder(folder)?;
+        let file = folder.join(FILE_NAME);
+        private::open(&file)
+            .and_then(|_| journal::renew(&file))
+            .map_err(|source| unusable(folder, source))?;
+        damage::check_folder(folder).await?;
+        let mut connection = connect(&file).await?;
+        execute(&mut connection, "BEGIN").await?;
+        let sealer = Sealer::resume(&mut connection).await?;
+        let level = stored_level(&mut connection).await?;
+        migrate(&mut connection, level).await?;
+        let contents = load(&mut connection).await?;
+        let mut checksums = LogChecksums::default();
+        checksums.add(&contents.log);
+        let (jobs, queue) = mpsc::channel(JOBS_MAX);
+        let mut worker = Worker {
+            connection,
+            sealer,
+            end: End::of(&file),
+            checksums,
+            queue,
+            metrics: metrics.clone(),
+            _lock: lock,
+        };
+        worker.commit().await?;
+        Ok((Db { jobs, metrics }, contents, tokio::spawn(worker.run())))
+    }
+
+    pub fn metrics(&self) -> &Arc<RaftMetrics> {
+        &self.metrics
+    }
+
+    pub async fn append(&self, rows: Vec<LogRow>, done: Done) {
+        self.send(Job::Append { rows, done }).await;
+    }
+
+    pub(crate) async fn save_vote(&self, vote: VoteRow) -> Result<(), DbError> {
+        self.send_and_wait(|done| Job::SaveVote { vote, done })
+            .await
+    }
+
+    pub async fn save_identity(&self, identity: Identity) -> Result<(), DbError> {
+        let identity = Box::new(identity);
+        self.send_and_wait(|done| Job::SaveIdentity { identity, done })
+            .await
+    }
+
+    /// Removes all log entries above `index`; without an `index`, all entries.
+    pub(crate) async fn truncate_after(&self, index: Option<u64>) -> Result<(), DbError> {
+        self.send_and_wait(|done| Job::TruncateAfter { index, done })
+            .await
+    }
+
+    pub async fn purge(&self, upto: LogPosition) -> Result<(), DbError> {
+        self.send_and_wait(|done| Job::Purge { upto, done }).await
+    }
+
+    pub(crate) async fn read_log(
+        &self,
+        range: RangeInclusive<u64>,
+    ) -> Result<Vec<LogRow>, DbError> {
+        let (reply, answer) = oneshot::channel();
+        self.send(Job::ReadLog { range, reply }).await;
+        answer.await.unwrap_or(Err(DbError::Closed))
+    }
+
+    pub(crate) async fn save_state(&self, rows: StateRows) -> Result<(), DbError> {
+        let rows = Box::new(rows);
+        self.send_and_wait(|done| Job::SaveState { rows, done })
+            .await
+    }
+
+    pub(crate) async fn replace_state(
+        &self,
+        dump: StateDump,
+        applied: AppliedRow,
+    ) -> Result<(), DbError> {
+        let dump = Box::new(dump);
+        self.send_and_wait(|done| Job::ReplaceState {
+            dump,
+            applied,
+            done,
+        })
+        .await
+    }
+
+    async fn send_and_wait(&self, job: impl FnOnce(Done) -> Job) -> Result<(), DbError> {
+        let (reply, answer) = oneshot::channel();
+        let done: Done = Box::new(move |result| {
+            let _ = reply.send(result);
+        });
+        self.send(job(done)).await;
+        answer.await.unwrap_or(Err(DbError::Closed))
+    }
+
+    async fn send(&self, job: Job) {
+        if let Err(mpsc::error::SendError(job)) = self.jobs.send(job).await {
+            job.fail(&DbError::Closed);
+        }
+    }
+}
+
+impl Job {
+    fn fail(self, error: &DbError) {
+        match self {
+            Job::ReadLog { reply, .. } => {
+                let _ = reply.send(Err(error.clone()));
+            }
+            Job::Append { done, .. }
+            | Job::SaveVote { done, .. }
+            | Job::SaveIdentity { done, .. }
+            | Job::TruncateAfter { done, .. }
+            | Job::Purge { done, .. }
+            | Job::SaveState { done, .. }
+            | Job::ReplaceState { done, .. } => done(Err(error.clone())),
+        }
+    }
+}
+
+struct Worker {
+    connection: SqliteConnection,
+    sealer: Sealer,
+    end: End,
+    checksums: LogChecksums,
+    queue: mpsc::Receiver<Job>,
+    metrics: Arc<RaftMetrics>,
+    _lock: File,
+}
+
+impl Worker {
+    async fn run(mut self) {
+        while let Some(first) = self.queue.recv().await {
+            let mut jobs = vec![first];
+            while jobs.len() < TRANSACTION_JOBS_MAX
+                && let Ok(job) = self.queue.try_recv()
+            {
+                jobs.push(job);
+            }
+            if let Err(error) = self.transaction(jobs).await {
+                tracing::error!(%error, "database write failed: the controller stops");
+                // Fail the jobs that wait. Later ones fail when they are sent.
+                self.queue.close();
+                while let Some(job) = self.queue.recv().await {
+                    job.fail(&DbError::Closed);
+                }
+                return;
+            }
+        }
+        if let Err(error) = self.connection.close().await {
+            tracing::warn!(%error, "database was not closed cleanly");
+        }
+    }
+
+    /// Runs the jobs in one transaction, then reports the result to each.
+    async fn transaction(&mut self, jobs: Vec<Job>) -> Result<(), DbError> {
+        let mut unfinished: Vec<Done> = Vec::with_capacity(jobs.len());
+        let mut result = execute(&mut self.connection, "BEGIN IMMEDIATE").await;
+        for job in jobs {
+            if result.is_err() {
+                job.fail(&DbError::Closed);
+                continue;
+            }
+            let (outcome, done) = run_job(&mut self.connection, &mut self.checksums, job).await;
+            unfinished.extend(done);
+            result = outcome;
+        }
+        if result.is_ok() {
+            result = match unfinished.is_empty() {
+                // A transaction that only reads has no fsync.
+                true => execute(&mut self.connection, "COMMIT").await,
+                false => self.commit().await,
+            };
+        }
+        for done in unfinished {
+            done(result.clone());
+        }
+        result
+    }
+
+    /// Ends a transaction that has written.
+    async fn commit(&mut self) -> Result<(), DbError> {
+        let commit_count = self.sealer.update(&mut self.connection).await?;
+        let began = Instant::now();
+        let committed = execute(&mut self.connection, "COMMIT").await;
+        self.metrics
+            .fsync_seconds
+            .observe(began.elapsed().as_secs_f64());
+        committed?;
+        let Some(count) = commit_count else {
+            return Ok(());
+        };
+        let recorded = self.end.record(count).await;
+        recorded.map_err(|error| DbError::End(Arc::new(error)))
+    }
+}
+
+async fn run_job(
+    connection: &mut SqliteConnection,
+    checksums: &mut LogChecksums,
+    job: Job,
+) -> (Result<(), DbError>, Option<Done>) {
+    match job {
+        Job::Append { rows, done } => {
+            checksums.add(&rows);
+            (raft_tables::insert_log(connection, &rows).await, Some(done))
+        }
+        Job::SaveVote { vote, done } => {
+            (raft_tables::save_vote(connection, vote).await, Some(done))
+        }
+        Job::SaveIdentity { identity, done } => {
+            (identity::save(connection, &identity).await, Some(done))
+        }
+        Job::TruncateAfter { index, done } => {
+            checksums.retain(|at| Some(at) <= index);
+            (
+                raft_tables::truncate_after(connection, index).await,
+                Some(done),
+            )
+        }
+        Job::Purge { upto, done } => {
+            checksums.retain(|at| at > upto.index);
+            (raft_tables::purge(connection, upto).await, Some(done))
+        }
+        Job::ReadLog { range, reply } => {
+            let read = raft_tables::read_log(connection, range.clone()).await;
+            let _ = reply.send(read.and_then(|rows| checksums.check(&range, &rows).map(|()| rows)));
+            (Ok(()), None)
+        }
+        Job::SaveState { rows, done } => (state_tables::save(connection, &rows).await, Some(done)),
+        Job::ReplaceState {
+            dump,
+            applied,
+            done,
+        } => (
+            state_tables::replace(connection, &dump, &applied).await,
+            Some(done),
+        ),
+    }
+}
+
+async fn execute(connection: &mut SqliteConnection, sql: &'static str) -> Result<(), DbError> {
+    sqlx::query(sql).execute(connection).await?;
+    Ok(())
+}
+
+/// Reads everything. A database without an identity gets one.
+async fn load(connection: &mut SqliteConnection) -> Result<Contents, DbError> {
+    let (applied, state) = state_tables::load(connection).await?;
+    let vote = raft_tables::load_vote(connection).await?;
+    let purged = raft_tables::load_purged(connection).await?;
+    let log = raft_tables::read_log(connection, 0..=u64::MAX).await?;
+    let identity = match identity::load(connection).await? {
+        Some(identity) => identity,
+        None => {
+            let identity = Identity::of_new_disk(Uuid::new_v4());
+            identity::save(connection, &identity).await?;
+            identity
+        }
+    };
+    Ok(Contents {
+        identity,
+        vote,
+        purged,
+        log,
+        applied,
+        state,
+        events: events::load(connection).await?,
+    })
+}
+
+async fn connect(file: &Path) -> Result<SqliteConnection, DbError> {
+    let options = SqliteConnectOptions::new()
+        .filename(file)
+        .create_if_missing(true)
+        .journal_mode(SqliteJournalMode::Wal)
+        .synchronous(SqliteSynchronous::Full)
+        // On macOS, a plain fsync does not reach the medium.
+        .pragma("fullfsync", "ON")
+        // Shrinks the log file again after a large transaction.
+        .pragma("journal_size_limit", JOURNAL_BYTES_MAX)
+        .pragma("cache_size", CACHE_SIZE)
+        // For the list of changed rows in `seal`.
+        .pragma("recursive_triggers", "ON")
+        .pragma("temp_store", "MEMORY")
+        .disable_statement_logging();
+    Ok(options.connect().await?)
+}
+
+fn lock_folder(folder: &Path) -> Result<File, DbError> {
+    let failed = |source: std::io::Error| unusable(folder, source);
+    std::fs::create_dir_all(folder).map_err(failed)?;
+    let lock = File::create(folder.join(LOCK_NAME)).map_err(failed)?;
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(DbError::InUse(folder.to_owned())),
+        Err(TryLockError::Error(source)) => Err(failed(source)),
+    }
+}
+
+fn unusable(folder: &Path, source: std::io::Error) -> DbError {
+    DbError::Folder {
+        folder: folder.to_owned(),
+        source: Arc::new(source),
+    }
+}

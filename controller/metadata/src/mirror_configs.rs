@@ -1,0 +1,55 @@
+//! Which topic configs a mirror copies, and the refusal of local changes to what it copies. Commands apply these rules,
+//! so they are not with the rest of mirrors.
+
+use chronik_proto::v1::AdminError;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::resource_configs::Configs;
+use chronik_types::topic_config as config;
+
+use crate::refused::Refused;
+
+pub const COPIED: [&str; 11] = [
+    config::CLEANUP_POLICY,
+    config::COMPRESSION_TYPE,
+    config::DELETE_RETENTION_MS,
+    config::MAX_COMPACTION_LAG_MS,
+    config::MAX_MESSAGE_BYTES,
+    config::MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    config::MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
+    config::MESSAGE_TIMESTAMP_TYPE,
+    config::MIN_COMPACTION_LAG_MS,
+    config::RETENTION_BYTES,
+    config::RETENTION_MS,
+];
+
+pub fn check_change(image: &ClusterImage, topic: &Topic, next: &Configs) -> Result<(), Refused> {
+    let changed = COPIED
+        .into_iter()
+        .find(|name| topic.configs.get(*name) != next.get(*name));
+    changed.map_or(Ok(()), |name| {
+        refuse(image, topic, AdminError::InvalidConfig, name)
+    })
+}
+
+pub fn check_growth(image: &ClusterImage, topic: &Topic) -> Result<(), Refused> {
+    refuse(
+        image,
+        topic,
+        AdminError::InvalidPartitions,
+        "the number of partitions",
+    )
+}
+
+fn refuse(
+    image: &ClusterImage,
+    topic: &Topic,
+    error: AdminError,
+    what: &str,
+) -> Result<(), Refused> {
+    image.mirrored_by(topic.topic_id).map_or(Ok(()), |mirror| {
+        Err(Refused::new(
+            error,
+            format!("mirror '{mirror}' copies {what}: change it at the source"),
+        ))
+    })
+}

@@ -1,0 +1,402 @@
+//! The old source's half of a reversal: its topics become mirrors of their copies, which are promoted afterwards.
+//!
+//! 1. The copies reach the ends that the topics had when the request began, and get their configs. The transactions of
+//!    that moment end. Otherwise nothing is changed.
+//! 2. One command holds the topics. Their leaders commit that, and refuse records from then on.
+//! 3. Open transactions end, and the copies get the rest.
+//! 4. If the configs and the ends of all partitions are equal, one command lets the topics copy from there on.
+//!
+//! A failback needs only the second step: the two logs differ, so its command saves the rest and deletes the topics.
+//!
+//! Invariant: at no time do both clusters take writes for a topic. A repeated request goes on where the last one ended.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use chronik_controller_core::broker_calls::{
+    HIGH_WATERMARK, PartitionOffsets, last_stable_offsets, offsets_at,
+};
+use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
+use chronik_controller_metadata::mirror_configs::COPIED;
+use chronik_kafka_client::{Metadata, TopicMetadata};
+use chronik_proto::v1::MirrorPhase;
+use chronik_rest_types as dto;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::TopicId;
+use chronik_types::mirror::{Mirror, MirrorState};
+use chronik_types::topic_config::tier::TierConfig;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use crate::configs::are_alike;
+use crate::controller::MirrorController;
+use crate::findings::Findings;
+use crate::findings::Severity::{Blocker, Delay};
+use crate::patterns::{self, Filter};
+use crate::propose::propose;
+use crate::source::{Ends, Source};
+use crate::stop::{POLL, dry_answer, timeout_of};
+use crate::survey::{Survey, partition_name};
+use crate::topics::{describe, source_configs};
+use crate::{Member, find, members, settings};
+
+const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
+                          `chronik mirror failover` at the old source. It has stopped because";
+const NOT_YET_HELD: &str = "the topics are becoming read-only at the old source; repeat the command, or undo it with \
+                            `chronik mirror failover` there. It has stopped because";
+const OPEN: (&str, &str) = ("transaction-open", "a transaction is still open");
+
+struct Reversal<'a> {
+    controller: &'a MirrorController,
+    source: Source,
+    topic_ids: BTreeSet<TopicId>,
+    holds_only: bool,
+}
+
+pub async fn reverse(
+    controller: &MirrorController,
+    request: dto::NewMirrorReversal,
+) -> Result<dto::MirrorSwitch, Status> {
+    let timeout = timeout_of(request.timeout_ms)?;
+    if request.topic_ids.is_empty() || request.source_cluster_id.is_empty() {
+        return Err(Status::invalid_argument(
+            "topic_ids and source_cluster_id must not be empty",
+        ));
+    }
+    let mut mirror = settings::from_request(controller, request.mirror)?;
+    mirror.source_cluster_id = request.source_cluster_id;
+    let image = controller.image();
+    if let Some(present) = image.mirror(&mirror.name) {
+        mirror = continued(present, mirror);
+        patterns::check_topics("topics", &mirror.topics)?;
+    }
+    let stopped = if request.hold_only {
+        NOT_YET_HELD
+    } else {
+        STILL_HELD
+    };
+    let reversal = Reversal {
+        controller,
+        source: Source::new(controller, mirror)?,
+        topic_ids: request.topic_ids.into_iter().map(TopicId).collect(),
+        holds_only: request.hold_only,
+    };
+    let (metadata, mirror) = (
+        reversal.source.metadata(None).await?,
+        &reversal.source.mirror,
+    );
+    settings::check_place(&image, mirror)?;
+    let (steps, mut findings) = reversal.plan(&image, &metadata);
+    if !findings.blocks() && !reversal.holds_only && !steps.is_empty() {
+        findings = reversal.await_copies(&steps, timeout).await?;
+    }
+    if request.dry_run {
+        let topics = steps.iter().filter_map(|step| planned(&image, step));
+        return Ok(dry_answer(&findings, topics.collect()));
+    }
+    if findings.blocks() {
+        return Err(findings.refusal("nothing was reversed"));
+    }
+    propose(
+        controller,
+        &image,
+        &mirror.name,
+        MirrorAction::store(mirror, steps),
+    )
+    .await?;
+    let (deadline, mut poll) = (Instant::now() + timeout, POLL);
+    loop {
+        let findings = match reversal.try_to_copy().await {
+            Ok(findings) if !findings.blocks() => break,
+            Ok(findings) => findings,
+            Err(status) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
+                return Err(Status::deadline_exceeded(format!(
+                    "{stopped}: {}",
+                    status.message()
+                )));
+            }
+            Err(status) if status.code() == Code::NotFound => return Err(status),
+            Err(status) => crate::sync::failure(&status),
+        };
+        if Instant::now() >= deadline {
+            return Err(findings.refusal(stopped));
+        }
+        sleep(poll.next_delay()).await;
+    }
+    let survey = Survey::take(controller, controller.image()).await;
+    let topics = survey.topics(&reversal.members(&survey.image));
+    Ok(dto::MirrorSwitch {
+        outcome: "done".to_owned(),
+        findings: Vec::new(),
+        topics,
+    })
+}
+
+/// A mirror that exists keeps its settings. It takes the way to its source, and adds the requested patterns and ACLs to
+/// those that it copies now. A stopped one copies none, so the request decides which of its old ones it keeps.
+pub(super) fn continued(mut present: Mirror, requested: Mirror) -> Mirror {
+    if present.is_stopped {
+        (present.topics, present.copies_acls) = (Vec::new(), false);
+    }
+    let mut topics = present.topics.clone();
+    for pattern in requested.topics {
+        if !topics
+            .iter()
+            .any(|own| patterns::matches_topic(own, &pattern))
+        {
+            topics.push(pattern);
+        }
+    }
+    Mirror {
+        source: requested.source,
+        source_cluster_id: requested.source_cluster_id,
+        credentials: requested.credentials.or(present.credentials.clone()),
+        topics,
+        copies_acls: present.copies_acls || requested.copies_acls,
+        is_stopped: false,
+        ..present
+    }
+}
+
+impl Reversal<'_> {
+    fn members<'i>(&self, image: &'i ClusterImage) -> Vec<Member<'i>> {
+        let mut members = members(image, &self.source.mirror.name);
+        members.retain(|(topic, record)| {
+            self.topic_ids.contains(&topic.topic_id) && record.state < MirrorState::Stopping
+        });
+        members
+    }
+
+    fn plan(&self, image: &ClusterImage, metadata: &Metadata) -> (Vec<MirrorStep>, Findings) {
+        let copies: HashMap<_, _> = metadata
+            .topics
+            .iter()
+            .map(|copy| (copy.name.as_str(), copy))
+            .collect();
+        let (mut steps, mut findings) = (Vec::new(), Findings::default());
+        let mirror = &self.source.mirror;
+        let filter = Filter::new(&mirror.topics, &mirror.exclude_topics);
+        for id in &self.topic_ids {
+            let Some(topic) = image.topic(*id) else {
+                findings.add(
+                    Blocker,
+                    "topic-unknown",
+                    "the old source has no topic with this id",
+                    &id.to_string(),
+                );
+                continue;
+            };
+            if self.holds_only && !filter.takes_topic(&topic.name) {
+                let message = "the patterns of the old source's mirror leave the topic out, so it would not come back: \
+                               change them with `chronik mirror alter`";
+                findings.add(Blocker, "topic-refused", message, &topic.name);
+            }
+            match self.hold(image, topic, copies.get(&*topic.name).copied()) {
+                Ok(step) => steps.extend(step),
+                Err(message) => findings.add(Blocker, "topic-refused", message, &topic.name),
+            }
+        }
+        steps.sort_by_key(|step| image.topic(step.topic_id).map(|topic| &topic.name));
+        (steps, findings)
+    }
+
+    /// `None`: an earlier request has done it.
+    fn hold(
+        &self,
+        image: &ClusterImage,
+        topic: &Topic,
+        copy: Option<&TopicMetadata>,
+    ) -> Result<Option<MirrorStep>, &'static str> {
+        let copy = copy.ok_or("the copy does not exist, or the credentials may not describe it")?;
+        let record = image.mirror_topic(topic.topic_id);
+        if let Some(record) = record.filter(|record| record.state != MirrorState::Stopped) {
+            let is_own =
+                record.mirror == self.source.mirror.name && record.source_topic_id == copy.topic_id;
+            let is_begun = is_own && record.state != MirrorState::Stopping;
+            return is_begun
+                .then_some(None)
+                .ok_or("the topic is itself a mirror at the old source");
+        }
+        if topic.is_internal() || TierConfig::new(&topic.configs).is_read_only() {
+            return Err("an internal or read-only topic cannot become a mirror");
+        }
+        if !self.holds_only && copy.partitions.len() != topic.partitions.len() {
+            return Err("the copy has another number of partitions");
+        }
+        Ok(Some(MirrorStep {
+            topic_id: topic.topic_id,
+            epoch: record.map(|record| record.epoch),
+            partition_count: topic.partitions.len(),
+            source_topic_id: copy.topic_id,
+            state: MirrorState::Held,
+        }))
+    }
+
+    /// Waits until the copies have what the topics of `steps` have now, while those still take records.
+    async fn await_copies(
+        &self,
+        steps: &[MirrorStep],
+        timeout: Duration,
+    ) -> Result<Findings, Status> {
+        let (deadline, mut poll) = (Instant::now() + timeout, POLL);
+        let mut goals = PartitionOffsets::new();
+        loop {
+            let image = self.controller.image();
+            let topics =
+                Vec::from_iter(steps.iter().filter_map(|step| {
+                    Some((&**image.topic(step.topic_id)?, step.source_topic_id))
+                }));
+            let names = Vec::from_iter(topics.iter().map(|(topic, _)| &*topic.name));
+            let partitions =
+                Vec::from_iter(topics.iter().flat_map(|(topic, _)| topic.partitions.iter()));
+            // The copies are read first, so one that is ahead has records of its own.
+            let metadata = self.source.metadata(Some(&names)).await?;
+            let copied = self.source.ends(&metadata).await;
+            let ends = offsets_at(self.controller, &image, &partitions, HIGH_WATERMARK).await;
+            let stable = last_stable_offsets(self.controller, &image, &partitions).await;
+            let mut findings = Findings::default();
+            self.compare_configs(&image, &metadata, &mut findings)
+                .await?;
+            for (topic, copy_id) in &topics {
+                for partition in topic.partitions.iter() {
+                    let group = partition.raft_group_id;
+                    let there = copied.get(&(*copy_id, partition.partition));
+                    let obstacle = match ends.get(&group).zip(stable.get(&group)) {
+                        Some((end, stable)) => {
+                            let goal = *goals.entry(group).or_insert(*end);
+                            compare_ends(goal..=*end, there).or((*stable < goal).then_some(OPEN))
+                        }
+                        None => Some((
+                            "source-end-unknown",
+                            "the old source does not report where the partition ends",
+                        )),
+                    };
+                    if let Some((kind, message)) = obstacle {
+                        findings.add(Delay, kind, message, &partition_name(topic, partition));
+                    }
+                }
+            }
+            if !findings.blocks() || Instant::now() >= deadline {
+                return Ok(findings);
+            }
+            sleep(poll.next_delay()).await;
+        }
+    }
+
+    /// Without a blocker, all topics copy now, or are sealed if that is all that was asked for. NOT_FOUND: another
+    /// request has released or deleted some.
+    async fn try_to_copy(&self) -> Result<Findings, Status> {
+        let survey = Survey::take(self.controller, self.controller.image()).await;
+        let (mut held, mut findings) = (self.members(&survey.image), Findings::default());
+        if held.len() != self.topic_ids.len() {
+            return Err(Status::not_found(
+                "another request has released or deleted some of the topics",
+            ));
+        }
+        held.retain(|(_, record)| record.state == MirrorState::Held);
+        if self.holds_only {
+            for one in &held {
+                if survey.count(one, MirrorPhase::Sealed) < one.0.partitions.len() {
+                    let message = "not all partitions are read-only yet";
+                    findings.add(Delay, "not-held", message, &one.0.name);
+                }
+            }
+            return Ok(findings);
+        }
+        let names = Vec::from_iter(held.iter().map(|(topic, _)| &*topic.name));
+        let metadata = self.source.metadata(Some(&names)).await?;
+        let ends = self.source.ends(&metadata).await;
+        self.compare_configs(&survey.image, &metadata, &mut findings)
+            .await?;
+        for member in &held {
+            compare(&survey, member, &ends, &mut findings);
+        }
+        if !findings.blocks() {
+            let mirror = find(&survey.image, &self.source.mirror.name)?;
+            let steps = held
+                .iter()
+                .map(|member| MirrorStep::to(MirrorState::Copying, member))
+                .collect();
+            propose(
+                self.controller,
+                &survey.image,
+                &mirror.name,
+                MirrorAction::store(&mirror, steps),
+            )
+            .await?;
+        }
+        Ok(findings)
+    }
+
+    /// Once a topic copies, it takes the configs of its former copy. A change that this still lacked would be undone in
+    /// both clusters.
+    async fn compare_configs(
+        &self,
+        image: &ClusterImage,
+        copies: &Metadata,
+        findings: &mut Findings,
+    ) -> Result<(), Status> {
+        let described = describe(&self.source, copies, Some(&COPIED)).await?;
+        for copy in &copies.topics {
+            let Some(topic) = image.topic_by_name(&copy.name) else {
+                continue;
+            };
+            match source_configs(copy, &described) {
+                Ok(configs) if are_alike(configs, &image.configs_of(topic, None)) => {}
+                Ok(_) => {
+                    let message = "the copy has not taken the topic's configs yet";
+                    findings.add(Delay, "configs-not-copied", message, &copy.name);
+                }
+                Err((kind, message)) => findings.add(Delay, kind, message, &copy.name),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A topic that a dry run would hold.
+fn planned(image: &ClusterImage, step: &MirrorStep) -> Option<dto::MirrorTopic> {
+    Some(dto::MirrorTopic {
+        name: image.topic(step.topic_id)?.name.to_string(),
+        source_topic_id: step.source_topic_id.0,
+        state: step.state.name().to_owned(),
+        progress: dto::MirrorProgress {
+            partition_count: step.partition_count,
+            ..Default::default()
+        },
+        partitions: Vec::new(),
+    })
+}
+
+pub(super) fn compare(
+    survey: &Survey,
+    (topic, record): &Member,
+    ends: &Ends,
+    findings: &mut Findings,
+) {
+    for partition in &topic.partitions {
+        let there = ends.get(&(record.source_topic_id, partition.partition));
+        let obstacle = match survey.in_phase(record, partition, MirrorPhase::Sealed) {
+            None => Some(("not-held", "no leader has made the partition read-only yet")),
+            Some(here) if here.open_transaction_count > 0 => Some(OPEN),
+            Some(here) => compare_ends(here.high_watermark..=here.high_watermark, there),
+        };
+        if let Some((kind, message)) = obstacle {
+            findings.add(Delay, kind, message, &partition_name(topic, partition));
+        }
+    }
+}
+
+/// The kind and message of a finding, unless the copy ends within `wanted`.
+fn compare_ends(
+    wanted: RangeInclusive<i64>,
+    copied: Option<&i64>,
+) -> Option<(&'static str, &'static str)> {
+    match copied {
+        None => Some(("copy-end-unknown", "the copy does not report where it ends")),
+        Some(end) if end < wanted.start() => Some(("copy-behind", "the copy has not caught up")),
+        Some(end) if end > wanted.end() => Some(("copy-ahead", "the copy has records of its own")),
+        Some(_) => None,
+    }
+}

@@ -1,0 +1,235 @@
+//! The leader's loop for each mirror, and what it found last.
+//!
+//! Invariant: any leader can repeat a sync. No topic is created before its ACLs. A source that hangs delays neither
+//! other mirrors nor a switch. A stopped mirror does not contact its source.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_controller_core::controller::work_pools;
+use chronik_kafka_client::Metadata;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::{Mirror, MirrorState};
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Code, Status};
+
+use crate::controller::MirrorController;
+use crate::findings::{Findings, SOURCE_UNREADABLE, Severity, blockers};
+use crate::groups::Purpose;
+use crate::source::Source;
+use crate::survey::Survey;
+use crate::syncs::Syncs;
+use crate::unread::FailedReads;
+use crate::{acls, groups, members, stop, topics};
+
+/// Far below the time for which offsets are kept, so that some refreshes may fail.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Removes a mirror from the `Syncs` when its loop ends, or is dropped with the leadership.
+struct Entry<'a>(&'a Syncs, &'a str);
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        self.0.forget(self.1);
+    }
+}
+
+/// The leader's work. Never returns.
+pub async fn run(controller: &MirrorController) {
+    let own = controller.clone();
+    work_pools::run(controller, work_pools::WorkKind::Upkeep, |_| async move {
+        tokio::join!(sync_all(&own), settle_all(&own))
+    })
+    .await;
+}
+
+async fn sync_all(controller: &MirrorController) {
+    let (mut loops, mut running) = (FuturesUnordered::new(), Vec::new());
+    loop {
+        let image = controller.image();
+        for mirror in image.mirrors() {
+            if !mirror.is_stopped && !running.contains(&mirror.name) {
+                running.push(mirror.name.clone());
+                loops.push(while_active(controller, mirror.name));
+            }
+        }
+        tokio::select! {
+            Some(ended) = loops.next() => running.retain(|name| *name != ended),
+            () = mirrors_change(controller, image) => {}
+        }
+    }
+}
+
+async fn mirrors_change(controller: &MirrorController, known: Arc<ClusterImage>) {
+    let (mut images, mirrors) = (controller.feed().subscribe(), known.facts.mirrors.clone());
+    drop(known);
+    // The controller has the sender.
+    drop(
+        images
+            .wait_for(|image| image.facts.mirrors != mirrors)
+            .await,
+    );
+}
+
+/// Returns the name once the mirror is stopped or deleted.
+async fn while_active(controller: &MirrorController, name: String) -> String {
+    let entry = Entry(controller.syncs(), &name);
+    entry.0.update(&name, |last| last.since_ms = now_ms());
+    loop {
+        let image = controller.image();
+        let Some(mirror) = image.mirror(&name).filter(|mirror| !mirror.is_stopped) else {
+            return name.clone();
+        };
+        tokio::select! {
+            biased;
+            () = mirrors_change(controller, image) => {}
+            () = keep_in_sync(controller, &mirror) => {}
+        }
+    }
+}
+
+async fn keep_in_sync(controller: &MirrorController, mirror: &Mirror) {
+    let interval = Duration::from_millis(controller.config().mirror_sync_interval_ms);
+    let (source, mut refresh_at) = (Source::new(controller, mirror.clone()), Instant::now());
+    let mut failed_reads = FailedReads::default();
+    loop {
+        let still_copied = failed_reads.still_copied(controller, &mirror.name).await;
+        let (begun, begun_ms, revision) = (Instant::now(), now_ms(), controller.image().revision);
+        let mut purpose = Purpose::Sync;
+        if begun >= refresh_at {
+            (purpose, refresh_at) = (Purpose::Refresh, begun + REFRESH_INTERVAL);
+        }
+        let synced = match &source {
+            Ok(source) => sync(controller, source, purpose).await,
+            Err(status) => Err(status.clone()),
+        };
+        let mut findings = synced.unwrap_or_else(|status| failure(&status));
+        failed_reads
+            .note(controller, &mirror.name, &still_copied, &mut findings)
+            .await;
+        controller.syncs().update(&mirror.name, |last| {
+            let was_blocked = !blockers(&last.findings).is_empty();
+            (last.revision, last.findings) = (revision, findings.list());
+            if let Ok(source) = &source {
+                last.learned = source.client.learned();
+            }
+            if !findings.blocks() {
+                last.synced_ms = Some(begun_ms);
+            } else if !was_blocked {
+                let causes = blockers(&last.findings);
+                tracing::warn!(
+                    mirror = mirror.name,
+                    ?causes,
+                    "a mirror's sync is incomplete"
+                );
+            }
+        });
+        // A large sync leaves the controller and the source a pause, too.
+        sleep_until((begun + interval).max(Instant::now() + interval / 2)).await;
+    }
+}
+
+async fn sync(
+    controller: &MirrorController,
+    source: &Source,
+    purpose: Purpose,
+) -> Result<Findings, Status> {
+    let name = &source.mirror.name;
+    stop::catch_up_after_restore(controller, name).await?;
+    let metadata = source.followed(&controller.image()).await?;
+    let mut findings = follow(controller, source, &metadata, false)
+        .await
+        .map_or_else(|status| failure(&status), |(findings, _)| findings);
+    let survey = Survey::take(controller, controller.image()).await;
+    groups::copy(
+        controller,
+        source,
+        &metadata,
+        &survey,
+        purpose,
+        &mut findings,
+    )
+    .await;
+    let members = members(&survey.image, name);
+    for (topic, _) in members
+        .iter()
+        .filter(|(_, record)| record.state == MirrorState::Held)
+    {
+        findings.add(Severity::Warning, "topic-held", stop::HELD, &topic.name);
+    }
+    topics::add_unmatched(&survey.image, &source.mirror, &metadata, &mut findings);
+    Ok(findings)
+}
+
+/// Copies the ACLs, and then the topics: an ALLOW for a prefix must not meet a new topic before its DENY does.
+/// Returns the same as `topics::follow`.
+pub(super) async fn follow(
+    controller: &MirrorController,
+    source: &Source,
+    metadata: &Metadata,
+    dry_run: bool,
+) -> Result<(Findings, Arc<ClusterImage>), Status> {
+    let rights = acls::copy(controller, source, dry_run).await;
+    let without_new = rights.is_err().then(|| {
+        let (image, mut known) = (controller.image(), metadata.clone());
+        known
+            .topics
+            .retain(|topic| image.topic_by_name(&topic.name).is_some());
+        known
+    });
+    let metadata = without_new.as_ref().unwrap_or(metadata);
+    let (mut findings, image) = topics::follow(controller, source, metadata, dry_run).await?;
+    acls::report(&rights, &mut findings);
+    Ok((findings, image))
+}
+
+/// The finding for an attempt that did not get to its end.
+pub(super) fn failure(status: &Status) -> Findings {
+    let mut findings = Findings::default();
+    if matches!(
+        status.code(),
+        Code::FailedPrecondition | Code::InvalidArgument
+    ) {
+        findings.add(Severity::Blocker, SOURCE_UNREADABLE, status.message(), "");
+    } else {
+        findings.add(Severity::Delay, "sync-interrupted", status.message(), "");
+    }
+    findings
+}
+
+/// Completes the switches whose request has ended, or was made to an earlier leader.
+async fn settle_all(controller: &MirrorController) {
+    let mut images = controller.feed().subscribe();
+    loop {
+        let image = controller.image();
+        if image
+            .mirror_topics()
+            .any(|(_, record)| record.state == MirrorState::Stopping)
+        {
+            let (mirrors, survey) = (
+                Vec::from_iter(image.mirrors()),
+                Survey::take(controller, image.clone()).await,
+            );
+            // What fails is tried again in the next round.
+            join_all(Vec::from_iter(
+                mirrors
+                    .iter()
+                    .map(|mirror| stop::settle(controller, &survey, mirror)),
+            ))
+            .await;
+        } else {
+            let known = image.facts.mirror_topics.clone();
+            drop(image);
+            drop(
+                images
+                    .wait_for(|image| image.facts.mirror_topics != known)
+                    .await,
+            );
+        }
+        sleep(SETTLE_INTERVAL).await;
+    }
+}

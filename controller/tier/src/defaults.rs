@@ -1,0 +1,174 @@
+//! Restores a backup's settings and configs, among them the defaults of topic configs.
+//!
+//! Invariant: no topic gets other defaults than it had, because another retention could delete its records.
+
+use std::collections::BTreeMap;
+
+use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::refused::Refused;
+use chronik_types::broker_config::new_in_0_3;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::TopicId;
+use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
+
+use crate::adopt::{Failure, propose};
+use crate::backup::Backup;
+use crate::controller::TierController;
+use crate::invalid;
+
+/// The image as it will be after `restore_defaults`. The configs of topics are checked against it.
+pub fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterImage, Refused> {
+    check_defaults(image, backup)?;
+    let mut image = image.clone();
+    for resource in restored_defaults(&image, backup) {
+        image.resource_configs.set(resource);
+    }
+    Ok(image)
+}
+
+/// Restores the configs of brokers, which are the defaults of topics.
+pub async fn restore_defaults(controller: &TierController, backup: &Backup) -> Result<(), Failure> {
+    let _no_other_change = controller.settings().await;
+    let why = "topics or defaults of topic configs were changed during the restore, and now conflict with the \
+               backup's defaults: undo that, and restore into this cluster again";
+    check_defaults(&controller.image(), backup).map_err(|_| invalid(why))?;
+    for resource in restored_defaults(&controller.image(), backup) {
+        propose(controller, Command::SetResourceConfigs(resource)).await?;
+    }
+    Ok(())
+}
+
+/// Throttles, limits on connections and the expiration of producers belong to the cluster that has them. Those of
+/// another site could lock all clients out.
+fn is_restored(name: &str) -> bool {
+    new_in_0_3(name).is_none()
+}
+
+/// The backup's configs of brokers, with this cluster's own values of those that are not restored.
+fn restored_defaults(image: &ClusterImage, backup: &Backup) -> Vec<Resource> {
+    let saved = backup.resources.iter().cloned();
+    let saved = saved.filter(|resource| resource.kind == ResourceKind::Broker);
+    let restored = saved.map(|mut resource| {
+        resource.configs.retain(|name, _| is_restored(name));
+        let own = image.resource_configs.get(resource.kind, &resource.name);
+        let kept = own
+            .clone()
+            .into_iter()
+            .filter(|(name, _)| !is_restored(name));
+        resource.configs.extend(kept);
+        resource
+    });
+    restored.collect()
+}
+
+/// The configs that a restore concerns, by broker.
+fn defaults(resources: &ResourceConfigs) -> BTreeMap<String, Configs> {
+    let mut by_broker = BTreeMap::new();
+    for (broker, configs) in resources.of(ResourceKind::Broker).iter() {
+        let mut configs = Configs::clone(configs);
+        configs.retain(|name, _| is_restored(name));
+        by_broker.extend((!configs.is_empty()).then(|| (broker.clone(), configs)));
+    }
+    by_broker
+}
+
+/// Refuses a backup if its topics would get other defaults than they had, or if this cluster's own topics would.
+fn check_defaults(image: &ClusterImage, backup: &Backup) -> Result<(), Refused> {
+    let own = defaults(&image.resource_configs);
+    let saved = defaults(&backup.resource_configs());
+    let is_saved = |id: TopicId| backup.topics.iter().any(|saved| saved.topic_id == id);
+    let has_other_topics =
+        (image.topics.values()).any(|topic| !topic.is_internal() && !is_saved(topic.topic_id));
+    let has_other_defaults = own
+        .iter()
+        .any(|(name, configs)| saved.get(name) != Some(configs));
+    if has_other_defaults || has_other_topics && own != saved {
+        let why = "the backup has other defaults of topic configs than this cluster, which could delete records: \
+                   restore it into an empty cluster";
+        return Err(invalid(why));
+    }
+    Ok(())
+}
+
+/// Restores the cluster's settings, and the configs that `restore_defaults` leaves out.
+pub async fn restore_settings(controller: &TierController, backup: &Backup) -> Result<(), Failure> {
+    let settings = backup.settings.clone();
+    propose(controller, Command::SetClusterSettings { settings }).await?;
+    for resource in &backup.resources {
+        if resource.kind != ResourceKind::Broker {
+            propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller_fixtures::{configs, image, topic_id, topic_mut};
+    use chronik_types::resource_configs::ALL_BROKERS;
+    use chronik_types::topic_name::CONSUMER_OFFSETS;
+
+    use super::*;
+    use crate::backup::SavedTopic;
+
+    fn retention(broker: &str, ms: &str) -> Resource {
+        Resource {
+            kind: ResourceKind::Broker,
+            name: broker.to_owned(),
+            configs: configs(&[("log.retention.ms", ms)]),
+        }
+    }
+
+    #[test]
+    fn limits_are_neither_compared_nor_restored() {
+        let with = |name, value| {
+            let mut resource = retention(ALL_BROKERS, "1000");
+            resource.configs.extend(configs(&[(name, value)]));
+            resource
+        };
+        let backup = Backup {
+            resources: vec![with("max.connections.per.ip", "0")],
+            ..Backup::default()
+        };
+        let (mut used, own) = (image(1, &[&[1]]), with("max.connections", "5"));
+        used.resource_configs.set(own.clone());
+        assert_eq!(check_defaults(&used, &backup), Ok(()));
+        assert_eq!(restored_defaults(&used, &backup), [own]);
+    }
+
+    #[test]
+    fn a_restore_changes_the_defaults_of_no_topic() {
+        let mut backup = Backup {
+            resources: vec![retention(ALL_BROKERS, "1000")],
+            ..Backup::default()
+        };
+        let mut empty = ClusterImage::default();
+        assert_eq!(check_defaults(&empty, &backup), Ok(()));
+        // The restored topics would get this default.
+        empty.resource_configs.set(retention("1", "5"));
+        assert!(check_defaults(&empty, &backup).is_err());
+
+        // Topic `t` is not in the backup, and would get its default.
+        let mut used = image(1, &[&[1]]);
+        assert!(check_defaults(&used, &backup).is_err());
+        used.resource_configs.set(retention(ALL_BROKERS, "-1"));
+        assert!(check_defaults(&used, &backup).is_err());
+        used.resource_configs.set(retention(ALL_BROKERS, "1000"));
+        assert_eq!(check_defaults(&used, &backup), Ok(()));
+
+        // An internal topic takes no defaults.
+        let mut internal = image(1, &[&[1]]);
+        topic_mut(&mut internal).name = CONSUMER_OFFSETS.into();
+        assert_eq!(check_defaults(&internal, &backup), Ok(()));
+
+        // A topic of the backup gets back the defaults that it had.
+        backup.topics.push(SavedTopic {
+            topic_id: topic_id(1),
+            name: "t".to_owned(),
+            partition_count: 1,
+            replication_factor: 1,
+            configs: Configs::new(),
+        });
+        assert_eq!(check_defaults(&image(1, &[&[1]]), &backup), Ok(()));
+    }
+}

@@ -1,0 +1,71 @@
+//! The controllers' part of the S3 tier: backups, removing deleted topics from the bucket, mounting and restoring
+//! topics, and status for operators. Brokers upload and read the records.
+//!
+//! Invariant: only the leader writes to the bucket. Nothing else that a controller does waits for the bucket.
+
+mod adopt;
+mod backup;
+mod contents;
+mod controller;
+mod convert;
+mod defaults;
+mod ends;
+mod feature;
+mod groups;
+mod health;
+mod heartbeat;
+mod leader;
+mod metrics;
+mod mount;
+mod offset_restore;
+mod purge;
+mod recovery;
+mod repair;
+mod restore;
+mod rewind;
+mod rights;
+mod routes;
+mod service;
+mod source;
+mod status;
+mod strays;
+
+#[cfg(test)]
+mod formats_test;
+
+use chronik_controller_core::admin::tier_configs::NO_BUCKET;
+use chronik_controller_metadata::refused::Refused;
+use chronik_proto::v1::{self, AdminError};
+use chronik_tier::Bucket;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::TopicId;
+
+pub use controller::TierController;
+#[cfg(feature = "testing")]
+pub use metrics::register_metric_examples;
+pub use routes::table as route_table;
+
+fn bucket_of(controller: &TierController) -> Result<&Bucket, Refused> {
+    controller.bucket().ok_or_else(|| invalid(NO_BUCKET))
+}
+
+fn invalid(why: impl Into<String>) -> Refused {
+    Refused::new(AdminError::InvalidRequest, why)
+}
+
+fn is_being_deleted(image: &ClusterImage, topic_id: TopicId) -> bool {
+    image.facts.deleted_topics.contains_key(&topic_id)
+}
+
+/// Whether the planned changes are to be made.
+fn goes_ahead(
+    request: &v1::RepairBucketRequest,
+    planned: &v1::BucketRepair,
+) -> Result<bool, Refused> {
+    match planned.losses.first() {
+        Some(loss) if !request.dry_run && !request.force => Err(invalid(format!(
+            "nothing was changed, as a loss needs --force: {loss}"
+        ))),
+        _ => Ok(!request.dry_run),
+    }
+}

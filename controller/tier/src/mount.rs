@@ -1,0 +1,239 @@
+//! Mounts one topic from the bucket, and gives read-only topics the partitions that their owner adds.
+//!
+//! Invariant: a read-only mount writes nothing under the topic's keys.
+
+use std::collections::BTreeMap;
+
+use chronik_controller_core::admin::{create_partitions, plan_topics};
+use chronik_controller_metadata::command::TopicPlan;
+use chronik_controller_metadata::refused::Refused;
+use chronik_proto::v1::AdminError as E;
+use chronik_proto::{uuid, v1};
+use chronik_tier::manifest::Manifest;
+use chronik_tier::{Bucket, inventory};
+use chronik_types::cluster_image::Topic;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::TopicId;
+use chronik_types::resource_configs::Configs;
+use chronik_types::topic_config::tier::{Mount, TierConfig};
+use chronik_types::topic_config::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, has_cleanup};
+use chronik_types::topic_name::CONSUMER_OFFSETS;
+use tonic::Status;
+
+use crate::adopt::{self, Arrival, Failure};
+use crate::backup::{self, Backup, SavedTopic};
+use crate::contents::name_of;
+use crate::controller::TierController;
+use crate::{bucket_of, invalid, status};
+
+pub async fn mount_topic(
+    controller: &TierController,
+    request: v1::MountTopicRequest,
+) -> Result<v1::TopicsFromBucket, Status> {
+    let _turn = controller.turn().await;
+    adopt::answer(mount(controller, request).await)
+}
+
+async fn mount(
+    controller: &TierController,
+    request: v1::MountTopicRequest,
+) -> Result<v1::TopicsFromBucket, Failure> {
+    let bucket = bucket_of(controller)?;
+    let (arrival, backup) = find(controller, bucket, &request).await?;
+    let mut warnings = Vec::new();
+    if let Some(manifest) = arrival.survey.first().filter(|_| request.take_over) {
+        warnings.push(format!(
+            "records that cluster {} has not uploaded are left behind",
+            manifest.cluster_id
+        ));
+        if backup.is_none() {
+            warnings.push(
+                "no backup has the topic: it comes without its configs and its groups' offsets"
+                    .to_owned(),
+            );
+        }
+    }
+    let (mut arrivals, backup) = ([arrival], backup.unwrap_or_default());
+    let plans = adopt::plan(controller, &controller.image(), &arrivals)?;
+    let saved = if request.take_over {
+        &backup.groups
+    } else {
+        &BTreeMap::new()
+    };
+    let mut group_count = adopt::offsets_in(saved, &arrivals).len();
+    let offsets_topic = if group_count > 0 {
+        plan_offsets_topic(controller, &backup)?
+    } else {
+        Vec::new()
+    };
+    if !request.dry_run {
+        adopt::take_over(controller, bucket, &mut arrivals).await?;
+        adopt::create(controller, offsets_topic).await?;
+        // A group of the same name may be at work here.
+        let failures =
+            adopt::commit(controller, adopt::offsets_in(saved, &arrivals), &arrivals).await;
+        group_count -= failures.len();
+        warnings.extend(
+            failures
+                .iter()
+                .map(|why| format!("{why}, so it got no offsets: set them yourself")),
+        );
+        adopt::create(controller, plans).await?;
+    }
+    Ok(v1::TopicsFromBucket {
+        topics: vec![arrivals[0].describe()],
+        group_count: group_count as u64,
+        warnings,
+        ..Default::default()
+    })
+}
+
+/// The topic, and the backup of its owner, or else of another cluster that has written it.
+async fn find(
+    controller: &TierController,
+    bucket: &Bucket,
+    request: &v1::MountTopicRequest,
+) -> Result<(Arrival, Option<Backup>), Refused> {
+    let image = controller.image();
+    let topic_id =
+        TopicId(uuid("topic_id", &request.topic_id).map_err(|error| invalid(error.to_string()))?);
+    if let Some(present) = image.topic(topic_id) {
+        let why = format!(
+            "this cluster has the topic as '{}'; if another one has taken it, run `chronik tier take-back`",
+            present.name
+        );
+        return Err(Refused::new(E::TopicAlreadyExists, why));
+    }
+    let survey = inventory::survey(bucket, topic_id).await?;
+    let mut backups = backup::of_all_clusters(bucket).await?.0;
+    if let Some(damage) = adopt::damage(&name_of(topic_id, &survey, &backups), &survey) {
+        return Err(Refused::new(E::BucketFailed, damage));
+    }
+    let Some(manifest) = survey.first() else {
+        return Err(Refused::new(
+            E::UnknownTopic,
+            format!("the bucket has no topic with id {}", topic_id.0),
+        ));
+    };
+    if manifest.is_compacted {
+        image
+            .require_level(ClusterLevel::V0_2, "mounting a compacted topic")
+            .map_err(|why| invalid(why.to_string()))?;
+    }
+    backups.sort_by_key(|backup| !manifest.belongs_to(&backup.owner()));
+    let with_topic =
+        |backup: Backup| Some((backup.with_retention(backup.writable(topic_id)?), backup));
+    let (saved, backup) = backups.into_iter().find_map(with_topic).unzip();
+    let topic = SavedTopic {
+        topic_id,
+        name: if request.name.is_empty() {
+            manifest.topic.clone()
+        } else {
+            request.name.clone()
+        },
+        partition_count: saved.as_ref().map_or(0, |saved| saved.partition_count),
+        replication_factor: request.replication_factor,
+        configs: configs(manifest, saved, request.take_over),
+    };
+    let mount = Some(if request.take_over {
+        Mount::TakenOver
+    } else {
+        Mount::ReadOnly
+    });
+    Ok((
+        Arrival {
+            topic,
+            mount,
+            survey,
+        },
+        backup,
+    ))
+}
+
+fn configs(manifest: &Manifest, saved: Option<SavedTopic>, takes_over: bool) -> Configs {
+    let mut configs = saved
+        .filter(|_| takes_over)
+        .map(|saved| saved.configs)
+        .unwrap_or_default();
+    if manifest.is_compacted {
+        if !has_cleanup(&configs, "compact") {
+            configs.insert(CLEANUP_POLICY.to_owned(), "compact".to_owned());
+        }
+        configs.remove(REMOTE_STORAGE_ENABLE);
+    } else if !takes_over {
+        configs.insert(REMOTE_STORAGE_ENABLE.to_owned(), "true".to_owned());
+    } else if !TierConfig::new(&configs).is_enabled {
+        adopt::keep_all_records(&mut configs);
+    }
+    configs
+}
+
+/// If no group has been used here yet, `__consumer_offsets` is made as in the other cluster.
+fn plan_offsets_topic(
+    controller: &TierController,
+    backup: &Backup,
+) -> Result<Vec<TopicPlan>, Refused> {
+    let image = controller.image();
+    let is_needed = |saved: &&SavedTopic| {
+        saved.name == CONSUMER_OFFSETS && image.topic_by_name(CONSUMER_OFFSETS).is_none()
+    };
+    let topic = backup
+        .topics
+        .iter()
+        .find(is_needed)
+        .map(|saved| v1::NewTopic {
+            name: saved.name.clone(),
+            partition_count: saved.partition_count,
+            replication_factor: saved
+                .replication_factor
+                .max(3)
+                .min(image.brokers.len() as i32),
+            configs: saved.configs.clone().into_iter().collect(),
+            assignments: Vec::new(),
+        });
+    plan_topics(controller, &image, topic.as_slice())
+}
+
+/// Never returns.
+pub async fn follow_partitions(controller: &TierController, bucket: &Bucket) {
+    loop {
+        tokio::time::sleep(controller.config().bucket_interval()).await;
+        let mut failures = Vec::new();
+        for topic in status::tiered(&controller.image()) {
+            if TierConfig::new(&topic.configs).is_read_only()
+                && let Err(error) = grow(controller, bucket, &topic).await
+            {
+                failures.push(format!(
+                    "{}: cannot follow new partitions: {error}",
+                    topic.name
+                ));
+            }
+        }
+        controller.bucket_health().mount_failures = failures;
+    }
+}
+
+async fn grow(controller: &TierController, bucket: &Bucket, topic: &Topic) -> anyhow::Result<()> {
+    let last = inventory::partitions(bucket, topic.topic_id).await?.pop();
+    let total_count = last.map_or(0, |last| last.partition.0.saturating_add(1));
+    if total_count as usize <= topic.partitions.len() {
+        return Ok(());
+    }
+    let topics = vec![v1::NewPartitions {
+        name: topic.name.to_string(),
+        total_count,
+        assignments: Vec::new(),
+    }];
+    let request = v1::CreatePartitionsRequest {
+        topics,
+        ..Default::default()
+    };
+    for result in create_partitions(controller, request).await?.topics {
+        anyhow::ensure!(
+            matches!(result.error(), E::None | E::TimedOut),
+            result.error_message
+        );
+    }
+    tracing::info!(topic = %topic.name, total_count, "added partitions to a read-only topic");
+    Ok(())
+}
