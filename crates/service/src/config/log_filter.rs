@@ -11,10 +11,21 @@ const LEVELS: &str = "off, error, warn, info, debug, trace";
 /// Chronik's crates, as they appear in log lines.
 const CRATES: &[&str] = &[
     "chronik_broker",
+    "chronik_broker_core",
+    "chronik_broker_mirror",
+    "chronik_broker_replication",
+    "chronik_broker_tier",
     "chronik_client",
     "chronik_controller",
+    "chronik_controller_admin_api",
+    "chronik_controller_core",
+    "chronik_controller_metadata",
+    "chronik_controller_mirror",
+    "chronik_controller_tier",
     "chronik_coordinator",
     "chronik_gateway",
+    "chronik_gateway_core",
+    "chronik_gateway_record_api",
     "chronik_oauth",
     "chronik_proto",
     "chronik_rest",
@@ -28,8 +39,41 @@ const CRATES: &[&str] = &[
     "chronik_types",
 ];
 
-/// Modules that had another name in an earlier release, and their names now.
+/// The beginnings of modules' names in an earlier release, and what they are now.
 const MOVED: &[(&str, &str)] = &[
+    ("chronik_broker::", "chronik_broker_core::"),
+    ("chronik_broker::", "chronik_broker_replication::"),
+    (
+        "chronik_broker::leadership::reporter",
+        "chronik_broker_core::reporter",
+    ),
+    ("chronik_broker::mirror", "chronik_broker_mirror::worker"),
+    (
+        "chronik_broker::process::readiness",
+        "chronik_broker_core::readiness",
+    ),
+    (
+        "chronik_broker::upkeep::tier",
+        "chronik_broker_tier::worker",
+    ),
+    ("chronik_controller::", "chronik_controller_core::"),
+    ("chronik_controller::", "chronik_controller_metadata::"),
+    ("chronik_controller::mirror", "chronik_controller_mirror"),
+    ("chronik_controller::rest", "chronik_controller_admin_api"),
+    ("chronik_controller::tier", "chronik_controller_tier"),
+    ("chronik_gateway::", "chronik_gateway_core::"),
+    (
+        "chronik_gateway::controller_client",
+        "chronik_gateway_core::controllers",
+    ),
+    (
+        "chronik_gateway::first_leaders",
+        "chronik_gateway_core::metadata_cache::first_leaders",
+    ),
+    (
+        "chronik_gateway::producer_ids",
+        "chronik_gateway_core::controllers::producer_ids",
+    ),
     ("chronik_telemetry", "chronik_service"),
     (
         "chronik_broker::consumer_group",
@@ -71,20 +115,25 @@ const SILENCED: &str = "openraft::raft::stream_append=off,openraft::raft::raft_i
 /// Returns the filter for this text, or what is wrong with it.
 pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
     let directives = filter.split(',').map(str::trim);
-    let directives: Vec<&str> = directives.filter(|text| !text.is_empty()).collect();
+    let mut directives: Vec<&str> = directives.filter(|text| !text.is_empty()).collect();
+    // A module's directive comes after its parent's, so it wins if both imply the same target.
+    directives.sort_by_key(|directive| target_end(directive));
     // An empty filter writes errors.
     let mut writes_ours = directives.is_empty();
     let mut implied = String::from(if writes_ours { "" } else { SILENCED });
     for directive in &directives {
-        let target_end = directive.find(['=', '[']).unwrap_or(directive.len());
-        let (target, rest) = directive.split_at(target_end);
-        if target.is_empty() || (rest.is_empty() && target.parse::<LevelFilter>().is_ok()) {
+        let (target, rest) = directive.split_at(target_end(directive));
+        if target.is_empty() {
             writes_ours = true;
             continue;
         }
         check_target(target, !rest.is_empty())?;
         writes_ours |= target.starts_with("chronik");
-        implied.extend(implied_target(target).map(|target| format!("{target}{rest},")));
+        implied.extend(
+            implied_targets(target)
+                .iter()
+                .map(|target| format!("{target}{rest},")),
+        );
     }
     // Joined without spaces, which the library does not accept. Of two directives for a target, the later one wins.
     let parsed = EnvFilter::try_new(implied + &directives.join(","))
@@ -97,14 +146,25 @@ pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
     }
 }
 
-/// A further target to which a directive applies: the new name of a module, or the coordinators, which run in brokers.
-fn implied_target(target: &str) -> Option<String> {
-    if target == "chronik_broker" {
-        return Some("chronik_coordinator".to_owned());
+/// A level by itself has no target.
+fn target_end(directive: &str) -> usize {
+    match directive.parse::<LevelFilter>() {
+        Ok(_) => 0,
+        Err(_) => directive.find(['=', '[']).unwrap_or(directive.len()),
     }
-    MOVED
-        .iter()
-        .find_map(|(old, new)| Some(format!("{new}{}", target.strip_prefix(old)?)))
+}
+
+/// Further targets to which a directive applies: the new names of modules, or the coordinators, which run in brokers.
+fn implied_targets(target: &str) -> Vec<String> {
+    if target == "chronik_broker" {
+        return vec!["chronik_coordinator".to_owned()];
+    }
+    let implied = |(old, new): &(&str, &str)| match target.strip_prefix(old) {
+        Some(rest) => Some(format!("{new}{rest}")),
+        // The module has moved out of the target.
+        None => (target.contains("::") && old.starts_with(target)).then(|| (*new).to_owned()),
+    };
+    MOVED.iter().filter_map(implied).collect()
 }
 
 fn check_target(target: &str, has_level: bool) -> Result<(), String> {
@@ -185,6 +245,12 @@ mod tests {
                 "client::controller_client::image_watch",
             ),
             ("client::session", "client::controller_client::session"),
+            ("broker::peers", "broker_replication::peers"),
+            ("broker::reconcile", "broker_core::reconcile"),
+            ("broker::upkeep::tier", "broker_tier::worker"),
+            ("controller::raft", "controller_metadata::raft"),
+            ("controller::rest", "controller_admin_api"),
+            ("gateway::handlers", "gateway_core::handlers"),
         ] {
             for rest in ["=debug", "::part=trace"] {
                 let parsed = parse(&format!("chronik_{old}{rest}")).unwrap().to_string();
@@ -194,6 +260,15 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_module_that_has_left_its_parent_keeps_that_level_unless_it_has_its_own() {
+        let parsed = |filter| parse(filter).unwrap().to_string();
+        let tier = "chronik_broker_tier::worker=debug";
+        assert!(parsed("chronik_broker::upkeep=debug").contains(tier));
+        let both = "chronik_broker::upkeep::tier=debug,chronik_broker::upkeep=warn";
+        assert!(parsed(both).contains(tier));
     }
 
     #[test]
