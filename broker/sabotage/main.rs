@@ -1,12 +1,12 @@
 //! A broker with one deliberate fault, selected by CHRONIK_SABOTAGE, to test that the consistency checker finds it.
-//! Never shipped; see `chronik_broker::sabotage`.
+//! Never shipped; see `chronik_broker_replication::sabotage`.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
 fn main() -> ExitCode {
-    if let Err(why) = chronik_broker::sabotage::choose() {
+    if let Err(why) = chronik_broker_replication::sabotage::choose() {
         eprintln!("chronik-broker-sabotaged: {why}");
         return ExitCode::from(64);
     }

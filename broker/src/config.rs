@@ -2,15 +2,16 @@
 //!
 //! Invariant: a `Config` that passed `validate` can be started. Mistakes are reported before any port is bound.
 
-pub mod mirror;
-pub mod tier;
-pub mod timing;
+mod memory;
 mod validation;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chronik_broker_mirror::settings::MirrorSettings;
+use chronik_broker_replication::timing::{CampaignTiming, LinkTiming, RaftTiming, RestTiming};
+use chronik_broker_tier::settings::TierSettings;
 use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::transactions::TransactionConfig;
 use chronik_kafka_client::Credentials;
@@ -22,9 +23,7 @@ use chronik_telemetry::build::version_and_commit;
 use chronik_tier::BucketConfig;
 use clap::Parser;
 
-use crate::config::mirror::MirrorSettings;
-use crate::config::tier::TierSettings;
-use crate::config::timing::{CampaignTiming, LinkTiming, RaftTiming, RestTiming};
+pub use self::memory::UPLOAD_BYTES;
 
 pub const ENV_PREFIX: &str = "CHRONIK_BROKER_";
 
@@ -271,15 +270,3 @@ pub const NEEDS: Needs = Needs {
     least_bytes: 192 * MIB,
     base_bytes: 64 * MIB,
 };
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_sample_config_is_valid() {
-        let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy/config/broker.toml");
-        let config: Config = chronik_service::config::load(Some(&file), "CHRONIK_NONE_").unwrap();
-        assert_eq!(config.validate(), Ok(()));
-    }
-}

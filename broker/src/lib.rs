@@ -1,50 +1,30 @@
 //! The broker: stores partition replicas (one Raft group per partition, one WAL for all), carries the Raft messages of
 //! all partitions between brokers, hosts the coordinators of groups and transactions, and serves share groups.
 //!
-//! Modules are in reading order. Services never import each other: brokers, gateways and controllers communicate only
-//! through the contracts in `chronik_proto`.
+//! This crate reads the configuration and puts the parts together: the core (`replication/` and `core/`) and the
+//! features (`mirror/` and `tier/`), which only this crate names. Services never import each other: brokers, gateways
+//! and controllers communicate only through the contracts in `chronik_proto`.
 
 pub mod config;
-pub mod metrics;
-
-pub mod disk;
-mod failures;
-pub mod memory;
-
-pub mod replica;
-pub mod replicas;
-
-pub mod peers;
-pub mod resting;
-
-pub mod controller_client;
-pub mod leadership;
-
-pub mod throttle;
-pub mod upkeep;
-
-pub mod reconcile;
-
-mod coordinator_log;
-#[cfg(test)]
-mod coordinator_log_test;
-
-pub mod mirror;
-pub mod share;
-
-pub mod rpc;
-
-#[cfg(feature = "sabotage")]
-pub mod sabotage;
-
 mod process;
 mod program;
-#[cfg(test)]
-mod testing;
 
-#[cfg(feature = "testing")]
-pub use process::gauges::metric_examples;
-#[cfg(test)]
-pub(crate) use process::{Host, start_with};
-pub use process::{Running, start};
+pub use chronik_broker_replication::disk::file_system::risk_of as file_system_risk;
+pub use process::{BrokerEnvironment, Running, start, start_with};
 pub use program::run;
+
+/// All metrics, each with its labels, for the manual.
+#[cfg(feature = "testing")]
+pub fn metric_examples() -> prometheus_client::registry::Registry {
+    use chronik_broker_replication::disk::readers::DiskReaders;
+    use chronik_broker_replication::metrics::{BrokerMetrics, disks};
+
+    let mut registry = prometheus_client::registry::Registry::default();
+    BrokerMetrics::register(&mut registry);
+    chronik_broker_core::gauges::ReplicaGauges::register_examples(&mut registry);
+    DiskReaders::default().register(&mut registry);
+    disks::register_examples(&mut registry);
+    chronik_broker_tier::register_metric_examples(&mut registry);
+    chronik_broker_mirror::register_metric_examples(&mut registry);
+    registry
+}

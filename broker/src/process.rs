@@ -3,11 +3,8 @@
 //! Invariant: the replicas found on disk run before the first message of a peer is read. At shutdown, leadership is
 //! handed over before anything else stops, and the storage is closed last.
 
-pub(crate) mod gauges;
-mod observer;
 mod parts;
-mod readiness;
-mod serve;
+mod settings;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,6 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use chronik_broker_core::controller_client::ControllerClient;
+use chronik_broker_replication::disk::file_system::FileSystems;
+use chronik_broker_replication::leadership::{Successors, hand_over_all};
+use chronik_broker_replication::peers::{Connector, Peers};
+use chronik_broker_replication::replicas::Replicas;
 use chronik_client::SessionThread;
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::runtime::Resources;
@@ -35,14 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::parts::Parts;
-use self::serve::{Services, serve_rpc};
 use crate::config::Config;
-use crate::controller_client::ControllerClient;
-use crate::disk::file_system::FileSystems;
-use crate::leadership::{Successors, hand_over_all};
-use crate::peers::{Connector, Peers};
-use crate::replicas::Replicas;
-use crate::rpc::holdings::HoldingsService;
 
 const REPORT_SHUTTING_DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the remaining tasks may take to end at shutdown.
@@ -77,15 +72,15 @@ pub struct Running {
 }
 
 /// The network and the disk that a broker runs on. Tests replace them.
-pub(crate) struct Host {
+pub struct BrokerEnvironment {
     /// `None` connects over gRPC.
     pub connector: Option<Arc<dyn Connector>>,
     pub disk: Arc<dyn Disk>,
 }
 
-impl Default for Host {
+impl Default for BrokerEnvironment {
     fn default() -> Self {
-        Host {
+        BrokerEnvironment {
             connector: None,
             disk: Arc::new(RealDisk),
         }
@@ -93,13 +88,20 @@ impl Default for Host {
 }
 
 /// Starts a broker. It serves the replicas on its disk immediately, and registers as soon as a controller answers.
-/// Boxed, so that the future is compiled with this crate, not with its callers.
+/// The future is boxed, so that it is compiled with this crate, not with its callers.
 pub fn start(config: Config) -> BoxFuture<'static, anyhow::Result<Running>> {
-    Box::pin(start_with(config, Host::default()))
+    start_with(config, BrokerEnvironment::default())
 }
 
-/// Like `start`, on a given host.
-pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Running> {
+/// Like `start`, on a given network and disk.
+pub fn start_with(
+    config: Config,
+    environment: BrokerEnvironment,
+) -> BoxFuture<'static, anyhow::Result<Running>> {
+    Box::pin(start_parts(config, environment))
+}
+
+async fn start_parts(config: Config, environment: BrokerEnvironment) -> anyhow::Result<Running> {
     config.validate().map_err(anyhow::Error::msg)?;
     let tls = config.load_tls().map_err(anyhow::Error::msg)?;
     // 1. Bind the ports first, so that a second process on the same machine fails before it changes anything.
@@ -122,41 +124,25 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     );
     tasks.spawn(async move { http.await.context("http server").map(|()| "http server") });
     let reloads = tls.clone().reload_until(stop_rpc.clone());
-    tasks.spawn(named("TLS reload", reloads));
+    tasks.spawn(named("TLS reload", Box::pin(reloads)));
     // 3. Open the storage, load the saved image, create the transport.
     let (shards, threads) = Shards::start(config.worker_threads).context("cannot start threads")?;
-    let file_systems = FileSystems::check(&config);
+    let file_systems = FileSystems::check(&config.data_dir, config.wal_dir.as_deref());
     let session = SessionThread::start(&shards).context("cannot start threads")?;
-    let mut parts = Parts::open(&config, rpc_address, host, tls, &shards, &session).await?;
+    let mut parts = Parts::open(&config, rpc_address, environment, tls, &shards, &session).await?;
     // 4. Open the replicas found on disk.
     let saved = parts.client.view().borrow().clone();
     parts.reconciler.reconcile(&saved).await;
     // 5. Start all other tasks. A task that ends unexpectedly stops the process.
     let draining = watch::Sender::new(false);
-    let services = Services {
-        cluster: parts.client.cluster(),
-        shards,
-        replicas: &parts.replicas,
-        groups: &parts.groups,
-        shares: &parts.shares,
-        tier: parts.tier.clone(),
-        mirrors: parts.mirrors.status(),
-        transactions: &parts.transactions,
-        peers: &parts.peers,
-        storage: &parts.storage,
-        metrics: &parts.metrics,
-        memory: &parts.memory,
-        holdings: HoldingsService {
-            view: parts.client.view(),
-            reconciler: parts.reconciler.requests(),
-            storage: parts.storage.clone(),
-        },
-        folder: config.data_dir.clone(),
+    let server = parts.rpc_server(
+        &config,
+        rpc_listener,
         file_systems,
-        settings: crate::rpc::settings::service(&config),
-        health: parts.health_service(),
-    };
-    tasks.spawn(serve_rpc(rpc_listener, services, stop_rpc.clone()));
+        shards,
+        stop_rpc.clone(),
+    );
+    tasks.spawn(named("gRPC server", server));
     metrics.set(std::mem::take(&mut parts.registry));
     let readiness = parts.readiness(health.clone(), draining.subscribe());
     tasks.spawn(named("readiness", readiness.run(parts.stop.clone())));
@@ -225,7 +211,7 @@ impl Running {
             _ = cloned => {
                 // Both would lead the partitions that have one replica, and acknowledge different records.
                 self.abort();
-                Err(crate::disk::folder_owner::mark_cloned(&self.data_dir, self.broker_id))
+                Err(chronik_broker_replication::disk::folder_owner::mark_cloned(&self.data_dir, self.broker_id))
             }
             ended = self.tasks.join_next() => {
                 self.abort();
@@ -243,12 +229,11 @@ impl Running {
         self.tasks.abort_all();
     }
 
-    #[cfg(test)]
+    /// For tests, which look into a running broker.
     pub fn replicas(&self) -> &Replicas {
         &self.replicas
     }
 
-    #[cfg(test)]
     pub fn peers(&self) -> &Peers {
         &self.peers
     }
@@ -320,7 +305,8 @@ impl Running {
     }
 }
 
-async fn named(name: &'static str, work: impl Future<Output = ()>) -> anyhow::Result<&'static str> {
+/// Takes a boxed future, so that all tasks are of one type.
+async fn named(name: &'static str, work: BoxFuture<'static, ()>) -> anyhow::Result<&'static str> {
     work.await;
     Ok(name)
 }

@@ -10,6 +10,40 @@ use std::time::Duration;
 
 use anyhow::Context;
 use arc_swap::ArcSwap;
+use chronik_broker_core::controller_client::{
+    ClientOptions, ControllerClient, HeldLogs, Registration,
+};
+use chronik_broker_core::gauges::ReplicaGauges;
+use chronik_broker_core::observer::ClusterObserver;
+use chronik_broker_core::readiness::Readiness;
+use chronik_broker_core::reconcile::{ReconcileOptions, Reconciler};
+use chronik_broker_core::reporter::{ReporterOptions, run_reporter};
+use chronik_broker_core::rpc::health::HealthService;
+use chronik_broker_core::rpc::holdings::HoldingsService;
+use chronik_broker_core::rpc::routes::{ControlServices, control_routes};
+use chronik_broker_core::share::{SharePartitions, ShareService};
+use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
+use chronik_broker_core::upkeep::log_life::{
+    COMPACTIONS_MAX, CompactionLimits, LogLifeOptions, run_log_life,
+};
+use chronik_broker_mirror::{MirrorOptions, Mirrors};
+use chronik_broker_replication::disk::file_system::FileSystems;
+use chronik_broker_replication::disk::folder_watch::FolderWatch;
+use chronik_broker_replication::disk::watch::DiskWatch;
+use chronik_broker_replication::leadership::{DriverOptions, GroupEvent, run_driver};
+use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::metrics::BrokerMetrics;
+use chronik_broker_replication::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
+use chronik_broker_replication::replica::Upkeep;
+use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
+use chronik_broker_replication::replica::raft::completions::Completions;
+use chronik_broker_replication::replica::raft::config::raft_config;
+use chronik_broker_replication::replicas::Replicas;
+use chronik_broker_replication::resting;
+use chronik_broker_replication::rpc::data::DataService;
+use chronik_broker_replication::rpc::{self, ServerOptions};
+use chronik_broker_replication::throttle::Throttle;
+use chronik_broker_tier::{TierOptions, TieredStorage};
 use chronik_client::names::Names;
 use chronik_client::{SecurityReporter, SessionThread};
 use chronik_coordinator::consumer_group::ConsumerGroups;
@@ -25,38 +59,17 @@ use chronik_storage::{Disk, Priority, Storage, StorageConfig, ThreadPool};
 use chronik_types::broker_config::LEADER_THROTTLED_RATE;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
+use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::named;
-use super::observer::Observer;
-use super::readiness::Readiness;
 use crate::config::Config;
-use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Registration};
-use crate::disk::folder_watch::FolderWatch;
-use crate::disk::watch::DiskWatch;
-use crate::leadership::{DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter};
-use crate::memory::Memory;
-use crate::metrics::BrokerMetrics;
-use crate::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
-use crate::process::Host;
-use crate::process::gauges::ReplicaGauges;
-use crate::reconcile::{ReconcileOptions, Reconciler};
-use crate::replica::Upkeep;
-use crate::replica::copy_progress::CopiesInProgress;
-use crate::replica::raft::completions::Completions;
-use crate::replica::raft::config::raft_config;
-use crate::replicas::Replicas;
-use crate::rpc::health::HealthService;
-use crate::share::SharePartitions;
-use crate::throttle::Throttle;
-use crate::upkeep::catch_up::{CatchUpOptions, run_catch_up};
-use crate::upkeep::log_life::{COMPACTIONS_MAX, CompactionLimits, LogLifeOptions, run_log_life};
-use crate::upkeep::tier::{Tier, TierMetrics};
-use crate::{mirror, resting};
+use crate::process::BrokerEnvironment;
 
 /// Queued requests to copy a leader's log. Leaders repeat those that do not fit.
 const BEHIND_MAX: usize = 1024;
@@ -69,12 +82,12 @@ pub(super) struct Parts {
     broker_id: BrokerId,
     incarnation: Uuid,
     pub(super) stop: CancellationToken,
-    pub(super) storage: Storage,
+    storage: Storage,
     pub(super) client: ControllerClient,
     pub(super) registry: Registry,
-    pub(super) memory: Memory,
+    memory: Memory,
     meter: Meter,
-    pub(super) metrics: BrokerMetrics,
+    metrics: BrokerMetrics,
     pub(super) replicas: Replicas,
     pub(super) peers: Peers,
     nudges: mpsc::Receiver<Nudge>,
@@ -89,10 +102,10 @@ pub(super) struct Parts {
     pub(super) reconciler: Reconciler,
     image: Arc<ArcSwap<ClusterImage>>,
     pub(super) coordinator_resources: Resources,
-    pub(super) groups: Arc<ConsumerGroups>,
-    pub(super) shares: Arc<SharePartitions>,
-    pub(super) tier: Option<Arc<Tier>>,
-    pub(super) mirrors: mirror::Supervisor,
+    groups: Arc<ConsumerGroups>,
+    shares: Arc<SharePartitions>,
+    tier: TieredStorage,
+    mirrors: Mirrors,
     pub(super) transactions: Arc<Transactions>,
 }
 
@@ -111,21 +124,22 @@ impl Parts {
     pub(super) async fn open(
         config: &Config,
         rpc_address: SocketAddr,
-        host: Host,
+        environment: BrokerEnvironment,
         tls: ProcessTls,
         shards: &Shards,
         session: &SessionThread,
     ) -> anyhow::Result<Parts> {
-        let memory = Memory::new(config);
-        let storage = open_storage(config, &memory, host.disk).await?;
+        let memory = config.memory_pools();
+        let storage = open_storage(config, &memory, environment.disk).await?;
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
-        crate::disk::folder_owner::claim(
+        chronik_broker_replication::disk::folder_owner::claim(
             &config.data_dir,
             broker_id,
             !storage.group_ids().is_empty(),
         )?;
-        let incarnation = crate::disk::folder_owner::new_incarnation(&config.data_dir);
+        let incarnation =
+            chronik_broker_replication::disk::folder_owner::new_incarnation(&config.data_dir);
         let folder_watch = FolderWatch::open(&config.data_dir, storage.clone(), incarnation)?;
         let replicas = Replicas::with_instances(memory.instances.clone());
         let held = {
@@ -167,7 +181,7 @@ impl Parts {
         shards.register(&mut registry);
         let metrics = BrokerMetrics::register(&mut registry);
         metrics.observe_wal(&storage);
-        crate::metrics::disks::register(&mut registry, storage.clone());
+        chronik_broker_replication::metrics::disks::register(&mut registry, storage.clone());
         let (behind_sender, behind) = mpsc::channel(BEHIND_MAX);
         let disk_watch = disk_watch(config, &storage, &metrics);
         let is_disk_stuck = match &disk_watch {
@@ -186,7 +200,7 @@ impl Parts {
             is_disk_stuck,
             stop: stop.clone(),
         };
-        let connector = host
+        let connector = environment
             .connector
             .unwrap_or_else(|| Arc::new(GrpcConnector(client.cluster(), shards.clone())));
         let (peers, nudges) =
@@ -204,22 +218,23 @@ impl Parts {
             series_max,
         };
         gauges.register(&mut registry);
-        let tier_metrics =
-            TierMetrics::register(&mut registry, metrics.retention_runs.clone(), series_max);
-        let tier = Tier::open(
-            config,
-            &memory,
-            replicas.clone(),
-            image.clone(),
-            &client,
-            tier_metrics,
-            storage.level().clone(),
-        )
-        .context("cannot start threads")?;
-        let tier_reader = tier.as_ref().map(|tier| tier.reads.reader.clone());
+        let tier_options = TierOptions {
+            bucket: &config.bucket,
+            settings: config.tier.clone(),
+            retention_interval: Duration::from_millis(config.log.retention_check_interval_ms),
+            memory: &memory,
+            replicas: replicas.clone(),
+            image: image.clone(),
+            client: &client,
+            level: storage.level().clone(),
+            retention_runs: metrics.retention_runs.clone(),
+            metrics_series_max: series_max,
+        };
+        let tier =
+            TieredStorage::open(tier_options, &mut registry).context("cannot start threads")?;
         let meter = memory
             .clone()
-            .register(&mut registry, storage.clone(), tier_reader);
+            .register(&mut registry, storage.clone(), tier.cached_bytes());
         let reconciler = Reconciler::new(ReconcileOptions {
             broker_id,
             incarnation,
@@ -238,7 +253,7 @@ impl Parts {
                 replay_memory: memory.replay.clone(),
                 producer_memory: memory.producers.clone(),
                 log_waits: memory.log_waits.clone(),
-                tier_reads: tier.as_ref().map(|tier| tier.reads.clone()),
+                tier_reads: tier.reader(),
                 metrics: metrics.raft.clone(),
                 traffic: metrics.traffic.clone(),
                 pace: Arc::default(),
@@ -274,8 +289,14 @@ impl Parts {
             coordinator_resources.clone(),
             stop.child_token(),
         ));
-        let mirrors = mirror::Supervisor::new(config, replicas.clone(), memory.mirror.clone());
-        mirror::metrics::register(&mut registry, mirrors.status());
+        let mirror_options = MirrorOptions {
+            broker_id,
+            settings: config.mirror.clone(),
+            credentials: config.mirror_credentials.clone(),
+            replicas: replicas.clone(),
+            memory: memory.mirror.clone(),
+        };
+        let mirrors = Mirrors::new(mirror_options, &mut registry);
         Ok(Parts {
             broker_id,
             incarnation,
@@ -310,7 +331,54 @@ impl Parts {
         })
     }
 
-    pub(super) fn health_service(&self) -> HealthService {
+    /// The gRPC server, with the services of the core and of the features.
+    pub(super) fn rpc_server(
+        &self,
+        config: &Config,
+        listener: TcpListener,
+        file_systems: FileSystems,
+        shards: Shards,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        let routes = control_routes(ControlServices {
+            replicas: &self.replicas,
+            groups: &self.groups,
+            transactions: &self.transactions,
+            storage: &self.storage,
+            metrics: &self.metrics,
+            memory: &self.memory,
+            holdings: HoldingsService {
+                view: self.client.view(),
+                reconciler: self.reconciler.requests(),
+                storage: self.storage.clone(),
+            },
+            file_systems,
+            settings: super::settings::service(config),
+            health: self.health_service(),
+            total_bytes: chronik_broker_tier::total_bytes,
+        });
+        let routes = self.mirrors.add_service(routes);
+        let routes = self.tier.add_service(routes);
+        let data = DataService::new(
+            self.replicas.clone(),
+            self.peers.links(),
+            self.storage.clone(),
+            config.data_dir.clone(),
+            Arc::new(ShareService(self.shares.clone())),
+            &self.memory,
+        );
+        rpc::serve(ServerOptions {
+            listener,
+            data,
+            peers: self.peers.clone(),
+            routes,
+            cluster: self.client.cluster(),
+            shards,
+            stop,
+        })
+    }
+
+    fn health_service(&self) -> HealthService {
         HealthService {
             broker_id: self.broker_id,
             incarnation: self.incarnation,
@@ -342,8 +410,8 @@ impl Parts {
         }
     }
 
-    pub(super) fn observer(&self) -> Observer {
-        Observer {
+    pub(super) fn observer(&self) -> ClusterObserver {
+        ClusterObserver {
             view: self.client.view(),
             links: self.peers.links(),
             missing: self.missing.subscribe(),
@@ -433,10 +501,12 @@ impl Parts {
         }
         tasks.spawn(named("catch-up", run_catch_up(catch_up)));
         tasks.spawn(named("log life", run_log_life(log_life)));
-        if let Some(tier) = self.tier {
-            tasks.spawn(named("tier", tier.run(self.stop.clone())));
+        if let Some(tier) = self.tier.into_task(self.stop.clone()) {
+            tasks.spawn(named("tier", tier));
         }
-        let mirrors = self.mirrors.run(self.client.view(), self.stop.clone());
+        let mirrors = self
+            .mirrors
+            .into_task(self.client.view(), self.stop.clone());
         tasks.spawn(named("mirrors", mirrors));
         tasks.spawn(named("leadership", run_driver(driver)));
         tasks.spawn(named("reporter", run_reporter(reporter)));

@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker::config::ReplicationSettings;
-use chronik_broker::config::timing::{CampaignTiming, RestTiming};
-use chronik_broker::controller_client::ClusterView;
-use chronik_broker::disk::folder::DataFolder;
-use chronik_broker::disk::watch::DiskWatch;
-use chronik_broker::leadership::{
+use chronik_broker_replication::disk::folder::DataFolder;
+use chronik_broker_replication::disk::watch::DiskWatch;
+use chronik_broker_replication::leadership::{
     Assigned, DriverOptions, GroupEvent, Successors, hand_over_all, run_driver,
 };
-use chronik_broker::metrics::BrokerMetrics;
-use chronik_broker::peers::{Nudge, Peers, PeersOptions};
-use chronik_broker::replica::raft::config::raft_config;
-use chronik_broker::replica::{PartitionState, Replica, ReplicaOptions, Upkeep};
-use chronik_broker::replicas::Replicas;
-use chronik_broker::resting;
-use chronik_broker::throttle::Throttle;
+use chronik_broker_replication::metrics::BrokerMetrics;
+use chronik_broker_replication::peers::{Nudge, Peers, PeersOptions};
+use chronik_broker_replication::replica::raft::config::raft_config;
+use chronik_broker_replication::replica::{PartitionState, Replica, ReplicaOptions, Upkeep};
+use chronik_broker_replication::replicas::Replicas;
+use chronik_broker_replication::resting;
+use chronik_broker_replication::throttle::Throttle;
+use chronik_broker_replication::timing::{CampaignTiming, RestTiming};
+use chronik_client::ClusterView;
 use chronik_storage::Storage;
 use chronik_types::id::BrokerId;
 use parking_lot::Mutex;

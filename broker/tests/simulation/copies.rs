@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_broker::peers::Behind;
-use chronik_broker::replica::Replica;
-use chronik_broker::replica::copy::{CopyError, Fetched};
-use chronik_broker::replica::raft::config::LogId;
-use chronik_broker::replica::recovery::vote_term;
-use chronik_broker::replicas::Replicas;
+use chronik_broker_replication::peers::Behind;
+use chronik_broker_replication::replica::Replica;
+use chronik_broker_replication::replica::copy::{CopyError, Fetched};
+use chronik_broker_replication::replica::raft::config::LogId;
+use chronik_broker_replication::replica::recovery::vote_term;
+use chronik_broker_replication::replicas::Replicas;
 use chronik_storage::{LogManifest, SegmentFile, Storage};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use parking_lot::Mutex;

@@ -9,11 +9,11 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_broker::controller_client::ClusterView;
-use chronik_broker::disk::folder::DataFolder;
-use chronik_broker::disk::peer_processes::PeerProcesses;
-use chronik_broker::replica::PartitionState;
-use chronik_broker::replicas::Replicas;
+use chronik_broker_replication::disk::folder::DataFolder;
+use chronik_broker_replication::disk::peer_processes::PeerProcesses;
+use chronik_broker_replication::replica::PartitionState;
+use chronik_broker_replication::replicas::Replicas;
+use chronik_client::ClusterView;
 use chronik_faulty_disk::{Fault, FaultyDisk, Operation};
 use chronik_storage::{Disk, Driver, Storage, StorageConfig};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};

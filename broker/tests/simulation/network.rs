@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
 
-use chronik_broker::peers::{ConnectError, Connector};
+use chronik_broker_replication::peers::{ConnectError, Connector};
 use chronik_proto::v1::PeerFrame;
 use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chronik_broker::replica::Acks;
+use chronik_broker_replication::replica::Acks;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use crate::host::{DISK_RESERVE_BYTES, replica_id};

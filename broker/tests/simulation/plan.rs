@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker::controller_client::ClusterView;
-use chronik_broker::leadership::Place;
-use chronik_broker::replica::{LogConfig, PartitionState, RecordConfig};
+use chronik_broker_replication::replica::TopicIdPartition;
+use chronik_broker_replication::replica::{LogConfig, PartitionState, RecordConfig};
+use chronik_client::ClusterView;
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Reassignment, Topic};
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
@@ -53,7 +53,7 @@ impl Sabotage {
 #[derive(Debug, Clone)]
 pub struct GroupPlan {
     pub id: RaftGroupId,
-    pub place: Place,
+    pub place: TopicIdPartition,
     /// The preferred leader comes first.
     pub replicas: Vec<ReplicaId>,
     pub min_insync_replicas: usize,
@@ -70,7 +70,7 @@ impl GroupPlan {
     ) -> GroupPlan {
         GroupPlan {
             id: RaftGroupId(id),
-            place: Place {
+            place: TopicIdPartition {
                 topic_id: TOPIC,
                 partition: PartitionIndex(id as i32 - 1),
             },

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use chronik_broker::replica::{Acks, AppendError, Appended};
+use chronik_broker_replication::replica::{Acks, AppendError, Appended};
 use chronik_storage::producer_state::ProducerError;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};

@@ -1,6 +1,6 @@
 //! A consumer of one partition: reads from its position to the end, from the leader or from any replica.
 
-use chronik_broker::replica::{ReadError, ReadResult};
+use chronik_broker_replication::replica::{ReadError, ReadResult};
 use chronik_storage::AbortedTransaction;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};

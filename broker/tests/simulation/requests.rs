@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_broker::replica::{
+use chronik_broker_replication::replica::{
     Acks, AppendError, Appended, Isolation, ProduceItem, ReadError, ReadRequest, ReadResult,
     Replica,
 };
-use chronik_broker::replicas::Replicas;
+use chronik_broker_replication::replicas::Replicas;
 use chronik_storage::producer_state::{Confirmation, Marker};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;

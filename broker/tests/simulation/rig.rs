@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker::replica::Replica;
+use chronik_broker_replication::replica::Replica;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::SeedableRng;
 use rand::rngs::StdRng;

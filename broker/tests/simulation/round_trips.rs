@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chronik_broker::replica::{Acks, AppendError};
+use chronik_broker_replication::replica::{Acks, AppendError};
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use crate::faults::Faults;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_broker::replica::{Acks, Members};
+use chronik_broker_replication::replica::{Acks, Members};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -5,7 +5,7 @@
 //! written. Batches that the producer abandoned may still be in flight then.
 
 use bytes::Bytes;
-use chronik_broker::replica::{Acks, AppendError, Appended};
+use chronik_broker_replication::replica::{Acks, AppendError, Appended};
 use chronik_storage::producer_state::{Confirmation, Marker, ProducerError};
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::{BrokerId, ProducerId, RaftGroupId};

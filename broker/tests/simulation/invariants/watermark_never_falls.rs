@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_broker::replica::Ends;
+use chronik_broker_replication::replica::Ends;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 

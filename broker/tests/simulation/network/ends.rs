@@ -5,8 +5,8 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use chronik_broker::config::timing::LinkTiming;
-use chronik_broker::peers::{ConnectError, Connector, FrameStream, Frames, Peers};
+use chronik_broker_replication::peers::{ConnectError, Connector, FrameStream, Frames, Peers};
+use chronik_broker_replication::timing::LinkTiming;
 use chronik_proto::v1::peer_message::Message as Kind;
 use chronik_proto::v1::{PeerFrame, PeerMessage};
 use chronik_types::id::BrokerId;

@@ -1,6 +1,6 @@
 //! The thresholds of `chronik doctor`, each with its advice. No I/O.
 
-use chronik_broker::disk::file_system::risk_of;
+use chronik_broker::file_system_risk;
 use chronik_rest_types::Disk;
 
 use super::{Finding, Status};
@@ -51,7 +51,7 @@ fn free_space(subject: &str, disk: &Disk, advice: &'static str) -> Finding {
 }
 
 pub fn file_system(subject: &str, name: &str) -> Finding {
-    let risk = risk_of(name);
+    let risk = file_system_risk(name);
     Finding::new(
         "file-system",
         subject,

@@ -1,0 +1,336 @@
+//! The broker's client for the controllers: registers the broker, keeps its session alive, follows the cluster image
+//! and reports the partitions led here.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use chronik_client::names::Names;
+use chronik_client::{
+    CALL_TIMEOUT, COUNTER_HEADER, Joins, LAST_EPOCH_HEADER, Member, Registered, SecurityReporter,
+    Session, SessionThread, Sessions, is_clone_refusal, rpc, with_number,
+};
+use chronik_client::{ClientError, ClusterView};
+use chronik_proto::v1;
+use chronik_service::tls::ProcessTls;
+use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+use chronik_types::epoch::BrokerEpoch;
+use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::members::MemberId;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tracing::info;
+use uuid::Uuid;
+
+/// Identity and address of this broker.
+#[derive(Debug, Clone)]
+pub struct Registration {
+    pub broker_id: BrokerId,
+    pub incarnation_id: Uuid,
+    pub rpc_address: String,
+    pub rpc_ip: Option<IpAddr>,
+    pub rack: Option<String>,
+    pub storage_id: Uuid,
+}
+
+/// Inputs of [`ControllerClient::open`].
+pub struct ClientOptions {
+    pub registration: Registration,
+    pub controllers: Vec<String>,
+    pub data_dir: PathBuf,
+    pub level: RecordedLevel,
+    pub held: HeldLogs,
+    pub security: SecurityReporter,
+    pub tls: ProcessTls,
+    pub names: Names,
+    pub stop: CancellationToken,
+}
+
+/// The logs on this broker's disk, each with the incarnation of the replica that runs on it.
+#[derive(Clone)]
+pub struct HeldLogs(Arc<dyn Fn() -> Vec<(RaftGroupId, Option<u64>)> + Send + Sync>);
+
+impl HeldLogs {
+    pub fn new(held: impl Fn() -> Vec<(RaftGroupId, Option<u64>)> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(held))
+    }
+}
+
+/// Why a report got no result.
+#[derive(Debug, thiserror::Error)]
+pub enum ReportError {
+    #[error("the broker is not registered")]
+    NotRegistered,
+    #[error("no controller answered: {0}")]
+    Unavailable(Box<Status>),
+}
+
+/// Cheap to clone; clones share one client.
+#[derive(Clone)]
+pub struct ControllerClient {
+    client: chronik_client::ControllerClient,
+    session: Session<BrokerEpoch>,
+    broker: Broker,
+}
+
+/// This broker as the controllers see it.
+#[derive(Clone)]
+struct Broker {
+    registration: Arc<Registration>,
+    held: HeldLogs,
+    security: SecurityReporter,
+    /// Incarnations of this broker's replicas in the image that was saved before it started.
+    saved_incarnations: Arc<HashMap<RaftGroupId, u64>>,
+    view: watch::Receiver<ClusterView>,
+    /// The last revision that `reconcile` has fully applied.
+    acted_revision: Arc<AtomicU64>,
+    /// Of the last session of this process; 0 before the first.
+    last_epoch: Arc<AtomicU64>,
+    /// Rises by random steps, so that of two copies of this process one falls behind.
+    counter: Arc<AtomicU64>,
+    cloned: CancellationToken,
+}
+
+impl ControllerClient {
+    /// Loads the saved image. Contacts no controller before `start`.
+    pub fn open(options: ClientOptions, thread: &SessionThread) -> Result<Self, ClientError> {
+        let own = &options.registration;
+        let cluster = rpc::OwnCluster::default()
+            .with_tls(options.tls)
+            .with_names(options.names);
+        let client_options = chronik_client::ClientOptions {
+            controllers: options.controllers,
+            data_dir: options.data_dir,
+            joins: Joins::ClusterOfData,
+            level: options.level,
+            cluster: cluster.as_member(
+                MemberId::Broker(own.broker_id),
+                &own.rpc_address,
+                own.rpc_ip,
+            ),
+            stop: options.stop,
+        };
+        let client = chronik_client::ControllerClient::open_on(client_options, thread)?;
+        let saved = incarnations(
+            &client.view().borrow().image,
+            options.registration.broker_id,
+        );
+        let broker = Broker {
+            registration: Arc::new(options.registration),
+            held: options.held,
+            security: options.security,
+            saved_incarnations: Arc::new(saved),
+            view: client.view(),
+            acted_revision: Arc::default(),
+            last_epoch: Arc::default(),
+            counter: Arc::new(AtomicU64::new(1)),
+            cloned: CancellationToken::new(),
+        };
+        Ok(Self {
+            client,
+            session: Session::default(),
+            broker,
+        })
+    }
+
+    /// Registers the broker and follows the image until the token is cancelled.
+    pub fn start(&self) {
+        self.client.start(self.broker.clone(), &self.session);
+    }
+
+    pub fn traces(&self) -> &chronik_client::ChangeTraces {
+        self.client.traces()
+    }
+
+    /// The cluster image, updated with every change.
+    pub fn view(&self) -> watch::Receiver<ClusterView> {
+        self.client.view()
+    }
+
+    /// The cluster to which the broker belongs.
+    pub fn cluster(&self) -> rpc::OwnCluster {
+        self.client.cluster().clone()
+    }
+
+    /// This process, as it registers.
+    pub fn registration(&self) -> Arc<Registration> {
+        self.broker.registration.clone()
+    }
+
+    /// Cancelled once another process is known to run as this broker, if this one has logs or has had a session. It
+    /// never registers then.
+    pub fn cloned(&self) -> CancellationToken {
+        self.broker.cloned.clone()
+    }
+
+    /// The broker epoch of the current session, if there is one.
+    pub fn epoch(&self) -> watch::Receiver<Option<BrokerEpoch>> {
+        self.session.current()
+    }
+
+    /// Records that the broker runs exactly the replicas that this revision assigns to it.
+    pub fn acted_on(&self, revision: u64) {
+        let acted = &self.broker.acted_revision;
+        acted.store(revision, Ordering::Relaxed);
+    }
+
+    /// Reports the partitions led here, the progress of replicas that are being added to them, and the progress of the
+    /// copies that this broker fetches. An error means that no results arrived.
+    pub async fn report(
+        &self,
+        reports: Vec<v1::PartitionReport>,
+        progress: Vec<v1::MoveProgress>,
+        copies: Vec<v1::CopyProgress>,
+    ) -> Result<Vec<v1::PartitionReportResult>, ReportError> {
+        let epoch = *self.session.current().borrow();
+        let epoch = epoch.ok_or(ReportError::NotRegistered)?;
+        let request = v1::ReportPartitionsRequest {
+            broker_id: self.broker.registration.broker_id.0,
+            broker_epoch: epoch.0,
+            reports,
+            progress,
+            copies,
+        };
+        let report =
+            |channel| async move { rpc::sessions(channel).report_partitions(request).await };
+        let response = self.client.controllers().ask_once(CALL_TIMEOUT, report);
+        let response = response
+            .await
+            .map_err(|status| ReportError::Unavailable(Box::new(status)))?
+            .into_inner();
+        if response.fenced {
+            self.session.lost(epoch);
+            return Err(ReportError::NotRegistered);
+        }
+        Ok(response.results)
+    }
+
+    /// Reports that this broker is shutting down. Returns `false` if no controller accepts the report within `limit`.
+    pub fn report_shutting_down(&self, limit: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.session.leave(limit).await })
+    }
+
+    /// Waits for the client's tasks, which end when its token is cancelled.
+    pub fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.client.stopped().await;
+        })
+    }
+}
+
+impl Broker {
+    /// The replicas whose logs are on this broker's disk. For those that do not run yet, the incarnation comes from the
+    /// saved image.
+    fn held_replicas(&self) -> Vec<v1::HeldReplica> {
+        let held = (self.held.0)().into_iter();
+        let replicas = held.map(|(group, running)| {
+            let saved = || self.saved_incarnations.get(&group).copied();
+            v1::HeldReplica {
+                raft_group_id: group.0,
+                incarnation: running.or_else(saved).unwrap_or(0),
+            }
+        });
+        replicas.collect()
+    }
+}
+
+impl Member for Broker {
+    type Session = BrokerEpoch;
+
+    const CHECKS_PASSWORDS: bool = false;
+
+    async fn register(
+        &self,
+        mut controller: Sessions,
+        cluster_id: String,
+    ) -> Result<Registered<BrokerEpoch>, Status> {
+        if self.cloned.is_cancelled() {
+            return Err(Status::already_exists(
+                "another process runs as this broker",
+            ));
+        }
+        let broker = &self.registration;
+        let image = self.view.borrow().image.clone();
+        let request = v1::RegisterBrokerRequest {
+            rpc_ip: broker.rpc_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+            broker_id: broker.broker_id.0,
+            incarnation_id: chronik_proto::uuid_bytes(broker.incarnation_id),
+            rpc_address: broker.rpc_address.clone(),
+            rack: broker.rack.clone(),
+            storage_id: chronik_proto::uuid_bytes(broker.storage_id),
+            cluster_id,
+            held_replicas: self.held_replicas(),
+            names_held_replicas: true,
+            revision: image.revision,
+            leadership: chronik_proto::uuid_bytes(image.leadership_at(image.revision)),
+            transaction_version: TRANSACTION_VERSION,
+            level_max: ClusterLevel::TOP.0,
+            build: Some(chronik_client::own_build()),
+        };
+        let last_epoch = self.last_epoch.load(Ordering::Relaxed);
+        let has_served = last_epoch > 0 || !request.held_replicas.is_empty();
+        let request = with_number(request, LAST_EPOCH_HEADER, last_epoch);
+        let answer = controller.register_broker(request).await;
+        if has_served && answer.as_ref().is_err_and(is_clone_refusal) {
+            self.cloned.cancel();
+        }
+        let answer = answer?.into_inner();
+        let (broker_id, broker_epoch) = (broker.broker_id.0, answer.broker_epoch);
+        self.last_epoch.store(broker_epoch, Ordering::Relaxed);
+        info!(broker_id, broker_epoch, "broker registered");
+        Ok(Registered {
+            session: BrokerEpoch(broker_epoch),
+            cluster_id: answer.cluster_id,
+            heartbeat_interval_ms: answer.heartbeat_interval_ms,
+        })
+    }
+
+    async fn heartbeat(
+        &self,
+        mut controller: Sessions,
+        session: BrokerEpoch,
+        leaves: bool,
+    ) -> Result<bool, Status> {
+        let revision = self.acted_revision.load(Ordering::Relaxed);
+        let leadership = self.view.borrow().image.leadership_at(revision);
+        let request = v1::BrokerHeartbeatRequest {
+            broker_id: self.registration.broker_id.0,
+            broker_epoch: session.0,
+            revision,
+            leadership: chronik_proto::uuid_bytes(leadership),
+            shutting_down: leaves,
+            security: Some(self.security.report(revision)),
+            transaction_version: TRANSACTION_VERSION,
+            level_max: ClusterLevel::TOP.0,
+            build: Some(chronik_client::own_build()),
+        };
+        let counter = self.counter.load(Ordering::Relaxed);
+        let request = with_number(request, COUNTER_HEADER, counter);
+        let answer = controller.broker_heartbeat(request).await;
+        if answer.as_ref().is_err_and(is_clone_refusal) {
+            self.cloned.cancel();
+        }
+        let is_live = !answer?.into_inner().fenced;
+        // Only an accepted heartbeat counts, or a copy that is cut off would overtake the process that serves.
+        if is_live {
+            let step = 1 + (Uuid::new_v4().as_u64_pair().1 & 0xffff);
+            self.counter.fetch_add(step, Ordering::Relaxed);
+        }
+        Ok(is_live)
+    }
+}
+
+fn incarnations(image: &ClusterImage, broker_id: BrokerId) -> HashMap<RaftGroupId, u64> {
+    let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    let ours = partitions.filter_map(|partition| {
+        let replica = partition.replica_on(broker_id)?;
+        Some((partition.raft_group_id, replica.incarnation))
+    });
+    ours.collect()
+}

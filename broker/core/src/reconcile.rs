@@ -1,0 +1,436 @@
+//! Creates and removes this broker's replicas, so that they match what the cluster image assigns to it. Nothing else
+//! creates or removes replicas.
+//!
+//! Invariant: level-triggered, safe to repeat. A log is deleted only on a recorded decision (see `plan`), never because
+//! the image lacks it. Logs that nothing accounts for are kept until they are assigned again or an operator deletes
+//! them.
+
+mod assignment;
+mod before_restores;
+mod contradicted_file;
+mod deletions;
+mod holdings;
+mod open;
+mod other_histories;
+mod plan;
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use chronik_storage::Storage;
+use chronik_telemetry::step::Step;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::incarnation::have_same_lock;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+use uuid::Uuid;
+
+use self::assignment::Assignment;
+use self::before_restores::BeforeRestores;
+pub use self::before_restores::EarlierImages;
+use self::contradicted_file::ContradictedFile;
+use self::deletions::Deletions;
+pub use self::holdings::HoldingsRequest;
+use chronik_broker_replication::leadership::{Assigned, GroupEvent};
+use chronik_broker_replication::peers::Peers;
+use chronik_broker_replication::replica::{PartitionState, Upkeep};
+use chronik_broker_replication::replicas::Replicas;
+use chronik_client::ClusterView;
+
+use self::open::{close_one, open_logs, open_one};
+use self::plan::{Logs, Opened, Plan, Trust, note_adopted, plan, trust};
+use crate::controller_client::ControllerClient;
+
+/// Replicas opened or closed at the same time.
+const PARALLEL_MAX: usize = 64;
+/// Logs opened in one blocking call, which may read from disk.
+const OPEN_CHUNK: usize = 256;
+/// Queued requests of the controllers.
+const REQUESTS_MAX: usize = 16;
+/// Delay before the retry of a pass that left something undone.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Inputs of the [`Reconciler`].
+pub struct ReconcileOptions {
+    pub broker_id: BrokerId,
+    pub incarnation: Uuid,
+    pub data_dir: PathBuf,
+    pub storage: Storage,
+    pub replicas: Replicas,
+    pub peers: Peers,
+    pub raft_config: Arc<openraft::Config>,
+    pub client: ControllerClient,
+    pub groups: mpsc::UnboundedSender<GroupEvent>,
+    pub upkeep: Upkeep,
+    /// The number of replicas that are assigned to this broker but do not run.
+    pub missing: watch::Sender<usize>,
+    pub logs_kept: Gauge,
+    pub forced_recoveries: Counter,
+    pub stop: CancellationToken,
+}
+
+struct RunningReplica {
+    replica_id: ReplicaId,
+    assigned: Assigned,
+    state: watch::Sender<PartitionState>,
+}
+
+/// The worker. Owns the set of running replicas.
+pub struct Reconciler {
+    options: ReconcileOptions,
+    running: HashMap<RaftGroupId, RunningReplica>,
+    /// Without those in `deletions`.
+    logs: Logs,
+    before_restores: BeforeRestores,
+    contradicted_file: ContradictedFile,
+    requests: (
+        mpsc::Sender<HoldingsRequest>,
+        mpsc::Receiver<HoldingsRequest>,
+    ),
+    deletions: Deletions,
+    assignment: Assignment,
+    /// How far the image was trusted in the last pass; `None` if that pass left something undone.
+    done: Option<Trust>,
+    /// As in the last plan.
+    kept: BTreeSet<RaftGroupId>,
+    lost: BTreeSet<RaftGroupId>,
+}
+
+impl Reconciler {
+    pub fn new(options: ReconcileOptions) -> anyhow::Result<Self> {
+        let saved = options.client.view().borrow().image.clone();
+        let own = options.client.registration();
+        // A copy of a whole disk looks like the disk after a reboot. At another address, the original may still work
+        // with some of the peers.
+        if saved.brokers.get(&options.broker_id).is_some_and(|last| {
+            last.rpc_address != own.rpc_address
+                && have_same_lock(last.incarnation_id, options.incarnation) == Some(false)
+        }) {
+            warn!(
+                "data folder has moved and may be a copy: its replicas are compared with the others"
+            );
+            let marked = options.storage.mark_all_incomplete();
+            marked.context("cannot mark the logs of a moved data folder")?;
+        }
+        let contradicted_file = ContradictedFile::load(&options.data_dir)?;
+        let contradicted = &options.upkeep.contradicted;
+        contradicted.send_replace(contradicted_file.saved().clone());
+        let groups = options.storage.group_ids().into_iter();
+        Ok(Self {
+            contradicted_file,
+            assignment: Assignment::new(options.broker_id),
+            deletions: Deletions::new(options.storage.clone()),
+            before_restores: BeforeRestores::load(&options.data_dir, options.broker_id)?,
+            options,
+            running: HashMap::new(),
+            logs: groups.map(|group| (group, None)).collect(),
+            requests: mpsc::channel(REQUESTS_MAX),
+            done: None,
+            kept: BTreeSet::new(),
+            lost: BTreeSet::new(),
+        })
+    }
+
+    pub fn earlier_images(&self) -> EarlierImages {
+        self.before_restores.earlier()
+    }
+
+    pub fn requests(&self) -> mpsc::Sender<HoldingsRequest> {
+        self.requests.0.clone()
+    }
+
+    /// Follows the image until the token is cancelled.
+    pub fn run(self, view: watch::Receiver<ClusterView>) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_until_stopped(view))
+    }
+
+    async fn run_until_stopped(mut self, mut view: watch::Receiver<ClusterView>) {
+        let stop = self.options.stop.clone();
+        let mut contradicted = self.options.upkeep.contradicted.subscribe();
+        let mut request = None;
+        loop {
+            let now = view.borrow_and_update().clone();
+            let complete = self.reconcile_traced(&now).await;
+            if let Some(request) = request.take() {
+                self.answer(request).await;
+                if complete && self.done.is_none() {
+                    continue;
+                }
+            }
+            let retry = async {
+                match complete {
+                    true => std::future::pending().await,
+                    false => tokio::time::sleep(RETRY_DELAY).await,
+                }
+            };
+            tokio::select! {
+                () = stop.cancelled() => return,
+                changed = view.changed() => if changed.is_err() {
+                    return;
+                },
+                () = retry => {}
+                _ = contradicted.changed() => self.done = None,
+                next = self.requests.1.recv() => request = next,
+                never = self.deletions.run() => match never {},
+            }
+        }
+    }
+
+    /// A pass appears in the trace of each change that it sees first. What it starts belongs to the last of them.
+    async fn reconcile_traced(&mut self, view: &ClusterView) -> bool {
+        let causes = self.options.client.traces().take_until(view.image.revision);
+        let mut steps = Vec::from_iter(
+            causes
+                .iter()
+                .map(|cause| Step::below(Some(cause), "broker.reconcile")),
+        );
+        for step in &steps {
+            step.number("broker_id", self.options.broker_id.0)
+                .number("revision", view.image.revision);
+        }
+        let last = steps.pop().unwrap_or_default();
+        last.run(self.reconcile(view)).await
+    }
+
+    /// Runs one pass. Returns `false` if something failed and must be retried.
+    pub fn reconcile<'a>(&'a mut self, view: &'a ClusterView) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let options = &self.options;
+            let trust = trust(view, options.broker_id, options.incarnation);
+            let registered = view.image.brokers.get(&options.broker_id);
+            let is_other = registered.is_some_and(|broker| {
+                have_same_lock(broker.incarnation_id, options.incarnation) == Some(false)
+            });
+            let is_other_registered = &options.upkeep.is_other_registered;
+            is_other_registered
+                .send_if_modified(|was| std::mem::replace(was, is_other) != is_other);
+            let outdated = self.before_restores.follow(&view.image).await;
+            if view.image.restored_at() != self.assignment.groups().image().restored_at() {
+                self.done = None;
+            }
+            let change = self.assignment.apply(&view.image, outdated);
+            options
+                .peers
+                .set_addresses(&self.assignment.peer_addresses(&view.image));
+            self.update(&change.updated);
+            // Any change may decide about a kept log or a lost replica.
+            let is_settled = self.kept.is_empty() && self.lost.is_empty();
+            if !change.moved && is_settled && self.done == Some(trust) {
+                self.options.client.acted_on(view.image.revision);
+                return true;
+            }
+            self.done = None;
+            if trust == Trust::Full {
+                note_adopted(&view.image, self.assignment.wanted(), &mut self.logs);
+            }
+            let is_list_current = self.settle_contradicted(trust).await;
+            let running = self
+                .running
+                .iter()
+                .map(|(group, running)| (*group, running.replica_id));
+            let wanted = self.assignment.wanted();
+            let running = running.collect();
+            let mut plan = plan(
+                self.assignment.groups(),
+                wanted,
+                &running,
+                &self.logs,
+                trust,
+            );
+            self.keep_other_histories(&mut plan);
+            self.close(&plan).await;
+            for (group, reason) in &plan.delete {
+                self.delete(*group, reason);
+            }
+            let (unused, kept): (BTreeSet<_>, _) = plan
+                .kept
+                .iter()
+                .partition(|group| self.was_never_used(**group));
+            for group in unused {
+                self.delete(group, "the log has never held anything");
+            }
+            self.set_kept(kept);
+            self.set_lost(plan.lost.clone());
+            let complete = self.open(&plan, trust).await && is_list_current;
+            let missing = self.assignment.wanted().keys();
+            let missing = missing.filter(|group| {
+                !self.running.contains_key(group)
+                    && !plan.lost.contains(group)
+                    && !plan.kept.contains(group)
+            });
+            self.options.missing.send_replace(missing.count());
+            if complete && trust == Trust::Full {
+                self.options.storage.stop_marking_new_logs();
+            }
+            if complete {
+                self.done = Some(trust);
+                self.options.client.acted_on(view.image.revision);
+            }
+            complete
+        })
+    }
+
+    /// Publishes changes to replicas that keep running.
+    fn update(&mut self, groups: &[RaftGroupId]) {
+        for group in groups {
+            let (Some(running), Some(wanted)) = (
+                self.running.get_mut(group),
+                self.assignment.wanted().get(group),
+            ) else {
+                continue;
+            };
+            if running.replica_id != wanted.replica_id {
+                // The change is meant for the replica that replaces this one.
+                continue;
+            }
+            let log_config = running.state.borrow().log;
+            running.state.send_if_modified(|state| {
+                let changed = *state != wanted.state;
+                if changed {
+                    state.clone_from(&wanted.state);
+                }
+                changed
+            });
+            if log_config != wanted.state.log
+                && let Some(replica) = self.options.replicas.get(*group)
+            {
+                replica.ask_upkeep();
+            }
+            if running.assigned != wanted.assigned {
+                if running.assigned.voters != wanted.assigned.voters
+                    && let Some(replica) = self.options.replicas.get(*group)
+                {
+                    replica.note_cause();
+                }
+                running.assigned.clone_from(&wanted.assigned);
+                let event = GroupEvent::Assigned(wanted.assigned.clone());
+                self.options.groups.send(event).ok();
+            }
+        }
+    }
+
+    /// Warns once about each replica that is lost from now on.
+    fn set_lost(&mut self, lost: BTreeSet<RaftGroupId>) {
+        let name = |group| Some(self.assignment.wanted().get(group)?.name());
+        let partitions: Vec<String> = lost.difference(&self.lost).filter_map(name).collect();
+        if !partitions.is_empty() {
+            warn!(
+                ?partitions,
+                "replicas are not opened: their logs are missing in this data folder"
+            );
+        }
+        self.lost = lost;
+    }
+
+    async fn close(&mut self, plan: &Plan) {
+        futures::stream::iter(&plan.close)
+            .for_each_concurrent(PARALLEL_MAX, |group| close_one(&self.options, *group))
+            .await;
+        for group in &plan.close {
+            self.running.remove(group);
+        }
+    }
+
+    /// Queues a log for deletion. No replica runs on it.
+    fn delete(&mut self, group: RaftGroupId, reason: &str) {
+        if let Ok(log) = self.options.storage.open_log(group) {
+            info!(partition = %log.name(), raft_group_id = group.0, reason, "deleting a replica log");
+        }
+        self.logs.remove(&group);
+        self.deletions.add(group);
+    }
+
+    fn was_never_used(&self, group: RaftGroupId) -> bool {
+        let log = self.options.storage.open_log(group);
+        log.is_ok_and(|log| log.last_entry_id().is_none() && log.vote().is_none())
+    }
+
+    async fn open(&mut self, plan: &Plan, trust: Trust) -> bool {
+        let mut count = 0usize;
+        for groups in plan.open.chunks(OPEN_CHUNK) {
+            count = count.saturating_add(self.open_chunk(groups, trust).await);
+        }
+        if count > 0 {
+            info!(
+                opened = count,
+                running = self.running.len(),
+                "replicas opened"
+            );
+        }
+        count == plan.open.len()
+    }
+
+    /// Returns how many were opened.
+    async fn open_chunk(&mut self, groups: &[RaftGroupId], trust: Trust) -> usize {
+        let mut ready = Vec::with_capacity(groups.len());
+        for group in groups {
+            if self.logs.contains_key(group) && self.is_given_up(*group) {
+                // A saved image may name the replica of another data folder.
+                if trust != Trust::Full || !self.assignment.has_leader(*group) {
+                    continue;
+                }
+                self.delete(
+                    *group,
+                    "an operator recovered the partition from another replica",
+                );
+            }
+            ready.push(*group);
+        }
+        let groups = self.deletions.clear_for_reuse(&ready).await;
+        let logs = open_logs(&self.options.storage, groups).await;
+        let mut to_open = Vec::with_capacity(logs.len());
+        for (group, log) in logs {
+            if let Some(wanted) = self.assignment.wanted().get(&group) {
+                to_open.push((group, wanted.clone(), log));
+            }
+        }
+        let options = &self.options;
+        let mut opened = futures::stream::iter(to_open)
+            .map(|(group, wanted, log)| async move {
+                let result = open_one(options, group, &wanted, log).await;
+                (group, wanted, result)
+            })
+            .buffer_unordered(PARALLEL_MAX);
+        let mut count = 0usize;
+        while let Some((group, wanted, result)) = opened.next().await {
+            match result {
+                Ok(state) => {
+                    count += 1;
+                    let image = self.assignment.groups().image();
+                    let last = Opened {
+                        incarnation: wanted.replica_id.incarnation,
+                        revision: image.revision,
+                        leadership: image.leadership_at(image.revision),
+                        recovery: wanted.recovery,
+                    };
+                    self.logs.insert(group, Some(last));
+                    let running = RunningReplica {
+                        replica_id: wanted.replica_id,
+                        assigned: wanted.assigned,
+                        state,
+                    };
+                    self.running.insert(group, running);
+                }
+                Err(error) => error!(
+                    partition = wanted.name(),
+                    raft_group_id = group.0,
+                    error = &error as &dyn std::error::Error,
+                    "replica cannot be opened, will retry"
+                ),
+            }
+        }
+        count
+    }
+}
+
+#[cfg(test)]
+#[path = "reconcile_test.rs"]
+mod tests;

@@ -1,0 +1,81 @@
+//! Opens and closes one replica, and notifies the leadership driver.
+//!
+//! Invariant: a replica is in the registry only while it runs. A group is initialized with its first voters only if
+//! the log is empty and all replicas were assigned together.
+
+use chronik_broker_replication::leadership::GroupEvent;
+use chronik_broker_replication::peers::Peers;
+use chronik_broker_replication::replica::recovery::{last_term, make_only_voter};
+use chronik_broker_replication::replica::{OpenError, PartitionState, ReplicaOptions};
+use chronik_storage::{PartitionLog, Storage, StorageError};
+use chronik_types::id::RaftGroupId;
+use tokio::sync::watch;
+
+use super::ReconcileOptions;
+use super::assignment::Wanted;
+
+/// Stops the replica, if it runs.
+pub(super) async fn close_one(options: &ReconcileOptions, group: RaftGroupId) {
+    if let Some(replica) = options.replicas.remove(group) {
+        options.groups.send(GroupEvent::Closed(group)).ok();
+        replica.shutdown().await;
+    }
+    options.peers.leader_contacts().forget(group);
+}
+
+pub(super) type OpenedLog = Result<PartitionLog, StorageError>;
+
+pub(super) async fn open_logs(
+    storage: &Storage,
+    groups: Vec<RaftGroupId>,
+) -> Vec<(RaftGroupId, OpenedLog)> {
+    let storage = storage.clone();
+    let open = move || {
+        let open = |group: RaftGroupId| (group, storage.open_log(group));
+        groups.into_iter().map(open).collect()
+    };
+    // Fails only while the runtime shuts down.
+    tokio::task::spawn_blocking(open).await.unwrap_or_default()
+}
+
+pub(super) async fn open_one(
+    options: &ReconcileOptions,
+    group: RaftGroupId,
+    wanted: &Wanted,
+    log: OpenedLog,
+) -> Result<watch::Sender<PartitionState>, OpenError> {
+    let log = log?;
+    log.set_name(wanted.name().into());
+    if let Some(recovery) = wanted.starts_recovery() {
+        let term_before = last_term(&log);
+        make_only_voter(&log, &recovery).await?;
+        options
+            .forced_recoveries
+            .inc_by((last_term(&log) > term_before).into());
+    }
+    let state = watch::Sender::new(wanted.state.clone());
+    let is_new = log.last_entry_id().is_none();
+    let replica = Peers::open_replica(ReplicaOptions {
+        replica_id: wanted.replica_id,
+        log,
+        network: options.peers.network(group, wanted.replica_id),
+        raft_config: options.raft_config.clone(),
+        state: state.subscribe(),
+        upkeep: options.upkeep.clone(),
+    })?;
+    // A replica with a log already has its membership. Its Raft instance opens on demand.
+    if is_new
+        && wanted.is_founder()
+        && let Err(error) = replica
+            .initialize(wanted.assigned.replicas.iter().copied().collect())
+            .await
+    {
+        replica.shutdown().await;
+        return Err(error);
+    }
+    replica.note_cause();
+    options.replicas.insert(group, replica.clone());
+    let event = GroupEvent::Opened(wanted.assigned.clone(), replica);
+    options.groups.send(event).ok();
+    Ok(state)
+}

@@ -1,0 +1,158 @@
+//! Keeps the logs whose partitions have continued without them, although the image assigns them to this broker.
+//!
+//! Invariant: a recovery gives up only the logs that its plan has seen. No replica runs on any other such log, and only
+//! an operator deletes it.
+
+use std::collections::BTreeSet;
+
+use chronik_broker_replication::replica::recovery;
+use chronik_types::id::{RaftGroupId, ReplicaId};
+use chronik_types::recovery::Recovery;
+
+use super::Reconciler;
+use super::plan::{MOVED, Plan, Trust};
+
+impl Reconciler {
+    /// Saves which replicas are contradicted. One may start again when its log has been deleted and a blank one has
+    /// begun, or when an operator has recovered the partition from it. Returns false if that has to be tried again.
+    pub(super) async fn settle_contradicted(&mut self, trust: Trust) -> bool {
+        let all = self.options.upkeep.contradicted.borrow().clone();
+        let (mut stopped, mut has_failed) = (all.clone(), false);
+        for (group, own) in all.iter().filter(|_| trust == Trust::Full) {
+            match self.release(*group, *own).await {
+                Ok(true) => drop(stopped.remove(group)),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(raft_group_id = group.0, %error, "cannot begin a new log, will retry");
+                    has_failed = true;
+                }
+            }
+        }
+        // A replica that ran while the file still listed it would be stopped again by a restart.
+        if !self.contradicted_file.save(stopped.clone()).await {
+            return false;
+        }
+        self.options.upkeep.contradicted.send_if_modified(|now| {
+            now.retain(|group, _| stopped.contains_key(group) || !all.contains_key(group));
+            stopped.len() < all.len()
+        });
+        !has_failed
+    }
+
+    /// Prepares the start of the contradicted replica `own`. Returns false if it has to stay stopped.
+    async fn release(&mut self, group: RaftGroupId, own: u64) -> anyhow::Result<bool> {
+        if self.has_history(group) {
+            return Ok(self.starts_later_recovery(group, own));
+        }
+        if let Some(id) = self
+            .replica_among_others(group)
+            .filter(|id| id.incarnation == own)
+        {
+            let cleared = self.deletions.clear_for_reuse(&[group]).await;
+            anyhow::ensure!(cleared == [group], "the old one is not deleted yet");
+            let storage = self.options.storage.clone();
+            let begin = move || {
+                let log = storage.open_log(group)?;
+                log.mark_incomplete().map(|()| log)
+            };
+            let log = tokio::task::spawn_blocking(begin).await??;
+            recovery::save_first_vote(&log, id).await?;
+            self.logs.insert(group, None);
+        }
+        Ok(true)
+    }
+
+    /// Whether an operator has recovered the partition from the log of the contradicted replica `own`.
+    fn starts_later_recovery(&self, group: RaftGroupId, own: u64) -> bool {
+        let wanted = self.assignment.wanted().get(&group);
+        let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
+        recovery.is_some_and(|recovery| recovery.first_voter.incarnation > own)
+    }
+
+    fn has_history(&self, group: RaftGroupId) -> bool {
+        let log = || self.options.storage.open_log(group);
+        self.logs.contains_key(&group) && !log().is_ok_and(|log| recovery::is_blank(&log))
+    }
+
+    /// Takes these logs out of what `plan` opens, leaves running or deletes after a move.
+    pub(super) fn keep_other_histories(&self, plan: &mut Plan) {
+        let contradicted = self.options.upkeep.contradicted.borrow().clone();
+        let is_contradicted = |group: &RaftGroupId| contradicted.contains_key(group);
+        let is_kept = |group: &RaftGroupId| {
+            let own = contradicted.get(group);
+            let stays_stopped = own.is_some_and(|own| !self.starts_later_recovery(*group, *own));
+            self.has_history(*group) && (stays_stopped || self.is_unseen(*group))
+        };
+        let mut kept = Vec::from_iter(plan.open.extract_if(.., |group| is_kept(group)));
+        plan.open.retain(|group| !is_contradicted(group));
+        let moved = plan.delete.extract_if(.., |(group, why)| {
+            let mut recoveries = self.recoveries_before_restores(*group);
+            *why == MOVED
+                && (is_contradicted(group) || recoveries.any(|one| self.predates(*group, &one)))
+        });
+        kept.extend(moved.map(|(group, _)| group));
+        for group in contradicted.keys() {
+            if self.running.contains_key(group) && !plan.close.contains(group) {
+                plan.close.push(*group);
+                kept.push(*group);
+            }
+        }
+        plan.kept.extend(kept);
+    }
+
+    /// Whether the log is from before a recovery whose plan has not seen it. Its replica was assigned later, by a move
+    /// or with a disk that has turned up again. Or restored controllers have forgotten the recovery.
+    fn is_unseen(&self, group: RaftGroupId) -> bool {
+        let Some(wanted) = self.assignment.wanted().get(&group) else {
+            return false;
+        };
+        let made_at = |recovery: &Recovery| recovery.first_voter.incarnation;
+        self.recoveries_before_restores(group)
+            .chain(wanted.recovery)
+            .max_by_key(made_at)
+            .filter(|newest| {
+                Some(*newest) != wanted.recovery || made_at(newest) != wanted.replica_id.incarnation
+            })
+            .is_some_and(|newest| self.predates(group, &newest))
+    }
+
+    fn recoveries_before_restores(&self, group: RaftGroupId) -> impl Iterator<Item = Recovery> {
+        let images = self.before_restores.images().iter();
+        images.filter_map(move |image| image.recovery(group))
+    }
+
+    /// Whether the recovery of its partition has given up the log, so that the leader can refill its replica.
+    pub(super) fn is_given_up(&self, group: RaftGroupId) -> bool {
+        let wanted = self.assignment.wanted().get(&group);
+        let recovery = wanted.filter(|wanted| wanted.was_led);
+        let recovery = recovery.and_then(|wanted| wanted.recovery);
+        recovery.is_some_and(|recovery| self.predates(group, &recovery))
+    }
+
+    fn predates(&self, group: RaftGroupId, recovery: &Recovery) -> bool {
+        let log = self.options.storage.open_log(group);
+        log.is_ok_and(|log| recovery::predates(&log, recovery))
+    }
+
+    /// Before an operator's deletion of these kept logs. A replica from before a restore may have voted under its id,
+    /// as a contradicted one has. So it is listed as one, which makes its new log incomplete even after a crash.
+    /// Returns whether the list is saved.
+    pub(super) async fn list_earlier_voters(&mut self, groups: &BTreeSet<RaftGroupId>) -> bool {
+        let restored_at = self.assignment.groups().image().restored_at();
+        let replicas = groups.iter().filter_map(|group| {
+            let own = self.replica_among_others(*group)?.incarnation;
+            (own < restored_at).then_some((*group, own))
+        });
+        let contradicted = &self.options.upkeep.contradicted;
+        contradicted.send_modify(|all| all.extend(replicas));
+        let all = contradicted.borrow().clone();
+        self.contradicted_file.save(all).await
+    }
+
+    /// This broker's replica, unless that is the only one. An only replica stays without a log, because it would use
+    /// offsets again.
+    fn replica_among_others(&self, group: RaftGroupId) -> Option<ReplicaId> {
+        let wanted = self.assignment.wanted().get(&group)?;
+        (wanted.assigned.replicas.len() > 1).then_some(wanted.replica_id)
+    }
+}

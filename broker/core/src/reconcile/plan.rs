@@ -1,0 +1,196 @@
+//! Decides how far an image can be trusted, and which replicas and logs to open, close and delete. Pure functions.
+//!
+//! Invariant: only a fully trusted image can delete a log or open a replica without one. A log is deleted only if a
+//! user has deleted its topic, or if other replicas have replaced it and serve the partition. Any other log is kept.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use chronik_client::ClusterView;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Changed;
+use chronik_types::group_index::GroupIndex;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::recovery::{Recovery, RecoverySource};
+use uuid::Uuid;
+
+use super::assignment::Wanted;
+
+pub const TOPIC_DELETED: &str = "the topic was deleted";
+pub const MOVED: &str = "the replica has moved to another broker";
+
+/// The logs on disk, each with the last replica that this process ran on it.
+pub type Logs = BTreeMap<RaftGroupId, Option<Opened>>;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Opened {
+    pub incarnation: u64,
+    /// Of the image that assigned it. `topic recover` assigns a forgotten replica again, with its old incarnation.
+    pub revision: u64,
+    /// Names the history of that revision.
+    pub leadership: Uuid,
+    /// The last recovery of the partition in that image.
+    pub recovery: Option<Recovery>,
+}
+
+/// What to do in one pass, in this order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Running replicas to stop.
+    pub close: Vec<RaftGroupId>,
+    /// Logs to delete, each with the decision that this rests on.
+    pub delete: Vec<(RaftGroupId, &'static str)>,
+    /// Logs that no replica may use, and that no decision deletes.
+    pub kept: BTreeSet<RaftGroupId>,
+    /// Assigned replicas whose log is missing, and that must not start empty.
+    pub lost: BTreeSet<RaftGroupId>,
+    /// A replica whose id has changed opens on the log that it had. Its leader adds what is missing.
+    pub open: Vec<RaftGroupId>,
+}
+
+/// How far to trust an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    /// Do nothing: the controllers were restored to an older state, and this broker has not yet registered the replicas
+    /// that it holds.
+    Not,
+    /// Open replicas whose log is on disk.
+    Disk,
+    /// The image is certainly newer than all that this broker has acted on.
+    Full,
+}
+
+pub fn trust(view: &ClusterView, broker_id: BrokerId, incarnation: Uuid) -> Trust {
+    let registered = view.image.brokers.get(&broker_id);
+    let is_older = |broker| view.image.is_from_before_restore(broker);
+    if view.image.restored_at() > 0 && registered.is_none_or(is_older) {
+        return Trust::Not;
+    }
+    let is_us = registered.is_some_and(|broker| broker.incarnation_id == incarnation);
+    match view.live && is_us {
+        true => Trust::Full,
+        false => Trust::Disk,
+    }
+}
+
+/// A registration after a restore adopts forgotten replicas, which keep running. Records that this history assigns
+/// them, so that a later move deletes their logs. Only for a fully trusted image.
+pub fn note_adopted(image: &ClusterImage, wanted: &BTreeMap<RaftGroupId, Wanted>, logs: &mut Logs) {
+    for (group, opened) in logs {
+        if let Some(opened) = opened
+            && image.is_forgotten(opened.revision)
+            && wanted
+                .get(group)
+                .is_some_and(|wanted| wanted.replica_id.incarnation == opened.incarnation)
+        {
+            opened.revision = image.revision;
+            opened.leadership = image.leadership_at(image.revision);
+        }
+    }
+}
+
+/// Compares what should run with what runs and what is on disk.
+pub fn plan(
+    groups: &GroupIndex,
+    wanted: &BTreeMap<RaftGroupId, Wanted>,
+    running: &HashMap<RaftGroupId, ReplicaId>,
+    logs: &Logs,
+    trust: Trust,
+) -> Plan {
+    let mut plan = Plan::default();
+    if trust == Trust::Not {
+        return plan;
+    }
+    let trusted = trust == Trust::Full;
+    if trusted {
+        plan_unassigned(groups, wanted, logs, &mut plan);
+        for (group, replica_id) in running {
+            if wanted
+                .get(group)
+                .is_none_or(|wanted| wanted.replica_id != *replica_id)
+            {
+                plan.close.push(*group);
+            }
+        }
+        plan.close.sort_unstable();
+    }
+    for (group, wanted) in wanted {
+        let stays = running.contains_key(group) && plan.close.binary_search(group).is_err();
+        if stays || wanted.waits_for_first_voter() {
+            continue;
+        }
+        // An image that does not list this process may name a replica whose log was lost with its disk. Opened under
+        // its old id, it would vote again, now with an empty log.
+        if logs.contains_key(group) || trusted && may_start_empty(groups.image(), wanted) {
+            plan.open.push(*group);
+        } else if trusted {
+            plan.lost.insert(*group);
+        }
+    }
+    plan
+}
+
+fn may_start_empty(image: &ClusterImage, wanted: &Wanted) -> bool {
+    if let Some(recovery) = wanted.starts_recovery() {
+        return recovery.source != RecoverySource::Replica;
+    }
+    // The only replica would give out its offsets again.
+    let is_last_copy = wanted.assigned.replicas.len() == 1 && wanted.was_led;
+    !is_last_copy && wanted.replica_id.incarnation >= image.restored_at()
+}
+
+fn plan_unassigned(
+    groups: &GroupIndex,
+    wanted: &BTreeMap<RaftGroupId, Wanted>,
+    logs: &Logs,
+    plan: &mut Plan,
+) {
+    let unassigned = logs.keys().filter(|group| !wanted.contains_key(group));
+    for group in unassigned.copied() {
+        if let Some(reason) = reason_to_delete(groups, group, logs[&group]) {
+            plan.delete.push((group, reason));
+        } else {
+            plan.kept.insert(group);
+        }
+    }
+}
+
+fn reason_to_delete(
+    groups: &GroupIndex,
+    group: RaftGroupId,
+    opened: Option<Opened>,
+) -> Option<&'static str> {
+    let image = groups.image();
+    let was_removed = opened.is_some_and(|opened| was_removed(groups, group, opened));
+    let incarnation = opened.map(|opened| opened.incarnation);
+    let Some(partition) = groups.partition(group) else {
+        // Below that level, deletions are not recorded, but no other command removes a Raft group.
+        let was_seen = was_removed && image.level() < ClusterLevel::V0_2;
+        return (image.is_deleted(group) || was_seen).then_some(TOPIC_DELETED);
+    };
+    // Such a log may have records that the partition has given up.
+    let predates_recovery = image
+        .recovery(group)
+        .is_some_and(|recovery| incarnation < Some(recovery.first_voter.incarnation));
+    let has_moved = (was_removed || image.restores.is_empty()) && !predates_recovery;
+    (has_moved && partition.leader.is_some()).then_some(MOVED)
+}
+
+/// Whether a recorded decision has removed the replica, which the image does not assign. A restore alone has not.
+fn was_removed(groups: &GroupIndex, group: RaftGroupId, opened: Opened) -> bool {
+    let image = groups.image();
+    // It was assigned in the history that led to this image, so a command has removed it since.
+    let is_remembered =
+        !image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision);
+    // Or an operator has decided about what the controllers forgot of its topic, and the partition has completed a move
+    // since. A move alone proves nothing, because it may continue an older copy of the log. After a recovery that only
+    // one side has seen, there are two groups under one id.
+    let topic_id = groups.topic_id(group);
+    let decided_at = topic_id.and_then(|id| image.facts.decided_topics.get(&id).copied());
+    let has_moved_on = decided_at.is_some_and(|decided_at| {
+        decided_at > opened.revision
+            && image.has_changed(&Changed::Voters(group), decided_at.max(image.restored_at()))
+            && image.recovery(group) == opened.recovery
+    });
+    !image.has_diverged_from(opened.revision, opened.leadership) && (is_remembered || has_moved_on)
+}

@@ -1,0 +1,492 @@
+//! Tests of the plans made from images, and of what a new image changes.
+
+use std::collections::BTreeMap;
+
+use chronik_broker_testing::values;
+use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
+use chronik_types::facts::{Changed, Fact};
+use chronik_types::group_index::GroupIndex;
+use chronik_types::id::{PartitionIndex, TopicId};
+use chronik_types::recovery::{Recovery, RecoverySource};
+use chronik_types::resource_configs::{Resource, ResourceKind};
+
+use super::assignment::{AssignmentChange, Wanted};
+use super::plan::{MOVED, TOPIC_DELETED};
+use super::*;
+
+fn replica(broker: i32, incarnation: u64) -> ReplicaId {
+    ReplicaId {
+        broker_id: BrokerId(broker),
+        incarnation,
+    }
+}
+
+fn image(groups: &[(u64, &[ReplicaId])]) -> ClusterImage {
+    let partitions = (0..)
+        .zip(groups)
+        .map(|(index, (group, replicas))| Partition {
+            partition: PartitionIndex(index),
+            raft_group_id: RaftGroupId(*group),
+            replicas: replicas.to_vec(),
+            ..Partition::default()
+        })
+        .collect();
+    let mut image = ClusterImage {
+        revision: 1,
+        ..Default::default()
+    };
+    image.put_topic(Arc::new(Topic {
+        topic_id: TopicId(Uuid::from_u128(1)),
+        name: "t".into(),
+        configs: BTreeMap::new(),
+        partitions,
+    }));
+    image
+}
+
+fn wanted(image: &ClusterImage, broker_id: BrokerId) -> BTreeMap<RaftGroupId, Wanted> {
+    let mut assignment = Assignment::new(broker_id);
+    assignment.apply(image, BTreeSet::new());
+    assignment.wanted
+}
+
+fn check(
+    image: &ClusterImage,
+    running: &[(u64, ReplicaId)],
+    on_disk: &[u64],
+    trust: Trust,
+) -> Plan {
+    let running: HashMap<_, _> = running
+        .iter()
+        .map(|(group, id)| (RaftGroupId(*group), *id))
+        .collect();
+    let opened = |id: &ReplicaId| Opened {
+        incarnation: id.incarnation,
+        revision: id.incarnation,
+        leadership: image.leadership_at(id.incarnation),
+        recovery: None,
+    };
+    let log = |group| (group, running.get(&group).map(opened));
+    let on_disk = groups(on_disk).into_iter().map(log).collect();
+    let mut index = GroupIndex::default();
+    index.follow(image);
+    plan(
+        &index,
+        &wanted(image, BrokerId(1)),
+        &running,
+        &on_disk,
+        trust,
+    )
+}
+
+fn groups(ids: &[u64]) -> Vec<RaftGroupId> {
+    ids.iter().copied().map(RaftGroupId).collect()
+}
+
+#[test]
+fn assigned_replicas_are_opened_once() {
+    let both = [replica(1, 5), replica(2, 5)];
+    let image = image(&[(7, &both), (8, &both[1..])]);
+    let first = check(&image, &[], &[7], Trust::Full);
+    assert_eq!(
+        first,
+        Plan {
+            open: groups(&[7]),
+            ..Plan::default()
+        }
+    );
+    assert_eq!(
+        check(&image, &[(7, both[0])], &[7], Trust::Full),
+        Plan::default()
+    );
+    assert_eq!(check(&image, &[], &[7], Trust::Disk), first);
+}
+
+#[test]
+fn a_replica_that_lost_its_log_is_not_opened_under_its_old_id() {
+    let image = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
+    assert_eq!(check(&image, &[], &[], Trust::Disk), Plan::default());
+    let opened = Plan {
+        open: groups(&[7]),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &[], &[], Trust::Full), opened);
+}
+
+#[test]
+fn unassigned_logs_are_deleted_only_on_a_trusted_image() {
+    let image = image(&[]);
+    let running = [(7, replica(1, 5))];
+    assert_eq!(
+        check(&image, &running, &[7, 9], Trust::Disk),
+        Plan::default()
+    );
+    let gone = Plan {
+        close: groups(&[7]),
+        delete: vec![(RaftGroupId(7), TOPIC_DELETED)],
+        kept: [RaftGroupId(9)].into(),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &running, &[7, 9], Trust::Full), gone);
+}
+
+#[test]
+fn a_new_incarnation_opens_on_the_log_of_the_old_one() {
+    let image = image(&[(7, &[replica(1, 9), replica(2, 5)])]);
+    let running = [(7, replica(1, 5))];
+    let replaced = Plan {
+        close: groups(&[7]),
+        open: groups(&[7]),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &running, &[7], Trust::Full), replaced);
+    assert_eq!(check(&image, &running, &[7], Trust::Disk), Plan::default());
+    // It is no founder: the other replica has run the group since revision 5.
+    assert!(!wanted(&image, BrokerId(1))[&RaftGroupId(7)].is_founder());
+    assert!(!wanted(&image, BrokerId(2))[&RaftGroupId(7)].is_founder());
+}
+
+#[test]
+fn logs_forgotten_by_a_restore_are_kept() {
+    let mut image = image(&[
+        (7, &[replica(1, 5)]),
+        (8, &[replica(1, 120), replica(2, 5)]),
+    ]);
+    image.restores.push(Restore {
+        backup_revision: 10,
+        revision: 100,
+    });
+    // 9: created after the backup. 10: its topic was deleted after the restore. 11: not running, so its creation time
+    // is unknown.
+    let running = [(7, replica(1, 5)), (9, replica(1, 20)), (10, replica(1, 4))];
+    let on_disk = [7, 9, 10, 11];
+    let kept = Plan {
+        close: groups(&[9, 10]),
+        delete: vec![(RaftGroupId(10), TOPIC_DELETED)],
+        kept: [9, 11].map(RaftGroupId).into(),
+        open: groups(&[8]),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &running, &on_disk, Trust::Full), kept);
+    assert_eq!(
+        check(&image, &running, &on_disk, Trust::Disk),
+        Plan::default()
+    );
+    assert_eq!(check(&image, &[], &on_disk, Trust::Not), Plan::default());
+    // A replica from before the backup whose log is missing is not created again.
+    let lost = Plan {
+        lost: [RaftGroupId(7)].into(),
+        open: groups(&[8]),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &[], &[], Trust::Full), lost);
+}
+
+fn elect(image: &mut ClusterImage, leader_epoch: i32) {
+    for topic in image.topics.values_mut() {
+        for partition in Arc::make_mut(topic).partitions.iter_mut() {
+            partition.leader = Some(partition.replicas[0].broker_id);
+            partition.leader_epoch = LeaderEpoch(leader_epoch);
+        }
+    }
+}
+
+#[test]
+fn a_log_is_deleted_by_a_recorded_deletion_and_not_by_absence() {
+    let mut image = image(&[]);
+    image.set_fact(Fact::Level(ClusterLevel::V0_2));
+    for fact in image.record_deleted(groups(&[9])) {
+        image.set_fact(fact);
+    }
+    let plan = check(&image, &[(7, replica(1, 5))], &[7, 9], Trust::Full);
+    assert_eq!(plan.delete, [(RaftGroupId(9), TOPIC_DELETED)]);
+    assert_eq!(plan.kept, [RaftGroupId(7)].into());
+}
+
+#[test]
+fn a_moved_log_stays_until_its_replacement_serves() {
+    let mut image = image(&[(7, &[replica(2, 9)])]);
+    assert_eq!(check(&image, &[], &[7], Trust::Full).kept.len(), 1);
+    elect(&mut image, 1);
+    assert_eq!(
+        check(&image, &[], &[7], Trust::Full).delete,
+        [(RaftGroupId(7), MOVED)]
+    );
+}
+
+#[test]
+fn a_forgotten_replica_that_was_recovered_is_deleted_after_a_move() {
+    let mut image = image(&[(7, &[replica(2, 130)])]);
+    image.restores.push(Restore {
+        backup_revision: 10,
+        revision: 100,
+    });
+    elect(&mut image, 1);
+    image.revision = 140;
+    let [ours, other] = [1, 2].map(Uuid::from_u128);
+    image.set_fact(Fact::Leadership(100, Some(ours)));
+    let mut index = GroupIndex::default();
+    index.follow(&image);
+    let deleted = |revision, leadership| {
+        let opened = Opened {
+            incarnation: 20,
+            revision,
+            leadership,
+            recovery: None,
+        };
+        let logs = [(RaftGroupId(7), Some(opened))].into();
+        let (wanted, running) = (BTreeMap::new(), HashMap::new());
+        plan(&index, &wanted, &running, &logs, Trust::Full).delete
+    };
+    assert_eq!(deleted(25, Uuid::nil()), []);
+    assert_eq!(deleted(110, other), []);
+    assert_eq!(deleted(110, ours), [(RaftGroupId(7), MOVED)]);
+}
+
+#[test]
+fn a_forgotten_replica_that_was_adopted_is_deleted_after_a_move() {
+    let restored = |replicas: &[ReplicaId], revision| {
+        let mut image = image(&[(7, replicas), (8, &[replica(2, 5)])]);
+        image.restores.push(Restore {
+            backup_revision: 10,
+            revision: 100,
+        });
+        image.revision = revision;
+        elect(&mut image, 1);
+        image
+    };
+    // Both were opened after the backup. The registration adopts only the first.
+    let opened = Opened {
+        incarnation: 20,
+        revision: 25,
+        leadership: Uuid::nil(),
+        recovery: None,
+    };
+    let mut logs: Logs = [7, 8].map(|id| (RaftGroupId(id), Some(opened))).into();
+    let adopted = restored(&[replica(1, 20), replica(2, 5)], 110);
+    note_adopted(&adopted, &wanted(&adopted, BrokerId(1)), &mut logs);
+    let mut index = GroupIndex::default();
+    index.follow(&restored(&[replica(3, 120), replica(2, 5)], 130));
+    let moved = plan(
+        &index,
+        &BTreeMap::new(),
+        &HashMap::new(),
+        &logs,
+        Trust::Full,
+    );
+    assert_eq!(moved.delete, [(RaftGroupId(7), MOVED)]);
+    assert_eq!(moved.kept, [RaftGroupId(8)].into());
+}
+
+#[test]
+fn a_forgotten_replica_is_deleted_after_a_decision_about_its_topic_and_a_later_move() {
+    let deleted = |decided_at: Option<u64>, moved_at, recovery| {
+        let mut image = image(&[(7, &[replica(2, 130)])]);
+        image.restores.push(Restore {
+            backup_revision: 10,
+            revision: 100,
+        });
+        image.revision = 140;
+        elect(&mut image, 1);
+        image.set_fact(Fact::ChangedAt(Changed::Voters(RaftGroupId(7)), moved_at));
+        if let Some(revision) = decided_at {
+            image.set_fact(Fact::DecidedTopic(TopicId(Uuid::from_u128(1)), revision));
+        }
+        let mut index = GroupIndex::default();
+        index.follow(&image);
+        let opened = Opened {
+            incarnation: 20,
+            revision: 25,
+            leadership: Uuid::nil(),
+            recovery,
+        };
+        let logs = [(RaftGroupId(7), Some(opened))].into();
+        let (wanted, running) = (BTreeMap::new(), HashMap::new());
+        plan(&index, &wanted, &running, &logs, Trust::Full).delete
+    };
+    // While a broker is down, a decision has the revision after the newest image that its plan has seen.
+    for decided_at in [Some(26), Some(110)] {
+        let moved = [(RaftGroupId(7), MOVED)];
+        assert_eq!(deleted(decided_at, Some(135), None), moved);
+        assert_eq!(deleted(decided_at, None, None), []);
+        // That move followed an earlier restore.
+        assert_eq!(deleted(decided_at, Some(5), None), []);
+    }
+    // No decision has covered this replica before the move.
+    for decided_at in [None, Some(25), Some(138)] {
+        assert_eq!(deleted(decided_at, Some(135), None), []);
+    }
+    let forgotten = Recovery {
+        source: RecoverySource::Replica,
+        first_voter: replica(1, 20),
+        leader_epoch: LeaderEpoch(1000),
+        end_offset: None,
+    };
+    assert_eq!(deleted(Some(110), Some(135), Some(forgotten)), []);
+}
+
+#[test]
+fn the_only_replica_does_not_start_again_at_offset_zero() {
+    let mut image = image(&[(7, &[replica(1, 9)])]);
+    assert_eq!(check(&image, &[], &[], Trust::Full).open, groups(&[7]));
+    elect(&mut image, 1);
+    let plan = check(&image, &[], &[], Trust::Full);
+    assert_eq!((plan.open.len(), plan.lost.len()), (0, 1));
+}
+
+#[test]
+fn other_logs_are_untouched_until_a_recovery_has_a_leader() {
+    let mut image = image(&[(7, &[replica(2, 9), replica(1, 9)]), (8, &[replica(2, 9)])]);
+    let recovery = Recovery {
+        source: RecoverySource::Replica,
+        first_voter: replica(2, 9),
+        leader_epoch: LeaderEpoch(1000),
+        end_offset: None,
+    };
+    for group in groups(&[7, 8]) {
+        image.set_fact(recovery.fact(group));
+    }
+    let mut expected = Plan {
+        kept: [RaftGroupId(8)].into(),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &[], &[7, 8], Trust::Full), expected);
+    elect(&mut image, 1001);
+    expected.open = groups(&[7]);
+    assert_eq!(check(&image, &[], &[7, 8], Trust::Full), expected);
+    assert!(!wanted(&image, BrokerId(1))[&RaftGroupId(7)].is_founder());
+}
+
+#[test]
+fn an_image_is_trusted_once_it_lists_this_process() {
+    let mut image = image(&[]);
+    let broker = |incarnation_id| Broker {
+        incarnation_id,
+        ..values::broker(BrokerId(1))
+    };
+    let us = Uuid::from_u128(5);
+    let view = |image: &ClusterImage, live| ClusterView {
+        image: Arc::new(image.clone()),
+        live,
+        connected: live,
+    };
+    assert_eq!(trust(&view(&image, true), BrokerId(1), us), Trust::Disk);
+    image
+        .brokers
+        .insert(BrokerId(1), broker(Uuid::from_u128(4)));
+    assert_eq!(trust(&view(&image, true), BrokerId(1), us), Trust::Disk);
+    image.brokers.insert(BrokerId(1), broker(us));
+    assert_eq!(trust(&view(&image, true), BrokerId(1), us), Trust::Full);
+    assert_eq!(trust(&view(&image, false), BrokerId(1), us), Trust::Disk);
+    // The controllers were restored and do not know this broker's logs, since it has not registered again yet.
+    image.restores.push(Restore {
+        backup_revision: 1,
+        revision: 100,
+    });
+    assert_eq!(trust(&view(&image, true), BrokerId(1), us), Trust::Not);
+    assert_eq!(trust(&view(&image, true), BrokerId(2), us), Trust::Not);
+    let registered = image.brokers.get_mut(&BrokerId(1)).unwrap();
+    registered.broker_epoch = BrokerEpoch(101);
+    assert_eq!(trust(&view(&image, true), BrokerId(1), us), Trust::Full);
+    assert_eq!(trust(&view(&image, false), BrokerId(1), us), Trust::Disk);
+}
+
+#[test]
+fn only_brokers_that_share_a_partition_are_peers() {
+    let mut image = image(&[(7, &[replica(1, 5), replica(2, 5)]), (8, &[replica(3, 5)])]);
+    for id in [1, 2, 3].map(BrokerId) {
+        image.brokers.insert(id, values::broker(id));
+    }
+    let mut assignment = Assignment::new(BrokerId(1));
+    assignment.apply(&image, BTreeSet::new());
+    let peers = assignment.peer_addresses(&image);
+    assert_eq!(peers, BTreeMap::from([(BrokerId(2), "b:2".to_owned())]));
+}
+
+#[test]
+fn only_changed_topics_are_compared() {
+    let both = [replica(1, 5), replica(2, 5)];
+    let mut now = image(&[(7, &both), (8, &both), (9, &both[1..])]);
+    let mut assignment = Assignment::new(BrokerId(1));
+    let first = assignment.apply(&now, BTreeSet::new());
+    assert_eq!((first.moved, first.updated.len()), (true, 0));
+    assert_eq!(
+        assignment.apply(&now, BTreeSet::new()),
+        AssignmentChange::default()
+    );
+    // A leader reported another ISR.
+    let topic_id = TopicId(Uuid::from_u128(1));
+    let change = |now: &mut ClusterImage, index: usize, change: &dyn Fn(&mut Partition)| {
+        let topic = now.topics.get_mut(&topic_id).unwrap();
+        change(&mut Arc::make_mut(topic).partitions[index]);
+    };
+    change(&mut now, 1, &|partition| partition.isr = vec![BrokerId(1)]);
+    let reported = assignment.apply(&now, BTreeSet::new());
+    assert_eq!((reported.moved, reported.updated), (false, groups(&[8])));
+    assert_eq!(assignment.wanted[&RaftGroupId(8)].state.isr, [BrokerId(1)]);
+    // A partition of other brokers changes, and is then assigned to this one too.
+    change(&mut now, 2, &|partition| partition.isr = vec![BrokerId(2)]);
+    assert_eq!(
+        assignment.apply(&now, BTreeSet::new()),
+        AssignmentChange::default()
+    );
+    change(&mut now, 2, &|partition| partition.replicas = both.to_vec());
+    assert!(assignment.apply(&now, BTreeSet::new()).moved);
+    change(&mut now, 0, &|partition| {
+        partition.replicas = both[1..].to_vec()
+    });
+    assert!(assignment.apply(&now, BTreeSet::new()).moved);
+    let left: Vec<_> = assignment.wanted.keys().copied().collect();
+    assert_eq!(left, groups(&[8, 9]));
+    now.remove_topic(topic_id);
+    assert!(assignment.apply(&now, BTreeSet::new()).moved);
+    assert!(assignment.wanted.is_empty() && assignment.peers.is_empty());
+}
+
+#[test]
+fn a_new_default_reaches_the_replicas_of_its_broker() {
+    let mut now = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
+    let mut assignment = Assignment::new(BrokerId(1));
+    assignment.apply(&now, BTreeSet::new());
+    for (broker, value, expected) in [("", "5", 5), ("2", "6", 5), ("1", "7", 7)] {
+        now.resource_configs.set(Resource {
+            kind: ResourceKind::Broker,
+            name: broker.to_owned(),
+            configs: [("log.retention.ms".to_owned(), value.to_owned())].into(),
+        });
+        let updated = assignment.apply(&now, BTreeSet::new()).updated;
+        assert_eq!(updated.is_empty(), broker == "2");
+        let state = &assignment.wanted[&RaftGroupId(7)].state;
+        assert_eq!(state.log.retention_ms, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
+    let mut restored = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
+    restored.set_fact(Fact::DeletionsPausedAt(Some(1)));
+    let (folder, restored) = (tempfile::tempdir().unwrap(), Arc::new(restored));
+    let mut before = BeforeRestores::load(folder.path(), BrokerId(1)).unwrap();
+    let mut assignment = Assignment::new(BrokerId(1));
+    assignment.apply(&restored, before.follow(&restored).await);
+    assert_eq!(
+        assignment.wanted[&RaftGroupId(7)].state.log.retention_ms,
+        -1
+    );
+}
+
+#[test]
+fn an_unreadable_image_from_before_a_restore_is_an_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let load = || BeforeRestores::load(folder.path(), BrokerId(1)).map(|all| all.images().len());
+    let own = folder.path().join("before-restores/9");
+    std::fs::create_dir_all(&own).unwrap();
+    assert_eq!(load().unwrap(), 0);
+    chronik_client::save_image(&own, &image(&[(7, &[replica(1, 5)])])).unwrap();
+    assert_eq!(load().unwrap(), 1);
+    std::fs::write(own.join("cluster-image"), "torn").unwrap();
+    let why = format!("{:#}", load().unwrap_err());
+    assert!(why.contains("9/cluster-image is damaged"), "{why}");
+}

@@ -1,0 +1,359 @@
+//! Tracks the partitions led here, and which of them must be checked for a report.
+//!
+//! Invariant: a partition is checked when something that concerns it changes (its leadership, its entry in the image, a
+//! link, its log end), and then with each scan until it is settled. Scans skip settled partitions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_broker_replication::leadership::LedEvent;
+use chronik_broker_replication::leadership::Reach;
+use chronik_broker_replication::leadership::{FollowerState, Followers};
+use chronik_broker_replication::peers::{LinkState, LinkTable};
+use chronik_broker_replication::replica::TopicIdPartition;
+use chronik_broker_replication::replica::{Members, Replica};
+use chronik_proto::v1;
+use chronik_types::backoff::Backoff;
+use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::epoch::PartitionEpoch;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::leadership::Leadership;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::report::{differs, move_progress, report};
+
+/// Delay before the same report is sent again; doubles each time.
+const RESEND_MIN: Duration = Duration::from_millis(300);
+const RESEND_MAX: Duration = Duration::from_secs(10);
+
+struct Led {
+    replica: Arc<Replica>,
+    leadership: Leadership,
+    place: TopicIdPartition,
+    /// The assigned replicas and the state of the followers. Set once the image has the partition.
+    followers: Option<(Vec<ReplicaId>, Followers)>,
+    states: BTreeMap<BrokerId, FollowerState>,
+    /// The partition epoch whose required voters the group has.
+    settled_at: Option<PartitionEpoch>,
+    /// When a report is due; `None` while the image is correct.
+    due_at: Option<Instant>,
+    sent: Option<Sent>,
+}
+
+struct Sent {
+    report: v1::PartitionReport,
+    backoff: Backoff,
+}
+
+/// All partitions that this broker leads.
+pub struct LedTable {
+    broker_id: BrokerId,
+    lag_max: Duration,
+    growth: mpsc::UnboundedSender<RaftGroupId>,
+    image: Arc<ClusterImage>,
+    fenced: BTreeSet<BrokerId>,
+    links: LinkTable,
+    led: HashMap<RaftGroupId, Led>,
+    /// Partitions that have changed since their last check.
+    stale: HashSet<RaftGroupId>,
+    /// Partitions whose state can change with time or with entries in flight.
+    unsettled: HashSet<RaftGroupId>,
+    /// Partitions whose replicas are being moved.
+    moving: BTreeSet<RaftGroupId>,
+    /// Scheduled reports, in order of time.
+    due: BTreeSet<(Instant, RaftGroupId)>,
+}
+
+impl LedTable {
+    /// `growth` gets the groups whose log grows after they had settled. Pass these to `grew`.
+    pub fn new(
+        broker_id: BrokerId,
+        lag_max: Duration,
+        growth: mpsc::UnboundedSender<RaftGroupId>,
+    ) -> LedTable {
+        LedTable {
+            broker_id,
+            lag_max,
+            growth,
+            image: Arc::default(),
+            fenced: BTreeSet::new(),
+            links: LinkTable::default(),
+            led: HashMap::new(),
+            stale: HashSet::new(),
+            unsettled: HashSet::new(),
+            moving: BTreeSet::new(),
+            due: BTreeSet::new(),
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.led.len()
+    }
+
+    pub fn is_stale(&self) -> bool {
+        !self.stale.is_empty()
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.unsettled.is_empty() && self.moving.is_empty()
+    }
+
+    pub fn is_moving(&self) -> bool {
+        !self.moving.is_empty()
+    }
+
+    /// When the next report is due.
+    pub fn next_due(&self) -> Option<Instant> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    pub fn take_event(&mut self, event: LedEvent) {
+        match event {
+            LedEvent::Follows(group) => self.remove(group),
+            LedEvent::Settled(group, epoch) => {
+                if let Some(led) = self.led.get_mut(&group) {
+                    led.settled_at = Some(epoch);
+                    self.stale.insert(group);
+                }
+            }
+            LedEvent::Leads(group, place, replica, leadership) => {
+                let before = self.led.get(&group).map(|led| led.leadership.leader_epoch);
+                if before == Some(leadership.leader_epoch) {
+                    // A follower may have become absent, or come back.
+                    self.stale.insert(group);
+                    return;
+                }
+                self.remove(group);
+                let led = Led {
+                    replica,
+                    leadership,
+                    place,
+                    followers: None,
+                    states: BTreeMap::new(),
+                    settled_at: None,
+                    due_at: None,
+                    sent: None,
+                };
+                self.led.insert(group, led);
+                self.stale.insert(group);
+            }
+        }
+    }
+
+    fn remove(&mut self, group: RaftGroupId) {
+        let Some(led) = self.led.remove(&group) else {
+            return;
+        };
+        self.stale.remove(&group);
+        self.unsettled.remove(&group);
+        self.moving.remove(&group);
+        if let Some(at) = led.due_at {
+            self.due.remove(&(at, group));
+        }
+    }
+
+    pub fn links_changed(&mut self, links: LinkTable) {
+        self.links = links;
+        self.stale.extend(self.led.keys());
+    }
+
+    pub fn image_changed(&mut self, image: Arc<ClusterImage>) {
+        let brokers = image.brokers.values();
+        let fenced = brokers.filter(|b| b.fenced).map(|b| b.broker_id).collect();
+        if fenced != self.fenced {
+            self.fenced = fenced;
+            self.stale.extend(self.led.keys());
+        }
+        let before = std::mem::replace(&mut self.image, image);
+        let changed = self
+            .image
+            .changed_partitions(&before)
+            .filter_map(|(_, _, now)| Some(now?.raft_group_id));
+        self.stale
+            .extend(changed.filter(|group| self.led.contains_key(group)));
+    }
+
+    /// The group's log has grown since the group was settled.
+    pub fn grew(&mut self, group: RaftGroupId) {
+        if self.led.contains_key(&group) {
+            self.unsettled.insert(group);
+        }
+    }
+
+    /// Checks the partitions that have changed.
+    pub fn look(&mut self, now: Instant) {
+        for group in std::mem::take(&mut self.stale) {
+            self.observe(group, now);
+        }
+    }
+
+    /// Checks the partitions that are not settled.
+    pub fn scan(&mut self, now: Instant) {
+        for group in std::mem::take(&mut self.unsettled) {
+            self.observe(group, now);
+        }
+    }
+
+    /// Checks the current state of one partition.
+    fn observe(&mut self, group: RaftGroupId, now: Instant) {
+        let Some(led) = self.led.get_mut(&group) else {
+            return;
+        };
+        // 1. Watch for growth, so that later appends are reported. 2. Read the log end, which includes all earlier
+        // ones. Raft may publish that end in `progress` a moment later; until then the partition is not settled.
+        led.replica.watch_growth(&self.growth);
+        let end = led.replica.log().last_entry_id().map(|(index, _)| index);
+        let partition = led.place.find(&self.image, group);
+        let (Some(partition), Some(progress)) = (partition, led.replica.progress()) else {
+            self.unsettled.insert(group);
+            return;
+        };
+        led.replica.note_progress(&progress, now);
+        let assigned = led.followers.as_ref().map(|(replicas, _)| replicas);
+        if assigned != Some(&partition.replicas) {
+            let me = led.replica.replica_id();
+            let others = partition.replicas.iter().copied();
+            let others: Vec<ReplicaId> = others.filter(|replica| *replica != me).collect();
+            let followers = Followers::new(&others, &partition.isr, self.lag_max, now);
+            led.followers = Some((partition.replicas.clone(), followers));
+        }
+        let Some((_, followers)) = &mut led.followers else {
+            return;
+        };
+        let mut states = followers.observe(&progress, |broker| reach(&self.links, broker), now);
+        let is_settled = followers.is_settled() && progress.last_index == end;
+        let members = Members::of(&led.replica);
+        let voters = members.map(|members| members.eligible_for(&partition.isr));
+        let voters = voters.unwrap_or_default();
+        let mut all_vote = true;
+        for replica in partition.replicas.iter().filter(|id| !voters.contains(id)) {
+            all_vote = false;
+            let state = states.entry(replica.broker_id);
+            state.and_modify(|state| *state = (*state).max(FollowerState::Lagging));
+        }
+        states.insert(self.broker_id, FollowerState::CaughtUp);
+        led.states = states;
+        if !is_settled || !all_vote {
+            self.unsettled.insert(group);
+        } else {
+            self.unsettled.remove(&group);
+        }
+        match partition.active_reassignment() {
+            Some(_) => self.moving.insert(group),
+            None => self.moving.remove(&group),
+        };
+        let due_at = due_at(partition, led, self.broker_id, &self.fenced, now);
+        let before = std::mem::replace(&mut led.due_at, due_at);
+        if due_at != before {
+            if let Some(at) = before {
+                self.due.remove(&(at, group));
+            }
+            if let Some(at) = due_at {
+                self.due.insert((at, group));
+            }
+        }
+    }
+
+    /// Takes up to `count` reports that are due. Each is scheduled again, in case the image still differs then.
+    pub fn take_due(&mut self, now: Instant, count: usize) -> Vec<v1::PartitionReport> {
+        let mut reports = Vec::new();
+        while let Some((at, group)) = self.due.first().copied()
+            && at <= now
+            && reports.len() < count
+        {
+            self.due.pop_first();
+            let Some(led) = self.led.get_mut(&group) else {
+                continue;
+            };
+            led.due_at = None;
+            let Some(partition) = led.place.find(&self.image, group) else {
+                continue;
+            };
+            let report = whole_report(partition, led, &self.fenced);
+            let again = led.sent.take().filter(|sent| sent.report == report);
+            let mut backoff =
+                again.map_or(Backoff::new(RESEND_MIN, RESEND_MAX), |sent| sent.backoff);
+            let wait = backoff.next_delay();
+            led.due_at = Some(now + wait);
+            self.due.insert((now + wait, group));
+            let sent = report.clone();
+            led.sent = Some(Sent {
+                report: sent,
+                backoff,
+            });
+            reports.push(report);
+        }
+        reports
+    }
+
+    /// The progress of replicas that are being added, for all partitions that are being moved.
+    pub fn move_progress(&self) -> Vec<v1::MoveProgress> {
+        let of = |group: &RaftGroupId| {
+            let led = self.led.get(group)?;
+            let partition = led.place.find(&self.image, *group)?;
+            let progress = led.replica.progress()?;
+            Some(move_progress(partition, led.leadership, &progress))
+        };
+        self.moving.iter().filter_map(of).collect()
+    }
+}
+
+fn reach(links: &LinkTable, broker: BrokerId) -> Reach {
+    match links.status(broker).state {
+        LinkState::Refused => Reach::Dead,
+        LinkState::Unreachable => Reach::Unreachable,
+        LinkState::Connecting | LinkState::Up | LinkState::OneWay | LinkState::Silent => {
+            Reach::Reachable
+        }
+    }
+}
+
+/// When the partition's report is due; `None` if there is nothing to report.
+fn due_at(
+    partition: &Partition,
+    led: &mut Led,
+    broker_id: BrokerId,
+    fenced: &BTreeSet<BrokerId>,
+    now: Instant,
+) -> Option<Instant> {
+    let differs = differs(partition, broker_id, led.leadership, &led.states, fenced);
+    if !differs && !completes_move(partition, led, fenced) {
+        led.sent = None;
+        return None;
+    }
+    let report = whole_report(partition, led, fenced);
+    let is_same = led.sent.as_ref().is_some_and(|sent| sent.report == report);
+    match led.due_at {
+        Some(at) if is_same => Some(at),
+        _ => Some(now),
+    }
+}
+
+/// Whether the move of the partition's replicas is complete: as of this partition epoch, exactly the target replicas
+/// are voters, and each of them is in sync or fenced.
+fn completes_move(partition: &Partition, led: &Led, fenced: &BTreeSet<BrokerId>) -> bool {
+    let is_in_sync = |broker: BrokerId| {
+        fenced.contains(&broker) || led.states.get(&broker) == Some(&FollowerState::CaughtUp)
+    };
+    partition.active_reassignment().is_some()
+        && led.settled_at == Some(partition.partition_epoch)
+        && partition
+            .target_replicas()
+            .iter()
+            .all(|replica| is_in_sync(replica.broker_id))
+}
+
+fn whole_report(
+    partition: &Partition,
+    led: &Led,
+    fenced: &BTreeSet<BrokerId>,
+) -> v1::PartitionReport {
+    let mut report = report(partition, led.leadership, &led.states);
+    if completes_move(partition, led, fenced) {
+        let voters = partition.target_replicas();
+        report.voters = voters.into_iter().map(Into::into).collect();
+    }
+    report
+}

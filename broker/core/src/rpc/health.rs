@@ -1,0 +1,149 @@
+//! The service `BrokerHealth`, through which the controllers ask what is wrong with this broker.
+//!
+//! Invariant: a request changes nothing. It wakes no resting replica, and keeps none from resting.
+
+use std::collections::BTreeSet;
+
+use chronik_broker_replication::peers::{LinkState, LinkTable};
+use chronik_broker_replication::replica::raft::engine::EngineStatus;
+use chronik_broker_replication::replica::{Members, Replica};
+use chronik_broker_replication::replicas::Replicas;
+use chronik_client::ClusterView;
+use chronik_client::memory_health;
+use chronik_proto::{uuid_bytes, v1};
+use chronik_service::memory::Meter;
+use chronik_storage::{Folder, Storage};
+use chronik_telemetry::rpc::server_step;
+use chronik_types::cluster_image::Partition;
+use chronik_types::id::{BrokerId, ReplicaId};
+use tokio::sync::watch;
+use tonic::{Request, Response, Status};
+use uuid::Uuid;
+
+#[derive(Clone)]
+pub struct HealthService {
+    pub broker_id: BrokerId,
+    pub incarnation: Uuid,
+    pub storage: Storage,
+    pub replicas: Replicas,
+    pub view: watch::Receiver<ClusterView>,
+    pub links: watch::Receiver<LinkTable>,
+    pub memory: Meter,
+}
+
+#[tonic::async_trait]
+impl v1::broker_health_server::BrokerHealth for HealthService {
+    async fn describe_health(
+        &self,
+        request: Request<v1::DescribeHealthRequest>,
+    ) -> Result<Response<v1::DescribeHealthResponse>, Status> {
+        let _step = server_step(&request, "broker.describe_health");
+        if request.get_ref().version_only {
+            return Ok(Response::new(self.identity()));
+        }
+        // It queries the disk and locks every log.
+        let service = self.clone();
+        let report = tokio::task::spawn_blocking(move || service.report()).await;
+        report
+            .map(Response::new)
+            .map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl HealthService {
+    fn identity(&self) -> v1::DescribeHealthResponse {
+        v1::DescribeHealthResponse {
+            incarnation_id: uuid_bytes(self.incarnation),
+            version: chronik_telemetry::build::VERSION.to_owned(),
+            ..Default::default()
+        }
+    }
+
+    fn report(&self) -> v1::DescribeHealthResponse {
+        let image = self.view.borrow().image.clone();
+        let links = self.links.borrow().clone();
+        let folders = self.storage.folders();
+        let failed = links
+            .0
+            .iter()
+            .filter(|(_, link)| !link.is_answered() && link.state != LinkState::Connecting);
+        let mut report = v1::DescribeHealthResponse {
+            disk: Some(disk_health(&folders.data)),
+            wal_disk: folders.wal.as_deref().map(disk_health),
+            unreachable_peers: failed.map(|(peer, _)| peer.0).collect(),
+            damaged: self
+                .storage
+                .damaged()
+                .iter()
+                .map(|damage| damage.group.0)
+                .collect(),
+            incomplete: self
+                .storage
+                .incomplete_logs()
+                .iter()
+                .map(|group| group.0)
+                .collect(),
+            set_aside_file_count: self.storage.set_aside().file_count() as u64,
+            memory: Some(memory_health(&self.memory)),
+            ..self.identity()
+        };
+        for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
+            let Some(assigned) = partition.replica_on(self.broker_id) else {
+                continue;
+            };
+            let running = self
+                .replicas
+                .get(partition.raft_group_id)
+                .filter(|replica| {
+                    replica.replica_id() == assigned
+                        && replica.engine().status() != EngineStatus::Failed
+                });
+            match running {
+                Some(replica) => report.led.extend(led(&replica, partition, &links)),
+                None => report.not_running.push(partition.raft_group_id.0),
+            }
+        }
+        report
+    }
+}
+
+pub(super) fn disk_health(folder: &Folder) -> v1::DiskHealth {
+    let space = folder.space();
+    v1::DiskHealth {
+        is_full: space.is_full,
+        is_stuck: folder.is_stuck() || folder.is_missing(),
+        is_missing: folder.is_missing(),
+        total_bytes: space.total_bytes,
+        available_bytes: space.available_bytes,
+        reserve_bytes: space.reserve_bytes,
+    }
+}
+
+/// `None` if the replica does not lead, or has stalled.
+fn led(replica: &Replica, partition: &Partition, links: &LinkTable) -> Option<v1::LedPartition> {
+    let is_ready = replica.leadership().borrow().ready;
+    if !is_ready || replica.stands_still() {
+        return None;
+    }
+    // A voter whose disk was replaced is no longer assigned, although its broker answers.
+    let is_reached = |voter: &&ReplicaId| {
+        **voter == replica.replica_id()
+            || (partition.replicas.contains(voter) && links.status(voter.broker_id).is_answered())
+    };
+    let reach = |voters: &BTreeSet<ReplicaId>| v1::VoterReach {
+        voter_count: u32::try_from(voters.len()).unwrap_or(u32::MAX),
+        reached: voters
+            .iter()
+            .filter(is_reached)
+            .map(|voter| voter.broker_id.0)
+            .collect(),
+    };
+    let voters = match Members::observe(replica) {
+        Some(members) => members.voters,
+        None => vec![partition.replicas.iter().copied().collect()],
+    };
+    Some(v1::LedPartition {
+        raft_group_id: partition.raft_group_id.0,
+        voters: voters.iter().map(reach).collect(),
+    })
+}

@@ -1,0 +1,362 @@
+//! One share partition at its leader: reads the log for members, and takes their acknowledgements.
+//!
+//! Invariant: each change of the window gets the next sequence number. Responses wait until their change is stored.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_broker_replication::disk::readers::DiskReaders;
+use chronik_broker_replication::replica::{
+    AbortedBatches, Isolation, ReadError, ReadRequest, ReadResult, Replica,
+};
+use chronik_coordinator::consumer_group::config::ShareRules;
+use chronik_proto::v1;
+use chronik_storage::AbortedTransaction;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::BatchHeader;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use super::ShareError;
+use super::window::{Acknowledgement, Acquired, Demand, Holder, LogBatch, Window};
+
+/// The least that is read at a time. More if the last read suggests that the records wanted need it.
+const READ_MIN_BYTES: usize = 64 * 1024;
+/// How long a member's other partitions wait for one that is read from the bucket.
+const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// Lives as long as a session uses it, within one leader epoch. `partitions` runs its task.
+pub struct SharePartition {
+    pub leader_epoch: LeaderEpoch,
+    state: Mutex<State>,
+    /// Held from a read until its records are acquired, so that members do not read the same ones. It has the average
+    /// size of a record in the last read.
+    reading: tokio::sync::Mutex<usize>,
+    /// Notified when the task has work.
+    pub(super) work: Notify,
+    /// The last sequence number that the coordinator has; an error once the share partition is closed.
+    stored: watch::Sender<Result<u64, ShareError>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// None until it is loaded.
+    window: Option<Window>,
+    sequence: u64,
+    /// The sessions that use the share partition, and how each is woken.
+    sessions: HashMap<u64, Arc<Notify>>,
+}
+
+/// Records that were acquired for a member.
+#[derive(Debug, Default)]
+pub struct Delivery {
+    pub acquired: Vec<Acquired>,
+    /// The batches that contain them.
+    pub records: Vec<Bytes>,
+    /// Size of the read that they are from, all of which they may keep in memory.
+    pub read_bytes: usize,
+    /// Size of the next batch, if there was no room for it.
+    pub withheld_bytes: usize,
+}
+
+impl Delivery {
+    pub fn withheld(withheld_bytes: usize) -> Delivery {
+        Delivery {
+            withheld_bytes,
+            ..Delivery::default()
+        }
+    }
+}
+
+impl SharePartition {
+    pub(super) fn new(leader_epoch: LeaderEpoch) -> SharePartition {
+        SharePartition {
+            leader_epoch,
+            state: Mutex::default(),
+            reading: tokio::sync::Mutex::new(0),
+            work: Notify::new(),
+            stored: watch::Sender::new(Ok(0)),
+        }
+    }
+
+    /// Acquires available records. Returns none while the state is being loaded. The first batch may exceed
+    /// `max_bytes`, up to `room_bytes`.
+    pub async fn fetch(
+        &self,
+        replica: &Replica,
+        (demand, max_bytes, room_bytes): (Demand, usize, usize),
+        holder: &Holder,
+        rules: &ShareRules,
+    ) -> Result<Delivery, ShareError> {
+        let mut record_bytes = self.reading.lock().await;
+        let isolation = Isolation::new(rules.read_committed);
+        loop {
+            self.check_open()?;
+            let Some(from) = self
+                .next_available(replica, rules)
+                .filter(|from| *from < replica.ends().of(isolation).0)
+            else {
+                return Ok(Delivery::default());
+            };
+            let wanted = usize::try_from(demand.records_max)
+                .unwrap_or(0)
+                .saturating_mul(*record_bytes * 2);
+            let request = ReadRequest {
+                offset: Offset(from),
+                max_bytes: if *record_bytes == 0 {
+                    16 * READ_MIN_BYTES
+                } else {
+                    wanted.max(READ_MIN_BYTES)
+                }
+                .min(max_bytes),
+                current_leader_epoch: self.leader_epoch,
+                last_fetched_epoch: LeaderEpoch(-1),
+                isolation,
+            };
+            let read = match read_anywhere(replica, request).await {
+                // The log start has moved meanwhile.
+                Err(ReadError::OffsetOutOfRange {
+                    log_start_offset, ..
+                }) if from < log_start_offset.0 => continue,
+                read => read?,
+            };
+            let batches = log_batches(&read.records, &read.aborted)?;
+            let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+                return Ok(Delivery::default());
+            };
+            let offset_count =
+                usize::try_from(last.offsets.end - first.offsets.start).unwrap_or(usize::MAX);
+            let read_bytes: usize = read.records.iter().map(Bytes::len).sum();
+            // The cache drops a chunk that was read to its end, so a withheld batch would be downloaded again.
+            if read_bytes > room_bytes.max(max_bytes) && !read.is_cold {
+                return Ok(Delivery::withheld(read_bytes));
+            }
+            *record_bytes = read_bytes.div_ceil(offset_count.max(1));
+            let acquire = |window: &mut Window| {
+                let acquired =
+                    window.acquire((from, &batches), demand, holder, (Instant::now(), rules));
+                let has_skipped = acquired.is_empty() && window.next_available(rules) != Some(from);
+                (acquired, has_skipped)
+            };
+            let has_changed =
+                |(acquired, has_skipped): &(Vec<_>, bool)| *has_skipped || !acquired.is_empty();
+            let (acquired, has_skipped) = self.change(acquire, has_changed).unwrap_or_default();
+            if !has_skipped {
+                let records = with_records(read.records, &batches, &acquired);
+                return Ok(Delivery {
+                    acquired,
+                    records,
+                    read_bytes,
+                    withheld_bytes: 0,
+                });
+            }
+            // Nothing of it was for the group, but there may be more.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// The size of the next available batch, unless it is in the log's memory. 0 if it is in the bucket, or cannot be
+    /// located.
+    pub async fn batch_to_read(
+        &self,
+        replica: &Replica,
+        rules: &ShareRules,
+        readers: &DiskReaders,
+    ) -> Option<usize> {
+        let end = replica.ends().of(Isolation::new(rules.read_committed));
+        let from = self.next_available(replica, rules).map(Offset);
+        if from.is_some_and(|from| from < end && replica.is_cold(from)) {
+            return Some(0);
+        }
+        let from = from.filter(|from| replica.reads_disk(*from, end))?;
+        let search = vec![(replica.log().clone(), from, end)];
+        let sizes = readers.map(search, |(log, from, end)| {
+            Some(log.locate(from, end, 1)?.first_batch_bytes())
+        });
+        Some(sizes.await.pop().flatten().unwrap_or(0))
+    }
+
+    pub fn acknowledge(
+        &self,
+        member: &str,
+        acknowledgements: &[(Range<i64>, Acknowledgement)],
+        rules: &ShareRules,
+    ) -> Result<(), ShareError> {
+        self.check_open()?;
+        let acknowledge = |window: &mut Window| {
+            window.acknowledge(member, acknowledgements, (Instant::now(), rules))
+        };
+        // A share partition that is being loaded has no locks.
+        let first = acknowledgements
+            .first()
+            .map_or(0, |(offsets, _)| offsets.start);
+        self.change(acknowledge, Result::is_ok)
+            .unwrap_or(Err(ShareError::NotAcquired(first)))
+    }
+
+    /// Makes records available again that were acquired, but will not be sent.
+    pub fn take_back(&self, holder: &Holder, acquired: &[Acquired]) {
+        self.change(|window| window.take_back(holder, acquired), |()| true);
+    }
+
+    /// The number of the last change.
+    pub fn sequence(&self) -> u64 {
+        self.lock().sequence
+    }
+
+    /// Waits until the coordinator has that change.
+    pub async fn stored(&self, sequence: u64) -> Result<(), ShareError> {
+        let mut stored = self.stored.subscribe();
+        let stored = stored
+            .wait_for(|stored| stored.as_ref().map_or(true, |stored| *stored >= sequence))
+            .await;
+        stored.map_or(Err(ShareError::NotLeader), |stored| {
+            stored.clone().map(|_| ())
+        })
+    }
+
+    pub fn check_open(&self) -> Result<(), ShareError> {
+        self.stored.borrow().clone().map(|_| ())
+    }
+
+    pub(super) fn attach(&self, session: u64, wake: Arc<Notify>) {
+        self.lock().sessions.insert(session, wake);
+    }
+
+    /// Releases what the session holds.
+    pub(super) fn detach(&self, session: u64, rules: &ShareRules) {
+        let release =
+            |window: &mut Window| window.release_if(rules, |holder, _| holder.session == session);
+        self.change(release, |has_changed| *has_changed);
+        self.lock().sessions.remove(&session);
+        self.work.notify_one();
+    }
+
+    /// `is_new`: the coordinator does not have this start offset.
+    pub(super) fn loaded(&self, window: Window, is_new: bool) {
+        let mut state = self.lock();
+        (state.window, state.sequence) = (Some(window), is_new.into());
+        state.wake_sessions();
+    }
+
+    /// Releases expired locks. Returns when the next one expires.
+    pub(super) fn expire(&self, rules: &ShareRules) -> Option<Instant> {
+        let now = Instant::now();
+        let expire = |window: &mut Window| {
+            (
+                window.release_if(rules, |_, until| until <= now),
+                window.next_expiry(),
+            )
+        };
+        self.change(expire, |(has_changed, _)| *has_changed)?.1
+    }
+
+    pub(super) fn take_given_up(&self) -> u64 {
+        self.lock().window.as_mut().map_or(0, Window::take_given_up)
+    }
+
+    /// The state, if the coordinator lacks a change.
+    pub(super) fn unstored(&self) -> Option<(u64, v1::ShareProgress)> {
+        let state = self.lock();
+        let window = state.window.as_ref().filter(|_| !self.is_stored(&state))?;
+        Some((state.sequence, window.progress()))
+    }
+
+    pub(super) fn set_stored(&self, stored: Result<u64, ShareError>) {
+        let is_closed = stored.is_err();
+        self.stored.send_replace(stored).ok();
+        if is_closed {
+            self.lock().wake_sessions();
+        }
+    }
+
+    /// Whether nothing would be lost without it.
+    pub(super) fn is_unused(&self) -> bool {
+        let state = self.lock();
+        state.sessions.is_empty() && self.is_stored(&state)
+    }
+
+    fn is_stored(&self, state: &State) -> bool {
+        matches!(*self.stored.borrow(), Ok(stored) if stored == state.sequence)
+    }
+
+    fn next_available(&self, replica: &Replica, rules: &ShareRules) -> Option<i64> {
+        let log_start = replica.log_start_offset().0;
+        let next = |window: &mut Window| (window.skip_to(log_start), window.next_available(rules));
+        self.change(next, |(has_moved, _)| *has_moved)?.1
+    }
+
+    /// None if the state is not loaded yet.
+    fn change<T>(
+        &self,
+        change: impl FnOnce(&mut Window) -> T,
+        has_changed: impl FnOnce(&T) -> bool,
+    ) -> Option<T> {
+        let mut state = self.lock();
+        let outcome = change(state.window.as_mut()?);
+        if has_changed(&outcome) {
+            state.sequence += 1;
+            state.wake_sessions();
+            self.work.notify_one();
+        }
+        Some(outcome)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+}
+
+impl State {
+    fn wake_sessions(&self) {
+        self.sessions.values().for_each(|wake| wake.notify_one());
+    }
+}
+
+/// Without records if they are still on their way from the bucket.
+async fn read_anywhere(replica: &Replica, request: ReadRequest) -> Result<ReadResult, ReadError> {
+    let read = replica.read(request).await?;
+    match read.is_cold {
+        true => timeout(COLD_WAIT_MAX, replica.read_cold(request, read.clone()))
+            .await
+            .unwrap_or(Ok(read)),
+        false => Ok(read),
+    }
+}
+
+fn log_batches(
+    records: &[Bytes],
+    aborted: &[AbortedTransaction],
+) -> Result<Vec<LogBatch>, ReadError> {
+    let mut aborted = AbortedBatches::new(aborted);
+    let batch = |bytes: &Bytes| {
+        let header =
+            BatchHeader::parse(bytes).map_err(|error| ReadError::Corrupt(error.to_string()))?;
+        Ok(LogBatch {
+            offsets: header.base_offset.0..header.next_offset().0,
+            is_skipped: aborted.contains(&header)
+                || header.is_control()
+                || header.record_count == 0,
+        })
+    };
+    records.iter().map(batch).collect()
+}
+
+/// The batches that have acquired records.
+fn with_records(records: Vec<Bytes>, batches: &[LogBatch], acquired: &[Acquired]) -> Vec<Bytes> {
+    let is_wanted = |batch: &LogBatch| {
+        let next = acquired.partition_point(|one| one.offsets.end <= batch.offsets.start);
+        acquired
+            .get(next)
+            .is_some_and(|one| one.offsets.start < batch.offsets.end)
+    };
+    let all = records.into_iter().zip(batches);
+    all.filter(|(_, batch)| is_wanted(batch))
+        .map(|(bytes, _)| bytes)
+        .collect()
+}

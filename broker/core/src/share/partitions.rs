@@ -1,0 +1,400 @@
+//! The share partitions that this broker has loaded, and the task of each: it loads the state, stores its changes and
+//! releases expired locks.
+//!
+//! Invariant: a share partition is closed when its leader epoch ends, when the coordinator refuses its state, or when
+//! no session uses it and everything is stored. The next request then loads it again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use chronik_broker_replication::replica::read::offsets::{EARLIEST, LATEST};
+use chronik_broker_replication::replica::read::watermark::Registration;
+use chronik_broker_replication::replica::{Isolation, Replica};
+use chronik_broker_replication::replicas::Replicas;
+use chronik_client::rpc::OwnCluster;
+use chronik_coordinator::consumer_group::GroupConfig;
+use chronik_coordinator::consumer_group::config::ShareRules;
+use chronik_proto::v1;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::group_config::OffsetReset;
+use chronik_types::id::RaftGroupId;
+use parking_lot::{Mutex, MutexGuard};
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::ShareError;
+use super::partition::SharePartition;
+use super::store::{Call, ShareKey, ShareStore};
+use super::window::Window;
+use crate::reconcile::EarlierImages;
+
+/// One per broker.
+pub struct SharePartitions {
+    pub(super) replicas: Replicas,
+    image: Arc<ArcSwap<ClusterImage>>,
+    earlier: EarlierImages,
+    config: GroupConfig,
+    store: ShareStore,
+    given_up: Counter,
+    loaded: Mutex<HashMap<ShareKey, Arc<SharePartition>>>,
+    next_session: AtomicU64,
+    stop: CancellationToken,
+}
+
+/// A session's use of a share partition. When it is dropped, the session's records are released.
+pub struct Attachment {
+    pub partition: Arc<SharePartition>,
+    partitions: Arc<SharePartitions>,
+    group: Arc<str>,
+    session: u64,
+    _new_records: Registration,
+}
+
+impl SharePartitions {
+    pub fn new(
+        cluster: OwnCluster,
+        replicas: Replicas,
+        image: Arc<ArcSwap<ClusterImage>>,
+        earlier: EarlierImages,
+        config: GroupConfig,
+        given_up: Counter,
+        stop: CancellationToken,
+    ) -> Arc<SharePartitions> {
+        Arc::new(SharePartitions {
+            replicas,
+            store: ShareStore::new(image.clone(), cluster),
+            image,
+            earlier,
+            config,
+            given_up,
+            loaded: Mutex::default(),
+            next_session: AtomicU64::new(0),
+            stop,
+        })
+    }
+
+    pub(super) fn rules(&self, group: &str) -> ShareRules {
+        self.earlier
+            .with_group_configs(&self.image.load(), group, |own| {
+                self.config.share_rules(own)
+            })
+    }
+
+    /// A number that no other session of this broker has.
+    pub(super) fn new_session(&self) -> u64 {
+        self.next_session.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Starts to load the share partition unless it is there. `wake` is notified when it may have records.
+    pub(super) fn attach(
+        self: &Arc<Self>,
+        key: ShareKey,
+        replica: &Replica,
+        session: u64,
+        wake: &Arc<Notify>,
+    ) -> Result<Attachment, ShareError> {
+        let mut leadership = replica.leadership();
+        let now = *leadership.borrow();
+        if !now.is_leader {
+            self.replicas.miss_leader(replica.group_id());
+            return Err(ShareError::NotLeader);
+        }
+        let mut loaded = self.lock();
+        let known = loaded
+            .get(&key)
+            .filter(|known| known.leader_epoch == now.leader_epoch);
+        let partition = known.cloned().unwrap_or_else(|| {
+            let partition = Arc::new(SharePartition::new(now.leader_epoch));
+            loaded.insert(key.clone(), partition.clone());
+            let (this, key, served, group_id) = (
+                self.clone(),
+                key.clone(),
+                partition.clone(),
+                replica.group_id(),
+            );
+            tokio::spawn(async move {
+                let lost = leadership
+                    .wait_for(|later| !later.is_leader || later.leader_epoch != now.leader_epoch);
+                let end = tokio::select! {
+                    () = async { drop(lost.await) } => ShareError::NotLeader,
+                    () = this.stop.cancelled() => ShareError::NotLeader,
+                    end = this.serve(&key, group_id, &served) => end,
+                };
+                this.close(&mut this.lock(), &key, &served, end);
+            });
+            partition
+        });
+        // Under the lock, so that it is not closed as unused meanwhile.
+        partition.attach(session, wake.clone());
+        Ok(Attachment {
+            partition,
+            partitions: self.clone(),
+            group: key.group,
+            session,
+            _new_records: replica
+                .watermark()
+                .register(Isolation::ReadUncommitted, wake.clone()),
+        })
+    }
+
+    /// Returns why the share partition has to be closed.
+    async fn serve(
+        &self,
+        key: &ShareKey,
+        group_id: RaftGroupId,
+        partition: &Arc<SharePartition>,
+    ) -> ShareError {
+        let owned = v1::ShareState {
+            owner: rand::random::<u64>().max(1),
+            leader_epoch: partition.leader_epoch.0,
+            ..v1::ShareState::default()
+        };
+        let mut coordinator = None;
+        let load = async {
+            let progress = self
+                .store
+                .call(Call::Load, key, owned.clone(), &mut coordinator)
+                .await?;
+            let start = match progress.start_offset {
+                Some(start) => start,
+                None => self.first_offset(key, group_id, partition).await?,
+            };
+            partition.loaded(
+                Window::new(start, &progress.ranges),
+                progress.start_offset.is_none(),
+            );
+            Ok(())
+        };
+        tokio::select! {
+            loaded = load => if let Err(error) = loaded {
+                return error;
+            },
+            // The coordinator may be unreachable for long.
+            () = async { while !self.close_if_unused(key, partition) { partition.work.notified().await } } => {
+                return ShareError::NotLeader;
+            }
+        }
+        loop {
+            let expiry = partition.expire(&self.rules(&key.group));
+            self.given_up.inc_by(partition.take_given_up());
+            if let Some((sequence, progress)) = partition.unstored() {
+                #[cfg(feature = "sabotage")]
+                if chronik_broker_replication::sabotage::is(
+                    chronik_broker_replication::sabotage::Sabotage::ForgetAcknowledgements,
+                ) {
+                    partition.set_stored(Ok(sequence));
+                    continue;
+                }
+                let state = v1::ShareState {
+                    sequence,
+                    progress: Some(progress),
+                    ..owned
+                };
+                match self
+                    .store
+                    .call(Call::Store, key, state, &mut coordinator)
+                    .await
+                {
+                    Ok(_) => partition.set_stored(Ok(sequence)),
+                    Err(error) => return error,
+                }
+            } else if self.close_if_unused(key, partition) {
+                return ShareError::NotLeader;
+            } else {
+                tokio::select! {
+                    () = partition.work.notified() => {}
+                    () = sleep_until(expiry.unwrap_or_else(Instant::now)), if expiry.is_some() => {}
+                }
+            }
+        }
+    }
+
+    /// Where a group begins that has not read the partition yet.
+    async fn first_offset(
+        &self,
+        key: &ShareKey,
+        group_id: RaftGroupId,
+        partition: &SharePartition,
+    ) -> Result<i64, ShareError> {
+        let replica = self
+            .replicas
+            .get(group_id)
+            .ok_or(ShareError::UnknownPartition)?;
+        let rules = self.rules(&key.group);
+        let timestamp = match rules.offset_reset {
+            OffsetReset::Latest => LATEST,
+            OffsetReset::Earliest => EARLIEST,
+            OffsetReset::ByDuration(age) => {
+                i64::try_from(age.as_millis()).map_or(0, |age_ms| (now_ms() - age_ms).max(0))
+            }
+        };
+        let isolation = Isolation::new(rules.read_committed);
+        let find = |timestamp| replica.list_offset(timestamp, partition.leader_epoch, isolation);
+        // First, so that no record that arrives during the search is left out.
+        let end = find(LATEST).await?;
+        let found = find(timestamp).await?.or(end);
+        Ok(found.ok_or(ShareError::NotLeader)?.offset.0)
+    }
+
+    fn close_if_unused(&self, key: &ShareKey, partition: &Arc<SharePartition>) -> bool {
+        let mut loaded = self.lock();
+        let is_unused = partition.is_unused();
+        if is_unused {
+            self.close(&mut loaded, key, partition, ShareError::NotLeader);
+        }
+        is_unused
+    }
+
+    fn close(
+        &self,
+        loaded: &mut HashMap<ShareKey, Arc<SharePartition>>,
+        key: &ShareKey,
+        partition: &Arc<SharePartition>,
+        why: ShareError,
+    ) {
+        // That of a later leader epoch may have taken its place.
+        if loaded
+            .get(key)
+            .is_some_and(|known| Arc::ptr_eq(known, partition))
+        {
+            loaded.remove(key);
+        }
+        partition.set_stored(Err(why));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<ShareKey, Arc<SharePartition>>> {
+        self.loaded.lock()
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.partition
+            .detach(self.session, &self.partitions.rules(&self.group));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use chronik_broker_replication::memory::fetch::FetchMemory;
+    use chronik_broker_replication::replica::TierState;
+    use chronik_broker_testing::cluster::{Cluster, LIMIT};
+    use chronik_broker_testing::wait::until;
+    use chronik_service::memory::{MIB, Pool};
+    use chronik_types::id::TopicId;
+    use chronik_types::offset::Offset;
+
+    use super::*;
+    use crate::share::session::{Asked, Request, ShareSession};
+    use crate::share::window::Demand;
+
+    /// A session that reads the first replica of the cluster from offset 0.
+    fn session(cluster: &Cluster, pool: &Pool) -> ShareSession {
+        let replicas = Replicas::default();
+        replicas.insert(RaftGroupId(1), cluster.replica(0).clone());
+        let (own, image, earlier, config, given_up, stop) = Default::default();
+        let partitions =
+            SharePartitions::new(own, replicas, image, earlier, config, given_up, stop);
+        let (topic_id, partition) = (TopicId(Default::default()), 0.into());
+        // It needs no coordinator.
+        let loaded = SharePartition::new(cluster.replica(0).leadership().borrow().leader_epoch);
+        loaded.loaded(Window::new(0, &[]), false);
+        loaded.set_stored(Ok(u64::MAX));
+        let key = ShareKey {
+            group: "billing".into(),
+            topic_id,
+            partition,
+        };
+        partitions.lock().insert(key.clone(), Arc::new(loaded));
+        ShareSession::new(
+            partitions,
+            key.group,
+            "reader".into(),
+            FetchMemory::new(pool.clone()),
+            Default::default(),
+        )
+    }
+
+    fn request(room_bytes: usize) -> Request {
+        Request {
+            partitions: vec![Asked {
+                group_id: RaftGroupId(1),
+                topic_id: TopicId(Default::default()),
+                partition: 0.into(),
+                acknowledgements: Ok(Vec::new()),
+                is_fetched: true,
+            }],
+            max_wait: Duration::ZERO,
+            max_bytes: room_bytes,
+            room_bytes,
+            demand: Demand {
+                records_max: 1,
+                is_strict: true,
+            },
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_from_the_bucket_waits_for_memory() {
+        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
+        let tier = TierState {
+            log_id: 1,
+            end_offset: Offset(3),
+            foreign_end_offset: Offset(3),
+            ..TierState::default()
+        };
+        let leadership = *cluster.replica(0).leadership().borrow();
+        let deadline = Instant::now() + LIMIT;
+        let published = cluster.replica(0).publish_tier(&leadership, tier, deadline);
+        published.await.unwrap();
+
+        let pool = Pool::new(8 * MIB);
+        let (session, all) = (session(&cluster, &pool), pool.count(8 * MIB));
+        let answer = tokio::spawn(async move { session.exchange(request(MIB)).await });
+        until("the read waits", || pool.has_waiters()).await;
+        drop(all);
+        // Only now does it turn to the bucket, which this broker lacks.
+        let error = answer.await.unwrap().0.remove(0).fetched.unwrap_err();
+        assert!(format!("{error:?}").contains("bucket.url"), "{error:?}");
+        assert_eq!(pool.used_bytes(), 0);
+        cluster.stop_all().await;
+    }
+
+    #[tokio::test]
+    async fn a_read_from_the_disk_waits_for_memory_and_holds_it_until_it_is_sent() {
+        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
+        let pool = Pool::new(8 * MIB);
+        let session = session(&cluster, &pool);
+        let all = pool.count(8 * MIB);
+        // A batch that the gateway has no room for needs no memory, and is neither read nor acquired.
+        let before = cluster.disk_read_bytes(0);
+        let withheld = session
+            .exchange(request(1000))
+            .await
+            .0
+            .remove(0)
+            .fetched
+            .unwrap();
+        assert!(withheld.acquired.is_empty() && withheld.withheld_bytes > 70_000);
+        assert!(cluster.disk_read_bytes(0) - before < 10_000);
+
+        let request = request(MIB);
+        let answer = tokio::spawn(async move { session.exchange(request).await });
+        until("the read waits", || pool.has_waiters()).await;
+        drop(all);
+        let delivery = answer.await.unwrap().0.remove(0).fetched.unwrap();
+        assert_eq!(delivery.acquired[0].offsets, 0..1);
+        // Its batch is a slice of a read of all three.
+        assert_eq!(pool.used_bytes(), 3 * delivery.records.concat().len());
+        drop(delivery);
+        assert_eq!(pool.used_bytes(), 0);
+        cluster.stop_all().await;
+    }
+}

@@ -1,0 +1,273 @@
+//! Copies segment files from other brokers: to replicas whose log ends before their leader's log begins, because
+//! they are far behind or new, and to replicas with damaged files. Raft continues from the copied state.
+//!
+//! Invariant: a replica changes only once its copy is complete and verified. After a source failed, the leader changed
+//! or this broker restarted, the next attempt resumes the copy. All copies of a broker together keep to the configured
+//! rate.
+
+mod fetch;
+mod rebuild;
+mod source;
+mod unfinished;
+
+use std::collections::HashSet;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_broker_replication::failures::Failures;
+use chronik_broker_replication::metrics::BrokerMetrics;
+use chronik_broker_replication::peers::Behind;
+use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
+use chronik_broker_replication::replicas::Replicas;
+use chronik_broker_replication::throttle::Throttle;
+use chronik_client::ClusterView;
+use chronik_client::rpc::OwnCluster;
+use chronik_storage::{Storage, ThreadPool};
+use chronik_types::broker_config::FOLLOWER_THROTTLED_RATE;
+use chronik_types::id::{BrokerId, RaftGroupId};
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+pub use fetch::FetchError;
+
+/// Delay after a failed copy. The leader repeats its request meanwhile.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+/// Longest delay after a failed rebuild.
+const REBUILD_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// Inputs of [`run_catch_up`].
+pub struct CatchUpOptions {
+    pub broker_id: BrokerId,
+    pub storage: Storage,
+    pub replicas: Replicas,
+    pub view: watch::Receiver<ClusterView>,
+    pub cluster: OwnCluster,
+    pub behind: mpsc::Receiver<Behind>,
+    /// Limit for all copies together; `None` means no limit.
+    pub bytes_per_second: Option<NonZeroU64>,
+    /// Copies and rebuilds that run at the same time.
+    pub parallel_max: usize,
+    /// Writes and verifies received data.
+    pub background: ThreadPool,
+    /// Lists the copies in progress.
+    pub copies: CopiesInProgress,
+    pub metrics: BrokerMetrics,
+    pub stop: CancellationToken,
+}
+
+/// A finished task.
+enum Ended {
+    Copy(RaftGroupId, Result<bool, FetchError>),
+    /// `Ok(false)` means that nothing was damaged.
+    Rebuild(RaftGroupId, Result<bool, FetchError>),
+}
+
+struct Worker {
+    shared: Arc<fetch::Shared>,
+    parallel_max: usize,
+    /// Copies in progress.
+    running: HashSet<RaftGroupId>,
+    failures: Failures,
+    /// Rebuilds in progress.
+    rebuilding: HashSet<RaftGroupId>,
+    rebuild_failures: Failures,
+    /// Earliest retry of a failed rebuild.
+    rebuild_at: Option<Instant>,
+    tasks: JoinSet<Ended>,
+}
+
+/// Runs until the token is cancelled.
+pub fn run_catch_up(options: CatchUpOptions) -> BoxFuture<'static, ()> {
+    Box::pin(catch_up_until_stopped(options))
+}
+
+async fn catch_up_until_stopped(options: CatchUpOptions) {
+    let CatchUpOptions {
+        broker_id,
+        storage,
+        replicas,
+        view,
+        cluster,
+        mut behind,
+        bytes_per_second,
+        parallel_max,
+        background,
+        copies,
+        metrics,
+        stop,
+    } = options;
+    let mut damage = storage.damage_changes();
+    let unfinished = unfinished::Unfinished::new(&storage, Instant::now());
+    let mut worker = Worker {
+        shared: Arc::new(fetch::Shared {
+            storage,
+            replicas,
+            throttle: Throttle::new(
+                bytes_per_second,
+                view.clone(),
+                broker_id,
+                FOLLOWER_THROTTLED_RATE,
+            ),
+            view,
+            cluster,
+            background,
+            unfinished,
+            copies,
+            metrics,
+        }),
+        parallel_max,
+        running: HashSet::new(),
+        failures: Failures::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX),
+        rebuilding: HashSet::new(),
+        rebuild_failures: Failures::new(RETRY_DELAY_MIN, REBUILD_DELAY_MAX),
+        rebuild_at: None,
+        tasks: JoinSet::new(),
+    };
+    loop {
+        let wake_at = worker.wake_at();
+        tokio::select! {
+            () = stop.cancelled() => return worker.tasks.shutdown().await,
+            request = behind.recv() => match request {
+                Some(request) => worker.requested(request),
+                None => return worker.tasks.shutdown().await,
+            },
+            () = damage.changed() => worker.start_rebuilds(),
+            () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
+                worker.remove_expired_copies();
+                worker.start_rebuilds();
+            }
+            Some(ended) = worker.tasks.join_next() => match ended {
+                Ok(ended) => worker.ended(ended),
+                Err(error) => std::panic::resume_unwind(error.into_panic()),
+            },
+        }
+    }
+}
+
+impl Worker {
+    fn is_busy(&self) -> bool {
+        self.running.len() + self.rebuilding.len() >= self.parallel_max
+    }
+
+    fn is_working_on(&self, group: RaftGroupId) -> bool {
+        self.running.contains(&group) || self.rebuilding.contains(&group)
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        let unfinished = self.shared.unfinished.expires_at();
+        self.rebuild_at.into_iter().chain(unfinished).min()
+    }
+
+    fn remove_expired_copies(&self) {
+        let expired = self.shared.unfinished.take_expired(Instant::now());
+        if !expired.is_empty() {
+            let storage = self.shared.storage.clone();
+            let remove = move || expired.into_iter().for_each(|copy| copy.remove(&storage));
+            tokio::task::spawn_blocking(remove);
+        }
+    }
+
+    fn requested(&mut self, behind: Behind) {
+        let group = behind.group;
+        let now = Instant::now();
+        self.shared.unfinished.renew(group, now);
+        let fails = self.failures.not_before(group, now).is_some();
+        let waits = fails || self.is_working_on(group);
+        // The leader repeats its request within a second.
+        if waits || self.is_busy() {
+            return;
+        }
+        self.running.insert(group);
+        let shared = self.shared.clone();
+        let step = shared
+            .replicas
+            .get(group)
+            .map(|replica| replica.assigned_step("broker.copy_log"));
+        let copy = step.unwrap_or_default().finish(fetch::run(shared, behind));
+        self.tasks
+            .spawn(async move { Ended::Copy(group, copy.await) });
+    }
+
+    /// Starts a rebuild of each damaged log. Those beyond `parallel_max` start when another task ends.
+    fn start_rebuilds(&mut self) {
+        let damaged = self.shared.storage.damaged();
+        let count = i64::try_from(damaged.len()).unwrap_or(i64::MAX);
+        self.shared.metrics.logs_damaged.set(count);
+        self.rebuild_at = None;
+        let now = Instant::now();
+        for group in damaged.into_iter().map(|damage| damage.group) {
+            if self.is_working_on(group) {
+                continue;
+            }
+            if let Some(at) = self.rebuild_failures.not_before(group, now) {
+                self.rebuild_at = Some(self.rebuild_at.map_or(at, |other| other.min(at)));
+                continue;
+            }
+            if self.is_busy() {
+                continue;
+            }
+            self.rebuilding.insert(group);
+            let shared = self.shared.clone();
+            self.tasks
+                .spawn(async move { Ended::Rebuild(group, rebuild::run(shared, group).await) });
+        }
+    }
+
+    fn ended(&mut self, ended: Ended) {
+        match ended {
+            Ended::Copy(group, result) => self.copy_ended(group, result),
+            Ended::Rebuild(group, result) => self.rebuild_ended(group, result),
+        }
+        self.start_rebuilds();
+    }
+
+    fn copy_ended(&mut self, group: RaftGroupId, result: Result<bool, FetchError>) {
+        self.running.remove(&group);
+        let error = match result {
+            Ok(is_installed) => {
+                let copies = &self.shared.metrics.raft.snapshot_transfers;
+                copies.inc_by(u64::from(is_installed));
+                self.failures.forget(group);
+                return;
+            }
+            Err(error) => error,
+        };
+        self.shared.metrics.raft.snapshot_transfers_failed.inc();
+        let delay = self.failures.failed(group, Instant::now());
+        let error = &error as &dyn std::error::Error;
+        let partition = self.shared.storage.name_of(group);
+        if delay < RETRY_DELAY_MAX {
+            info!(%partition, error, "replica catch-up failed, will retry");
+        } else {
+            warn!(%partition, error, "replica catch-up keeps failing, will retry");
+        }
+    }
+
+    fn rebuild_ended(&mut self, group: RaftGroupId, result: Result<bool, FetchError>) {
+        self.rebuilding.remove(&group);
+        let error = match result {
+            Ok(is_rebuilt) => {
+                self.shared.metrics.rebuilds.inc_by(u64::from(is_rebuilt));
+                self.rebuild_failures.forget(group);
+                return;
+            }
+            Err(error) => error,
+        };
+        self.shared.metrics.rebuilds_failed.inc();
+        let retry_in = self.rebuild_failures.failed(group, Instant::now());
+        let retry_in_s = retry_in.as_secs_f64();
+        let error = &error as &dyn std::error::Error;
+        warn!(
+            partition = %self.shared.storage.name_of(group),
+            error,
+            retry_in_s,
+            "a damaged log stays damaged for now: the rebuild from another replica failed"
+        );
+    }
+}

@@ -1,0 +1,205 @@
+//! Client for the segment files of another broker.
+//!
+//! Invariant: a source only delivers bytes at a position. Whether they are correct is decided when the whole segment
+//! is verified.
+
+use std::time::Duration;
+
+use chronik_broker_replication::replica::raft::codec;
+use chronik_broker_replication::replica::raft::config::LogId;
+use chronik_client::rpc::{self, InvalidAddress, OwnCluster, ServiceRole, TracedChannel};
+use chronik_proto::v1;
+use chronik_proto::v1::segments_client::SegmentsClient;
+use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, StorageError};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{BrokerId, RaftGroupId};
+use tokio::time::{error::Elapsed, timeout};
+use tonic::Streaming;
+
+/// Long, because the source may first have to write data from memory to segments.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A stream that delivers nothing for this long has failed.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Why a request to a source failed.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error("broker {0} has no known address")]
+    NoAddress(BrokerId),
+    #[error("broker {broker} cannot be reached: {source}")]
+    Connect {
+        broker: BrokerId,
+        source: InvalidAddress,
+    },
+    #[error("broker {broker} answered: {}", .status.message())]
+    Status {
+        broker: BrokerId,
+        status: Box<tonic::Status>,
+    },
+    #[error("broker {0} did not answer in time")]
+    TimedOut(BrokerId),
+    #[error("broker {broker} sent an invalid answer: {what}")]
+    Invalid { broker: BrokerId, what: String },
+}
+
+/// A partition's log as one source describes it.
+pub struct Description {
+    pub last_log_id: LogId,
+    pub manifest: LogManifest,
+    /// The replica's state as of the last entry.
+    pub state: bytes::Bytes,
+    /// The source's own log has damaged files.
+    pub is_damaged: bool,
+    /// The source's term; None if it is of an earlier release.
+    pub term: Option<u64>,
+}
+
+/// One replica to copy from. Has its own connection, so that bulk data never delays Raft messages.
+#[derive(Clone)]
+pub struct Source {
+    pub broker: BrokerId,
+    group: RaftGroupId,
+    client: SegmentsClient<TracedChannel>,
+    /// Set for a rebuild, which needs files only.
+    rebuild: Option<v1::RebuildFor>,
+}
+
+impl Source {
+    /// Connects at the first request.
+    pub fn new(
+        broker: BrokerId,
+        group: RaftGroupId,
+        image: &ClusterImage,
+        cluster: &OwnCluster,
+    ) -> Result<Source, SourceError> {
+        let known = image
+            .brokers
+            .get(&broker)
+            .ok_or(SourceError::NoAddress(broker))?;
+        let channel = rpc::channel(&known.rpc_address, ServiceRole::Broker, cluster);
+        let client =
+            rpc::segments(channel.map_err(|source| SourceError::Connect { broker, source })?);
+        Ok(Source {
+            broker,
+            group,
+            client,
+            rebuild: None,
+        })
+    }
+
+    /// The same source for a rebuild, which needs files but not the replica's state.
+    pub fn rebuilding(self, rebuild: v1::RebuildFor) -> Source {
+        let rebuild = Some(rebuild);
+        Source { rebuild, ..self }
+    }
+
+    pub fn group(&self) -> RaftGroupId {
+        self.group
+    }
+
+    fn status(&self, status: tonic::Status) -> SourceError {
+        SourceError::Status {
+            broker: self.broker,
+            status: Box::new(status),
+        }
+    }
+
+    fn timed_out(&self, _: Elapsed) -> SourceError {
+        SourceError::TimedOut(self.broker)
+    }
+
+    fn invalid(&self, what: impl Into<String>) -> SourceError {
+        SourceError::Invalid {
+            broker: self.broker,
+            what: what.into(),
+        }
+    }
+
+    /// Asks the source what a copy of its log consists of.
+    pub async fn describe(&self) -> Result<Description, SourceError> {
+        let request = v1::DescribeCopyRequest {
+            raft_group_id: self.group.0,
+            rebuild: self.rebuild,
+        };
+        let mut client = self.client.clone();
+        let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))
+            .await
+            .map_err(|elapsed| self.timed_out(elapsed))?
+            .map_err(|status| self.status(status))?
+            .into_inner();
+        let last = described
+            .last_log_id
+            .ok_or_else(|| self.invalid("the last log id is missing"))?;
+        let manifest = LogManifest::decode(&described.manifest)
+            .map_err(|error: StorageError| self.invalid(error.to_string()))?;
+        if (manifest.last_term, manifest.last_index) != (last.term, last.index) {
+            return Err(self.invalid("the manifest does not end at the last log id"));
+        }
+        Ok(Description {
+            last_log_id: codec::log_id(last.term, last.index),
+            manifest,
+            state: described.state,
+            is_damaged: described.is_damaged,
+            term: described.term,
+        })
+    }
+
+    /// Streams a segment file from `position` on.
+    pub async fn read(
+        &self,
+        segment: &ManifestSegment,
+        file: SegmentFile,
+        position: u64,
+    ) -> Result<Chunks, SourceError> {
+        let request = v1::ReadCopyRequest {
+            raft_group_id: self.group.0,
+            base_offset: segment.base_offset.0,
+            next_offset: segment.next_offset.0,
+            first_index: segment.first_index,
+            next_index: segment.next_index,
+            log_bytes: segment.log_bytes,
+            sidecar_bytes: segment.sidecar_bytes,
+            file: match file {
+                SegmentFile::Log => v1::read_copy_request::File::Log.into(),
+                SegmentFile::Sidecar => v1::read_copy_request::File::Sidecar.into(),
+            },
+            position,
+            rebuild: self.rebuild,
+        };
+        let mut client = self.client.clone();
+        let stream = timeout(DESCRIBE_TIMEOUT, client.read(request))
+            .await
+            .map_err(|elapsed| self.timed_out(elapsed))?
+            .map_err(|status| self.status(status))?
+            .into_inner();
+        Ok(Chunks {
+            source: self.clone(),
+            stream,
+            position,
+        })
+    }
+}
+
+/// The stream of one file.
+pub struct Chunks {
+    source: Source,
+    stream: Streaming<v1::CopyChunk>,
+    position: u64,
+}
+
+impl Chunks {
+    /// The next chunk and its position; `None` at the end of the file.
+    pub async fn next(&mut self) -> Result<Option<(u64, bytes::Bytes)>, SourceError> {
+        let source = &self.source;
+        let chunk = timeout(CHUNK_TIMEOUT, self.stream.message())
+            .await
+            .map_err(|elapsed| source.timed_out(elapsed))?
+            .map_err(|status| source.status(status))?;
+        let Some(chunk) = chunk else { return Ok(None) };
+        if chunk.position != self.position || chunk.data.is_empty() {
+            return Err(source.invalid("a chunk is empty or out of order"));
+        }
+        self.position = chunk.position.saturating_add(chunk.data.len() as u64);
+        Ok(Some((chunk.position, chunk.data)))
+    }
+}

@@ -1,0 +1,161 @@
+//! Compacts the log of a replica of a compacted topic, at a limited rate.
+//!
+//! Invariant: compactions run on low-priority threads, and share one rate. It counts bytes read and written.
+
+use std::collections::HashMap;
+use std::num::NonZeroU64;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use chronik_broker_replication::replica::{LogConfig, Replica};
+use chronik_broker_replication::throttle::Throttle;
+use chronik_storage::{CompactionRequest, CompactionSettings, StorageError};
+use chronik_types::broker_config::CLEANER_RATE;
+use chronik_types::clock::now_ms;
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::{COMPACTIONS_MAX, Shared};
+
+/// How long a compaction waits for an upload of the log's backup. After that, it is left to the next check.
+const BACKUP_WAIT: Duration = Duration::from_secs(10);
+
+fn settings(replica: &Replica, config: &LogConfig) -> CompactionSettings {
+    CompactionSettings {
+        delete_retention_ms: config.delete_retention_ms,
+        min_compaction_lag_ms: config.min_compaction_lag_ms,
+        max_compaction_lag_ms: config.max_compaction_lag_ms,
+        min_cleanable_dirty_ratio: config.min_cleanable_dirty_thousandths as f64 / 1000.0,
+        // The objects that remain of a tier are not compacted.
+        keeps_tombstones: replica
+            .tier_state()
+            .is_some_and(|tier| tier.relies_on_bucket()),
+    }
+}
+
+/// Whether there is enough to compact.
+pub fn is_due(replica: &Replica, config: &LogConfig) -> bool {
+    // The configs contradict the log, as after a restore of the controllers.
+    if replica.tier_state().is_some_and(|tier| !tier.is_closed) {
+        return false;
+    }
+    let limit = replica.ends().last_stable_offset;
+    let settings = settings(replica, config);
+    let due = replica.log().compaction_due(&settings, limit, now_ms());
+    due.is_some()
+}
+
+/// Compacts the log if that is still due.
+pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
+    let Ok(_turn) = timeout(BACKUP_WAIT, replica.compaction_turn()).await else {
+        return;
+    };
+    let config = replica.log_config();
+    // The config or the log may have changed while this waited for its turn.
+    if !config.compacts || !is_due(replica, &config) {
+        return;
+    }
+    let partition = replica.log().name();
+    let request = CompactionRequest {
+        settings: settings(replica, &config),
+        now_ms: now_ms(),
+        limit: replica.ends().last_stable_offset,
+        active_producers: replica.active_producers().collect::<HashMap<_, _>>(),
+        map_max_bytes: shared.limits.map_max_bytes / COMPACTIONS_MAX,
+    };
+    let log = replica.log().clone();
+    let (limits, own, runtime) = (shared.limits, shared.clone(), Handle::current());
+    let began = Instant::now();
+    let (image, broker) = (shared.image.clone(), limits.broker_id.0.to_string());
+    let rate = move || {
+        let image = image.load();
+        let set = image
+            .resource_configs
+            .bytes_per_second(&broker, CLEANER_RATE);
+        limits.bytes_per_second.into_iter().chain(set).min()
+    };
+    let compact = move || {
+        log.compact(
+            &request,
+            &mut pace(&own.throttle, rate, &own.stop, &runtime),
+        )
+    };
+    match shared.background.run(compact).await {
+        Some(Ok(report)) => {
+            shared.metrics.compactions.inc();
+            let removed = report.records_removed;
+            let (before, after) = (report.segments_before, report.segments_after);
+            let (read_bytes, written_bytes) = (report.read_bytes, report.written_bytes);
+            let seconds = began.elapsed().as_secs_f64();
+            info!(%partition, removed, before, after, read_bytes, written_bytes, seconds, "replica log compacted");
+            if report.has_lacked_room {
+                warn!(%partition, "replica log compaction left out segments for lack of disk space");
+            }
+            let batches = report.unreadable_batches;
+            if batches > 0 {
+                warn!(%partition, batches, "replica log compaction kept batches that are too large or cannot be read");
+            }
+        }
+        Some(Err(StorageError::Deleted(_))) => {
+            debug!(%partition, "replica log deleted during compaction");
+        }
+        Some(Err(error)) => {
+            warn!(%partition, %error, "replica log compaction failed, will retry");
+        }
+        None => debug!(%partition, "replica log compaction cancelled"),
+    }
+}
+
+/// A callback that sleeps until the bytes are within the rate, and aborts when the process stops. For a thread that may
+/// block.
+fn pace(
+    throttle: &Throttle,
+    current_rate: impl Fn() -> Option<NonZeroU64>,
+    stop: &CancellationToken,
+    runtime: &Handle,
+) -> impl FnMut(u64) -> ControlFlow<()> {
+    let began = Instant::now();
+    throttle.set_rate(current_rate());
+    move |bytes| {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        // The time of the work itself pays for bytes too.
+        let ticket = throttle.charge_after(began.elapsed(), bytes);
+        while !stop.is_cancelled() {
+            throttle.set_rate(current_rate());
+            let Some(wait) = throttle.wait(ticket) else {
+                return ControlFlow::Continue(());
+            };
+            // Sleep on the main runtime: the background runtime has no timer.
+            runtime.block_on(async { sleep(wait).await });
+        }
+        ControlFlow::Break(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_compaction_keeps_to_its_rate_until_that_is_lifted() {
+        let runtime = Handle::current();
+        let compaction = tokio::task::spawn_blocking(move || {
+            let (rate, stop) = (Cell::new(NonZeroU64::new(1000)), CancellationToken::new());
+            let began = Instant::now();
+            let throttle = Throttle::of(None);
+            let mut passed = pace(&throttle, || rate.get(), &stop, &runtime);
+            assert!(passed(20).is_continue());
+            assert!(began.elapsed() >= Duration::from_millis(19));
+            rate.set(None);
+            assert!(passed(1 << 40).is_continue());
+            stop.cancel();
+            assert!(passed(0).is_break());
+        });
+        compaction.await.unwrap();
+    }
+}

@@ -1,0 +1,321 @@
+//! Log upkeep for this broker's replicas: leaders apply retention, unless records are in the bucket (`tier`); every
+//! replica forgets idle producers, seals segments, purges its Raft log and compacts on its own.
+//!
+//! Invariant: records are deleted only below a committed log start offset, or by compaction of committed entries that
+//! are purged from the Raft log. A check that finds nothing to do opens no Raft instance.
+
+mod compact;
+mod compaction_queue;
+mod rules;
+
+use std::collections::{HashSet, VecDeque};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use chronik_storage::{SegmentState, ThreadPool};
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{BrokerId, RaftGroupId};
+use futures::future::BoxFuture;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+pub use self::compaction_queue::COMPACTIONS_MAX;
+use chronik_broker_replication::metrics::BrokerMetrics;
+use chronik_broker_replication::replica::{LogStartError, Replica};
+use chronik_broker_replication::replicas::Replicas;
+use chronik_broker_replication::throttle::Throttle;
+
+use self::compaction_queue::{CompactionQueue, DueLog};
+use super::retention::{Extent, Retention};
+
+/// How long a new log start offset may take to be committed.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replicas whose logs get upkeep at the same time.
+const PARALLEL_MAX: usize = 16;
+
+/// Inputs of [`run_log_life`].
+pub struct LogLifeOptions {
+    pub replicas: Replicas,
+    /// Has `producer.id.expiration.ms` and the cleaner's rate.
+    pub image: Arc<ArcSwap<ClusterImage>>,
+    /// Groups whose logs need upkeep now.
+    pub wanted: mpsc::UnboundedReceiver<RaftGroupId>,
+    /// How often all replicas are checked.
+    pub check_interval: Duration,
+    /// How often the replicas of compacted topics are checked besides.
+    pub compaction_check_interval: Duration,
+    pub compaction: CompactionLimits,
+    /// Runs the compactions, and has a thread for each of `COMPACTIONS_MAX`.
+    pub background: ThreadPool,
+    pub metrics: BrokerMetrics,
+    pub stop: CancellationToken,
+}
+
+/// Resource limits of all compactions together.
+#[derive(Debug, Clone, Copy)]
+pub struct CompactionLimits {
+    /// Its `log.cleaner.io.max.bytes.per.second` can lower the rate.
+    pub broker_id: BrokerId,
+    /// Bytes read and written; `None` means no limit.
+    pub bytes_per_second: Option<NonZeroU64>,
+    /// Memory for keys.
+    pub map_max_bytes: usize,
+}
+
+struct Shared {
+    replicas: Replicas,
+    image: Arc<ArcSwap<ClusterImage>>,
+    limits: CompactionLimits,
+    throttle: Throttle,
+    background: ThreadPool,
+    metrics: BrokerMetrics,
+    stop: CancellationToken,
+}
+
+/// Runs until the token is cancelled.
+pub fn run_log_life(options: LogLifeOptions) -> BoxFuture<'static, ()> {
+    Box::pin(maintain_until_stopped(options))
+}
+
+async fn maintain_until_stopped(options: LogLifeOptions) {
+    let LogLifeOptions {
+        replicas,
+        image,
+        mut wanted,
+        check_interval,
+        compaction_check_interval,
+        compaction,
+        background,
+        metrics,
+        stop,
+    } = options;
+    let shared = Arc::new(Shared {
+        replicas,
+        image,
+        limits: compaction,
+        throttle: Throttle::of(None),
+        background,
+        metrics,
+        stop: stop.clone(),
+    });
+    let mut ticks = every(check_interval).await;
+    let mut compaction_ticks = every(compaction_check_interval).await;
+    let mut upkeep = Tasks::default();
+    let (mut queue, mut compactions) = (CompactionQueue::default(), JoinSet::new());
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => break,
+            _ = ticks.tick() => {
+                for (group, _) in shared.replicas.all() {
+                    upkeep.add(group);
+                }
+                let late = late_transactions(&shared.replicas, now_ms());
+                shared.metrics.late_transactions.set(late);
+            }
+            _ = compaction_ticks.tick() => {
+                for (group, replica) in shared.replicas.all() {
+                    if replica.log_config().compacts {
+                        upkeep.add(group);
+                    }
+                }
+            }
+            group = wanted.recv() => match group {
+                Some(group) => upkeep.add(group),
+                None => break,
+            },
+            Some(ended) = upkeep.running.join_next() => {
+                if let Some(due) = upkeep.ended(joined(ended)) {
+                    queue.add(due);
+                }
+            }
+            Some(ended) = compactions.join_next() => queue.end(joined(ended)),
+        }
+        upkeep.start(&shared);
+        while let Some(group) = queue.begin() {
+            let shared = shared.clone();
+            compactions.spawn(async move {
+                if let Some(replica) = shared.replicas.get(group) {
+                    compact::run(&shared, &replica).await;
+                }
+                group
+            });
+        }
+    }
+    upkeep.running.shutdown().await;
+    compactions.shutdown().await;
+}
+
+/// These tasks are not aborted while they are awaited, so one without a result has panicked.
+fn joined<T>(ended: Result<T, JoinError>) -> T {
+    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+async fn every(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Skip the first tick, which is immediate: no replica is open yet.
+    ticks.tick().await;
+    ticks
+}
+
+/// How many partitions led here have a transaction that should have ended.
+fn late_transactions(replicas: &Replicas, now_ms: i64) -> i64 {
+    let is_late = |replica: &Replica| {
+        replica.leadership().borrow().is_leader && replica.has_late_transaction(now_ms)
+    };
+    let replicas = replicas.all().into_iter();
+    let late = replicas.filter(|(_, replica)| is_late(replica)).count();
+    i64::try_from(late).unwrap_or(i64::MAX)
+}
+
+/// Groups whose upkeep waits or runs.
+#[derive(Default)]
+struct Tasks {
+    waiting: VecDeque<RaftGroupId>,
+    queued: HashSet<RaftGroupId>,
+    busy: HashSet<RaftGroupId>,
+    running: JoinSet<(RaftGroupId, Option<DueLog>)>,
+}
+
+impl Tasks {
+    fn add(&mut self, group: RaftGroupId) {
+        if self.queued.insert(group) {
+            self.waiting.push_back(group);
+        }
+    }
+
+    fn ended(&mut self, (group, due): (RaftGroupId, Option<DueLog>)) -> Option<DueLog> {
+        self.busy.remove(&group);
+        due
+    }
+
+    /// Starts the upkeep of waiting groups. A group whose previous task still runs keeps waiting.
+    fn start(&mut self, shared: &Arc<Shared>) {
+        let mut later = Vec::new();
+        while self.running.len() < PARALLEL_MAX
+            && let Some(group) = self.waiting.pop_front()
+        {
+            if self.busy.contains(&group) {
+                later.push(group);
+                continue;
+            }
+            self.queued.remove(&group);
+            if let Some(replica) = shared.replicas.get(group) {
+                self.busy.insert(group);
+                let shared = shared.clone();
+                self.running
+                    .spawn(async move { (group, look_after(&shared, &replica).await) });
+            }
+        }
+        self.waiting.extend(later);
+    }
+}
+
+/// Does the upkeep that is due for one replica. Returns its log if that needs compaction.
+async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> Option<DueLog> {
+    replica.upkeep_begins();
+    replica.expire_producers(&shared.image.load().resource_configs, now_ms());
+    let config = replica.log_config();
+    let log = replica.log();
+    log.set_segment_bytes(config.segment_bytes);
+    let segments = log.segments();
+    let frees_room = rules::is_roll_due_on_full_disk(&segments, &config) && log.is_disk_full();
+    if frees_room || rules::is_roll_due(&segments, &config, now_ms()) {
+        let rolling = log.clone();
+        match tokio::task::spawn_blocking(move || rolling.roll()).await {
+            Ok(Ok(())) | Err(_) => {}
+            Ok(Err(error)) => {
+                let partition = replica.log().name();
+                warn!(%partition, %error, "replica log segment cannot be sealed, will retry");
+            }
+        }
+    }
+    retain(shared, replica).await;
+    let need = rules::purge_need(&log.segments(), &config, log.log_start_offset());
+    let need = need.max(replica.purge_target());
+    let purged = match need {
+        Some(index) if config.compacts => replica.purge_for_compaction(index).await,
+        Some(index) if config.tier.is_enabled => replica.purge_awake(index).await,
+        Some(index) => replica.purge(index).await,
+        None => Ok(()),
+    };
+    if let Err(error) = purged {
+        let partition = replica.log().name();
+        debug!(%partition, %error, "replica log not purged, will retry");
+    }
+    (config.compacts && compact::is_due(replica, &config)).then(|| {
+        let segments = log.segments().into_iter();
+        let sealed = segments.filter(|segment| segment.state == SegmentState::Sealed);
+        DueLog {
+            group: log.group_id(),
+            topic: config.place.topic_id,
+            size_bytes: sealed.map(|segment| segment.size_bytes).sum(),
+        }
+    })
+}
+
+/// Applies retention by time and size if this replica leads.
+async fn retain(shared: &Shared, replica: &Arc<Replica>) {
+    if !replica.leadership().borrow().ready
+        || replica
+            .tier_state()
+            .is_some_and(|tier| tier.relies_on_bucket())
+    {
+        return;
+    }
+    let segments: Vec<Extent> = replica.log().segments().iter().map(Extent::from).collect();
+    let target = Retention::of(&replica.log_config()).target(
+        &segments,
+        now_ms(),
+        replica.log_start_offset(),
+        replica.high_watermark(),
+    );
+    let Some(target) = target else { return };
+    let partition = replica.log().name();
+    let deadline = Instant::now() + PROPOSE_TIMEOUT;
+    match replica.raise_log_start(Some(target), deadline).await {
+        Ok(log_start_offset) => {
+            shared.metrics.retention_runs.inc();
+            info!(%partition, %log_start_offset, "partition retention deleted old records");
+        }
+        // The new leader takes care of it, or the next check here does.
+        Err(error @ (LogStartError::NotProposed(_) | LogStartError::OutOfRange { .. })) => {
+            debug!(%partition, %error, "partition retention postponed");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_broker_testing::batches::transactional;
+    use chronik_broker_testing::cluster::Cluster;
+    use chronik_storage::producer_state::{Confirmation, NO_MARKER};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_transaction_that_stays_open_is_counted_where_its_partition_is_led() {
+        let mut cluster = Cluster::start(3, 3).await;
+        let leader = cluster.replica(0).clone();
+        let epoch = leader.leadership().borrow().leader_epoch;
+        let confirmation = Some(Confirmation::SinceMarker(NO_MARKER));
+        let records = transactional(7, 0, 0, 1).into();
+        let written = leader.append_transactional(epoch, records, confirmation);
+        written.await.unwrap();
+        cluster.wait_for_watermark(1, 1).await;
+        let late = |n: usize, minutes: i64| {
+            let replicas = Replicas::default();
+            let replica = cluster.replica(n).clone();
+            replicas.insert(replica.group_id(), replica);
+            late_transactions(&replicas, now_ms() + minutes * 60_000)
+        };
+        assert_eq!((late(0, 10), late(0, 30), late(1, 30)), (0, 1, 0));
+        cluster.stop_all().await;
+    }
+}

@@ -1,0 +1,454 @@
+//! Decides which replica campaigns for a partition, and when. Raft's own timers are off: idle groups cost nothing, and
+//! leader failures are detected per broker, not per group.
+//!
+//! Invariant: a wrong decision costs at most a moment without a leader, never a record, because Raft still counts votes
+//! and compares logs. Decisions are pure functions; `driver` carries them out.
+
+pub mod campaign;
+mod campaigns;
+mod contention;
+mod driver;
+mod hand_back_limit;
+mod hand_over;
+#[cfg(test)]
+mod hand_over_test;
+pub mod membership;
+mod progress;
+pub mod rest_election;
+pub mod survey;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_types::cluster_image::Partition;
+use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
+use tokio::time::Instant;
+
+pub use driver::{DriverOptions, LedEvent, run as run_driver};
+pub use hand_over::{HandOver, Successors, hand_over_all, hand_over_to, is_caught_up};
+pub use progress::{FollowerState, Followers, Reach};
+
+use crate::peers::{LeaderContact, LinkState, LinkTable};
+use crate::replica::{Replica, TopicIdPartition};
+use crate::timing::{CampaignTiming, ELECTION_ROUND_TRIPS};
+
+/// A group's replicas as assigned, preferred leader first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assigned {
+    pub group: RaftGroupId,
+    pub place: TopicIdPartition,
+    pub replicas: Vec<ReplicaId>,
+    /// The voters once any move has completed.
+    pub voters: Vec<ReplicaId>,
+    pub moving: Option<Moving>,
+}
+
+impl Assigned {
+    pub fn new(topic_id: TopicId, partition: &Partition) -> Assigned {
+        Assigned {
+            group: partition.raft_group_id,
+            place: TopicIdPartition {
+                topic_id,
+                partition: partition.partition,
+            },
+            replicas: partition.replicas.clone(),
+            voters: partition.target_replicas(),
+            moving: partition.active_reassignment().map(|_| Moving {
+                partition_epoch: partition.partition_epoch,
+                leader: partition.leader,
+                leader_epoch: partition.leader_epoch,
+            }),
+        }
+    }
+}
+
+/// The image's state of a partition whose replicas are being moved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Moving {
+    pub partition_epoch: PartitionEpoch,
+    pub leader: Option<BrokerId>,
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// Events from `reconcile` to the driver.
+pub enum GroupEvent {
+    Opened(Assigned, Arc<Replica>),
+    Assigned(Assigned),
+    Closed(RaftGroupId),
+}
+
+/// One replica's view of its group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupView<'a> {
+    pub me: ReplicaId,
+    /// The voters, preferred leader first.
+    pub replicas: &'a [ReplicaId],
+    pub leader: Option<ReplicaId>,
+    pub is_leader: bool,
+    pub term: u64,
+    /// The replica that this one last voted for.
+    pub voted_for: ReplicaId,
+    /// Campaigns of this replica since it last had a live leader.
+    pub attempts: u32,
+    /// Parts of its log cannot be read, or its disk is full, so any other replica is a better leader.
+    pub is_damaged: bool,
+}
+
+/// The state of the other brokers, as this broker sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct World<'a> {
+    pub links: &'a LinkTable,
+    /// Brokers that the controllers fenced; empty while no controller is connected.
+    pub fenced: &'a BTreeSet<BrokerId>,
+    /// The last leader of the group that contacted this process.
+    pub contact: Option<LeaderContact>,
+}
+
+/// The state of a group's leader as this broker sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaderStatus {
+    /// This replica leads.
+    Me,
+    /// The leader is connected and has contacted this process.
+    Live,
+    /// No leader is known.
+    None,
+    /// The recorded leader is connected but has not contacted this process yet.
+    Unconfirmed,
+    /// Its process has restarted since its last contact. A restarted replica never continues to lead.
+    Restarted,
+    /// Its process is dead.
+    Dead,
+    /// Nothing arrives from it, for an unknown reason.
+    Lost,
+    /// The controllers fenced its broker, although it is connected to this one.
+    Fenced,
+}
+
+impl LeaderStatus {
+    /// Whether the leader has certainly stopped leading or is about to be replaced.
+    fn is_certainly_gone(self) -> bool {
+        matches!(self, Self::Restarted | Self::Dead | Self::Fenced)
+    }
+}
+
+/// How much longer than usual an election takes now.
+fn slowdown(replica: &Replica) -> Duration {
+    replica.pace().round_trip(Instant::now()) * ELECTION_ROUND_TRIPS
+}
+
+pub fn leader_status(view: &GroupView<'_>, world: &World<'_>) -> LeaderStatus {
+    if view.is_leader {
+        return LeaderStatus::Me;
+    }
+    let Some(leader) = view.leader.filter(|leader| *leader != view.me) else {
+        return LeaderStatus::None;
+    };
+    let link = world.links.status(leader.broker_id);
+    let fenced = world.fenced.contains(&leader.broker_id);
+    let Some(process) = link.live_incarnation() else {
+        return match link.state {
+            LinkState::Refused => LeaderStatus::Dead,
+            LinkState::Connecting | LinkState::Silent | LinkState::Unreachable if fenced => {
+                LeaderStatus::Dead
+            }
+            // A leader whose messages do not arrive cannot lead this replica, even if it is alive.
+            LinkState::Connecting
+            | LinkState::Silent
+            | LinkState::Unreachable
+            | LinkState::OneWay
+            | LinkState::Up => LeaderStatus::Lost,
+        };
+    };
+    match world.contact {
+        Some(contact) if contact.broker == leader.broker_id && contact.term == view.term => {
+            if process != contact.incarnation {
+                LeaderStatus::Restarted
+            } else if fenced {
+                LeaderStatus::Fenced
+            } else {
+                LeaderStatus::Live
+            }
+        }
+        _ if fenced => LeaderStatus::Fenced,
+        _ => LeaderStatus::Unconfirmed,
+    }
+}
+
+/// Whether this broker reaches enough voters to win an election at all.
+pub fn reaches_majority(view: &GroupView<'_>, links: &LinkTable) -> bool {
+    let reached = view
+        .replicas
+        .iter()
+        .filter(|replica| **replica == view.me || links.status(replica.broker_id).is_answered())
+        .count();
+    reached > view.replicas.len() / 2
+}
+
+/// This replica's rank among those that can campaign now; 0 campaigns first. `None` if it cannot campaign.
+pub fn rank(view: &GroupView<'_>, world: &World<'_>, status: LeaderStatus) -> Option<u32> {
+    let gone = view.leader.filter(|_| status.is_certainly_gone());
+    // A broker that is still connecting keeps its rank, because after a start links come up one by one.
+    let may_campaign = |broker: BrokerId| {
+        let link = world.links.status(broker);
+        matches!(link.state, LinkState::Up | LinkState::Connecting)
+            && (view.is_damaged || !link.is_disk_full)
+            && !world.fenced.contains(&broker)
+    };
+    let mut candidates = view.replicas.iter().filter(|replica| {
+        **replica == view.me || (Some(**replica) != gone && may_campaign(replica.broker_id))
+    });
+    let place = candidates.position(|replica| *replica == view.me)?;
+    u32::try_from(place).ok()
+}
+
+/// How long to wait before this replica campaigns; `None` if it should not.
+pub fn campaign_delay(
+    view: &GroupView<'_>,
+    world: &World<'_>,
+    status: LeaderStatus,
+    timing: &CampaignTiming,
+) -> Option<Duration> {
+    if !view.replicas.contains(&view.me) {
+        // A learner or a removed replica has no vote.
+        return None;
+    }
+    let is_silent =
+        |leader: ReplicaId| world.links.status(leader.broker_id).state == LinkState::Silent;
+    let base = match status {
+        LeaderStatus::Me | LeaderStatus::Live => return None,
+        LeaderStatus::None | LeaderStatus::Dead | LeaderStatus::Restarted => Duration::ZERO,
+        LeaderStatus::Unconfirmed => timing.unconfirmed,
+        // The silence was the wait. A broken connection gets time to be made again.
+        LeaderStatus::Lost if view.leader.is_some_and(is_silent) => Duration::ZERO,
+        LeaderStatus::Lost => timing.lost,
+        LeaderStatus::Fenced => timing.fenced,
+    };
+    if !reaches_majority(view, world.links) {
+        return None;
+    }
+    let rank = rank(view, world, status)?;
+    let last = u32::try_from(view.replicas.len()).ok()?;
+    let rank = if view.is_damaged { last + rank } else { rank };
+    if view.attempts > 0 {
+        let doubled = timing
+            .retry_min
+            .saturating_mul(1 << (view.attempts - 1).min(16));
+        return Some(
+            doubled
+                .min(timing.retry_max)
+                .saturating_add(timing.stagger / 4 * rank)
+                .saturating_add(timing.extra * rank),
+        );
+    }
+    // This replica led before its process restarted. The other replicas still consider it the leader and wait.
+    let led_last = status == LeaderStatus::None && view.term > 0 && view.voted_for == view.me;
+    let rank = if led_last && !view.is_damaged {
+        0
+    } else {
+        rank
+    };
+    let stagger = timing.stagger.saturating_add(timing.extra);
+    Some(base.saturating_add(stagger * rank))
+}
+
+#[cfg(test)]
+mod tests {
+    use LinkState::{Refused, Silent, Up};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::testing::values::{links, replica_on};
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn incarnation(number: u128) -> Uuid {
+        Uuid::from_u128(number)
+    }
+
+    fn contact(broker: i32, process: u128) -> Option<LeaderContact> {
+        let incarnation = incarnation(process);
+        Some(LeaderContact {
+            term: 5,
+            broker: BrokerId(broker),
+            incarnation,
+        })
+    }
+
+    struct Case {
+        me: i32,
+        leader: Option<i32>,
+        voted_for: i32,
+        links: LinkTable,
+        contact: Option<LeaderContact>,
+        fenced: BTreeSet<BrokerId>,
+        attempts: u32,
+        is_damaged: bool,
+    }
+
+    impl Case {
+        fn new(me: i32, leader: Option<i32>, states: &[(i32, LinkState)]) -> Self {
+            let contact = leader.and_then(|leader| contact(leader, 1));
+            let (links, fenced) = (links(states), BTreeSet::new());
+            Self {
+                me,
+                leader,
+                voted_for: leader.unwrap_or(9),
+                links,
+                contact,
+                fenced,
+                attempts: 0,
+                is_damaged: false,
+            }
+        }
+
+        fn decide(&self) -> (LeaderStatus, Option<Duration>) {
+            let replicas = [1, 2, 3].map(replica_on);
+            let view = GroupView {
+                me: replica_on(self.me),
+                replicas: &replicas,
+                leader: self.leader.map(replica_on),
+                is_leader: self.leader == Some(self.me),
+                term: 5,
+                voted_for: replica_on(self.voted_for),
+                attempts: self.attempts,
+                is_damaged: self.is_damaged,
+            };
+            let world = World {
+                links: &self.links,
+                fenced: &self.fenced,
+                contact: self.contact,
+            };
+            let status = leader_status(&view, &world);
+            let timing = CampaignTiming::new(150 * MS);
+            (status, campaign_delay(&view, &world, status, &timing))
+        }
+    }
+
+    #[test]
+    fn survivors_of_a_dead_leader_campaign_in_order_of_preference() {
+        let mut first = Case::new(2, Some(1), &[(1, Refused), (3, Up)]);
+        assert_eq!(first.decide(), (LeaderStatus::Dead, Some(Duration::ZERO)));
+        let second = Case::new(3, Some(1), &[(1, Refused), (2, Up)]);
+        assert_eq!(second.decide(), (LeaderStatus::Dead, Some(150 * MS)));
+        first.attempts = 3;
+        assert_eq!(first.decide().1, Some(160 * MS));
+    }
+
+    #[test]
+    fn no_replica_campaigns_against_a_live_leader_or_without_a_majority() {
+        assert_eq!(
+            Case::new(2, Some(1), &[(1, Up), (3, Up)]).decide(),
+            (LeaderStatus::Live, None)
+        );
+        assert_eq!(
+            Case::new(1, Some(1), &[(2, Refused)]).decide(),
+            (LeaderStatus::Me, None)
+        );
+        let alone = Case::new(2, Some(1), &[(1, Refused), (3, Refused)]);
+        assert_eq!(alone.decide(), (LeaderStatus::Dead, None));
+    }
+
+    #[test]
+    fn a_damaged_replica_campaigns_last() {
+        let up = [(1, Up), (2, Up), (3, Up)];
+        let mut case = Case::new(1, None, &up);
+        case.is_damaged = true;
+        assert_eq!(case.decide().1, Some(450 * MS));
+        case.attempts = 1;
+        let retry_if_damaged = case.decide().1;
+        case.is_damaged = false;
+        assert!(retry_if_damaged > case.decide().1);
+    }
+
+    #[test]
+    fn a_silent_leader_is_replaced_at_once_and_a_disconnected_one_after_a_delay() {
+        let case = Case::new(2, Some(1), &[(1, Silent), (3, Up)]);
+        assert_eq!(case.decide(), (LeaderStatus::Lost, Some(Duration::ZERO)));
+        let case = Case::new(2, Some(1), &[(1, LinkState::Unreachable), (3, Up)]);
+        assert_eq!(case.decide(), (LeaderStatus::Lost, Some(300 * MS)));
+    }
+
+    #[test]
+    fn a_live_leader_whose_messages_do_not_arrive_is_replaced() {
+        use LinkState::OneWay;
+        let case = Case::new(2, Some(1), &[(1, OneWay), (3, Up)]);
+        assert_eq!(case.decide(), (LeaderStatus::Lost, Some(300 * MS)));
+        // Broker 1 still answers requests, so its vote alone is enough for a majority.
+        let case = Case::new(2, Some(1), &[(1, OneWay)]);
+        assert_eq!(case.decide(), (LeaderStatus::Lost, Some(300 * MS)));
+    }
+
+    #[test]
+    fn a_leader_whose_messages_arrive_is_not_replaced() {
+        use LinkState::{Connecting, Unreachable};
+        for state in [Silent, Connecting, Unreachable] {
+            let mut case = Case::new(2, Some(1), &[(1, state), (3, Up)]);
+            let link = case.links.0.get_mut(&BrokerId(1)).unwrap();
+            link.inbound = Some(incarnation(1));
+            assert_eq!(case.decide(), (LeaderStatus::Live, None));
+            let link = case.links.0.get_mut(&BrokerId(1)).unwrap();
+            link.inbound = Some(incarnation(2));
+            assert_eq!(
+                case.decide(),
+                (LeaderStatus::Restarted, Some(Duration::ZERO))
+            );
+        }
+        let mut case = Case::new(2, Some(1), &[(1, Refused), (3, Up)]);
+        let link = case.links.0.get_mut(&BrokerId(1)).unwrap();
+        link.inbound = Some(incarnation(1));
+        assert_eq!(case.decide().0, LeaderStatus::Dead);
+    }
+
+    #[test]
+    fn fencing_decides_when_the_link_state_is_unclear() {
+        let mut silent = Case::new(2, Some(1), &[(1, Silent), (3, Up)]);
+        silent.fenced.insert(BrokerId(1));
+        assert_eq!(silent.decide(), (LeaderStatus::Dead, Some(Duration::ZERO)));
+        let mut up = Case::new(2, Some(1), &[(1, Up), (3, Up)]);
+        up.fenced.insert(BrokerId(1));
+        assert_eq!(up.decide(), (LeaderStatus::Fenced, Some(1_000 * MS)));
+    }
+
+    #[test]
+    fn a_restarted_leader_no_longer_leads() {
+        let mut case = Case::new(2, Some(1), &[(1, Up), (3, Up)]);
+        case.contact = contact(1, 77);
+        assert_eq!(
+            case.decide(),
+            (LeaderStatus::Restarted, Some(Duration::ZERO))
+        );
+        // After a restart of this broker, the recorded leader gets time to contact it.
+        case.contact = None;
+        assert_eq!(case.decide(), (LeaderStatus::Unconfirmed, Some(550 * MS)));
+    }
+
+    #[test]
+    fn the_first_reachable_replica_campaigns_in_a_leaderless_group() {
+        let up = [(1, Up), (2, Up), (3, Up)];
+        assert_eq!(
+            Case::new(1, None, &up).decide(),
+            (LeaderStatus::None, Some(Duration::ZERO))
+        );
+        assert_eq!(
+            Case::new(3, None, &up).decide(),
+            (LeaderStatus::None, Some(300 * MS))
+        );
+        // Broker 1 keeps its rank until it is known to be dead.
+        assert_eq!(Case::new(2, None, &[(3, Up)]).decide().1, Some(150 * MS));
+        let first_dead = [(1, Refused), (2, Up), (3, Up)];
+        assert_eq!(
+            Case::new(2, None, &first_dead).decide().1,
+            Some(Duration::ZERO)
+        );
+    }
+
+    #[test]
+    fn a_replica_that_led_before_its_restart_campaigns_first() {
+        let mut case = Case::new(3, None, &[(1, Up), (2, Up)]);
+        case.voted_for = 3;
+        assert_eq!(case.decide(), (LeaderStatus::None, Some(Duration::ZERO)));
+    }
+}

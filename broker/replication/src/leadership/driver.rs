@@ -1,0 +1,458 @@
+//! Carries out the decisions of `leadership`, in one task for all groups of the broker. It sleeps while nothing
+//! changes.
+//!
+//! Invariant: level-triggered. Every event makes the driver check the group's current state, so late or duplicate
+//! events do no harm.
+
+#[cfg(test)]
+mod driver_test;
+mod elections;
+mod hand_back;
+#[cfg(test)]
+mod hand_back_test;
+mod summary;
+mod surveys;
+mod voters;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use chronik_client::ClusterView;
+use chronik_types::epoch::PartitionEpoch;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::leadership::Leadership;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+
+use self::hand_back::{HAND_BACK_INTERVAL, HAND_OVER_RETRY_MAX, HAND_OVER_RETRY_MIN};
+use self::summary::Summary;
+use super::campaigns::CampaignQueue;
+use super::contention::Contention;
+use super::hand_back_limit::HandBackLimit;
+use super::hand_over::HandOver;
+use super::{Assigned, GroupEvent, LeaderStatus, Moving};
+use crate::failures::Failures;
+use crate::metrics::BrokerMetrics;
+use crate::peers::contact::contact_follower;
+use crate::peers::{LinkTable, Nudge, Peers};
+use crate::replica::Replica;
+use crate::replica::TopicIdPartition;
+use crate::replicas::Replicas;
+use crate::timing::CampaignTiming;
+
+/// Groups whose voters change at the same time. Few, because a new replica copies the whole log.
+const CHANGES_MAX: usize = 8;
+
+/// Leaders that contact a broker at the same time when it becomes reachable again.
+const CONTACTS_MAX: usize = 64;
+
+/// Inputs of [`run`].
+pub struct DriverOptions {
+    pub broker_id: BrokerId,
+    pub timing: CampaignTiming,
+    /// A leader that reaches no majority for this long steps down.
+    pub step_down_after: Duration,
+    pub peers: Peers,
+    /// Reports the partitions that clients ask for while no leader is known.
+    pub replicas: Replicas,
+    pub view: watch::Receiver<ClusterView>,
+    pub groups: mpsc::UnboundedReceiver<GroupEvent>,
+    pub nudges: mpsc::Receiver<Nudge>,
+    /// Notifies `reporter` of changes to the groups that this broker leads.
+    pub led: mpsc::UnboundedSender<LedEvent>,
+    pub metrics: BrokerMetrics,
+    /// Set while the broker hands its partitions over in order to stop.
+    pub draining: watch::Receiver<bool>,
+    pub stop: CancellationToken,
+}
+
+/// A change to the groups that this broker leads.
+pub enum LedEvent {
+    Leads(RaftGroupId, TopicIdPartition, Arc<Replica>, Leadership),
+    Follows(RaftGroupId),
+    /// The group has the voters that this partition epoch requires. They stay until the image shows a later epoch.
+    Settled(RaftGroupId, PartitionEpoch),
+}
+
+struct Group {
+    replica: Arc<Replica>,
+    place: TopicIdPartition,
+    replicas: Vec<ReplicaId>,
+    /// The voters that the assignment requires, preferred leader first.
+    voters: Vec<ReplicaId>,
+    moving: Option<Moving>,
+    leadership: Leadership,
+    status: LeaderStatus,
+    attempts: u32,
+    /// The last leader is certainly gone, so a campaign need not wait for its lease to expire.
+    leader_gone: bool,
+    due: Option<Instant>,
+    /// When this leader steps down, unless it reaches a majority before.
+    step_down_at: Option<Instant>,
+    /// A client has asked for this partition since it lost its leader.
+    missed: bool,
+    /// Its campaign is queued or running.
+    campaigning: bool,
+    /// Cancels the running campaign once it cannot be won.
+    running: Option<CancellationToken>,
+    /// The term of a rival with a shorter log. The next campaign uses a higher one.
+    rival_term: Option<u64>,
+    /// The replica that was asked to take over, until it does or has failed to.
+    handing_back: Option<ReplicaId>,
+    /// When a replica was last asked to.
+    handed_back_at: Option<Instant>,
+    /// This replica is handing over and leaves the election to its successor until then.
+    yields_until: Option<Instant>,
+    contention: Contention,
+    /// Cancels the running change of voters when the assignment changes or another replica should lead.
+    changing_voters: Option<CancellationToken>,
+    /// Set once the log was found incomplete. Cancels the survey.
+    surveying: Option<CancellationToken>,
+    stop_watching: CancellationToken,
+}
+
+/// Events from the driver's own tasks.
+enum TaskEvent {
+    Leadership(RaftGroupId),
+    /// With the replica, because the group may have been closed and opened again since.
+    Campaigned(RaftGroupId, Weak<Replica>),
+    HandedOver(RaftGroupId, HandOver),
+    VotersChanged(RaftGroupId),
+}
+
+struct Driver {
+    options: DriverOptions,
+    groups: HashMap<RaftGroupId, Group>,
+    due: BinaryHeap<Reverse<(Instant, RaftGroupId)>>,
+    links: LinkTable,
+    /// The number of groups without a known live leader.
+    leaderless: u32,
+    /// The number of groups that will lose their leader in the current pass over all groups.
+    leaderless_soon: u32,
+    /// The number of leaderless groups on which the delays of second candidates are currently based.
+    staggered_for: u32,
+    fenced: BTreeSet<BrokerId>,
+    /// Groups led here whose voters differ from the assignment.
+    unsettled: BTreeSet<RaftGroupId>,
+    next_hand_back: Option<Instant>,
+    /// Replicas that did not take over when they were asked to.
+    failed_hand_overs: Failures<(RaftGroupId, ReplicaId)>,
+    hand_back_limits: HashMap<BrokerId, HandBackLimit>,
+    /// The requested hand-overs that are running, with the brokers that they go to.
+    hand_backs: HashMap<RaftGroupId, BrokerId>,
+    events: mpsc::UnboundedSender<TaskEvent>,
+    campaigns: CampaignQueue,
+    summary: Summary,
+    changes: Arc<Semaphore>,
+    tasks: TaskTracker,
+}
+
+/// Runs until the token is cancelled.
+pub fn run(options: DriverOptions) -> BoxFuture<'static, ()> {
+    Box::pin(run_until_stopped(options))
+}
+
+async fn run_until_stopped(options: DriverOptions) {
+    let mut links = options.peers.links();
+    let mut view = options.view.clone();
+    let stop = options.stop.clone();
+    let mut is_full = options.peers.folder().watch_full();
+    let mut is_stale = options.peers.folder().watch_stale();
+    let replicas = options.replicas.clone();
+    let (mut driver, mut task_events) = Driver::new(options);
+    driver.links_changed(links.borrow_and_update().clone());
+    driver.view_changed(&view.borrow_and_update().clone());
+    loop {
+        let wake_at = driver.wake_at();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            Ok(()) = is_stale.changed() => driver.survey_all(),
+            Ok(()) = is_full.changed() => driver.plan_hand_back(Duration::ZERO),
+            changed = links.changed() => {
+                if changed.is_err() {
+                    break;
+                }
+                let table = links.borrow_and_update().clone();
+                driver.links_changed(table);
+            }
+            Some(event) = driver.options.groups.recv() => driver.group_event(event),
+            Some(event) = task_events.recv() => driver.task_event(event),
+            Some(nudge) = driver.options.nudges.recv() => driver.nudged(nudge),
+            missed = replicas.missed() => missed.into_iter().for_each(|group| driver.missed(group)),
+            changed = view.changed() => {
+                if changed.is_err() {
+                    break;
+                }
+                let view = view.borrow_and_update().clone();
+                driver.view_changed(&view);
+            }
+            () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
+                driver.timers(Instant::now());
+            }
+        }
+        driver.wait_less();
+    }
+    for group in driver.groups.values() {
+        group.stop_watching.cancel();
+    }
+    driver.tasks.close();
+    driver.tasks.wait().await;
+}
+
+impl Driver {
+    /// The driver, and the events that its tasks send to it.
+    fn new(options: DriverOptions) -> (Driver, mpsc::UnboundedReceiver<TaskEvent>) {
+        let (events, task_events) = mpsc::unbounded_channel();
+        let driver = Driver {
+            options,
+            groups: HashMap::new(),
+            due: BinaryHeap::new(),
+            links: LinkTable::default(),
+            leaderless: 0,
+            leaderless_soon: 0,
+            staggered_for: 0,
+            fenced: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
+            next_hand_back: None,
+            failed_hand_overs: Failures::new(HAND_OVER_RETRY_MIN, HAND_OVER_RETRY_MAX),
+            hand_back_limits: HashMap::new(),
+            hand_backs: HashMap::new(),
+            events,
+            campaigns: CampaignQueue::default(),
+            summary: Summary::default(),
+            changes: Arc::new(Semaphore::new(CHANGES_MAX)),
+            tasks: TaskTracker::new(),
+        };
+        (driver, task_events)
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        let due = self.due.peek().map(|Reverse((at, _))| *at);
+        [due, self.next_hand_back, self.summary.at]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn group_event(&mut self, event: GroupEvent) {
+        match event {
+            GroupEvent::Opened(assigned, replica) => {
+                let Assigned {
+                    group,
+                    place,
+                    replicas,
+                    voters,
+                    moving,
+                } = assigned;
+                let stop_watching = self.options.stop.child_token();
+                self.watch_leadership(group, &replica, stop_watching.clone());
+                let state = Group {
+                    leadership: *replica.leadership().borrow(),
+                    replica,
+                    place,
+                    replicas,
+                    voters,
+                    moving,
+                    status: LeaderStatus::None,
+                    attempts: 0,
+                    leader_gone: false,
+                    due: None,
+                    step_down_at: None,
+                    missed: false,
+                    campaigning: false,
+                    running: None,
+                    rival_term: None,
+                    handing_back: None,
+                    handed_back_at: None,
+                    yields_until: None,
+                    contention: Contention::default(),
+                    changing_voters: None,
+                    surveying: None,
+                    stop_watching,
+                };
+                self.leaderless += 1;
+                if let Some(before) = self.groups.insert(group, state) {
+                    self.forget(&before);
+                }
+                self.survey(group);
+                self.leadership_changed(group);
+            }
+            GroupEvent::Assigned(assigned) => {
+                let group = assigned.group;
+                if let Some(state) = self.groups.get_mut(&group) {
+                    state.moving = assigned.moving;
+                    if state.voters != assigned.voters || state.replicas != assigned.replicas {
+                        (state.voters, state.replicas) = (assigned.voters, assigned.replicas);
+                        if let Some(change) = &state.changing_voters {
+                            change.cancel();
+                        }
+                    }
+                    self.survey(group);
+                    self.check_voters(group);
+                    self.evaluate(group);
+                    self.plan_hand_back(HAND_BACK_INTERVAL);
+                }
+            }
+            GroupEvent::Closed(group) => {
+                self.unsettled.remove(&group);
+                if let Some(state) = self.groups.remove(&group) {
+                    self.forget(&state);
+                    self.options.led.send(LedEvent::Follows(group)).ok();
+                }
+            }
+        }
+    }
+
+    fn forget(&mut self, state: &Group) {
+        state.stop_watching.cancel();
+        if let Some(campaign) = &state.running {
+            campaign.cancel();
+        }
+        if !has_leader(state.status) {
+            self.leaderless -= 1;
+        }
+    }
+
+    fn watch_leadership(&self, group: RaftGroupId, replica: &Replica, stop: CancellationToken) {
+        let absences = replica.absences().clone();
+        let mut leadership = replica.leadership();
+        let events = self.events.clone();
+        self.tasks.spawn(async move {
+            loop {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = absences.changed() => {}
+                    changed = leadership.changed() => if changed.is_err() {
+                        return;
+                    },
+                }
+                leadership.borrow_and_update();
+                if events.send(TaskEvent::Leadership(group)).is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    fn task_event(&mut self, event: TaskEvent) {
+        match event {
+            TaskEvent::Leadership(group) => self.leadership_changed(group),
+            TaskEvent::Campaigned(group, replica) => {
+                self.campaigns.ended();
+                if let Some(state) = self.groups.get_mut(&group)
+                    && std::ptr::eq(replica.as_ptr(), Arc::as_ptr(&state.replica))
+                {
+                    debug!(
+                        partition = %state.replica.log().name(),
+                        attempts = state.attempts,
+                        leader = ?state.leadership.leader,
+                        "partition campaign ended"
+                    );
+                    state.campaigning = false;
+                    state.running = None;
+                    state.attempts += 1;
+                    state.due = None;
+                    self.evaluate(group);
+                    self.go_ahead(group);
+                }
+                self.start_campaigns();
+            }
+            TaskEvent::HandedOver(group, outcome) => self.handed_over(group, outcome),
+            TaskEvent::VotersChanged(group) => self.voters_changed(group),
+        }
+    }
+
+    fn leadership_changed(&mut self, group: RaftGroupId) {
+        let Some(state) = self.groups.get_mut(&group) else {
+            return;
+        };
+        let before = state.leadership;
+        let now = *state.replica.leadership().borrow();
+        state.leadership = now;
+        if before.is_leader != now.is_leader || before.leader_epoch != now.leader_epoch {
+            if now.is_leader {
+                debug!(
+                    partition = %state.replica.log().name(),
+                    leader_epoch = now.leader_epoch.0,
+                    "partition leadership gained"
+                );
+                self.options.metrics.raft.elected();
+                self.summary.gained();
+            } else if before.is_leader {
+                debug!(partition = %state.replica.log().name(), "partition leadership lost");
+                self.summary.lost();
+            }
+        }
+        let event = match now.is_leader {
+            true => LedEvent::Leads(group, state.place, state.replica.clone(), now),
+            false => LedEvent::Follows(group),
+        };
+        self.options.led.send(event).ok();
+        if now.is_leader {
+            self.plan_hand_back(HAND_BACK_INTERVAL);
+            self.check_voters(group);
+        }
+        self.evaluate(group);
+    }
+
+    /// Called when a peer is reachable again. The leaders on this broker contact their followers there, which learn
+    /// their leader and get the entries that they missed.
+    fn contact_followers_on(&self, broker: BrokerId) {
+        let led: Vec<(Arc<Replica>, ReplicaId)> = self
+            .groups
+            .values()
+            // Read the current state: the event of a recent change may not have arrived yet.
+            .filter(|group| group.replica.leadership().borrow().is_leader)
+            .filter_map(|group| {
+                let there = group
+                    .replicas
+                    .iter()
+                    .find(|replica| replica.broker_id == broker)?;
+                Some((group.replica.clone(), *there))
+            })
+            .collect();
+        if !led.is_empty() {
+            let peers = self.options.peers.clone();
+            self.tasks.spawn(async move {
+                let contacts = futures::stream::iter(led);
+                let contacts = contacts.for_each_concurrent(CONTACTS_MAX, |pair| {
+                    let peers = &peers;
+                    async move {
+                        contact_follower(peers, &pair.0, pair.1).await;
+                    }
+                });
+                contacts.await;
+            });
+        }
+    }
+
+    fn view_changed(&mut self, view: &ClusterView) {
+        let fenced: BTreeSet<BrokerId> = if view.connected {
+            let brokers = view.image.brokers.values();
+            brokers
+                .filter(|broker| broker.fenced)
+                .map(|broker| broker.broker_id)
+                .collect()
+        } else {
+            BTreeSet::new()
+        };
+        if fenced != self.fenced {
+            self.fenced = fenced;
+            self.evaluate_all();
+        }
+        self.check_unsettled();
+        self.plan_hand_back(HAND_BACK_INTERVAL);
+    }
+}
+
+fn has_leader(status: LeaderStatus) -> bool {
+    matches!(status, LeaderStatus::Me | LeaderStatus::Live)
+}

@@ -1,0 +1,265 @@
+//! Tests of the driver with one group, step by step. The replica is real, its peers do not exist.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_storage::{RealDisk, Storage, StorageConfig};
+use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
+use prometheus_client::registry::Registry;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::*;
+use crate::leadership::campaign::held_vote;
+use crate::peers::LinkState::{Refused, Up};
+use crate::peers::PeersOptions;
+use crate::replica::TopicIdPartition;
+use crate::replica::raft::config::{Vote, raft_config};
+use crate::replica::{LogConfig, PartitionState, RecordConfig, ReplicaOptions, Upkeep};
+use crate::testing::values::{links, replica_on};
+use crate::testing::wait::until;
+use crate::throttle::Throttle;
+use crate::timing::{LinkTiming, RaftTiming};
+
+const GROUP: RaftGroupId = RaftGroupId(7);
+
+async fn open(storage: &Storage, peers: &Peers, voters: &[ReplicaId]) -> Arc<Replica> {
+    let state = PartitionState {
+        isr: voters.iter().map(|voter| voter.broker_id).collect(),
+        min_insync_replicas: 1,
+        max_message_bytes: 1_048_588,
+        log_append_time: false,
+        records: RecordConfig::default(),
+        log: LogConfig::default(),
+    };
+    let replica = Replica::open_at_rest(ReplicaOptions {
+        replica_id: voters[0],
+        log: storage.open_log(GROUP).unwrap(),
+        network: peers.network(GROUP, voters[0]),
+        raft_config: raft_config(RaftTiming::default()),
+        state: watch::channel(state).1,
+        upkeep: Upkeep::default(),
+    });
+    let replica = replica.unwrap();
+    replica
+        .initialize(voters.iter().copied().collect::<BTreeSet<_>>())
+        .await
+        .unwrap();
+    replica
+}
+
+fn storage(folder: &Path) -> Storage {
+    let config = StorageConfig {
+        dir: folder.to_owned(),
+        // The test must also run on a machine whose disk is nearly full.
+        reserve_bytes: Some(0),
+        ..StorageConfig::default()
+    };
+    Storage::open(config, Arc::new(RealDisk)).unwrap()
+}
+
+pub fn options(stop: CancellationToken) -> DriverOptions {
+    let replicas = Replicas::default();
+    let (peers, nudges) = Peers::new(PeersOptions {
+        link_bytes: 64 << 20,
+        broker_id: BrokerId(1),
+        incarnation: Uuid::new_v4(),
+        timing: LinkTiming::default(),
+        groups: Arc::new(replicas.downgrade()),
+        behind: mpsc::channel(1).0,
+        metrics: Default::default(),
+        fill_throttle: Throttle::of(None),
+        is_disk_stuck: watch::channel(false).1,
+        stop: stop.clone(),
+    });
+    DriverOptions {
+        broker_id: BrokerId(1),
+        timing: CampaignTiming::new(Duration::from_secs(3600)),
+        step_down_after: Duration::from_secs(3600),
+        peers,
+        replicas,
+        view: watch::channel(ClusterView::default()).1,
+        groups: mpsc::unbounded_channel().1,
+        nudges,
+        led: mpsc::unbounded_channel().0,
+        metrics: BrokerMetrics::register(&mut Registry::default()),
+        draining: watch::channel(false).1,
+        stop,
+    }
+}
+
+/// Broker 1's replica of a group with three voters.
+struct Setup {
+    replica: Arc<Replica>,
+    voters: [ReplicaId; 3],
+    stop: CancellationToken,
+    _storage: Storage,
+    _folder: tempfile::TempDir,
+}
+
+impl Setup {
+    /// The driver does not have the group yet.
+    async fn start() -> (Self, Driver, mpsc::UnboundedReceiver<TaskEvent>) {
+        let folder = tempfile::tempdir().unwrap();
+        let stop = CancellationToken::new();
+        let (driver, events) = Driver::new(options(stop.clone()));
+        let voters = [1, 2, 3].map(replica_on);
+        let storage = storage(folder.path());
+        let setup = Self {
+            replica: open(&storage, &driver.options.peers, &voters).await,
+            voters,
+            stop,
+            _storage: storage,
+            _folder: folder,
+        };
+        (setup, driver, events)
+    }
+
+    async fn stop(&self) {
+        self.stop.cancel();
+        self.replica.shutdown().await;
+    }
+}
+
+fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
+    let assigned = Assigned {
+        group: GROUP,
+        place: TopicIdPartition {
+            topic_id: TopicId(Uuid::from_u128(1)),
+            partition: PartitionIndex(0),
+        },
+        replicas: in_order.to_vec(),
+        voters: in_order.to_vec(),
+        moving: None,
+    };
+    GroupEvent::Opened(assigned, replica.clone())
+}
+
+/// Regression: new partitions began with leader epoch 1 or 2, depending on which of their replicas opened first.
+#[tokio::test]
+async fn a_new_replica_takes_no_term_until_a_majority_answers() {
+    let (setup, mut driver, mut events) = Setup::start().await;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&setup.voters, &setup.replica));
+    driver.timers(Instant::now());
+    assert!(driver.groups[&GROUP].running.is_some());
+    while !matches!(events.recv().await.unwrap(), TaskEvent::Campaigned(..)) {}
+    assert_eq!(held_vote(&setup.replica).term, 0);
+    setup.stop().await;
+}
+
+/// Regression: two replicas forced elections against each other, and the one with the shorter log was always a term
+/// ahead. The partition had no leader for 20 seconds.
+#[tokio::test]
+async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
+    let (setup, mut driver, mut events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
+    replica.campaign(false).await.unwrap();
+    until("the first election", || held_vote(replica).term == 1).await;
+    driver.group_event(opened(&voters, replica));
+    let nudge = |term| Nudge { group: GROUP, term };
+    // Broker 2 is connected, broker 3 is not.
+    driver.links = links(&[(2, Up)]);
+    driver.nudged(nudge(1));
+    until("the replica campaigns", || held_vote(replica).term == 2).await;
+    let running = driver.groups[&GROUP].running.clone().unwrap();
+
+    driver.nudged(nudge(1));
+    assert!(!running.is_cancelled(), "its term is above the rival's");
+    driver.nudged(nudge(5));
+    assert!(running.is_cancelled());
+    while driver.groups[&GROUP].rival_term.is_some() {
+        let event = events.recv().await.unwrap();
+        driver.task_event(event);
+    }
+    until("it outbids the rival", || held_vote(replica).term > 5).await;
+    assert_eq!(held_vote(replica).term, 6);
+
+    // With both other brokers connected, the rival may win without this replica, and gets a moment to do so.
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.nudged(nudge(20));
+    while driver.groups[&GROUP].running.is_some() {
+        let event = events.recv().await.unwrap();
+        driver.task_event(event);
+    }
+    let group = &driver.groups[&GROUP];
+    assert!(group.rival_term == Some(20) && group.due.is_some() && !group.campaigning);
+    setup.stop().await;
+}
+
+/// Regression: the successor of a stopping broker campaigned again at once, so most hand-overs took several terms.
+#[tokio::test]
+async fn the_election_of_a_hand_over_is_not_interrupted_by_a_campaign() {
+    let (setup, mut driver, _events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
+    replica.campaign(false).await.unwrap();
+    until("the first election", || held_vote(replica).term == 1).await;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&voters, replica));
+    assert!(driver.groups[&GROUP].due.unwrap() <= Instant::now());
+
+    // As in a hand-over, Raft starts this election without the driver.
+    replica.campaign(false).await.unwrap();
+    until("the next election", || held_vote(replica).term == 2).await;
+    let began = Instant::now();
+    driver.task_event(TaskEvent::Leadership(GROUP));
+    assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+    setup.stop().await;
+}
+
+#[tokio::test]
+async fn a_voter_does_not_wait_for_the_election_of_a_dead_candidate() {
+    let (setup, mut driver, _events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
+    replica.engine().outvoted(Vote::new(1, voters[1])).await;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&voters, replica));
+    replica.engine().outvoted(Vote::new(2, voters[1])).await;
+    let began = Instant::now();
+    driver.task_event(TaskEvent::Leadership(GROUP));
+    assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+
+    driver.links = links(&[(2, Refused), (3, Up)]);
+    driver.evaluate(GROUP);
+    let group = &driver.groups[&GROUP];
+    assert!(group.due.unwrap() <= Instant::now() && !group.contention.is_paused(began));
+    setup.stop().await;
+}
+
+#[tokio::test]
+async fn requested_hand_overs_are_considered_again_after_a_change_of_voters() {
+    let (setup, mut driver, _events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
+    driver.group_event(opened(&voters, replica));
+    driver.next_hand_back = None;
+    driver.task_event(TaskEvent::VotersChanged(GROUP));
+    assert!(driver.next_hand_back.is_some());
+    setup.stop().await;
+}
+
+/// Regression: one of 10,000 partitions had no leader for 20 seconds, because its first candidate did not campaign.
+#[tokio::test]
+async fn the_second_candidate_waits_less_as_groups_get_leaders() {
+    let (setup, mut driver, _events) = Setup::start().await;
+    let replica = &setup.replica;
+    driver.options.timing = CampaignTiming::new(Duration::from_millis(50));
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.leaderless = 10_000;
+    let second = [2, 1, 3].map(replica_on);
+    let began = Instant::now();
+    driver.group_event(opened(&second, replica));
+    let due = |driver: &Driver| driver.groups[&GROUP].due.unwrap();
+    driver.wait_less();
+    let late = began + Duration::from_secs(19);
+    assert!(due(&driver) > late);
+    driver.leaderless = 6_000;
+    driver.wait_less();
+    assert!(due(&driver) > late, "most still have no leader");
+    driver.leaderless = 1;
+    driver.wait_less();
+    assert!(due(&driver) < Instant::now() + Duration::from_secs(2));
+    setup.stop().await;
+}

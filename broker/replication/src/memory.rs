@@ -1,0 +1,96 @@
+//! The pools that the broker's memory budget is divided into.
+
+pub mod fetch;
+pub mod instances;
+pub mod produce;
+pub mod producers;
+
+use std::time::Duration;
+
+use chronik_service::memory::{Budget, Held, Meter, Pool, Usage, Waits};
+use chronik_storage::Storage;
+use prometheus_client::registry::Registry;
+
+use crate::disk::readers::DiskReaders;
+use crate::memory::instances::Instances;
+use crate::memory::produce::ProduceMemory;
+use crate::memory::producers::ProducerMemory;
+
+/// The sizes and pools of one broker. Clones share the pools.
+#[derive(Clone)]
+pub struct Memory {
+    pub budget: Budget,
+    /// The newest entries of all logs. Decompressors may reserve half as much again.
+    pub log_bytes: usize,
+    pub log_waits: Waits,
+    pub produce: ProduceMemory,
+    /// Unanswered appends to each peer.
+    pub link_bytes: usize,
+    /// Reads from the disk for consumers.
+    pub fetch: Pool,
+    /// The threads of those reads.
+    pub readers: DiskReaders,
+    /// The partitions that fetch sessions watch.
+    pub sessions: Pool,
+    /// Reads from the disk for Raft instances that open or apply entries.
+    pub replay: Pool,
+    /// Reads of coordinators that load their state.
+    pub loads: Pool,
+    pub mirror: Pool,
+    pub producers: ProducerMemory,
+    pub compaction_bytes: usize,
+    pub tier_cache_bytes: usize,
+    pub uploads_max: usize,
+    /// Open Raft instances.
+    pub instances: Instances,
+}
+
+impl Memory {
+    /// `tier_cached_bytes` is `None` if the broker has no bucket.
+    pub fn register(
+        self,
+        registry: &mut Registry,
+        storage: Storage,
+        tier_cached_bytes: Option<Box<dyn Fn() -> usize + Send + Sync>>,
+    ) -> Meter {
+        self.readers.register(registry);
+        self.budget.register(registry, move || {
+            let mut pools = vec![
+                Usage {
+                    pool: "log",
+                    size_bytes: self.log_bytes,
+                    used_bytes: storage.memory_bytes(),
+                    stalled_for: self.log_waits.stalled_for(),
+                },
+                self.produce.usage(),
+                self.fetch.usage("fetch"),
+                self.sessions.usage("sessions"),
+                self.replay.usage("replay"),
+                self.loads.usage("loads"),
+                self.mirror.usage("mirror"),
+                self.producers.usage(),
+                self.instances.usage(),
+            ];
+            pools.extend(tier_cached_bytes.as_ref().map(|cached_bytes| Usage {
+                pool: "tier",
+                size_bytes: self.tier_cache_bytes,
+                used_bytes: cached_bytes(),
+                // A cache evicts, so nothing waits for it.
+                stalled_for: Duration::ZERO,
+            }));
+            pools
+        })
+    }
+}
+
+/// Like `Pool::take`, for a future that is not polled while its connection is congested. It would hold up all that
+/// wait behind it.
+pub async fn take_in_task(pool: &Pool, bytes: usize) -> Held {
+    if let Some(held) = pool.try_take(bytes) {
+        return held;
+    }
+    let own = pool.clone();
+    let taken = tokio::spawn(async move { own.take(bytes).await }).await;
+    // The task is lost only when the runtime shuts down.
+    taken.unwrap_or_else(|_| pool.count(bytes))
+}

@@ -1,0 +1,282 @@
+//! The broker's metrics: names, help texts and handles.
+//!
+//! Invariant: every metric registered here is updated by the code that holds its handle.
+
+pub mod disks;
+mod traffic;
+mod writes;
+
+use std::sync::Arc;
+
+use chronik_storage::Storage;
+use chronik_telemetry::metrics::RaftMetrics;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::{Metric, Registry};
+
+pub use traffic::{TopicTraffic, Traffic, TrafficCounters};
+pub use writes::WriteMetrics;
+
+pub const PREFIX: &str = "chronik_broker";
+pub const REPLICAS: &str = "chronik_broker_replicas";
+pub const REPLICAS_OPEN: &str = "chronik_broker_replicas_open";
+pub const REPLICAS_FAILED: &str = "chronik_broker_replicas_failed";
+pub const PARTITIONS_LED: &str = "chronik_broker_partitions_led";
+pub const REPLICAS_MISSING: &str = "chronik_broker_replicas_missing";
+pub const REPLICATION_SECONDS: &str = "chronik_broker_replication_seconds";
+pub const REPORTS: &str = "chronik_broker_partition_reports";
+pub const DISK_STUCK: &str = "chronik_broker_disk_stuck";
+pub const DISK_FREE_BYTES: &str = "chronik_broker_disk_free_bytes";
+pub const DISK_SIZE_BYTES: &str = "chronik_broker_disk_size_bytes";
+pub const WAL_FILES: &str = "chronik_broker_wal_files";
+pub const WAL_WRITTEN_BYTES: &str = "chronik_broker_wal_written_bytes";
+pub const FORCED_RECOVERIES: &str = "chronik_broker_forced_recoveries";
+pub const DISK_RESERVED_BYTES: &str = "chronik_broker_disk_reserved_bytes";
+pub const REPLICAS_INCOMPLETE: &str = "chronik_broker_replicas_incomplete";
+pub const PEERS_CONNECTED: &str = "chronik_broker_peers_connected";
+pub const PEER_CONNECTIONS: &str = "chronik_broker_peer_connections";
+pub const PEER_APPENDS_SPLIT: &str = "chronik_broker_peer_appends_split";
+pub const COPIED_BYTES: &str = "chronik_broker_copied_bytes";
+pub const COPIED_BYTES_SERVED: &str = "chronik_broker_copied_bytes_served";
+pub const COPIES_INSTALLED: &str = "chronik_broker_copies_installed";
+pub const COPIES_FAILED: &str = "chronik_broker_copies_failed";
+pub const LOGS_DAMAGED: &str = "chronik_broker_logs_damaged";
+pub const LOGS_KEPT: &str = "chronik_broker_logs_kept";
+pub const REBUILDS: &str = "chronik_broker_rebuilds";
+pub const REBUILDS_FAILED: &str = "chronik_broker_rebuilds_failed";
+pub const RETENTION_RUNS: &str = "chronik_broker_retention_runs";
+pub const COMPACTIONS: &str = "chronik_broker_compactions";
+pub const SHARE_RECORDS_GIVEN_UP: &str = "chronik_broker_share_records_given_up";
+pub const LATE_TRANSACTIONS: &str = "chronik_broker_late_transactions";
+pub const REGISTERED: &str = "chronik_broker_registered";
+pub const IMAGE_REVISION: &str = "chronik_broker_image_revision";
+
+/// Cheap to clone; clones update the same metrics. Their help texts are in `register`.
+#[derive(Debug, Clone)]
+pub struct BrokerMetrics {
+    pub replicas: Gauge,
+    /// Replicas whose Raft instance is open, as of the last pass of `resting`.
+    pub replicas_open: Gauge,
+    /// Replicas whose Raft instance failed and waits to be reopened, as of the same pass.
+    pub replicas_failed: Gauge,
+    pub logs_kept: Gauge,
+    pub replicas_missing: Gauge,
+    pub partitions_led: Gauge,
+    pub raft: Arc<RaftMetrics>,
+    pub traffic: TopicTraffic,
+    pub forced_recoveries: Counter,
+    /// From passing entries to a follower's link, including the wait for the link's budget, to the answer that they are
+    /// on the follower's disk.
+    pub replication_seconds: Histogram,
+    pub reports: Counter,
+    /// 1 while the disk is stuck, else 0.
+    pub disk_stuck: Gauge,
+    pub disk_free_bytes: Gauge,
+    pub disk_reserved_bytes: Gauge,
+    pub disk_size_bytes: Gauge,
+    pub wal_files: Gauge,
+    wal_written_bytes: Counter,
+    pub writes: WriteMetrics,
+    pub replicas_incomplete: Gauge,
+    pub peers_connected: Gauge,
+    pub peer_connections: Gauge,
+    pub peer_appends_split: Counter,
+    pub copied_bytes: Counter,
+    pub copied_bytes_served: Counter,
+    pub logs_damaged: Gauge,
+    pub rebuilds: Counter,
+    pub rebuilds_failed: Counter,
+    pub retention_runs: Counter,
+    pub compactions: Counter,
+    /// Records that a share group will not get again although it never accepted or rejected them.
+    pub share_records_given_up: Counter,
+    /// Partitions led here with a transaction that should have ended, as of the last pass of `log_life`.
+    pub late_transactions: Gauge,
+    pub registered: Gauge,
+    pub image_revision: Gauge,
+}
+
+impl BrokerMetrics {
+    /// Creates the metrics and registers them.
+    pub fn register(registry: &mut Registry) -> Self {
+        let metrics = Self {
+            disk_stuck: add_to(
+                registry,
+                DISK_STUCK,
+                "1 while the disk is stuck and other brokers take over the partitions led here",
+            ),
+            disk_free_bytes: add_to(
+                registry,
+                DISK_FREE_BYTES,
+                "Free space on the disk of the data folder, including the reserve",
+            ),
+            disk_reserved_bytes: add_to(
+                registry,
+                DISK_RESERVED_BYTES,
+                "Free space below which the disk counts as full",
+            ),
+            replicas_incomplete: add_to(
+                registry,
+                REPLICAS_INCOMPLETE,
+                "Replicas that may have lost confirmed entries and are not refilled yet",
+            ),
+            replicas: add_to(registry, REPLICAS, "Replicas that run on this broker"),
+            logs_kept: add_to(
+                registry,
+                LOGS_KEPT,
+                "Logs that are kept on disk although no partition uses them",
+            ),
+            replicas_missing: add_to(
+                registry,
+                REPLICAS_MISSING,
+                "Replicas that are assigned to this broker but do not run",
+            ),
+            replicas_open: add_to(
+                registry,
+                REPLICAS_OPEN,
+                "Replicas whose Raft instance is open; the others are at rest",
+            ),
+            replicas_failed: add_to(
+                registry,
+                REPLICAS_FAILED,
+                "Replicas whose Raft instance failed and waits to be reopened",
+            ),
+            partitions_led: add_to(
+                registry,
+                PARTITIONS_LED,
+                "Partitions that this broker leads",
+            ),
+            logs_damaged: add_to(
+                registry,
+                LOGS_DAMAGED,
+                "Logs with missing, unreadable or corrupt files",
+            ),
+            peers_connected: add_to(
+                registry,
+                PEERS_CONNECTED,
+                "Brokers that this broker is connected to",
+            ),
+            peer_connections: add_to(
+                registry,
+                PEER_CONNECTIONS,
+                "Connections for replication that this broker has opened to others",
+            ),
+            peer_appends_split: add_to(
+                registry,
+                PEER_APPENDS_SPLIT,
+                "Appends that were sent in pieces, because the link to the follower is slow or new",
+            ),
+            late_transactions: add_to(
+                registry,
+                LATE_TRANSACTIONS,
+                "Partitions led by this broker with a transaction open for 20 minutes without new records",
+            ),
+            registered: add_to(
+                registry,
+                REGISTERED,
+                "1 while the broker has a session with the controllers",
+            ),
+            image_revision: add_to(
+                registry,
+                IMAGE_REVISION,
+                "Revision of the cluster image in use",
+            ),
+            raft: Arc::new(RaftMetrics::register(registry, PREFIX)),
+            traffic: TopicTraffic::default(),
+            disk_size_bytes: add_to(registry, DISK_SIZE_BYTES, "Size of the data folder's disk"),
+            wal_files: add_to(registry, WAL_FILES, "Files of the WAL that are in use"),
+            wal_written_bytes: add_to(registry, WAL_WRITTEN_BYTES, "Bytes written to the WAL"),
+            writes: WriteMetrics::register(registry),
+            forced_recoveries: add_to(
+                registry,
+                FORCED_RECOVERIES,
+                "Partitions that an operator continued from this broker's copy, at the risk of losing records",
+            ),
+            reports: add_to(
+                registry,
+                REPORTS,
+                "Partition reports sent to the controllers",
+            ),
+            copied_bytes: add_to(
+                registry,
+                COPIED_BYTES,
+                "Bytes of segment files copied from other brokers",
+            ),
+            copied_bytes_served: add_to(
+                registry,
+                COPIED_BYTES_SERVED,
+                "Bytes of segment files sent to other brokers",
+            ),
+            rebuilds: add_to(
+                registry,
+                REBUILDS,
+                "Logs whose damaged files were replaced from another replica",
+            ),
+            rebuilds_failed: add_to(
+                registry,
+                REBUILDS_FAILED,
+                "Rebuilds of damaged logs that failed and will be retried",
+            ),
+            retention_runs: add_to(
+                registry,
+                RETENTION_RUNS,
+                "How often retention raised a log start offset",
+            ),
+            compactions: add_to(registry, COMPACTIONS, "Completed compactions of logs"),
+            share_records_given_up: add_to(
+                registry,
+                SHARE_RECORDS_GIVEN_UP,
+                "Records that share groups gave up after their last delivery",
+            ),
+            replication_seconds: replication_histogram(),
+        };
+        registry.register(
+            COPIES_INSTALLED,
+            "Logs that were replaced by a copy of their leader's log",
+            metrics.raft.snapshot_transfers.clone(),
+        );
+        registry.register(
+            COPIES_FAILED,
+            "Copies of logs that failed",
+            metrics.raft.snapshot_transfers_failed.clone(),
+        );
+        registry.register(
+            REPLICATION_SECONDS,
+            "Time from passing entries to a follower's link to the answer that they are on the follower's disk",
+            metrics.replication_seconds.clone(),
+        );
+        metrics
+    }
+
+    pub fn observe_wal(&self, storage: &Storage) {
+        let (bytes, seconds) = (
+            self.wal_written_bytes.clone(),
+            self.raft.fsync_seconds.clone(),
+        );
+        storage.observe_wal(Box::new(move |size_bytes, took| {
+            bytes.inc_by(size_bytes);
+            seconds.observe(took.as_secs_f64());
+        }));
+    }
+}
+
+/// Metrics that no registry shows.
+impl Default for BrokerMetrics {
+    fn default() -> Self {
+        BrokerMetrics::register(&mut Registry::default())
+    }
+}
+
+fn add_to<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
+/// Buckets from 1 ms to 20 s, finer up to 0.2 s.
+fn replication_histogram() -> Histogram {
+    let fine = (1..=20).map(|step| f64::from(step) / 100.0);
+    let bounds = [0.001, 0.002, 0.005].into_iter().chain(fine);
+    Histogram::new(bounds.chain([0.3, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0]))
+}

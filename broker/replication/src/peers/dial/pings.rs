@@ -1,0 +1,148 @@
+//! Serves a dialled link: reads the answers on its first connection, sends pings, and reports when the peer is silent.
+//!
+//! Invariant: the first connection alone gives the link its state. Any connection that ends or stays silent ends all.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_proto::v1;
+use tokio::time::{Instant, sleep_until};
+use v1::peer_message::Message;
+
+use super::{DialError, Dialled, Ends, next_frame};
+use crate::peers::connection::Connection;
+use crate::peers::link::Link;
+use crate::peers::silence::Silence;
+use crate::peers::state::LinkState;
+use crate::timing::LinkTiming;
+
+/// Pings the connections of a link after the first one.
+struct Others {
+    interval: Duration,
+    /// Advances by one interval with each ping, so that a pause of this process is no silence of the peer.
+    clock: Instant,
+    connections: Vec<(Arc<Connection>, Silence)>,
+}
+
+/// Returns why the link ended.
+pub(super) async fn run(
+    link: &Link,
+    mut dialled: Dialled,
+    ends: Ends,
+    timing: LinkTiming,
+    is_stuck: impl Fn() -> bool,
+) -> DialError {
+    let connections = &dialled.connections.0;
+    link.connected(connections, dialled.incarnation, dialled.has_windows);
+    let mut silence = Silence::new(timing, Instant::now());
+    let mut others = Others::new(&connections[1..], timing);
+    // The first ping leaves at once: it shows the peer that it is reached.
+    let mut ping_at = Instant::now();
+    let mut timer = pin!(sleep_until(ping_at));
+    let mut last_round_trip = Duration::MAX;
+    let mut one_way = false;
+    loop {
+        tokio::select! {
+            biased;
+            Some(ended) = dialled.readers.join_next() => return ended.unwrap_or_else(DialError::from),
+            frame = next_frame(&mut dialled.inbound) => match frame {
+                Ok(frame) => {
+                    silence.frame_arrived(Instant::now());
+                    if let Some(pong) = connections[0].receive(frame) {
+                        link.pong_arrived(&pong);
+                        one_way = pong.unreached;
+                        let round_trip = ends.beat.elapsed().saturating_sub(Duration::from_micros(pong.sequence));
+                        if dialled.has_windows {
+                            // One late pong changes nothing.
+                            link.set_round_trip(round_trip.min(last_round_trip));
+                        }
+                        last_round_trip = round_trip;
+                    }
+                    // Only changes are published.
+                    link.set_state(if one_way { LinkState::OneWay } else { LinkState::Up });
+                    continue;
+                }
+                Err(error) => return error,
+            },
+            () = &mut timer => {}
+        }
+        let now = Instant::now();
+        silence.timer_fired(timer.deadline(), now);
+        if is_stuck() {
+            return DialError::DiskStuck;
+        }
+        if silence.length(now) > silence.close_after() {
+            return DialError::Silent(silence.length(now));
+        }
+        let unanswered = now >= silence.deadline();
+        if now >= ping_at {
+            ping_at = next_ping(ends.beat, now, timing.ping_interval);
+            // The pong returns it.
+            let sequence = (now - ends.beat).as_micros() as u64;
+            let ping = Message::Ping(v1::PeerPing {
+                sequence,
+                unanswered,
+            });
+            if connections[0].queue.push_control(ping).is_err() {
+                return DialError::Closed;
+            }
+            if let Err(error) = others.ping() {
+                return error;
+            }
+        }
+        if unanswered {
+            link.set_state(LinkState::Silent);
+            timer.as_mut().reset(ping_at);
+        } else {
+            timer.as_mut().reset(ping_at.min(silence.deadline()));
+        }
+    }
+}
+
+impl Others {
+    fn new(connections: &[Arc<Connection>], timing: LinkTiming) -> Self {
+        let clock = Instant::now();
+        let watched = |other: &Arc<Connection>| (other.clone(), Silence::new(timing, clock));
+        Self {
+            interval: timing.ping_interval,
+            clock,
+            connections: connections.iter().map(watched).collect(),
+        }
+    }
+
+    fn ping(&mut self) -> Result<(), DialError> {
+        self.clock += self.interval;
+        for (connection, silence) in &mut self.connections {
+            let length = self.interval * connection.beat().map_err(|_| DialError::Closed)?;
+            if length > silence.close_after() {
+                return Err(DialError::Silent(length));
+            }
+            if length <= self.interval {
+                silence.frame_arrived(self.clock);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The time of the next ping. All links of a broker ping at the same times, so that an idle process wakes once for all.
+fn next_ping(beat: Instant, now: Instant, interval: Duration) -> Instant {
+    let gone = now.duration_since(beat).as_nanos() % interval.as_nanos().max(1);
+    now + interval - Duration::from_nanos(u64::try_from(gone).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_that_connect_at_any_time_ping_together() {
+        let (beat, interval) = (Instant::now(), Duration::from_millis(400));
+        let next = |after_ms| next_ping(beat, beat + Duration::from_millis(after_ms), interval);
+        for after_ms in [400, 401, 600, 799] {
+            assert_eq!(next(after_ms), beat + 2 * interval, "{after_ms}");
+        }
+        assert_eq!(next(0), beat + interval);
+    }
+}

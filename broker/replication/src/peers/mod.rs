@@ -1,0 +1,407 @@
+//! The Raft transport between brokers. One link per ordered pair of brokers carries the messages of all partitions that
+//! they share, over one connection per shard.
+//!
+//! Invariant: the number of connections and timers grows with peers and shards, never with the number of partitions. A
+//! slow or dead peer delays only the messages to itself.
+
+mod budget;
+mod codec;
+mod connection;
+mod connector;
+pub mod contact;
+mod dial;
+mod endpoint;
+mod leader_contacts;
+mod link;
+mod link_window;
+mod losses;
+mod network;
+mod notices;
+mod pieces;
+mod queue;
+mod server;
+mod session_window;
+mod silence;
+mod state;
+mod turns;
+
+#[cfg(test)]
+mod fuzz_test;
+#[cfg(test)]
+mod transport_test;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use chronik_proto::MESSAGE_SIZE_MAX;
+use chronik_proto::v1::peers_server::PeersServer;
+use chronik_telemetry::metrics::RaftMetrics;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use uuid::Uuid;
+
+use crate::disk::folder::DataFolder;
+use crate::metrics::BrokerMetrics;
+use crate::replica::{OpenError, Replica, ReplicaOptions};
+use crate::throttle::{Throttle, Ticket};
+use crate::timing::LinkTiming;
+
+pub use codec::Route;
+pub use connector::{ConnectError, Connector, Frames, GrpcConnector};
+pub use endpoint::{RaftEndpoint, RaftGroups};
+
+pub use leader_contacts::{LeaderContact, LeaderContacts};
+pub use link::{Link, LinkError};
+pub use network::{GroupNetwork, ReplicaClient};
+pub use queue::FrameStream;
+pub use server::PeersService;
+pub use state::{LinkState, LinkStatus, LinkTable};
+
+/// A rival with a shorter log asked the replica here for its vote. The replica should campaign in a higher term.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Nudge {
+    pub group: RaftGroupId,
+    /// The last term that the rival has taken, according to its request.
+    pub term: u64,
+}
+
+/// Capacity of the queue of nudges.
+const NUDGES_MAX: usize = 65_536;
+
+/// A replica of this broker whose log ends before its leader's log begins, so it needs a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Behind {
+    pub group: RaftGroupId,
+    pub leader: ReplicaId,
+    /// The leader's term.
+    pub term: u64,
+}
+
+/// Maximum number of brokers to which this one keeps links.
+const PEERS_MAX: usize = 10_000;
+
+/// Inputs of [`Peers::with_connector`].
+pub struct PeersOptions {
+    pub broker_id: BrokerId,
+    /// Identifies this process.
+    pub incarnation: Uuid,
+    pub timing: LinkTiming,
+    pub groups: Arc<dyn RaftGroups>,
+    /// Receives the replicas here that need a copy of their leader's log.
+    pub behind: mpsc::Sender<Behind>,
+    pub metrics: BrokerMetrics,
+    /// Maximum number of unanswered bytes of all sessions of a link together.
+    pub link_bytes: usize,
+    /// Limits what Raft sends to replicas that do not vote yet.
+    pub fill_throttle: Throttle,
+    /// Whether the disk of this broker is stuck (`disk_watch`).
+    pub is_disk_stuck: watch::Receiver<bool>,
+    pub stop: CancellationToken,
+}
+
+struct Inner {
+    options: PeersOptions,
+    connector: Arc<dyn Connector>,
+    folder: Arc<DataFolder>,
+    links: Mutex<HashMap<BrokerId, PeerLink>>,
+    table: watch::Sender<LinkTable>,
+    leader_contacts: LeaderContacts,
+    /// Followers that asked for votes, although their leader is on this broker. The leaders are contacting them now.
+    contacting: Mutex<HashSet<Route>>,
+    /// Followers that have lost entries, until their leader has stepped down.
+    refilling: Mutex<HashSet<Route>>,
+    nudges: mpsc::Sender<Nudge>,
+    tasks: TaskTracker,
+    /// The common time base for the pings of all links.
+    beat: Instant,
+}
+
+struct PeerLink {
+    link: Arc<Link>,
+    /// The address being dialled, and the token that stops this. `None` while the peer is not needed.
+    dialling: Option<(String, CancellationToken)>,
+}
+
+/// Cheap to clone; clones share one transport.
+#[derive(Clone)]
+pub struct Peers {
+    inner: Arc<Inner>,
+}
+
+impl Peers {
+    #[cfg(test)]
+    pub fn new(options: PeersOptions) -> (Peers, mpsc::Receiver<Nudge>) {
+        Peers::with_connector(options, Arc::new(GrpcConnector::default()), Arc::default())
+    }
+
+    /// Creates the transport, and the receiver of its nudges. It reports on `folder`, and opens connections with
+    /// `connector`. The other end of each is passed to `accept`.
+    pub fn with_connector(
+        options: PeersOptions,
+        connector: Arc<dyn Connector>,
+        folder: Arc<DataFolder>,
+    ) -> (Peers, mpsc::Receiver<Nudge>) {
+        let (nudges, nudged) = mpsc::channel(NUDGES_MAX);
+        let inner = Inner {
+            options,
+            connector,
+            folder,
+            links: Mutex::default(),
+            table: watch::Sender::new(LinkTable::default()),
+            leader_contacts: LeaderContacts::default(),
+            contacting: Mutex::default(),
+            refilling: Mutex::default(),
+            nudges,
+            tasks: TaskTracker::new(),
+            beat: Instant::now(),
+        };
+        (
+            Peers {
+                inner: Arc::new(inner),
+            },
+            nudged,
+        )
+    }
+
+    /// The gRPC service for other brokers.
+    pub fn service(&self) -> PeersServer<PeersService> {
+        PeersServer::new(PeersService {
+            peers: self.clone(),
+        })
+        .max_decoding_message_size(MESSAGE_SIZE_MAX)
+        .max_encoding_message_size(MESSAGE_SIZE_MAX)
+    }
+
+    /// Serves a connection from a peer until it ends. `inbound` has the peer's frames, the result those that go back.
+    pub fn accept(&self, inbound: Frames) -> FrameStream {
+        server::accept(self, inbound)
+    }
+
+    /// The network of one replica that runs here.
+    pub fn network(&self, group: RaftGroupId, replica: ReplicaId) -> GroupNetwork {
+        GroupNetwork::new(self.clone(), group, replica)
+    }
+
+    /// Opens a replica on this network, at rest. Not generic, so that Raft is compiled with this crate, not again with
+    /// each program that opens replicas.
+    pub fn open_replica(
+        mut options: ReplicaOptions<GroupNetwork>,
+    ) -> Result<Arc<Replica>, OpenError> {
+        options.upkeep.peer_disks = Some(Arc::new(options.network.peers.links()));
+        Replica::open_at_rest(options)
+    }
+
+    /// Connects to exactly these peers, at these addresses. Safe to repeat.
+    pub fn set_addresses(&self, wanted: &BTreeMap<BrokerId, String>) {
+        let mut links = self.lock();
+        for (broker, peer) in links.iter_mut() {
+            if let Some((address, stop)) = &peer.dialling
+                && wanted.get(broker) != Some(address)
+            {
+                stop.cancel();
+                peer.dialling = None;
+            }
+        }
+        for (broker, address) in wanted {
+            if *broker == self.broker_id() {
+                continue;
+            }
+            let peer = links
+                .entry(*broker)
+                .or_insert_with(|| PeerLink::new(*broker, &self.inner));
+            if peer.dialling.is_none() {
+                let stop = self.stop_token().child_token();
+                peer.dialling = Some((address.clone(), stop.clone()));
+                let ends = dial::Ends {
+                    from: self.broker_id(),
+                    incarnation: self.incarnation(),
+                    beat: self.inner.beat,
+                    to: *broker,
+                };
+                let timing = self.inner.options.timing;
+                let (link, connector) = (peer.link.clone(), self.inner.connector.clone());
+                let address = address.clone();
+                let is_stuck = self.inner.options.is_disk_stuck.clone();
+                let dial = dial::dial(link, connector, address, ends, timing, is_stuck, stop);
+                self.inner.tasks.spawn(dial);
+            }
+        }
+    }
+
+    /// The states of all links. Every change publishes the whole table.
+    pub fn links(&self) -> watch::Receiver<LinkTable> {
+        self.inner.table.subscribe()
+    }
+
+    /// When that broker last answered a ping, which is the heartbeat of all groups that it shares with this one.
+    pub fn last_pong(&self, broker: BrokerId) -> Option<SystemTime> {
+        let link = self.lock().get(&broker)?.link.clone();
+        link.last_pong()
+    }
+
+    pub fn folder(&self) -> &DataFolder {
+        &self.inner.folder
+    }
+
+    /// The leaders that have contacted this process.
+    pub fn leader_contacts(&self) -> &LeaderContacts {
+        &self.inner.leader_contacts
+    }
+
+    /// How long Raft must wait before it sends more to a replica; `None` if it may send now. A replica that does not
+    /// vote yet waits until the throttle has paid for its last records.
+    fn fill_wait(&self, route: Route, last: Ticket) -> Option<Duration> {
+        let wait = self.inner.options.fill_throttle.wait(last)?;
+        (!self.is_voter(route)).then_some(wait)
+    }
+
+    /// Charges the throttle for records that Raft sent to a replica. Voters are exempt.
+    fn charge_fill(&self, route: Route, bytes: usize) -> Ticket {
+        let throttle = &self.inner.options.fill_throttle;
+        match throttle.rate().is_some() && !self.is_voter(route) {
+            true => throttle.charge(bytes),
+            false => Ticket::default(),
+        }
+    }
+
+    /// Whether the receiving replica votes. Also true if the sending replica, which has the membership, is gone.
+    fn is_voter(&self, route: Route) -> bool {
+        let endpoint = self.groups().endpoint(route.group);
+        endpoint.is_none_or(|endpoint| endpoint.is_voter(route.to))
+    }
+
+    /// Waits for all tasks of the transport, which end when its token is cancelled.
+    pub async fn stopped(&self) {
+        self.inner.tasks.close();
+        self.inner.tasks.wait().await;
+    }
+
+    /// The link to a peer. Created if it is new, but dialled only by `set_addresses`.
+    fn link(&self, broker: BrokerId) -> Arc<Link> {
+        let mut links = self.lock();
+        links
+            .entry(broker)
+            .or_insert_with(|| PeerLink::new(broker, &self.inner))
+            .link
+            .clone()
+    }
+
+    /// The link to a peer that has connected. `None` if there are implausibly many peers.
+    fn known_link(&self, broker: BrokerId) -> Option<Arc<Link>> {
+        let links = self.lock();
+        let fits = links.contains_key(&broker) || links.len() < PEERS_MAX;
+        drop(links);
+        fits.then(|| self.link(broker))
+    }
+
+    /// Whether that broker has not answered this one for a while.
+    fn cannot_reach(&self, broker: BrokerId) -> bool {
+        let link = self.lock().get(&broker).map(|peer| peer.link.clone());
+        let limit = self.inner.options.timing.silence.saturating_mul(2);
+        link.is_some_and(|link| link.unanswered_for() > limit)
+    }
+
+    /// Whether pongs to that broker report that leaders on this one must be replaced: this broker has not reached the
+    /// other one for a while, or its disk is stuck.
+    fn reports_unreachable(&self, broker: BrokerId) -> bool {
+        self.cannot_reach(broker) || *self.inner.options.is_disk_stuck.borrow()
+    }
+
+    /// Whether this broker knows a live leader of the group on a broker other than the candidate's.
+    fn leader_is_alive(&self, route: Route, endpoint: &dyn RaftEndpoint) -> bool {
+        if endpoint.is_leader() {
+            return true;
+        }
+        let vote = endpoint.current_vote();
+        let leader = vote.leader_id.voted_for;
+        if !vote.committed || leader.broker_id == route.from.broker_id {
+            return false;
+        }
+        let Some(contact) = self.inner.leader_contacts.leader(route.group) else {
+            return false;
+        };
+        let status = self.inner.table.borrow().status(leader.broker_id);
+        contact.term == vote.leader_id.term
+            && contact.broker == leader.broker_id
+            && status.live_incarnation() == Some(contact.incarnation)
+    }
+
+    /// Has the leader contact a follower that has not heard from it. Only one contact runs at a time, however often the
+    /// follower asks for votes.
+    fn contact_follower(&self, route: Route, leader: Arc<dyn RaftEndpoint>) {
+        let peers = self.clone();
+        if !self.contacting().insert(route) {
+            return;
+        }
+        self.tasks().spawn(async move {
+            leader.contact_follower(peers.clone(), route.from).await;
+            peers.contacting().remove(&route);
+        });
+    }
+
+    fn contacting(&self) -> MutexGuard<'_, HashSet<Route>> {
+        self.inner.contacting.lock()
+    }
+
+    /// Drops the nudge if the queue is full: the driver is busy then, and retries on its own.
+    fn nudge(&self, nudge: Nudge) {
+        let _ = self.inner.nudges.try_send(nudge);
+    }
+
+    /// Drops the request if the queue is full. Leaders repeat it.
+    fn behind(&self, behind: Behind) {
+        let _ = self.inner.options.behind.try_send(behind);
+    }
+
+    fn metrics(&self) -> &RaftMetrics {
+        &self.inner.options.metrics.raft
+    }
+
+    fn groups(&self) -> &dyn RaftGroups {
+        &*self.inner.options.groups
+    }
+
+    fn broker_id(&self) -> BrokerId {
+        self.inner.options.broker_id
+    }
+
+    fn incarnation(&self) -> Uuid {
+        self.inner.options.incarnation
+    }
+
+    fn timing(&self) -> LinkTiming {
+        self.inner.options.timing
+    }
+
+    fn stop_token(&self) -> &CancellationToken {
+        &self.inner.options.stop
+    }
+
+    pub(crate) fn tasks(&self) -> &TaskTracker {
+        &self.inner.tasks
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<BrokerId, PeerLink>> {
+        self.inner.links.lock()
+    }
+}
+
+impl PeerLink {
+    fn new(broker: BrokerId, peers: &Inner) -> Self {
+        Self {
+            link: Link::new(
+                broker,
+                peers.table.clone(),
+                peers.folder.clone(),
+                peers.options.link_bytes,
+                peers.options.metrics.clone(),
+            ),
+            dialling: None,
+        }
+    }
+}

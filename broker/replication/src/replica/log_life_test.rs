@@ -1,0 +1,359 @@
+//! Tests of the log start offset, of purges and of copies of the log, on three replicas in one process.
+
+use std::time::Duration;
+
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+use openraft::raft::AppendEntriesRequest;
+use openraft::storage::RaftLogReader;
+use tokio::time::Instant;
+
+use super::copy::CopyError;
+use super::raft::config::{Control, EntryData, Membership, StoredMembership};
+use super::raft::{codec, log_store};
+use super::{AppendError, Isolation, LogStartError, ReadError, TypeConfig};
+use crate::replica::testing::{last_log_id, purge_all, store_of};
+use crate::testing::batches::{idempotent, value};
+use crate::testing::cluster::{Cluster, LIMIT, copy_log};
+use crate::testing::wait::{until, wait_for};
+
+async fn raise(cluster: &Cluster, n: usize, to: Option<i64>) -> Result<i64, LogStartError> {
+    let deadline = Instant::now() + LIMIT;
+    let raised = cluster
+        .replica(n)
+        .raise_log_start(to.map(Offset), deadline)
+        .await;
+    raised.map(|offset| offset.0)
+}
+
+async fn wait_for_log_start(cluster: &Cluster, n: usize, offset: i64) {
+    let replica = cluster.replica(n).clone();
+    until("the log start moves", || {
+        replica.log_start_offset() == Offset(offset)
+    })
+    .await;
+}
+
+/// Copies the log of replica 0 to replica 2.
+async fn copy_to_follower(cluster: &Cluster) -> Result<bool, String> {
+    let (leader, follower) = (cluster.replica(0), cluster.replica(2));
+    let term = leader.vote().leader_id.term;
+    copy_log(leader, follower, cluster.storage(2), term).await
+}
+
+#[tokio::test]
+async fn a_log_start_reaches_all_replicas_and_survives_a_crash_of_all() {
+    let mut cluster = Cluster::start(3, 2).await;
+    for n in 0..10 {
+        assert_eq!(cluster.ack(0, value("x")).await, n);
+    }
+    assert_eq!(raise(&cluster, 0, Some(4)).await, Ok(4));
+    // A lower offset is no error and changes nothing.
+    assert_eq!(raise(&cluster, 0, Some(2)).await, Ok(4));
+    let above = async || match raise(&cluster, 0, Some(11)).await.unwrap_err() {
+        // On a busy machine a majority may not answer in time.
+        LogStartError::NotProposed(AppendError::NotLeader { leader: None }) => None,
+        refusal => Some(refusal),
+    };
+    let above = wait_for("the leader refuses for good", above).await;
+    assert!(matches!(above, LogStartError::OutOfRange { .. }), "{above}");
+    assert!(raise(&cluster, 0, Some(-2)).await.is_err());
+    let follower = raise(&cluster, 1, Some(5)).await.unwrap_err();
+    let not_leader = AppendError::NotLeader {
+        leader: cluster.replica(1).leader_hint(),
+    };
+    assert_eq!(follower, LogStartError::NotProposed(not_leader));
+    for n in 0..3 {
+        wait_for_log_start(&cluster, n, 4).await;
+        let below = cluster
+            .replica(n)
+            .read_committed_from(Offset(3), 1000)
+            .await;
+        assert!(matches!(below, Err(ReadError::OffsetOutOfRange { .. })));
+        assert_eq!(cluster.read_all(n).await.len(), 6);
+    }
+    // The leader's own disk may lag behind. Both followers together are a majority.
+    cluster.wait_for_followers(0).await;
+    cluster.crash_and_reopen_all().await;
+    cluster.elect(1).await;
+    for n in 0..3 {
+        wait_for_log_start(&cluster, n, 4).await;
+    }
+    let earliest = cluster
+        .replica(1)
+        .list_offset(-2, LeaderEpoch(-1), Isolation::default())
+        .await;
+    assert_eq!(earliest.unwrap().unwrap().offset, Offset(4));
+    // Raised to the high watermark: the log is empty, and new records can be appended.
+    assert_eq!(raise(&cluster, 1, None).await, Ok(10));
+    assert_eq!(cluster.ack(1, value("y")).await, 10);
+    assert_eq!(cluster.read_all(1).await.len(), 1);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn raising_the_log_start_without_a_majority_fails() {
+    let mut cluster = Cluster::start(3, 1).await;
+    cluster.ack(0, value("a")).await;
+    for n in 1..3 {
+        cluster.router.cut(cluster.nodes[n].id);
+    }
+    let deadline = Instant::now() + Duration::from_millis(800);
+    let replica = cluster.replica(0).clone();
+    let raised = replica.raise_log_start(Some(Offset(1)), deadline).await;
+    assert!(raised.is_err());
+    assert_eq!(replica.log_start_offset(), Offset(0));
+    cluster.router.heal();
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn old_records_are_read_after_a_purge_and_a_restart() {
+    let mut cluster = Cluster::start(3, 2).await;
+    for n in 0..20 {
+        assert_eq!(cluster.ack(0, value(&"x".repeat(1000))).await, n);
+    }
+    cluster.wait_for_followers(0).await;
+    let expected = cluster.read_all(0).await;
+    for n in 0..3 {
+        purge_all(cluster.replica(n)).await;
+    }
+    assert_eq!(cluster.read_all(0).await, expected);
+    cluster.crash_and_reopen_all().await;
+    cluster.elect(1).await;
+    assert_eq!(cluster.ack(1, value("z")).await, 20);
+    for n in 0..3 {
+        cluster.wait_for_watermark(n, 21).await;
+        assert_eq!(cluster.read_all(n).await[..20], expected[..]);
+    }
+    cluster.stop_all().await;
+}
+
+/// Upkeep purges everything below the log start, which is the whole Raft log while there are no records. Without
+/// an exception, a follower that missed one election would then have to copy the log.
+#[tokio::test]
+async fn a_log_without_records_is_not_purged() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.wait_for_followers(0).await;
+    for n in 0..3 {
+        let replica = cluster.replica(n).clone();
+        let last = replica.log().last_entry_id().unwrap().0;
+        replica.purge(last).await.unwrap();
+        replica.purge_awake(last).await.unwrap();
+    }
+    // Raft works in order: once this record is committed, any purge would have happened.
+    cluster.ack(0, value("first")).await;
+    for n in 0..3 {
+        cluster.wait_for_watermark(n, 1).await;
+        assert_eq!(log_store::purged(cluster.replica(n).log()), None);
+    }
+    cluster.stop_all().await;
+}
+
+/// A cluster whose replica 2 is disconnected and lacks entries that the leader has purged. Once it is connected again,
+/// it has to copy the log.
+async fn with_a_follower_left_behind() -> Cluster {
+    let cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    cluster.wait_for_followers(0).await;
+    cluster.router.cut(cluster.nodes[2].id);
+    for n in 0..30 {
+        cluster.ack(0, idempotent(9, 0, n, 1)).await;
+    }
+    assert_eq!(raise(&cluster, 0, Some(1)).await, Ok(1));
+    purge_all(cluster.replica(0)).await;
+    cluster
+}
+
+#[tokio::test]
+async fn a_follower_below_the_purge_point_takes_a_copy_and_follows() {
+    let mut cluster = with_a_follower_left_behind().await;
+    cluster.router.heal();
+    cluster.ack(0, idempotent(9, 0, 30, 1)).await;
+    cluster.wait_for_watermark(2, 32).await;
+    wait_for_log_start(&cluster, 2, 1).await;
+    assert_eq!(cluster.read_all(2).await, cluster.read_all(0).await);
+    assert!(log_store::purged(cluster.replica(2).log()).is_some());
+    // It has the producer state, so as the leader it can tell a retry from a new batch.
+    cluster.wait_for_followers(0).await;
+    cluster.elect(2).await;
+    assert_eq!(cluster.ack(2, idempotent(9, 0, 30, 1)).await, 31);
+    assert_eq!(cluster.ack(2, idempotent(9, 0, 31, 1)).await, 32);
+    // All of that survives a crash.
+    cluster.wait_for_followers(2).await;
+    cluster.crash(2).await;
+    cluster.open(2).await;
+    cluster.elect(0).await;
+    cluster.ack(0, value("last")).await;
+    cluster.wait_for_watermark(2, 34).await;
+    assert_eq!(cluster.read_all(2).await, cluster.read_all(0).await);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_new_replica_far_behind_takes_a_copy() {
+    let mut cluster = with_a_follower_left_behind().await;
+    // The replica loses its disk. A real replacement would get a new id; in this test it keeps the old one.
+    cluster.lose_disk(2).await;
+    cluster.open(2).await;
+    cluster.router.heal();
+    cluster.ack(0, value("after")).await;
+    cluster.wait_for_watermark(2, 32).await;
+    assert_eq!(cluster.read_all(2).await, cluster.read_all(0).await);
+    cluster.stop_all().await;
+}
+
+/// A leader offers a copy to a follower whose broker was paused. Before the copy is installed, the follower receives
+/// the missing entries after all, but not the news that they are committed.
+#[tokio::test]
+async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    cluster.wait_for_watermark(2, 1).await;
+    let (leader, follower) = (cluster.replica(0).clone(), cluster.replica(2).clone());
+    cluster.router.cut(cluster.nodes[2].id);
+    for n in 0..5 {
+        cluster.ack(0, idempotent(9, 0, n, 1)).await;
+    }
+    assert_eq!(raise(&cluster, 0, Some(1)).await, Ok(1));
+    let known = last_log_id(&follower).unwrap();
+    let mut log = store_of(leader.log());
+    let missing = log.try_get_log_entries(known.index + 1..).await;
+    let request = AppendEntriesRequest::<TypeConfig> {
+        vote: leader.vote(),
+        prev_log_id: Some(known),
+        entries: missing.unwrap(),
+        leader_commit: None,
+    };
+    let raft = follower.wake().await.unwrap();
+    raft.append_entries(request).await.unwrap().unwrap();
+    drop(raft);
+    let last = last_log_id(&leader).unwrap();
+    assert_eq!(last_log_id(&follower), Some(last));
+    assert_eq!(follower.high_watermark(), Offset(1));
+
+    let opened = follower.engine().opened();
+    assert_eq!(copy_to_follower(&cluster).await, Ok(false));
+    assert_eq!(last_log_id(&follower), Some(last));
+    assert_eq!(follower.engine().opened(), opened, "its raft must go on");
+    cluster.router.heal();
+    cluster.wait_for_watermark(2, 6).await;
+    wait_for_log_start(&cluster, 2, 1).await;
+    // The replica has the state that belongs to the log, also after a restart.
+    cluster.wait_for_followers(0).await;
+    cluster.crash(2).await;
+    cluster.open(2).await;
+    cluster.elect(2).await;
+    assert_eq!(cluster.ack(2, idempotent(9, 0, 4, 1)).await, 5);
+    assert_eq!(cluster.ack(2, idempotent(9, 0, 5, 1)).await, 6);
+    cluster.stop_all().await;
+}
+
+/// A leader that was cut off has appended more entries than the others have committed since.
+#[tokio::test]
+async fn a_copy_replaces_a_longer_log_of_an_earlier_term() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    cluster.wait_for_followers(0).await;
+    cluster.elect(2).await;
+    cluster.wait_for_followers(2).await;
+    cluster.router.cut(cluster.nodes[2].id);
+    let former = cluster.replica(2).clone();
+    let raft = former.wake().await.unwrap();
+    for _ in 0..10 {
+        let control = EntryData::Control(Control::LogStart(Offset(1)));
+        raft.client_write_ff(control, None).await.unwrap();
+    }
+    drop(raft);
+    cluster.elect(0).await;
+    cluster.ack(0, value("second")).await;
+    let end = last_log_id(cluster.replica(0)).unwrap();
+    until("the former leader has the longer log", || {
+        former.log().durable_index() > Some(end.index)
+    })
+    .await;
+    assert_eq!(copy_to_follower(&cluster).await, Ok(true));
+    assert_eq!(former.vote().leader_id.term, codec::term(&end));
+    assert!(!former.leadership().borrow().is_leader);
+    drop(former);
+    cluster.crash(2).await;
+    cluster.open(2).await;
+    assert_eq!(last_log_id(cluster.replica(2)), Some(end));
+    cluster.router.heal();
+    cluster.ack(0, value("third")).await;
+    cluster.wait_for_watermark(2, 3).await;
+    assert_eq!(cluster.replica(2).log_start_offset(), Offset(0));
+    assert_eq!(cluster.read_all(2).await, cluster.read_all(0).await);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn the_state_of_a_group_with_other_members_is_refused() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    let follower = cluster.replica(2).clone();
+    let mut applied = cluster.replica(0).state.snapshot();
+    let level = follower.log().level().get();
+    follower.check_member_of(&applied.encode(level)).unwrap();
+    let mut recovered = follower.replica_id();
+    recovered.incarnation += 1;
+    let membership = Membership::new_with_defaults(vec![[recovered].into()], []);
+    applied.membership = StoredMembership::new(applied.log_id, membership);
+    let refused = follower.check_member_of(&applied.encode(level));
+    assert!(matches!(refused, Err(CopyError::OtherHistory)));
+    drop(follower);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
+    let mut cluster = with_a_follower_left_behind().await;
+    let follower = cluster.replica(2).clone();
+    let earlier = follower.offer_copy().await.unwrap().last_log_id;
+    copy_to_follower(&cluster).await.unwrap();
+    let last = last_log_id(cluster.replica(0));
+    assert!(Some(earlier) < last);
+    until("the copy is installed", || {
+        follower.high_watermark() == Offset(31)
+    })
+    .await;
+    assert_eq!(Some(follower.offer_copy().await.unwrap().last_log_id), last);
+    drop(follower);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn power_may_fail_at_any_moment_of_a_copy() {
+    // Count the disk changes of a copy, then let the power fail after each of them.
+    let mut cluster = with_a_follower_left_behind().await;
+    let before = cluster.disk_changes(2);
+    copy_to_follower(&cluster).await.unwrap();
+    let changes = cluster.disk_changes(2) - before;
+    assert!(changes > 4, "{changes}");
+    cluster.stop_all().await;
+    for moment in 0..changes + 2 {
+        let mut cluster = with_a_follower_left_behind().await;
+        cluster.fail_power_after(2, moment);
+        let copied = copy_to_follower(&cluster).await;
+        cluster.crash(2).await;
+        cluster.open(2).await;
+        let found = cluster.replica(2).log().log_end_offset();
+        assert!(
+            found == Offset(1) || found == Offset(31),
+            "{moment}: {found}"
+        );
+        assert!(
+            copied.is_err() || found == Offset(31),
+            "{moment}: {copied:?}"
+        );
+        cluster.router.heal();
+        cluster.ack(0, value("after")).await;
+        cluster.wait_for_watermark(2, 32).await;
+        assert_eq!(
+            cluster.read_all(2).await,
+            cluster.read_all(0).await,
+            "{moment}"
+        );
+        cluster.stop_all().await;
+    }
+}

@@ -1,0 +1,140 @@
+//! Raises the log start offset by an entry in the Raft log, so that all replicas agree on it. The tier proposes its
+//! entries the same way.
+//!
+//! Invariant: only a leader proposes the entry, never above its high watermark, and replicas delete nothing before it
+//! is committed. An error other than `TimedOut` means that nothing was proposed.
+
+use std::sync::Arc;
+
+use chronik_types::leadership::Leadership;
+use chronik_types::offset::Offset;
+use futures::future::BoxFuture;
+use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::impls::OneshotResponder;
+use tokio::time::{Instant, timeout_at};
+
+use super::Replica;
+use super::error::{AppendError, LogStartError};
+use super::raft::config::{CommittedLeaderId, Control, EntryData, TypeConfig};
+use super::raft::lease::stopped;
+
+/// How one proposal ended.
+enum Tried {
+    Applied,
+    LeaseExpired,
+    Failed(AppendError),
+}
+
+impl Replica {
+    /// Raises the log start offset to `offset` (None: to the high watermark) and returns the resulting one. Returns at
+    /// once if the log already starts there or later. Leader only.
+    pub fn raise_log_start(
+        self: &Arc<Self>,
+        offset: Option<Offset>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Offset, LogStartError>> {
+        Box::pin(async move {
+            let leadership = self.wait_until_leading(deadline).await?;
+            self.check_writable()?;
+            self.gate().refusal.map_or(Ok(()), Err)?;
+            let high_watermark = self.high_watermark();
+            let offset = offset.unwrap_or(high_watermark);
+            // If this leader was replaced unnoticed, the offset may be in range on the new leader.
+            if offset > high_watermark && !self.leads_still(leadership.leader_epoch).await {
+                return Err(AppendError::NotLeader { leader: None }.into());
+            }
+            if offset < Offset::ZERO || offset > high_watermark {
+                return Err(LogStartError::OutOfRange {
+                    offset,
+                    high_watermark,
+                });
+            }
+            Ok(self.commit_log_start(&leadership, offset, deadline).await?)
+        })
+    }
+
+    /// Like `raise_log_start`, also in a mirror topic. `offset` is at most the high watermark.
+    pub fn commit_log_start<'a>(
+        &'a self,
+        leadership: &'a Leadership,
+        offset: Offset,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Offset, AppendError>> {
+        Box::pin(async move {
+            if offset > self.log_start_offset() {
+                let entry = || EntryData::Control(Control::LogStart(offset));
+                self.propose(entry, leadership, deadline).await?;
+            }
+            Ok(self.log_start_offset())
+        })
+    }
+
+    /// Proposes an entry past the partition's queue, and waits until it is applied.
+    pub(super) async fn propose(
+        &self,
+        entry: impl Fn() -> EntryData,
+        leadership: &Leadership,
+        deadline: Instant,
+    ) -> Result<(), AppendError> {
+        loop {
+            match self.try_to_propose(entry(), leadership, deadline).await {
+                Tried::Applied => return Ok(()),
+                Tried::Failed(error) => return Err(error),
+                Tried::LeaseExpired => self.renew_lease(deadline).await?,
+            }
+        }
+    }
+
+    /// Waits until this replica leads and has applied the entries of earlier leaders. Before that, its high watermark
+    /// is incomplete.
+    async fn wait_until_leading(&self, deadline: Instant) -> Result<Leadership, AppendError> {
+        let mut receiver = self.state.leadership.subscribe();
+        let settled = receiver.wait_for(|l| !l.is_leader || l.ready);
+        match timeout_at(deadline, settled).await {
+            Ok(Ok(leadership)) if leadership.ready => Ok(*leadership),
+            Ok(_) => Err(self.not_leader()),
+            // Nothing was proposed, but the client's timeout has expired.
+            Err(_elapsed) => Err(AppendError::TimedOut),
+        }
+    }
+
+    async fn try_to_propose(
+        &self,
+        entry: EntryData,
+        leadership: &Leadership,
+        deadline: Instant,
+    ) -> Tried {
+        if let EntryData::Control(control) = &entry
+            && let Err(error) = self.log.level().allow(control, "this entry")
+        {
+            tracing::warn!(partition = %self.log.name(), %entry, %error, "the data folder lacks the cluster level");
+            return Tried::Failed(AppendError::Storage);
+        }
+        let Ok(term) = u64::try_from(leadership.leader_epoch.0) else {
+            return Tried::Failed(self.not_leader());
+        };
+        let Some(raft) = self.leading_raft().await else {
+            return Tried::Failed(self.not_leader());
+        };
+        let (responder, receiver) = OneshotResponder::<TypeConfig, _>::new_pair();
+        let proposed = raft
+            .write(entry)
+            .with_leader(CommittedLeaderId { term })
+            .responder(responder)
+            .await;
+        if let Err(fatal) = proposed {
+            return Tried::Failed(stopped(&fatal));
+        }
+        match timeout_at(deadline, receiver).await {
+            Ok(Ok(Ok(_))) => Tried::Applied,
+            Ok(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => match forward.reason {
+                ForwardReason::LeaseExpired => Tried::LeaseExpired,
+                ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
+                    Tried::Failed(self.not_leader())
+                }
+            },
+            // Truncated under another leader, or no majority in time: the entry may still be committed.
+            Ok(Ok(Err(_)) | Err(_)) | Err(_) => Tried::Failed(AppendError::TimedOut),
+        }
+    }
+}

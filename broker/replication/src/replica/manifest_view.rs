@@ -1,0 +1,132 @@
+//! What a replica has itself read in its partition's manifest. The Raft log is not enough: disks that were reset to a
+//! snapshot have forgotten later uploads, and the leader may have uploaded to another bucket.
+//!
+//! Invariant: a replica drops only records that both its Raft log and its own bucket list as uploaded. A leader takes no
+//! records while it knows that the bucket has later ones.
+
+use std::time::Duration;
+
+use chronik_types::leadership::Leadership;
+use chronik_types::offset::Offset;
+use tokio::time::Instant;
+
+use super::{AppendError, Replica};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub enum ManifestView {
+    #[default]
+    Unread,
+    /// Records no longer wait for the first read.
+    Unreachable,
+    Read(ManifestSummary),
+}
+
+/// A manifest that is missing or damaged has no offsets.
+#[derive(Debug, Clone, Copy)]
+pub struct ManifestSummary {
+    pub log_id: u64,
+    pub start_offset: Offset,
+    pub end_offset: Offset,
+    /// This cluster writes the manifest, and it has records.
+    pub has_own_records: bool,
+    pub read_at: Instant,
+    /// What the Raft log listed as uploaded before the read.
+    pub expected_end: Offset,
+}
+
+impl Replica {
+    /// Whether to read the manifest. One that contradicts the replica is read again after `interval`.
+    pub fn needs_manifest(&self, interval: Duration) -> bool {
+        let Some(summary) = self.manifest_summary() else {
+            return true;
+        };
+        let is_open = self.tier_state().is_some_and(|tier| !tier.is_closed);
+        let uploaded_end = self.uploaded_end();
+        let lacks_uploads =
+            is_open && self.droppable_end().max(self.log.log_start_offset()) < uploaded_end;
+        let may_have_changed =
+            summary.expected_end != uploaded_end || summary.read_at.elapsed() >= interval;
+        (lacks_uploads || self.is_behind_bucket()) && may_have_changed
+    }
+
+    /// Whether the manifest has records that the Raft log does not list as uploaded.
+    pub fn has_unlisted_uploads(&self) -> bool {
+        self.is_manifest_past(self.uploaded_end().max(self.log_start_offset()))
+    }
+
+    /// Whether new records would get offsets that the bucket has already. A mirror copies the same records again, and
+    /// a mount is on its way to the manifest's end.
+    pub fn is_behind_bucket(&self) -> bool {
+        self.is_manifest_past(self.high_watermark()) && {
+            let config = self.log_config();
+            !config.is_mirror() && !config.tier.is_read_only() && !self.is_mounting()
+        }
+    }
+
+    /// The local records below this offset may be deleted.
+    pub(super) fn droppable_end(&self) -> Offset {
+        let Some(tier) = self.tier_state() else {
+            return Offset::ZERO;
+        };
+        let local_start = self.local_start_offset();
+        let listed_end = self
+            .manifest_summary()
+            .filter(|summary| summary.log_id == tier.log_id && summary.start_offset <= local_start)
+            .map_or(Offset::ZERO, |summary| summary.end_offset);
+        // Below the foreign end, the disk has only fillers, or records that were mounted from the bucket.
+        listed_end.max(tier.foreign_end_offset).min(tier.end_offset)
+    }
+
+    /// Fails if this leader must not take records. The first call waits for the manifest.
+    pub(super) async fn check_manifest(&self, leadership: &Leadership) -> Result<(), AppendError> {
+        let Some(reader) = &self.state.tier_reads else {
+            return Ok(());
+        };
+        if self.is_manifest_unread() && reader.uses_bucket(self) {
+            reader.read_first_manifest(self).await;
+        }
+        if !self.is_behind_bucket() {
+            return Ok(());
+        }
+        // A leader that was replaced unnoticed is behind its successor's uploads too.
+        match Box::pin(self.leads_still(leadership.leader_epoch)).await {
+            true => Err(AppendError::BehindBucket),
+            false => Err(AppendError::NotLeader { leader: None }),
+        }
+    }
+
+    /// Stores what was just read in the manifest.
+    pub fn set_manifest(&self, summary: ManifestSummary) {
+        *self.state.manifest.lock() = ManifestView::Read(summary);
+    }
+
+    /// The end of what the Raft log lists as uploaded.
+    pub fn uploaded_end(&self) -> Offset {
+        self.tier_state().unwrap_or_default().end_offset
+    }
+
+    fn is_manifest_past(&self, offset: Offset) -> bool {
+        self.manifest_summary()
+            .is_some_and(|summary| summary.has_own_records && offset < summary.end_offset)
+    }
+
+    /// Whether records still wait for the first read of the manifest.
+    pub fn is_manifest_unread(&self) -> bool {
+        matches!(*self.state.manifest.lock(), ManifestView::Unread)
+    }
+
+    fn manifest_summary(&self) -> Option<ManifestSummary> {
+        match *self.state.manifest.lock() {
+            ManifestView::Read(summary) => Some(summary),
+            ManifestView::Unread | ManifestView::Unreachable => None,
+        }
+    }
+
+    /// Lets records stop waiting for the manifest, because the bucket fails.
+    pub fn stop_waiting_for_manifest(&self) {
+        let mut view = self.state.manifest.lock();
+        if matches!(*view, ManifestView::Unread) {
+            *view = ManifestView::Unreachable;
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! A replica of a mirror topic: what clients may do with it, and how the source's batches enter its log.
+//!
+//! Invariant: the image or the log can close a partition to clients, but once it is a copy, only its log opens it. A
+//! copied batch is appended at the offset that it has at the source, or not at all.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_storage::producer_state::{Marker, ProducerDescription, ProducerTable, Staging};
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::leadership::Leadership;
+use chronik_types::mirror::{MirrorState, MirrorTopic};
+use chronik_types::offset::Offset;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::raft::config::{Control, EntryData};
+use super::write::admission::{Admitted, Source};
+use super::write::append::{COORDINATOR_TIMEOUT, internal};
+use super::write::contents::Contents;
+use super::write::queue::Outcome;
+use super::{AppendError, AppendFuture, Appended, MirrorEntry, MirrorPhase, Replica};
+
+/// How long copied batches wait for replicas beyond the majority.
+const REPLICATE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the image asks of the partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MirrorGoal {
+    pub state: MirrorState,
+    pub epoch: u64,
+}
+
+/// Checked batches without gaps, for one Raft entry.
+#[derive(Debug)]
+pub struct MirroredBatches {
+    pub bytes: Bytes,
+    pub base_offset: Offset,
+    pub next_offset: Offset,
+    pub record_count: u64,
+}
+
+/// Decides which items of the sequencer's next entry the partition takes.
+pub(super) struct Gate {
+    /// The answer to clients. None: they may write.
+    pub refusal: Option<AppendError>,
+    is_copy: bool,
+    /// Producers of two clusters may come here. If they share an id, equal records of both pass for retries. Below
+    /// level 3, a restarted producer could get such an id again.
+    needs_unique_ids: bool,
+    high_watermark: Offset,
+}
+
+impl From<MirrorTopic<'_>> for MirrorGoal {
+    fn from(MirrorTopic { state, epoch, .. }: MirrorTopic) -> MirrorGoal {
+        MirrorGoal { state, epoch }
+    }
+}
+
+impl MirrorGoal {
+    /// Whether the log has nothing to follow. A partition that is added after a mirror's end needs no entry.
+    pub fn is_met_by(self, entry: Option<MirrorEntry>) -> bool {
+        entry.map_or(self.state == MirrorState::Stopped, |entry| {
+            entry.epoch >= self.epoch
+        })
+    }
+}
+
+impl Gate {
+    fn new(goal: Option<MirrorGoal>, entry: Option<MirrorEntry>, high_watermark: Offset) -> Gate {
+        let phase = entry.map_or(MirrorPhase::Stopped, |entry| entry.phase);
+        let coming = goal
+            .filter(|goal| !goal.is_met_by(entry))
+            .map(|goal| goal.state);
+        let refusal = match (coming, phase) {
+            (None, MirrorPhase::Stopped) => None,
+            // Clients try again after this error.
+            (Some(MirrorState::Stopping | MirrorState::Stopped), _)
+            | (None, MirrorPhase::Stopping) => Some(AppendError::NotLeader { leader: None }),
+            (Some(MirrorState::Held), _) | (None, MirrorPhase::Sealed) => Some(AppendError::Sealed),
+            _ => Some(AppendError::Mirrored),
+        };
+        Gate {
+            refusal,
+            is_copy: phase.is_copy(),
+            needs_unique_ids: goal.is_some() || entry.is_some(),
+            high_watermark,
+        }
+    }
+
+    /// The answer to an item that must not be appended at `end`.
+    pub fn stops(
+        &self,
+        source: &Source,
+        end: Offset,
+        producers: &ProducerTable,
+        staging: &Staging,
+    ) -> Option<Outcome> {
+        match (source, &self.refusal) {
+            (Source::Mirror { base_offset, .. }, _) => (!self.is_copy || *base_offset != end)
+                .then_some(Err(AppendError::NotLeader { leader: None })),
+            (Source::Producer(batch, _), None)
+                if self.needs_unique_ids && !batch.producer_id.is_unique() =>
+            {
+                Some(Err(AppendError::SharedProducerId(batch.producer_id)))
+            }
+            (_, None) => None,
+            // A batch in flight may open the transaction. The marker waits for it, and comes here again.
+            (Source::Coordinator(marker), _) if staging.knows(marker.producer_id) => None,
+            // A transaction without records here must be able to end, but must not move the log end.
+            (Source::Coordinator(marker), Some(_)) => {
+                let is_open = !self.is_copy
+                    && open_in(producers).any(|open| open.producer_id == marker.producer_id);
+                (!is_open).then_some(Ok(Appended {
+                    base_offset: self.high_watermark,
+                    log_append_time_ms: None,
+                }))
+            }
+            (_, Some(refusal)) => Some(Err(refusal.clone())),
+        }
+    }
+}
+
+impl Replica {
+    pub fn mirror_goal(&self) -> Option<MirrorGoal> {
+        self.partition.borrow().log.mirror
+    }
+
+    /// The last applied entry, and the high watermark of the same moment.
+    pub fn mirror_entry(&self) -> (Option<MirrorEntry>, Offset) {
+        self.state.mirror()
+    }
+
+    pub(super) fn gate(&self) -> Gate {
+        let (entry, high_watermark) = self.mirror_entry();
+        let mut gate = Gate::new(self.mirror_goal(), entry, high_watermark);
+        gate.needs_unique_ids &= self.log.level().get() >= ClusterLevel::V0_3;
+        gate
+    }
+
+    /// Whether the log has yet to get its offsets, from the bucket or from a source. A consumer would take a position
+    /// that is out of range a moment later.
+    pub(super) fn awaits_offsets(&self) -> bool {
+        let is_starting = || match self.mirror_entry() {
+            (Some(entry), _) => entry.phase == MirrorPhase::Starting,
+            (None, end) => end == Offset::ZERO,
+        };
+        self.is_mounting()
+            || self
+                .mirror_goal()
+                .is_some_and(|goal| goal.state == MirrorState::Copying)
+                && is_starting()
+    }
+
+    /// Whether every item that was queued so far is applied or refused.
+    pub fn is_drained(&self) -> bool {
+        self.queue.is_idle()
+    }
+
+    pub fn open_transactions(&self) -> Vec<ProducerDescription> {
+        self.state
+            .with_producers(|producers| open_in(producers).collect())
+    }
+
+    /// Waits for the outcome without a limit, so that no entry can follow a later one of its leader.
+    pub fn publish_mirror<'a>(
+        &'a self,
+        leadership: &'a Leadership,
+        entry: MirrorEntry,
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            let entry = || EntryData::Control(Control::Mirror(entry));
+            self.propose(entry, leadership, Instant::now() + COORDINATOR_TIMEOUT)
+                .await
+        })
+    }
+
+    /// Queues batches as they are. None of the rules for producers applies: the source has accepted them.
+    pub fn append_mirrored(
+        self: &Arc<Self>,
+        leadership: &Leadership,
+        batches: MirroredBatches,
+    ) -> Result<AppendFuture, AppendError> {
+        let MirroredBatches {
+            bytes,
+            base_offset,
+            next_offset,
+            record_count,
+        } = batches;
+        let leader_epoch = Some(leadership.leader_epoch);
+        self.check_may_append(leader_epoch, bytes.len())?;
+        self.check_majority_has_room()?;
+        let admitted = Admitted {
+            record_count: next_offset.0 - base_offset.0,
+            source: Source::Mirror {
+                base_offset,
+                record_count,
+            },
+            contents: Contents::of_marker(chronik_records::NO_TIMESTAMP),
+        };
+        self.push(
+            internal(bytes, leader_epoch, None, REPLICATE_TIMEOUT),
+            admitted,
+        )
+    }
+
+    /// Aborts the source's open transactions, whose markers will never be copied.
+    pub fn abort_mirrored<'a>(
+        self: &'a Arc<Self>,
+        leadership: &'a Leadership,
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            let (open, (_, base_offset)) = (self.open_transactions(), self.mirror_entry());
+            if open.is_empty() {
+                return Ok(());
+            }
+            let marker = |open: &ProducerDescription| Marker {
+                producer_id: open.producer_id,
+                producer_epoch: open.epoch,
+                coordinator_epoch: open.coordinator_epoch.max(0),
+                is_commit: false,
+                transaction_version: 1,
+                after: None,
+            };
+            let batches = MirroredBatches {
+                bytes: open
+                    .iter()
+                    .flat_map(|open| marker(open).batch(now_ms()))
+                    .collect(),
+                base_offset,
+                next_offset: base_offset.plus(open.len() as i64),
+                record_count: 0,
+            };
+            self.append_mirrored(leadership, batches)?.await.map(drop)
+        })
+    }
+}
+
+fn open_in(producers: &ProducerTable) -> impl Iterator<Item = ProducerDescription> {
+    let all = producers.first_open().map(|_| producers.describe());
+    all.into_iter()
+        .flatten()
+        .filter(|producer| producer.transaction_start.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newer_of_image_and_log_closes_a_partition_and_only_the_log_opens_it() {
+        use {MirrorPhase as Log, MirrorState as Image};
+        let retry = AppendError::NotLeader { leader: None };
+        for (goal, phase, refusal) in [
+            (None, None, None),
+            (Some((Image::Copying, 5)), None, Some(AppendError::Mirrored)),
+            (Some((Image::Stopped, 5)), None, None),
+            (None, Some(Log::Copying), Some(AppendError::Mirrored)),
+            (
+                Some((Image::Stopped, 6)),
+                Some(Log::Copying),
+                Some(retry.clone()),
+            ),
+            (Some((Image::Stopping, 5)), Some(Log::Stopping), Some(retry)),
+            (Some((Image::Copying, 4)), Some(Log::Stopped), None),
+            (
+                Some((Image::Held, 6)),
+                Some(Log::Stopped),
+                Some(AppendError::Sealed),
+            ),
+            (
+                Some((Image::Stopped, 4)),
+                Some(Log::Sealed),
+                Some(AppendError::Sealed),
+            ),
+        ] {
+            let goal = goal.map(|(state, epoch)| MirrorGoal { state, epoch });
+            let entry = phase.map(|phase| MirrorEntry {
+                epoch: 5,
+                phase,
+                ..MirrorEntry::default()
+            });
+            assert_eq!(
+                Gate::new(goal, entry, Offset::ZERO).refusal,
+                refusal,
+                "{goal:?}, {phase:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_copied_batch_has_to_continue_the_log() {
+        let is_taken = |entry, offset| {
+            let source = Source::Mirror {
+                base_offset: Offset(offset),
+                record_count: 1,
+            };
+            // Two offsets are in flight.
+            Gate::new(None, entry, Offset(5))
+                .stops(
+                    &source,
+                    Offset(7),
+                    &ProducerTable::default(),
+                    &Staging::default(),
+                )
+                .is_none()
+        };
+        assert_eq!(
+            [6, 7, 8].map(|offset| is_taken(Some(MirrorEntry::default()), offset)),
+            [false, true, false]
+        );
+        assert!(!is_taken(None, 7));
+    }
+}

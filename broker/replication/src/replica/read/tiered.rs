@@ -1,0 +1,309 @@
+//! A replica's records in the bucket: where its local log begins, and reads below that.
+//!
+//! ```text
+//!  log start           local start          tier's end         high watermark
+//!      |--- bucket only ---|------ both ---------|--- local only ---|
+//! ```
+//!
+//! Invariant: an offset at or above the log start is never reported as out of range after its local copy is gone.
+
+use std::fmt;
+
+use bytes::Bytes;
+use chronik_records::marker::{self, Marker};
+use chronik_storage::{AbortedTransaction, StorageError};
+use chronik_types::leadership::Leadership;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::{self, BatchHeader};
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::replica::raft::config::{Batches, Control, EntryData};
+use crate::replica::{
+    AppendError, ReadError, ReadRequest, ReadResult, Replica, TierState, TopicIdPartition, filler,
+};
+
+/// How the replicas of a broker read from its bucket. The tier implements it, and records the failures.
+pub trait TierReader: fmt::Debug + Send + Sync {
+    /// At least one batch, and then up to `max_bytes`. None: `from` has been deleted. Ready at once if the batches are
+    /// cached; a download goes on if the future is dropped.
+    fn read<'a>(
+        &'a self,
+        replica: &'a Replica,
+        log: TieredLog,
+        from: Offset,
+        max_bytes: usize,
+    ) -> BoxFuture<'a, Result<Option<TieredBatches>, ReadError>>;
+
+    /// Batches from `from` on, the first among which there is this timestamp or a later one.
+    fn find_time<'a>(
+        &'a self,
+        replica: &'a Replica,
+        log: TieredLog,
+        from: Offset,
+        timestamp: i64,
+    ) -> BoxFuture<'a, Result<Option<Vec<Bytes>>, ReadError>>;
+
+    fn max_timestamp<'a>(
+        &'a self,
+        replica: &'a Replica,
+        log: TieredLog,
+    ) -> BoxFuture<'a, Result<i64, ReadError>>;
+
+    /// Counts bytes that were read for a consumer.
+    fn count_read(&self, bytes: u64);
+
+    /// Whether the partition may have a manifest.
+    fn uses_bucket(&self, replica: &Replica) -> bool;
+
+    /// Reads the manifest that the replica's first records wait for, or gives up after a few seconds.
+    fn read_first_manifest<'a>(&'a self, replica: &'a Replica) -> BoxFuture<'a, ()>;
+}
+
+/// A partition's records in the bucket, as its Raft log lists them.
+#[derive(Debug, Clone, Copy)]
+pub struct TieredLog {
+    pub partition: TopicIdPartition,
+    pub log_id: u64,
+    pub end_offset: Offset,
+    /// The records below it were written in another cluster.
+    pub foreign_end_offset: Offset,
+}
+
+/// Batches that were read from the bucket.
+pub struct TieredBatches {
+    pub batches: Vec<Bytes>,
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl Replica {
+    /// None: the partition has never used the tier.
+    pub fn tier_state(&self) -> Option<TierState> {
+        self.state.tier()
+    }
+
+    /// The first offset that consumers can read.
+    pub fn log_start_offset(&self) -> Offset {
+        // First, because the local start rises above the log start only after there is a tier.
+        let local = self.log.log_start_offset();
+        self.tier_state()
+            .map_or(local, |tier| tier.start_offset.min(self.high_watermark()))
+    }
+
+    /// The first offset that is read from the disk.
+    pub fn local_start_offset(&self) -> Offset {
+        let foreign = self
+            .tier_state()
+            .map(|tier| tier.foreign_end_offset.min(self.high_watermark()));
+        self.log.log_start_offset().max(foreign.unwrap_or_default())
+    }
+
+    /// Whether the partition comes from the bucket, and does not have its offsets yet.
+    pub fn is_mounting(&self) -> bool {
+        let is_empty = |tier: TierState| {
+            tier.foreign_end_offset > Offset::ZERO && self.high_watermark() == Offset::ZERO
+        };
+        self.partition.borrow().log.tier.mount.is_some() && self.tier_state().is_none_or(is_empty)
+    }
+
+    /// Deletes the local records below `offset`, as far as this broker has seen them in its bucket.
+    pub fn trim_local(&self, offset: Offset) -> Result<(), StorageError> {
+        let offset = offset.min(self.droppable_end()).min(self.high_watermark());
+        if offset > self.log.log_start_offset() {
+            self.log.set_log_start(offset, Box::new(|_| {}))?;
+            self.ask_upkeep();
+        }
+        Ok(())
+    }
+
+    /// Returns the state once the entry is applied.
+    pub fn publish_tier<'a>(
+        &'a self,
+        leadership: &'a Leadership,
+        tier: TierState,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<TierState, AppendError>> {
+        Box::pin(async move {
+            let entry = || EntryData::Control(Control::Tier(tier));
+            self.propose(entry, leadership, deadline).await?;
+            Ok(self.tier_state().unwrap_or(tier))
+        })
+    }
+
+    /// Appends batches that have their offsets and continue the log. For mounts: nothing else may append.
+    pub fn append_mounted<'a>(
+        &'a self,
+        leadership: &'a Leadership,
+        batches: Bytes,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            if batches.is_empty() {
+                return Ok(());
+            }
+            let entry = || EntryData::Batches(Batches::stamped(batches.clone(), None));
+            self.propose(entry, leadership, deadline).await
+        })
+    }
+
+    /// Raises the log start of a mounted partition to that of its manifest, also if the partition is read-only.
+    pub fn follow_mounted_start<'a>(
+        &'a self,
+        leadership: &'a Leadership,
+        offset: Offset,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            if offset <= self.log.log_start_offset() {
+                return Ok(());
+            }
+            let entry = || EntryData::Control(Control::LogStart(offset));
+            self.propose(entry, leadership, deadline).await
+        })
+    }
+
+    /// Compactions and backups of the log take turns. Otherwise a backup could miss a key altogether: its old record is
+    /// removed before it is read, and its new one lies past the backup's end.
+    pub async fn compaction_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.state.compaction_turn.lock().await
+    }
+
+    /// Whether another replica may be copying this log, without the records that the bucket has.
+    pub fn offers_copy(&self) -> bool {
+        self.state.copies.offered().is_some()
+    }
+
+    /// Completes a read that `is_cold`. Ready at once if the records are in the cache; if the future is dropped, their
+    /// download goes on.
+    pub fn read_cold(
+        &self,
+        request: ReadRequest,
+        mut result: ReadResult,
+    ) -> BoxFuture<'_, Result<ReadResult, ReadError>> {
+        Box::pin(async move {
+            let (reader, log) = self.tiered_log()?;
+            let mut from = request.offset;
+            let read = loop {
+                let read = reader.read(self, log, from, request.max_bytes).await?;
+                let read = read.ok_or_else(|| self.out_of_range(request.offset))?;
+                match filler::skip(&read.batches, log.end_offset) {
+                    Some(next) => from = next,
+                    None => break read,
+                }
+            };
+            reader.count_read(read.batches.iter().map(|batch| batch.len() as u64).sum());
+            result.records = read.batches;
+            end_mounted_transactions(&mut result.records, log.foreign_end_offset);
+            filler::strip(&mut result.records);
+            if request.isolation == crate::replica::Isolation::ReadCommitted {
+                result.aborted = read.aborted;
+            }
+            Ok(result)
+        })
+    }
+
+    /// Batches from `from` on, the first of the bucket among which there is this timestamp or a later one.
+    pub(in crate::replica) async fn cold_batches_for(
+        &self,
+        from: Offset,
+        timestamp: i64,
+    ) -> Result<Option<Vec<Bytes>>, ReadError> {
+        let (reader, log) = self.tiered_log()?;
+        let found = reader.find_time(self, log, from, timestamp).await?;
+        // What the Raft log does not list as uploaded may be of another history.
+        let is_listed = |batch: &Bytes| {
+            BatchHeader::parse(batch).is_ok_and(|header| header.base_offset < log.end_offset)
+        };
+        Ok(found.filter(|batches| batches.first().is_some_and(is_listed)))
+    }
+
+    pub(in crate::replica) async fn cold_max_timestamp(&self) -> Result<i64, ReadError> {
+        let (reader, log) = self.tiered_log()?;
+        reader.max_timestamp(self, log).await
+    }
+
+    /// Whether an offset below the local start is in the bucket.
+    pub fn is_cold(&self, offset: Offset) -> bool {
+        self.tier_state()
+            .is_some_and(|tier| (tier.start_offset..tier.end_offset).contains(&offset))
+            && offset < self.local_start_offset()
+    }
+
+    /// After a restart, the local start may be ahead of the entries that say what the bucket has.
+    pub(in crate::replica) fn knows_log_start(&self) -> bool {
+        let is_tiered = self.tier_state().is_some_and(|tier| !tier.is_backup)
+            || self.partition.borrow().log.tier.may_have_objects();
+        !is_tiered || self.state.leadership.borrow().ready
+    }
+
+    fn tiered_log(&self) -> Result<(&dyn TierReader, TieredLog), ReadError> {
+        let reader = self.state.tier_reads.as_deref();
+        let reader =
+            reader.ok_or_else(|| ReadError::Tier("this broker has no bucket.url".to_owned()))?;
+        let tier = self.tier_state().unwrap_or_default();
+        let log = TieredLog {
+            partition: self.log_config().place,
+            log_id: tier.log_id,
+            end_offset: tier.end_offset,
+            foreign_end_offset: tier.foreign_end_offset,
+        };
+        Ok((reader, log))
+    }
+}
+
+/// Replaces each aborted batch below `mounted_end` by an abort marker at its last offset. The real marker may never
+/// have been uploaded, and a mirror would take the producer's next one for it. The reader has removed the transactions
+/// of committed batches already, so no transaction is open in what a mount serves.
+fn end_mounted_transactions(batches: &mut [Bytes], mounted_end: Offset) {
+    for batch in batches {
+        if let Ok(header) = BatchHeader::parse(batch)
+            && header.base_offset < mounted_end
+            && header.is_transactional()
+            && !header.is_control()
+        {
+            let content = Marker {
+                producer_id: header.producer_id,
+                producer_epoch: header.producer_epoch,
+                coordinator_epoch: 0,
+                is_abort: true,
+            };
+            let mut abort = marker::encode(&content, header.max_timestamp);
+            record_batch::stamp(&mut abort, header.last_offset(), header.leader_epoch);
+            *batch = abort.into();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::epoch::LeaderEpoch;
+
+    use super::*;
+    use crate::testing::batches::{commit_marker, transactional, value};
+
+    #[test]
+    fn a_mount_serves_no_open_transaction() {
+        let stored = [
+            (0, value("committed")),
+            (1, commit_marker(0, 1).batch(0)),
+            (2, transactional(8, 0, 0, 3)),
+            (5, transactional(8, 0, 3, 1)),
+        ]
+        .map(|(offset, mut batch)| {
+            record_batch::stamp(&mut batch, Offset(offset), LeaderEpoch(-1));
+            Bytes::from(batch)
+        });
+        let mut served = stored.clone();
+        end_mounted_transactions(&mut served, Offset(5));
+        for at in [0, 1, 3] {
+            assert_eq!(served[at], stored[at], "{at}");
+        }
+        let header = BatchHeader::parse(&served[2]).unwrap();
+        header.verify_crc(&served[2]).unwrap();
+        let end = marker::transaction_end(&header, &served[2]).unwrap();
+        assert_eq!(
+            (end.producer_id.0, end.offset.0, end.is_abort),
+            (8, 4, true)
+        );
+    }
+}

@@ -1,0 +1,94 @@
+//! Prepares a log for the recovery of its partition, before its replica opens.
+//!
+//! Invariant: the first voter's log gets one entry that makes it the only voter, in a term that no replica from before
+//! the recovery has reached. So the term of a log shows on which side of the recovery it is.
+
+use std::collections::BTreeSet;
+
+use chronik_storage::{LogEntry, PartitionLog, Payload};
+use chronik_types::id::ReplicaId;
+use chronik_types::recovery::Recovery;
+use futures::future::BoxFuture;
+use openraft::vote::RaftLeaderId;
+
+use super::raft::codec;
+use super::raft::config::{LeaderId, Membership, Vote};
+use super::raft::log_store::durably;
+use super::{OpenError, Replica};
+
+/// The highest term that the log's replica has seen.
+pub fn vote_term(log: &PartitionLog) -> u64 {
+    let vote = log.vote().and_then(|vote| codec::decode_vote(&vote).ok());
+    vote.map_or(0, |vote| vote.leader_id.term)
+        .max(last_term(log))
+}
+
+pub fn last_term(log: &PartitionLog) -> u64 {
+    log.last_entry_id().map_or(0, |(_, term)| term)
+}
+
+/// Whether the log may have committed entries that the recovery gave up. Raft cannot truncate those.
+pub fn predates(log: &PartitionLog, recovery: &Recovery) -> bool {
+    log.last_entry_id().is_some() && vote_term(log) < term(recovery)
+}
+
+/// Whether the log was begun in the place of a deleted one, and has received nothing from a leader yet.
+pub fn is_blank(log: &PartitionLog) -> bool {
+    log.is_incomplete() && vote_term(log) == 0
+}
+
+/// Makes an empty log durable, with the vote that Raft assumes for a new replica.
+pub async fn save_first_vote(log: &PartitionLog, replica_id: ReplicaId) -> std::io::Result<()> {
+    let vote = codec::encode_vote(&Vote::new(0, replica_id));
+    durably(|on_durable| log.save_vote(vote, on_durable)).await
+}
+
+/// Safe to repeat.
+pub fn make_only_voter<'a>(
+    log: &'a PartitionLog,
+    recovery: &'a Recovery,
+) -> BoxFuture<'a, Result<(), OpenError>> {
+    Box::pin(async move {
+        // The operator has accepted this log as it is.
+        log.mark_complete();
+        let term = term(recovery);
+        if term <= last_term(log) {
+            return Ok(());
+        }
+        let vote = codec::encode_vote(&Vote {
+            leader_id: LeaderId::new(term, recovery.first_voter),
+            committed: false,
+        });
+        let membership = Membership::new_with_defaults(vec![[recovery.first_voter].into()], []);
+        let entry = LogEntry {
+            index: log.last_entry_id().map_or(0, |(index, _)| index + 1),
+            term,
+            payload: Payload::Membership(codec::encode_membership(&membership)),
+        };
+        let failed = |error: std::io::Error| OpenError::Initialize(error.to_string());
+        durably(|on_durable| log.save_vote(vote, on_durable))
+            .await
+            .map_err(failed)?;
+        durably(|on_durable| log.append(vec![entry], on_durable))
+            .await
+            .map_err(failed)
+    })
+}
+
+fn term(recovery: &Recovery) -> u64 {
+    recovery.leader_epoch.0.unsigned_abs().into()
+}
+
+impl Replica {
+    /// The voters of the last membership that is applied here.
+    pub fn applied_voters(&self) -> BTreeSet<ReplicaId> {
+        self.state.voters()
+    }
+
+    /// Whether the same replica may lead elsewhere. An only voter also elects itself on a copy of its broker's folder,
+    /// which looks like the folder after a reboot. Only the broker's registration decides between them.
+    pub fn may_be_clone(&self) -> bool {
+        let is_other_registered = *self.state.is_other_registered.borrow();
+        is_other_registered && self.applied_voters().len() <= 1
+    }
+}

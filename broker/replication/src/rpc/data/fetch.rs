@@ -1,0 +1,237 @@
+//! Fetch streams: long polls over several partitions, woken when new records are visible.
+//!
+//! Invariant: a fetch is answered when it has `min_bytes`, when it has to leave records behind, when a partition has an
+//! error, when the gateway asks to finish it, or at `max_wait`, whichever comes first. It reads again only after
+//! something changed, and in a session only the partitions that did. A partition that is read from the bucket neither
+//! delays the others nor ends their wait with its errors.
+
+mod attempt;
+mod session;
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use chronik_proto::v1;
+use chronik_telemetry::SpanKind;
+use chronik_telemetry::trace::{self, TraceContext};
+use chronik_types::id::RaftGroupId;
+use chronik_types::record_batch;
+use futures::StreamExt;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use self::attempt::Attempt;
+use self::session::Session;
+pub use self::session::Sessions;
+use super::StreamSession;
+use super::share::ShareFetchStream;
+use crate::disk::readers::DiskReaders;
+use crate::memory::fetch::FetchMemory;
+use crate::peers::LinkTable;
+use crate::replica::read::watermark::Registration;
+use crate::replica::{EpochEnd, Isolation, Replica};
+use crate::replicas::Replicas;
+
+/// Long polls per stream, shared by all clients of the gateway. At the limit, nothing more is read from the stream, so
+/// it is above the number of connections that a gateway accepts by default.
+const IN_FLIGHT_MAX: usize = 32_768;
+/// Upper limits for the wait and the size that a fetch may ask for.
+pub const MAX_WAIT_MAX: Duration = Duration::from_secs(300);
+pub const MAX_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// One gateway's fetch stream.
+pub struct FetchStream {
+    source: Source,
+    sessions: Sessions,
+    running: HashMap<u64, Arc<Signal>>,
+    shares: Box<dyn ShareFetchStream>,
+}
+
+/// What a fetch reads from.
+#[derive(Clone)]
+pub struct Source {
+    pub replicas: Replicas,
+    /// State of the links to other brokers.
+    pub links: watch::Receiver<LinkTable>,
+    pub memory: FetchMemory,
+    pub readers: DiskReaders,
+}
+
+impl Source {
+    /// Whether this replica follows a leader that it is connected to. Without the connection, it would present an old
+    /// end of the log as the newest.
+    fn can_read_as_follower(&self, replica: &Replica) -> bool {
+        let leadership = *replica.leadership().borrow();
+        let leader = leadership.leader.filter(|_| !leadership.is_leader);
+        leader.is_some_and(|leader| self.links.borrow().status(leader.broker_id).is_up())
+    }
+}
+
+/// Wakes one fetch.
+struct Signal {
+    notify: Arc<Notify>,
+    finish: AtomicBool,
+}
+
+impl FetchStream {
+    pub fn new(
+        source: Source,
+        sessions: Sessions,
+        shares: Box<dyn ShareFetchStream>,
+    ) -> FetchStream {
+        FetchStream {
+            source,
+            sessions,
+            running: HashMap::new(),
+            shares,
+        }
+    }
+}
+
+impl StreamSession for FetchStream {
+    type Request = v1::FetchRequest;
+    type Response = v1::FetchResponse;
+    type Answer = Pin<Box<dyn Future<Output = v1::FetchResponse> + Send>>;
+
+    fn start(&mut self, request: v1::FetchRequest) -> Option<Self::Answer> {
+        let request_id = request.request_id;
+        match request.kind {
+            Some(v1::fetch_request::Kind::Start(mut start)) => {
+                let session = self
+                    .sessions
+                    .open(&mut start, &self.source.links, Instant::now());
+                let signal = Arc::new(Signal {
+                    notify: session.as_ref().map(Session::notify).unwrap_or_default(),
+                    finish: AtomicBool::new(false),
+                });
+                self.running.insert(request_id, signal.clone());
+                let source = self.source.clone();
+                Some(Box::pin(fetch(source, request_id, start, session, signal)))
+            }
+            Some(v1::fetch_request::Kind::Finish(v1::FetchFinish {})) => {
+                // The fetch may have been answered before this request arrived.
+                if let Some(signal) = self.running.get(&request_id) {
+                    signal.finish.store(true, Ordering::SeqCst);
+                    signal.notify.notify_one();
+                }
+                None
+            }
+            Some(v1::fetch_request::Kind::Share(share)) => {
+                Some(self.shares.start(request_id, share))
+            }
+            None => Some(Box::pin(std::future::ready(v1::FetchResponse {
+                request_id,
+                ..Default::default()
+            }))),
+        }
+    }
+
+    fn has_room(&self, in_flight: usize) -> bool {
+        in_flight < IN_FLIGHT_MAX
+    }
+
+    fn answered(&mut self, response: &v1::FetchResponse) {
+        self.running.remove(&response.request_id);
+    }
+
+    fn closed(&mut self) {
+        self.shares.end_all();
+    }
+}
+
+/// Answers one fetch.
+async fn fetch(
+    source: Source,
+    request_id: u64,
+    mut start: v1::FetchStart,
+    mut session: Option<Session>,
+    signal: Arc<Signal>,
+) -> v1::FetchResponse {
+    let context = TraceContext::parse(&start.traceparent);
+    let _span = trace::span(context.as_ref(), "broker.fetch", SpanKind::Server);
+    let max_wait = Duration::from_millis(start.max_wait_ms.into()).min(MAX_WAIT_MAX);
+    let deadline = Instant::now() + max_wait;
+    let mut registrations: Vec<Registration> = Vec::new();
+    let is_empty = session.is_none() && start.partitions.is_empty();
+    loop {
+        if let Some(session) = &mut session {
+            start.partitions = session.due(&source.replicas, Instant::now());
+        }
+        let mut attempt = Attempt::new(&source, &start);
+        attempt.share_out().await;
+        let is_over = signal.finish.load(Ordering::SeqCst) || Instant::now() >= deadline;
+        if is_empty || is_over || attempt.is_enough() {
+            let mut response = v1::FetchResponse {
+                request_id,
+                partitions: attempt.answer().await,
+                ..Default::default()
+            };
+            count_fetched(&source.replicas, &response.partitions);
+            if let Some(mut session) = session {
+                session.keep_news(&mut response.partitions);
+                response.session_id = session.store(Instant::now());
+            }
+            return response;
+        }
+        if let Some(session) = &mut session {
+            session.settle(attempt.results());
+        } else if registrations.is_empty() {
+            // Most fetches return records at once and need no registration. Read again after registering: an advance
+            // since the last read has not woken this fetch.
+            registrations = register(&source.replicas, &start, &signal);
+            continue;
+        }
+        let mut downloads = attempt.into_downloads();
+        // The next round checks whether the deadline has passed or a partition has changed.
+        tokio::select! {
+            _ = tokio::time::timeout_at(deadline, signal.notify.notified()) => {}
+            Some(()) = downloads.next() => {}
+        }
+    }
+}
+
+fn count_fetched(replicas: &Replicas, partitions: &[v1::PartitionFetchResult]) {
+    for partition in partitions.iter().filter(|one| !one.records.is_empty()) {
+        let Some(replica) = replicas.get(RaftGroupId(partition.raft_group_id)) else {
+            continue;
+        };
+        let (mut bytes, mut records) = (0, 0);
+        for piece in &partition.records {
+            bytes += piece.len() as u64;
+            let batches = record_batch::batches(piece)
+                .flatten()
+                .filter(|(_, header)| !header.is_control());
+            records += batches
+                .map(|(_, header)| u64::from(header.record_count.unsigned_abs()))
+                .sum::<u64>();
+        }
+        replica.topic_traffic().fetched(bytes, records);
+    }
+}
+
+fn register(replicas: &Replicas, start: &v1::FetchStart, signal: &Signal) -> Vec<Registration> {
+    let replica =
+        |partition: &v1::PartitionFetch| replicas.get(RaftGroupId(partition.raft_group_id));
+    let isolation = Isolation::new(start.read_committed);
+    let register = |replica: Arc<Replica>| {
+        let notify = signal.notify.clone();
+        replica.watermark().register(isolation, notify)
+    };
+    start
+        .partitions
+        .iter()
+        .filter_map(replica)
+        .map(register)
+        .collect()
+}
+
+pub fn epoch_end(end: &EpochEnd) -> v1::EpochEndOffset {
+    v1::EpochEndOffset {
+        leader_epoch: end.leader_epoch.0,
+        end_offset: end.end_offset.0,
+    }
+}

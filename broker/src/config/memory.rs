@@ -1,0 +1,49 @@
+//! Shares out the broker's memory budget.
+//!
+//! Invariant: a setting overrides its share. No share grows beyond the size from which more does not help: the page
+//! cache makes better use of the rest.
+
+use chronik_broker_replication::disk::readers::DiskReaders;
+use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::memory::instances::{INSTANCE_BYTES, Instances};
+use chronik_broker_replication::memory::produce::ProduceMemory;
+use chronik_broker_replication::memory::producers::ProducerMemory;
+use chronik_service::memory::{MIB, Pool, Waits};
+use chronik_service::process::ServiceConfig;
+
+use super::Config;
+
+/// The most that one upload to the bucket holds.
+pub const UPLOAD_BYTES: usize = 40 * MIB;
+
+impl Config {
+    /// Creates the pools of one broker.
+    pub fn memory_pools(&self) -> Memory {
+        let budget = self.memory_budget();
+        let share = |parts, max_mib: usize| budget.part(parts).min(max_mib * MIB);
+        let log_bytes = self.storage.memory_max_bytes;
+        let open_max = self.replication.open_max(budget.part(4) / INSTANCE_BYTES);
+        Memory {
+            budget,
+            log_bytes: log_bytes.unwrap_or(share(4, 256)),
+            log_waits: Waits::default(),
+            produce: ProduceMemory::new(log_bytes.map_or(share(16, 128), |bytes| bytes / 2)),
+            link_bytes: share(16, 64),
+            fetch: Pool::new(share(8, 512)),
+            readers: DiskReaders::default(),
+            sessions: Pool::new(share(32, 256)),
+            replay: Pool::new(share(32, 64)),
+            loads: Pool::new(share(32, 16)),
+            mirror: Pool::new(share(16, 256)),
+            // Large, because a full one refuses producers until others expire, and an empty one costs nothing.
+            producers: ProducerMemory::new(budget.part(2)),
+            compaction_bytes: self.log.compaction_map_max_bytes.unwrap_or(share(16, 128)),
+            tier_cache_bytes: self.tier.cache_bytes.unwrap_or(share(8, 256)),
+            uploads_max: self
+                .tier
+                .uploads_max
+                .unwrap_or((budget.part(16) / UPLOAD_BYTES).clamp(1, 4)),
+            instances: Instances::new(open_max),
+        }
+    }
+}

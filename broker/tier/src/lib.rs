@@ -1,0 +1,80 @@
+//! The broker's part of tiered storage, a feature: uploads to the bucket, local retention, backups, mounts, and reads
+//! of the records that have left the disk. The core keeps only the tier's entries in the Raft log (`TierState`), and
+//! reads through the trait `TierReader`.
+
+pub mod settings;
+
+mod manifests;
+mod reads;
+mod worker;
+
+mod rpc;
+
+use std::sync::Arc;
+
+use chronik_broker_replication::replica::TierReader;
+use chronik_broker_replication::replicas::Replicas;
+use chronik_proto::v1::tier_server::TierServer;
+use futures::future::BoxFuture;
+use prometheus_client::registry::Registry;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+
+use crate::rpc::TierService;
+use crate::worker::{Tier, TierMetrics};
+pub use crate::worker::{TierOptions, total_bytes};
+
+/// The tier of one broker. A broker without a bucket has its metrics and its gRPC service too.
+pub struct TieredStorage {
+    replicas: Replicas,
+    /// None: the broker has no bucket.
+    tier: Option<Arc<Tier>>,
+}
+
+impl TieredStorage {
+    /// Registers the metrics. Fails only if threads cannot be started.
+    pub fn open(
+        options: TierOptions<'_>,
+        registry: &mut Registry,
+    ) -> std::io::Result<TieredStorage> {
+        let metrics = TierMetrics::register(
+            registry,
+            options.retention_runs.clone(),
+            options.metrics_series_max,
+        );
+        Ok(TieredStorage {
+            replicas: options.replicas.clone(),
+            tier: Tier::open(options, metrics)?,
+        })
+    }
+
+    /// What the replicas read the bucket with, if there is one.
+    pub fn reader(&self) -> Option<Arc<dyn TierReader>> {
+        Some(self.tier.as_ref()?.reads.clone())
+    }
+
+    /// Measures the cache of records from the bucket, if there is one.
+    pub fn cached_bytes(&self) -> Option<Box<dyn Fn() -> usize + Send + Sync>> {
+        let reader = self.tier.as_ref()?.reads.reader.clone();
+        Some(Box::new(move || reader.cached_bytes()))
+    }
+
+    /// Adds the gRPC service `Tier`.
+    pub fn add_service(&self, routes: Routes) -> Routes {
+        routes.add_service(TierServer::new(TierService {
+            replicas: self.replicas.clone(),
+            tier: self.tier.clone(),
+        }))
+    }
+
+    /// The task that runs until the token is cancelled, if there is a bucket.
+    pub fn into_task(self, stop: CancellationToken) -> Option<BoxFuture<'static, ()>> {
+        Some(Box::pin(self.tier?.run(stop)))
+    }
+}
+
+/// Registers the metrics with a value for each label, for the manual.
+#[cfg(feature = "testing")]
+pub fn register_metric_examples(registry: &mut Registry) {
+    TierMetrics::examples(registry);
+}

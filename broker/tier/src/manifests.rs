@@ -1,0 +1,117 @@
+//! Reads the manifests of partitions, and gives each replica a summary of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use chronik_broker_replication::replica::{ManifestSummary, Replica, TopicIdPartition};
+use chronik_tier::layout::Place;
+use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::writer::read_manifest;
+use chronik_tier::{Bucket, TierError};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::offset::Offset;
+use chronik_types::topic_config::tier::is_backed_up;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+/// How long a replica's first records wait for its manifest. Producers must not depend on the bucket, so the records are
+/// then accepted. If their offsets are in the bucket already, the leader finds that before any record is dropped.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Reads for waiting records at the same time.
+const FIRST_READS_MAX: usize = 64;
+/// After a failure of the bucket, no manifest is read for this long.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
+
+/// Reads manifests for all replicas of a broker.
+pub struct ManifestReader {
+    bucket: Bucket,
+    image: Arc<ArcSwap<ClusterImage>>,
+    first_reads: Semaphore,
+    failed_at: Mutex<Option<Instant>>,
+}
+
+impl ManifestReader {
+    pub fn new(bucket: Bucket, image: Arc<ArcSwap<ClusterImage>>) -> Self {
+        Self {
+            bucket,
+            image,
+            first_reads: Semaphore::new(FIRST_READS_MAX),
+            failed_at: Mutex::default(),
+        }
+    }
+
+    /// Whether the partition is compacted, and has a backup in place of a tier.
+    pub fn backs_up(&self, replica: &Replica) -> bool {
+        let (config, image) = (replica.log_config(), self.image.load());
+        config.compacts
+            && image
+                .topic(config.place.topic_id)
+                .is_some_and(|topic| is_backed_up(&image, topic))
+    }
+
+    /// Whether the partition may have a manifest.
+    pub fn uses_bucket(&self, replica: &Replica) -> bool {
+        replica.log_config().tier.may_have_objects()
+            || replica.tier_state().is_some()
+            || self.backs_up(replica)
+    }
+
+    /// Brings the replica's view up to date, unless the bucket fails.
+    pub async fn read(&self, replica: &Replica) {
+        let failed_at = *self.failed_at.lock();
+        if failed_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_FAILURE) {
+            return replica.stop_waiting_for_manifest();
+        }
+        let expected_end = replica.uploaded_end();
+        let found =
+            match read_manifest(&self.bucket, bucket_place(replica.log_config().place)).await {
+                Ok(found) => found.map(|(manifest, _)| manifest),
+                Err(TierError::Damaged { .. }) => None,
+                Err(_) => return self.note_failure(replica),
+            };
+        self.store(replica, &found.unwrap_or_default(), expected_end);
+    }
+
+    /// For a leader that has just read or written the manifest.
+    pub fn note(&self, replica: &Replica, manifest: &Manifest) {
+        self.store(replica, manifest, replica.uploaded_end());
+    }
+
+    pub async fn read_first(&self, replica: &Replica) {
+        let _turn = self.first_reads.acquire().await;
+        if replica.is_manifest_unread()
+            && timeout(FIRST_READ_TIMEOUT, self.read(replica))
+                .await
+                .is_err()
+        {
+            self.note_failure(replica);
+        }
+    }
+
+    fn store(&self, replica: &Replica, manifest: &Manifest, expected_end: Offset) {
+        let is_own = manifest.belongs_to(&Owner::of(&self.image.load()));
+        replica.set_manifest(ManifestSummary {
+            log_id: manifest.log_id,
+            start_offset: Offset(manifest.start_offset),
+            end_offset: Offset(manifest.end_offset),
+            has_own_records: is_own && manifest.has_records(),
+            read_at: Instant::now(),
+            expected_end,
+        });
+    }
+
+    fn note_failure(&self, replica: &Replica) {
+        *self.failed_at.lock() = Some(Instant::now());
+        replica.stop_waiting_for_manifest();
+    }
+}
+
+/// Where the partition's objects are in the bucket.
+pub fn bucket_place(partition: TopicIdPartition) -> Place {
+    Place {
+        topic_id: partition.topic_id,
+        partition: partition.partition,
+    }
+}

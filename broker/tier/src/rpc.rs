@@ -1,0 +1,53 @@
+//! The service `Tier`, through which controllers and leaders ask what the partitions here have in the bucket.
+
+use std::sync::Arc;
+
+use chronik_broker_replication::replica::Replica;
+use chronik_broker_replication::replicas::Replicas;
+use chronik_proto::v1;
+use chronik_types::id::RaftGroupId;
+use tonic::{Request, Response, Status};
+
+use crate::worker::{Tier, describe};
+
+pub struct TierService {
+    pub replicas: Replicas,
+    /// None: the broker has no bucket.
+    pub tier: Option<Arc<Tier>>,
+}
+
+#[tonic::async_trait]
+impl v1::tier_server::Tier for TierService {
+    async fn describe_tier(
+        &self,
+        request: Request<v1::DescribeTierRequest>,
+    ) -> Result<Response<v1::DescribeTierResponse>, Status> {
+        Ok(self.describe(request.get_ref(), |replica| {
+            replica.leadership().borrow().ready
+        }))
+    }
+
+    async fn describe_tier_replicas(
+        &self,
+        request: Request<v1::DescribeTierRequest>,
+    ) -> Result<Response<v1::DescribeTierResponse>, Status> {
+        Ok(self.describe(request.get_ref(), |_| true))
+    }
+}
+
+impl TierService {
+    fn describe(
+        &self,
+        request: &v1::DescribeTierRequest,
+        is_wanted: fn(&Replica) -> bool,
+    ) -> Response<v1::DescribeTierResponse> {
+        let partitions = request
+            .raft_group_ids
+            .iter()
+            .filter_map(|id| self.replicas.get(RaftGroupId(*id)))
+            .filter(|replica| is_wanted(replica))
+            .map(|replica| describe(self.tier.as_deref(), &replica))
+            .collect();
+        Response::new(v1::DescribeTierResponse { partitions })
+    }
+}

@@ -1,0 +1,160 @@
+//! Checks that a manifest is of the same history as the leader's log. After a reset of the disks to snapshots, it has
+//! uploads that the log has forgotten, and the log may have other records at their offsets.
+//!
+//! Invariant: a leader continues a manifest only if each of its records is listed as uploaded in the Raft log, or equals
+//! the log's. Otherwise nothing in the bucket changes until an operator chooses a history.
+
+use chronik_broker_replication::replica::{AppendError, Replica};
+use chronik_proto::v1;
+use chronik_tier::layout::SEGMENT;
+use chronik_tier::manifest::Manifest;
+use chronik_tier::writer::segments_above;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+
+use super::Tier;
+use super::compare::{Comparison, SegmentObject, compare};
+use super::pass::{Pass, PassError};
+use crate::manifests::bucket_place;
+
+/// A manifest of this cluster that the leader cannot continue.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{explanation}")]
+pub struct Conflict {
+    compared: Compared,
+    comparison: Comparison,
+    explanation: String,
+}
+
+/// While this stays the same, so does the result of a comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Compared {
+    sequence: u64,
+    from: Offset,
+    until: Offset,
+}
+
+/// `own` describes the leader, and what its Raft log lists as uploaded.
+pub async fn check(
+    pass: &Pass,
+    tier: &Tier,
+    found: &Manifest,
+    own: &Manifest,
+) -> Result<(), PassError> {
+    let replica = &pass.replica;
+    tier.reads.manifests.note(replica, found);
+    // The writer refuses it, and names the other cluster.
+    if !found.belongs_to(&own.owner()) {
+        return Ok(());
+    }
+    let listed_end = Offset(if found.log_id == own.log_id {
+        own.end_offset
+    } else {
+        0
+    });
+    let compared = Compared {
+        sequence: found.sequence,
+        from: listed_end
+            .max(replica.log_start_offset())
+            .max(replica.local_start_offset()),
+        until: Offset(found.end_offset).min(replica.high_watermark()),
+    };
+    let comparison = match &pass.last_conflict {
+        Some(last) if last.compared == compared => last.comparison,
+        _ => compare_unlisted(tier, replica, found, compared).await?,
+    };
+    let comparison = match (comparison, first_later_offset(pass, found)) {
+        (Comparison::LogIsShorter, Some(first)) => Comparison::DiffersAt(first),
+        _ => comparison,
+    };
+    let Some(explanation) = explain(found, own, comparison, replica.high_watermark()) else {
+        return Ok(());
+    };
+    // A successor's manifest is ahead too. If there is no successor now, there was none when the manifest was read.
+    if !replica.leads_still(pass.leadership.leader_epoch).await {
+        return Err(AppendError::NotLeader { leader: None }.into());
+    }
+    Err(PassError::Conflict(Conflict {
+        compared,
+        comparison,
+        explanation,
+    }))
+}
+
+impl Conflict {
+    pub fn describe(&self, replica: &Replica) -> v1::ManifestConflict {
+        v1::ManifestConflict {
+            sequence: self.compared.sequence,
+            different_offset: match self.comparison {
+                Comparison::DiffersAt(offset) => Some(offset.0),
+                Comparison::Same | Comparison::LogIsShorter => None,
+            },
+            refuses_writes: replica.is_behind_bucket(),
+        }
+    }
+}
+
+async fn compare_unlisted(
+    tier: &Tier,
+    replica: &Replica,
+    found: &Manifest,
+    Compared { from, until, .. }: Compared,
+) -> Result<Comparison, PassError> {
+    let (place, from) = (
+        bucket_place(replica.log_config().place),
+        from.max(Offset(found.start_offset)),
+    );
+    let mut comparison = Comparison::Same;
+    if from < until {
+        let segments = segments_above(&tier.bucket, place, found, from.0).await?;
+        let objects = Vec::from_iter(segments.iter().map(|segment| SegmentObject {
+            key: place.key(&segment.name, SEGMENT),
+            start_offset: Offset(segment.start_offset),
+            size_bytes: segment.size_bytes,
+        }));
+        comparison = compare(tier, replica, &objects, from).await?;
+    }
+    let is_longer = found.has_records() && until.0 < found.end_offset;
+    Ok(match comparison {
+        Comparison::Same if is_longer => Comparison::LogIsShorter,
+        other => other,
+    })
+}
+
+/// The first record from a later epoch than the manifest's last write. A longer manifest has had another record there,
+/// even if compaction or retention has left nothing to compare. A mirror copies the same records again.
+fn first_later_offset(pass: &Pass, found: &Manifest) -> Option<Offset> {
+    let replica = &pass.replica;
+    // A manifest that a controller has written has no epoch.
+    if found.leader_epoch == 0 || replica.log_config().mirror.is_some() {
+        return None;
+    }
+    let written_in = LeaderEpoch(found.leader_epoch);
+    let end = replica.epoch_end_offset(pass.leadership.leader_epoch, written_in);
+    let first = end.ok()??.end_offset;
+    (first < replica.high_watermark()).then_some(first)
+}
+
+/// What the operator has to know. None: there is no conflict.
+fn explain(
+    found: &Manifest,
+    own: &Manifest,
+    comparison: Comparison,
+    log_end: Offset,
+) -> Option<String> {
+    let (topic, last) = (&own.topic, found.end_offset - 1);
+    let take_back = format!("`chronik tier take-back {topic}`");
+    match comparison {
+        Comparison::Same => found
+            .refusal(own)
+            .map(|why| format!("the manifest {why}: run {take_back}")),
+        Comparison::LogIsShorter => Some(format!(
+            "the bucket has offsets {log_end} to {last}, which the log lacks, as after a reset of the disks: continue \
+             after them with `chronik partition recover {topic}`, or give them up with {take_back}"
+        )),
+        Comparison::DiffersAt(first) => Some(format!(
+            "the bucket has other records than the log from offset {first} on, as after a reset of the disks: both \
+             are kept until you give up the bucket's offsets {first} to {last} with {take_back}"
+        )),
+    }
+}

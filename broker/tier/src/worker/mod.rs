@@ -1,0 +1,523 @@
+//! The broker's part of the S3 tier: every replica deletes the local records that it no longer needs, and leaders
+//! update the bucket, in one pass per partition. Compacted topics use the same passes for their backups.
+//!
+//! Invariant: a partition has one pass at a time, which ends with its leader epoch. A check that finds nothing to do
+//! sends no request and opens no Raft instance. While the bucket is failing, only one pass runs at once.
+
+mod arrivals;
+mod backup;
+mod compare;
+mod history;
+mod load;
+mod metrics;
+mod mount;
+mod pass;
+mod repair;
+mod rules;
+mod switch;
+mod upload;
+
+use std::collections::{HashMap, VecDeque};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use chronik_client::rpc::Channels;
+use chronik_proto::v1;
+use chronik_storage::{Priority, ThreadPool};
+use chronik_tier::layout::heartbeat_key;
+use chronik_tier::manifest::Owner;
+use chronik_tier::reader::Reader;
+use chronik_tier::{Bucket, BucketConfig, TierError};
+use chronik_types::backoff::Backoff;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::id::RaftGroupId;
+use futures::{StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
+use prometheus_client::metrics::counter::Counter;
+use rand::seq::SliceRandom;
+use tokio::sync::{OnceCell, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use crate::manifests::ManifestReader;
+use crate::reads::TierReads;
+
+pub use metrics::TierMetrics;
+pub use rules::total_bytes;
+
+use chronik_broker_core::controller_client::{ControllerClient, Registration};
+use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::replica::Replica;
+use chronik_broker_replication::replicas::Replicas;
+use chronik_broker_replication::throttle::Throttle;
+
+use self::arrivals::Arrivals;
+use self::history::Conflict;
+use self::pass::{Pass, PassError, Work};
+use crate::settings::TierSettings;
+
+/// Passes at the same time. Fewer of them upload.
+const PARALLEL_MAX: usize = 16;
+/// Delay after a failure; doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(400);
+const RETRY_MAX: Duration = Duration::from_secs(24);
+/// A new leader looks for orphans within this time, since it may not lead for long.
+const FIRST_CLEANING_MAX: Duration = Duration::from_secs(3_600);
+/// A replica that is read-only, or that its manifest contradicts, reads the manifest with every so many checks.
+const FOLLOW_CHECKS: u32 = 6;
+/// The controllers write their first heartbeat when the first topic is created. So a broker reads the heartbeat this
+/// many times, with this pause, before it reports a wrong bucket.
+const FIRST_HEARTBEAT_READS: u32 = 12;
+const FIRST_HEARTBEAT_PAUSE: Duration = Duration::from_millis(250);
+
+/// What the tier needs of the broker.
+pub struct TierOptions<'a> {
+    pub bucket: &'a BucketConfig,
+    pub settings: TierSettings,
+    /// Time between two checks of a partition's retention.
+    pub retention_interval: Duration,
+    pub memory: &'a Memory,
+    pub replicas: Replicas,
+    pub image: Arc<ArcSwap<ClusterImage>>,
+    pub client: &'a ControllerClient,
+    pub level: RecordedLevel,
+    /// The counter that retention on the disk uses too.
+    pub retention_runs: Counter,
+    /// How many topics may have series of their own.
+    pub metrics_series_max: usize,
+}
+
+/// One per broker that has a bucket.
+pub struct Tier {
+    bucket: Bucket,
+    /// Set once the bucket is known to be this cluster's.
+    has_heartbeat: OnceCell<()>,
+    has_waited_for_heartbeat: AtomicBool,
+    pub reads: Arc<TierReads>,
+    settings: TierSettings,
+    retention_interval: Duration,
+    replicas: Replicas,
+    image: Arc<ArcSwap<ClusterImage>>,
+    registration: Arc<Registration>,
+    brokers: Channels,
+    uploads: Semaphore,
+    /// Reads the logs for uploads.
+    reading: ThreadPool,
+    throttle: Throttle,
+    metrics: TierMetrics,
+    led: Mutex<HashMap<RaftGroupId, Led>>,
+}
+
+/// A tiered partition that this broker leads.
+struct Led {
+    leader_epoch: LeaderEpoch,
+    /// Queued, or in a pass.
+    is_busy: bool,
+    arrivals: Arrivals,
+    next_release: Instant,
+    next_retention: Instant,
+    next_cleaning: Instant,
+    /// After a failure, or the last look at a read-only partition's manifest.
+    pause: Pause,
+    failure: Option<String>,
+    /// What the last pass has failed with, if it was that.
+    conflict: Option<Conflict>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Pause {
+    until: Instant,
+    has_failed: bool,
+    backoff: Backoff,
+}
+
+impl Tier {
+    /// None: the broker has no bucket.
+    pub fn open(
+        options: TierOptions<'_>,
+        metrics: TierMetrics,
+    ) -> std::io::Result<Option<Arc<Tier>>> {
+        let TierOptions {
+            bucket,
+            settings,
+            retention_interval,
+            memory,
+            replicas,
+            image,
+            client,
+            level,
+            ..
+        } = options;
+        let Some(bucket) = Bucket::open(bucket, metrics.requests.clone(), level)? else {
+            return Ok(None);
+        };
+        let reader = Reader::new(bucket.clone(), memory.tier_cache_bytes);
+        let manifests = ManifestReader::new(bucket.clone(), image.clone());
+        Ok(Some(Arc::new(Tier {
+            bucket,
+            has_heartbeat: OnceCell::new(),
+            has_waited_for_heartbeat: AtomicBool::new(false),
+            reads: Arc::new(TierReads::new(
+                reader,
+                manifests,
+                metrics.read_bytes.clone(),
+            )),
+            retention_interval,
+            replicas,
+            image,
+            registration: client.registration(),
+            brokers: Channels::new(client.cluster()),
+            uploads: Semaphore::new(memory.uploads_max.min(PARALLEL_MAX)),
+            reading: ThreadPool::new(
+                "upload",
+                memory.uploads_max.min(PARALLEL_MAX),
+                Some(Priority::Last),
+            )?,
+            throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),
+            settings,
+            metrics,
+            led: Mutex::default(),
+        })))
+    }
+
+    /// Runs until the token is cancelled.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut checks = interval(self.check_interval());
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut queue, mut running, mut bucket) = (VecDeque::new(), JoinSet::new(), Pause::none());
+        let mut reading = Box::pin(self.read_manifests());
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => break,
+                () = &mut reading => {}
+                _ = checks.tick() => queue.extend(self.check_all().await),
+                Some(ended) = running.join_next() => {
+                    // These tasks are never aborted, so an error is a panic.
+                    let (pass, outcome) = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+                    queue.extend(self.ended(pass, outcome, &mut bucket));
+                }
+            }
+            let parallel_max = if bucket.has_failed { 1 } else { PARALLEL_MAX };
+            while running.len() < parallel_max
+                && bucket.is_over()
+                && let Some(pass) = queue.pop_front()
+            {
+                let tier = self.clone();
+                running.spawn(async move {
+                    let outcome = Pass::run(&pass, &tier).await;
+                    (pass, outcome)
+                });
+            }
+        }
+        running.shutdown().await;
+    }
+
+    /// Keeps each replica's view of its manifest up to date. Never returns.
+    async fn read_manifests(&self) {
+        let (manifests, interval) = (&self.reads.manifests, self.check_interval());
+        loop {
+            let mut due = self.replicas.all();
+            due.retain(|(_, replica)| {
+                replica.needs_manifest(interval * FOLLOW_CHECKS) && manifests.uses_bucket(replica)
+            });
+            // A failure ends the round, so a manifest that always fails must not always come first.
+            due.shuffle(&mut rand::rng());
+            let read =
+                |(_, replica): (_, Arc<Replica>)| async move { manifests.read(&replica).await };
+            // The first read goes alone, so a bucket that fails gets only that one.
+            if let Some(first) = due.pop() {
+                read(first).await;
+            }
+            stream::iter(due)
+                .for_each_concurrent(PARALLEL_MAX, read)
+                .await;
+            sleep(interval).await;
+        }
+    }
+
+    /// Fails unless the controllers use the same bucket. Below level 2, they may be of 0.1, which writes no heartbeat.
+    async fn check_bucket(&self) -> Result<(), PassError> {
+        let image = self.image.load_full();
+        if image.level() < ClusterLevel::V0_2 {
+            return Ok(());
+        }
+        let key = heartbeat_key(&Owner::of(&image).folder());
+        let check = async || {
+            let has_waited = self.has_waited_for_heartbeat.load(Ordering::Relaxed);
+            let reads = if has_waited { 1 } else { FIRST_HEARTBEAT_READS };
+            for attempt in 0..reads {
+                if attempt > 0 {
+                    sleep(FIRST_HEARTBEAT_PAUSE).await;
+                }
+                match self.bucket.get(&key).await {
+                    Err(TierError::Missing(_)) => {}
+                    found => return Ok(found.map(drop)?),
+                }
+            }
+            self.has_waited_for_heartbeat.store(true, Ordering::Relaxed);
+            Err(PassError::NoHeartbeat {
+                url: self.bucket.config().url.clone().unwrap_or_default(),
+                broker_id: self.registration.broker_id,
+            })
+        };
+        self.has_heartbeat.get_or_try_init(check).await.copied()
+    }
+
+    fn conflict(&self, replica: &Replica) -> Option<v1::ManifestConflict> {
+        let conflict = self.lock().get(&replica.group_id())?.conflict.clone()?;
+        Some(conflict.describe(replica))
+    }
+
+    /// Why the partition's last pass or a recent read has failed, and for how long records have waited.
+    fn trouble(&self, group: RaftGroupId) -> (Option<String>, Duration) {
+        let of = |led: &Led| {
+            (
+                led.failure.clone(),
+                led.arrivals.waited(Instant::now()).unwrap_or_default(),
+            )
+        };
+        let (failure, waiting) = self.lock().get(&group).map(of).unwrap_or_default();
+        let failure = failure.or_else(|| Some(self.reads.failure(group)?.to_string()));
+        (failure, waiting)
+    }
+
+    /// Applies local retention, and returns the passes that are due.
+    async fn check_all(&self) -> Vec<Pass> {
+        let (mut due, mut described) = (Vec::new(), Vec::new());
+        let mut tiered = self.replicas.all();
+        tiered.retain(|(_, replica)| self.reads.manifests.uses_bucket(replica));
+        for (_, replica) in &tiered {
+            if let Err(error) = replica.trim_local(rules::local_start(replica, now_ms())) {
+                debug!(partition = %replica.log().name(), %error, "local retention postponed");
+            }
+        }
+        tiered.retain(|(_, replica)| replica.leadership().borrow().ready);
+        let epoch_of = |group: &RaftGroupId| {
+            Some(*self.replicas.get(*group)?.leadership().borrow()).filter(|now| now.ready)
+        };
+        self.lock().retain(|group, led| {
+            led.is_busy || epoch_of(group).is_some_and(|now| now.leader_epoch == led.leader_epoch)
+        });
+        for (group, replica) in tiered {
+            if !self.lock().contains_key(&group) {
+                let led = self.begin_to_lead(&replica).await;
+                self.lock().insert(group, led);
+            }
+            due.extend(self.pass_if_due(&replica));
+            described.push((
+                replica.log_config().place.topic_id,
+                describe(Some(self), &replica),
+            ));
+        }
+        self.metrics.observe(
+            &self.image.load(),
+            &described,
+            self.reads.reader.cached_bytes(),
+        );
+        due
+    }
+
+    fn wait_max(&self, is_backed_up: bool) -> Duration {
+        let own_ms = if is_backed_up {
+            self.settings.backup_after_ms
+        } else {
+            u64::MAX
+        };
+        Duration::from_millis(self.settings.upload_after_ms.min(own_ms))
+    }
+
+    async fn begin_to_lead(&self, replica: &Replica) -> Led {
+        let age = arrivals::age(replica, rules::uploaded_end(replica)).await;
+        let now = Instant::now();
+        Led {
+            leader_epoch: replica.leadership().borrow().leader_epoch,
+            is_busy: false,
+            // Records of unknown age are due.
+            arrivals: Arrivals::new(
+                age.unwrap_or(self.wait_max(self.reads.manifests.backs_up(replica))),
+            ),
+            next_release: now,
+            next_retention: now,
+            next_cleaning: now + self.orphan_age().min(FIRST_CLEANING_MAX),
+            pause: Pause::none(),
+            failure: None,
+            conflict: None,
+        }
+    }
+
+    fn pass_if_due(&self, replica: &Arc<Replica>) -> Option<Pass> {
+        let (leadership, now) = (*replica.leadership().borrow(), Instant::now());
+        let (state, is_backed_up) = (
+            replica.tier_state().unwrap_or_default(),
+            self.reads.manifests.backs_up(replica),
+        );
+        let mut all = self.lock();
+        let led = all.get_mut(&replica.group_id())?;
+        let uploads = rules::uploads(replica, is_backed_up);
+        if uploads {
+            led.arrivals
+                .note(rules::uploaded_end(replica), replica.high_watermark(), now);
+        } else {
+            led.arrivals = Arrivals::default();
+        }
+        if led.is_busy || !led.pause.is_over() || !leadership.ready {
+            return None;
+        }
+        let waiting = rules::Waiting::of(replica, is_backed_up);
+        let is_late = led.arrivals.waited(now) >= Some(self.wait_max(is_backed_up));
+        let work = Work {
+            upload_until: waiting.upload_until(self.settings.object_bytes, is_late),
+            retains: led.next_retention <= now
+                && rules::may_expire(replica, waiting.size_bytes, now_ms()),
+            cleans: led.next_cleaning <= now && replica.tier_state().is_some(),
+            releases: led.next_release <= now && state.is_closed && state.relies_on_bucket(),
+            shrinks: uploads
+                && is_backed_up
+                && backup::is_bloated(&state, &replica.log().segments()),
+        };
+        led.is_busy = work != Work::default()
+            || led.conflict.is_some()
+            || rules::is_out_of_date(replica, &self.image.load());
+        led.failure.take_if(|_| !led.is_busy);
+        led.is_busy.then(|| Pass {
+            replica: replica.clone(),
+            leadership,
+            work,
+            is_retry: led.pause.has_failed,
+            last_conflict: led.conflict.clone(),
+        })
+    }
+
+    /// Returns the partition's next pass, if it has more to upload.
+    fn ended(
+        &self,
+        pass: Pass,
+        outcome: Result<bool, PassError>,
+        bucket: &mut Pause,
+    ) -> Option<Pass> {
+        let (partition, now) = (pass.replica.log().name(), Instant::now());
+        let mut all = self.lock();
+        let led = all.get_mut(&pass.replica.group_id())?;
+        led.is_busy = false;
+        led.conflict = match &outcome {
+            Err(PassError::Conflict(conflict)) => Some(conflict.clone()),
+            _ => None,
+        };
+        let error = match outcome {
+            Ok(has_uploaded) => {
+                if led.failure.take().is_some() {
+                    info!(%partition, "partition's tier works again");
+                }
+                (led.pause, *bucket) = (Pause::none(), Pause::none());
+                if pass.replica.log_config().tier.is_read_only() {
+                    led.pause.until = now + self.check_interval() * FOLLOW_CHECKS;
+                }
+                if pass.work.retains {
+                    led.next_retention = now + self.retention_interval;
+                }
+                if pass.work.cleans {
+                    led.next_cleaning = now + self.orphan_age();
+                }
+                if pass.work.releases {
+                    led.next_release = now + self.retention_interval;
+                }
+                drop(all);
+                return has_uploaded.then(|| self.pass_if_due(&pass.replica))?;
+            }
+            Err(error) => error,
+        };
+        led.pause.extend();
+        match &error {
+            // The next leader takes over, or the next check here does.
+            PassError::NotLeading(_) => {
+                debug!(%partition, %error, "partition's tier postponed")
+            }
+            // The session logs why the broker is not registered.
+            PassError::NotRegistered => led.failure = Some(error.to_string()),
+            _ if led.failure.replace(error.to_string()).is_none() => {
+                warn!(%partition, %error, "partition's tier fails, will retry")
+            }
+            _ => {}
+        }
+        // The passes that were running together count once.
+        if error.is_of_bucket() && bucket.is_over() {
+            bucket.extend();
+            all.values_mut()
+                .filter(|led| led.is_busy)
+                .for_each(|led| led.failure = Some(error.to_string()));
+        }
+        None
+    }
+
+    fn check_interval(&self) -> Duration {
+        Duration::from_millis(self.settings.check_interval_ms)
+    }
+
+    fn orphan_age(&self) -> Duration {
+        Duration::from_millis(self.bucket.config().orphan_age_ms)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<RaftGroupId, Led>> {
+        self.led.lock()
+    }
+}
+
+impl Pause {
+    fn none() -> Pause {
+        Pause {
+            until: Instant::now(),
+            has_failed: false,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.until <= Instant::now()
+    }
+
+    fn extend(&mut self) {
+        self.has_failed = true;
+        self.until = Instant::now() + self.backoff.next_delay_with_jitter();
+    }
+}
+
+/// For operators. `tier` is None if the broker has no bucket.
+pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
+    let (failure, waiting) = match tier {
+        Some(tier) => tier.trouble(replica.group_id()),
+        None => (
+            Some("this broker has no bucket.url".to_owned()),
+            Duration::ZERO,
+        ),
+    };
+    let state = replica.tier_state().unwrap_or_default();
+    let is_backed_up = tier.is_some_and(|tier| tier.reads.manifests.backs_up(replica));
+    let failure = failure.or_else(|| rules::defect(replica, is_backed_up));
+    let start = replica.log_start_offset();
+    let leader_epoch = replica.leadership().borrow().leader_epoch.0;
+    v1::TierPartition {
+        raft_group_id: replica.group_id().0,
+        leader_epoch,
+        log_start_offset: start.0,
+        local_start_offset: replica.local_start_offset().0,
+        bucket_end_offset: state.end_offset.max(start).0,
+        high_watermark: replica.high_watermark().0,
+        local_bytes: replica.log().size_bytes(),
+        bucket_bytes: state.size_bytes,
+        waiting_bytes: rules::Waiting::of(replica, is_backed_up).size_bytes,
+        waiting_ms: waiting.as_millis().try_into().unwrap_or(u64::MAX),
+        failure: failure.unwrap_or_default(),
+        is_mounting: replica.is_mounting(),
+        log_id: state.log_id,
+        is_closed: state.is_closed,
+        conflict: tier.and_then(|tier| tier.conflict(replica)),
+    }
+}

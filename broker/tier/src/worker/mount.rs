@@ -1,0 +1,90 @@
+//! Mounts a partition from its manifest. For a tiered topic nothing is downloaded: the manifest's offsets go into the
+//! Raft log, then empty batches pad the log to its end. Any other topic is loaded (`load`).
+//!
+//! Invariant: clients are served only once the log reaches the manifest's end. A tier's state is committed before the
+//! padding, so no consumer gets that in place of records. A backup's state is committed after its last record.
+
+use chronik_broker_replication::replica::TierState;
+use chronik_tier::TierError;
+use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::writer::{Writer, read_manifest};
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::offset::Offset;
+
+use super::pass::{Pass, PassError, with_manifest};
+use super::{Tier, load};
+use crate::manifests::bucket_place;
+
+/// Once for a partition that was taken over, and again and again for a read-only one.
+pub async fn follow(
+    pass: &Pass,
+    tier: &Tier,
+    image: &ClusterImage,
+    topic: &Topic,
+) -> Result<(), PassError> {
+    let (replica, config) = (&pass.replica, pass.replica.log_config());
+    // A drill may have no right to write, and then has no heartbeat.
+    if !config.tier.is_read_only() {
+        tier.check_bucket().await?;
+    }
+    let known = replica.tier_state().unwrap_or_else(|| {
+        // A load that has begun is finished, whatever the configs say by now.
+        let loads = !config.tier.is_enabled || replica.high_watermark() > Offset::ZERO;
+        let is_backup = loads && image.level() >= ClusterLevel::V0_2;
+        TierState {
+            is_closed: is_backup,
+            is_backup,
+            ..TierState::default()
+        }
+    });
+    let (key, reached) = (
+        bucket_place(config.place).manifest(),
+        known.end_offset.max(replica.high_watermark()),
+    );
+    let open = |log_id| {
+        let own = pass.own_manifest(image, topic, TierState { log_id, ..known });
+        Writer::open(tier.bucket.clone(), bucket_place(config.place), own)
+    };
+    let found = match read_manifest(&tier.bucket, bucket_place(config.place)).await? {
+        None if reached > Offset::ZERO => return Err(TierError::Missing(key).into()),
+        None if config.tier.is_read_only() => Manifest {
+            log_id: known.log_id,
+            ..Manifest::default()
+        },
+        // The partition was added later.
+        None => open(rand::random::<u64>().max(1)).await?.manifest().clone(),
+        // There was no take-over, so a leader from before the partition's recovery has yet to be fenced.
+        Some((found, _))
+            if found.leader_epoch > 0
+                && !config.tier.is_read_only()
+                && found.belongs_to(&Owner::of(image)) =>
+        {
+            let mut writer = open(found.log_id).await?;
+            writer.write().await?;
+            writer.manifest().clone()
+        }
+        Some((found, _)) => found,
+    };
+    if known.log_id != 0 && found.log_id != known.log_id || found.end_offset < reached.0 {
+        let why = "is not a continuation of the one that was mounted".to_owned();
+        return Err(TierError::Foreign { key, why }.into());
+    }
+    let mut state = TierState {
+        // An empty manifest may still get another id.
+        log_id: if found.end_offset == 0 && config.tier.is_read_only() {
+            known.log_id
+        } else {
+            found.log_id
+        },
+        start_offset: Offset(found.start_offset),
+        ..with_manifest(known, &found)
+    };
+    if state.is_backup {
+        load::run(pass, tier, &found).await?;
+        pass.publish(state).await?;
+        return Ok(());
+    }
+    state.foreign_end_offset = state.end_offset;
+    load::pad(pass, pass.publish(state).await?.foreign_end_offset).await
+}

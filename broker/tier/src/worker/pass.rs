@@ -1,0 +1,369 @@
+//! One pass of a leader over a partition: it raises the log start, brings the manifest up to date, uploads one object
+//! and removes orphans.
+//!
+//! ```text
+//!                                        if interrupted
+//!  1. put the objects                    they are orphans, and the next pass uploads again
+//!  2. replace the manifest               the next pass compares it with the log, and goes on with 3
+//!  3. commit the tier's new state        replicas may delete their local records
+//! ```
+//!
+//! Invariant: objects are deleted only below a committed log start, or if other objects or all replicas have their
+//! records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_broker_core::upkeep::retention::Retention;
+use chronik_broker_replication::replica::{AppendError, LogStartError, Replica, TierState};
+use chronik_storage::StorageError;
+use chronik_telemetry::step::Step;
+use chronik_tier::TierError;
+use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::writer::Writer;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::BrokerId;
+use chronik_types::incarnation::have_same_lock;
+use chronik_types::leadership::Leadership;
+use chronik_types::offset::Offset;
+use chronik_types::topic_config::tier::TierConfig;
+use tokio::time::Instant;
+use tracing::info;
+use uuid::Uuid;
+
+use super::history::Conflict;
+use super::{Tier, backup, mount, repair, rules, switch, upload};
+
+/// How long an entry may take to be committed.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct Pass {
+    pub replica: Arc<Replica>,
+    pub leadership: Leadership,
+    pub work: Work,
+    /// The last pass has failed.
+    pub is_retry: bool,
+    /// Spares the pass a download that would find the same.
+    pub last_conflict: Option<Conflict>,
+}
+
+/// What is due besides following changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Work {
+    pub upload_until: Option<Offset>,
+    pub retains: bool,
+    pub cleans: bool,
+    /// The tier is off, and the bucket still has records.
+    pub releases: bool,
+    /// Compaction has removed most of the backup's records.
+    pub shrinks: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PassError {
+    #[error(transparent)]
+    Bucket(#[from] TierError),
+    #[error("the local log cannot be read: {0}")]
+    Log(String),
+    #[error(
+        "the leader's metadata is older than the topic's configs: it cannot reach the controllers"
+    )]
+    OldImage,
+    #[error("the only replica waits until its broker is registered with the controllers")]
+    NotRegistered,
+    #[error(
+        "the bucket has records, but remote.storage.enable is off, as after a restore of the controllers: all records \
+         are kept and served; check the topic's retention, then set remote.storage.enable=true"
+    )]
+    NoConsent,
+    #[error(
+        "{cause}: run `chronik tier rebuild {topic}`, or delete the records below offset {local_start}"
+    )]
+    BeyondRepair {
+        cause: TierError,
+        topic: String,
+        local_start: i64,
+    },
+    #[error(
+        "{url} lacks this cluster's heartbeat, so broker {broker_id} writes nothing there: give it the same [bucket] \
+         as the controllers, and check that their leader can write to it"
+    )]
+    NoHeartbeat { url: String, broker_id: BrokerId },
+    #[error(transparent)]
+    Conflict(Conflict),
+    #[error(
+        "the tier is not off yet, and nothing is deleted: broker {0} has to report which records its disk has"
+    )]
+    NoAnswer(BrokerId),
+    #[error("the backup cannot be loaded: {0}")]
+    Load(String),
+    #[error(transparent)]
+    NotLeading(#[from] LogStartError),
+}
+
+impl PassError {
+    pub fn is_of_bucket(&self) -> bool {
+        match self {
+            PassError::Bucket(error) => error.is_of_bucket(),
+            other => matches!(other, PassError::NoHeartbeat { .. }),
+        }
+    }
+}
+
+impl From<AppendError> for PassError {
+    fn from(error: AppendError) -> PassError {
+        PassError::NotLeading(error.into())
+    }
+}
+
+impl From<StorageError> for PassError {
+    fn from(error: StorageError) -> PassError {
+        PassError::Log(error.to_string())
+    }
+}
+
+impl Pass {
+    /// Returns whether an object was uploaded.
+    pub async fn run(&self, tier: &Tier) -> Result<bool, PassError> {
+        let mut leadership = self.replica.leadership();
+        let lost = async { drop(leadership.wait_for(|now| *now != self.leadership).await) };
+        tokio::select! {
+            biased;
+            () = lost => Err(AppendError::NotLeader { leader: None }.into()),
+            outcome = self.work(tier) => outcome,
+        }
+    }
+
+    /// Commits a state, unless it is the present one.
+    pub async fn publish(&self, state: TierState) -> Result<TierState, AppendError> {
+        match self.replica.tier_state() == Some(state) {
+            true => Ok(state),
+            false => {
+                self.replica
+                    .publish_tier(&self.leadership, state, Instant::now() + PROPOSE_TIMEOUT)
+                    .await
+            }
+        }
+    }
+
+    /// Commits what the writer's manifest has.
+    pub async fn publish_manifest(&self, writer: &Writer) -> Result<TierState, AppendError> {
+        let before = self.replica.tier_state().unwrap_or_default();
+        self.publish(with_manifest(before, writer.manifest())).await
+    }
+
+    /// Describes this leader, and what its Raft log claims, for `Writer::open`.
+    pub fn own_manifest(&self, image: &ClusterImage, topic: &Topic, state: TierState) -> Manifest {
+        let Owner {
+            cluster_id,
+            founding_id,
+        } = Owner::of(image);
+        Manifest {
+            cluster_id,
+            founding_id,
+            topic: topic.name.to_string(),
+            log_id: state.log_id,
+            raft_group_id: self.replica.group_id().0,
+            recovery_epoch: image
+                .recovery(self.replica.group_id())
+                .map_or(0, |recovery| recovery.leader_epoch.0),
+            leader_epoch: self.leadership.leader_epoch.0,
+            start_offset: state.start_offset.0,
+            end_offset: state.end_offset.max(state.start_offset).0,
+            is_compacted: state.is_backup,
+            ..Manifest::default()
+        }
+    }
+
+    async fn work(&self, tier: &Tier) -> Result<bool, PassError> {
+        let (replica, config) = (&self.replica, self.replica.log_config());
+        let image = tier.image.load_full();
+        let topic = image
+            .topic(config.place.topic_id)
+            .ok_or(AppendError::NotLeader { leader: None })?;
+        let own = &tier.registration;
+        let holder = image
+            .brokers
+            .get(&own.broker_id)
+            .map(|broker| broker.incarnation_id);
+        let voter_count = replica.applied_voters().len();
+        if !config.tier.is_read_only() && may_be_clone(voter_count, holder, own.incarnation_id) {
+            return Err(PassError::NotRegistered);
+        }
+        if config.tier.is_read_only() || replica.is_mounting() {
+            return mount::follow(self, tier, &image, topic)
+                .await
+                .map(|()| false);
+        }
+        let mut state = switch::follow_configs(self, tier, &image, topic).await?;
+        let _no_compaction = replica.compaction_turn().await;
+        let open = |state| repair::open(self, tier, self.own_manifest(&image, topic, state));
+        let (mut writer, is_repaired) = open(state).await?;
+        if is_repaired {
+            state = self.publish_manifest(&writer).await?;
+        } else if self.is_retry && (self.work.upload_until.is_some() || self.work.shrinks) {
+            // If the manifest cannot be written, each attempt would leave one more segment.
+            writer.write().await?;
+        }
+        if state.is_backup {
+            let wanted = switch::wanted(state, &TierConfig::new(&topic.configs), &image)?;
+            state = self.renew_backup(tier, &mut writer, wanted).await?;
+        }
+        let trimmed = self.trim(&mut writer, tier).await;
+        match trimmed {
+            Ok(()) => {}
+            // A page that cannot be read must not stop the uploads.
+            Err(PassError::Bucket(TierError::Missing(_) | TierError::Damaged { .. })) => {
+                (writer, _) = open(state).await?
+            }
+            Err(error) => return Err(error),
+        }
+        let has_uploaded = self.upload(tier, &mut writer).await?;
+        state = self.publish_manifest(&writer).await?;
+        if self.work.releases && state.is_closed && state.relies_on_bucket() {
+            switch::release(self, tier, &mut writer).await?;
+        }
+        tier.reads.manifests.note(replica, writer.manifest());
+        if self.work.cleans {
+            let count = writer
+                .clean(now_ms().saturating_sub_unsigned(tier.bucket.config().orphan_age_ms))
+                .await?;
+            if count > 0 {
+                info!(partition = %replica.log().name(), count, "deleted leftovers of uploads");
+            }
+        }
+        trimmed.map(|()| has_uploaded)
+    }
+
+    async fn upload(&self, tier: &Tier, writer: &mut Writer) -> Result<bool, PassError> {
+        let Some(until) = self.work.upload_until else {
+            return Ok(false);
+        };
+        let _turn = tier.uploads.acquire().await;
+        let work = async {
+            let has_uploaded = upload::next(tier, &self.replica, writer, until).await?;
+            if has_uploaded {
+                Step::child("tier.write_manifest")
+                    .finish(writer.write())
+                    .await?;
+            }
+            Ok(has_uploaded)
+        };
+        self.replica.step("tier.upload").finish(work).await
+    }
+
+    /// Replaces a backup with the local log if that is due, or if `wanted` makes it a tier.
+    async fn renew_backup(
+        &self,
+        tier: &Tier,
+        writer: &mut Writer,
+        wanted: TierState,
+    ) -> Result<TierState, PassError> {
+        let (replica, local) = (&self.replica, self.replica.log().segments());
+        let is_active = self.work.upload_until.is_some()
+            || rules::uploads(replica, tier.reads.manifests.backs_up(replica));
+        let is_due = is_active
+            && backup::needs_replacing(&wanted, writer.manifest(), &local, self.work.cleans);
+        if wanted.is_backup && !is_due {
+            return Ok(wanted);
+        }
+        let _turn = tier.uploads.acquire().await;
+        if self.is_retry {
+            // The last attempt may have left most of a copy. A lost page does not matter: it is replaced now.
+            match writer.clean(i64::MAX).await {
+                Ok(_) | Err(TierError::Missing(_) | TierError::Damaged { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        writer.set_compacted(wanted.is_backup);
+        writer.start_again(replica.log_start_offset().0).await?;
+        upload::all(tier, replica, writer, replica.ends().last_stable_offset).await?;
+        let state = self
+            .publish(with_manifest(wanted, writer.manifest()))
+            .await?;
+        tier.metrics.replaced_backups.inc();
+        writer.clean(i64::MAX).await?;
+        Ok(state)
+    }
+
+    /// Deletes the objects below the log start: before retention too, which cannot get past a page that is lost.
+    async fn trim(&self, writer: &mut Writer, tier: &Tier) -> Result<(), PassError> {
+        self.follow_log_start(writer).await?;
+        if self.work.retains {
+            self.retain(writer, tier).await?;
+            self.follow_log_start(writer).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn follow_log_start(&self, writer: &mut Writer) -> Result<(), TierError> {
+        let start = self.replica.log_start_offset().0;
+        if writer.manifest().start_offset < start {
+            writer.raise_start(start).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the retention of the whole log.
+    async fn retain(&self, writer: &Writer, tier: &Tier) -> Result<(), PassError> {
+        let segments = writer.oldest_first().await?;
+        let retention = Retention::of(&self.replica.log_config());
+        if let Some(target) = rules::retention_target(&self.replica, retention, &segments, now_ms())
+        {
+            let log_start_offset = self.raise_log_start(target).await?;
+            tier.metrics.retention_runs.inc();
+            info!(partition = %self.replica.log().name(), %log_start_offset, "partition retention deleted old records");
+        }
+        Ok(())
+    }
+
+    pub async fn raise_log_start(&self, offset: Offset) -> Result<Offset, AppendError> {
+        self.replica
+            .commit_log_start(&self.leadership, offset, Instant::now() + PROPOSE_TIMEOUT)
+            .await
+    }
+}
+
+/// Whether a leader may run on a copy of its broker's folder. An only voter elects itself there too, and would take the
+/// manifest from the original. `holder` is the process that is registered under the broker's id.
+fn may_be_clone(voter_count: usize, holder: Option<Uuid>, own: Uuid) -> bool {
+    let has_this_folder = |holder: Uuid| holder == own || have_same_lock(holder, own) == Some(true);
+    voter_count <= 1 && !holder.is_some_and(has_this_folder)
+}
+
+/// The state that says what the manifest has.
+pub fn with_manifest(state: TierState, manifest: &Manifest) -> TierState {
+    TierState {
+        kept_offset: Offset(manifest.start_offset),
+        end_offset: Offset(manifest.end_offset),
+        size_bytes: manifest.size_bytes(),
+        // A page has only the time of its newest segment.
+        oldest_ms: manifest
+            .segments
+            .first()
+            .filter(|_| manifest.pages.is_empty())
+            .map_or(0, |first| first.newest_ms),
+        ..state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::incarnation::under_lock;
+
+    use super::*;
+
+    #[test]
+    fn an_only_replica_writes_to_the_bucket_only_from_the_registered_folder() {
+        let [original, restarted, clone] = ["a", "a", "b"].map(under_lock);
+        assert!(!may_be_clone(1, Some(original), original));
+        assert!(!may_be_clone(1, Some(original), restarted));
+        assert!(may_be_clone(1, Some(original), clone));
+        assert!(may_be_clone(1, None, clone));
+        assert!(
+            !may_be_clone(3, Some(original), clone),
+            "a majority has elected it"
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Uploads the next range of a log as one segment of the bucket. It need not match a local one: replicas seal theirs at
+//! different offsets.
+//!
+//! Invariant: the batches are read as for a consumer, with their checksums verified.
+
+use chronik_broker_replication::replica::{Replica, filler};
+use chronik_storage::PartitionLog;
+use chronik_telemetry::step::Step;
+use chronik_tier::writer::{Batches, CHUNK_BYTES, Upload, Writer};
+use chronik_types::clock::now_ms;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::BatchHeader;
+
+use super::Tier;
+use super::pass::PassError;
+
+/// Uploads one segment and adds it to the writer, whose manifest the caller has to write. `until` is at most the last
+/// stable offset. Returns whether there was anything to upload.
+pub async fn next(
+    tier: &Tier,
+    replica: &Replica,
+    writer: &mut Writer,
+    until: Offset,
+) -> Result<bool, PassError> {
+    let mut upload = writer.upload();
+    let step = Step::child("tier.write_segment");
+    step.number("base_offset", upload.end_offset());
+    while upload.end_offset() < until.0 && upload.size_bytes() < tier.settings.object_bytes {
+        let log = replica.log().clone();
+        let high_watermark = replica.high_watermark();
+        let before = upload.size_bytes();
+        let max_bytes = usize::try_from(tier.settings.object_bytes - before)
+            .map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        let added = tier
+            .reading
+            .run(move || add_chunk(&log, upload, until, high_watermark, max_bytes))
+            .await;
+        upload = added.ok_or_else(|| PassError::Log("the broker stops".to_owned()))??;
+        let size_bytes = upload.size_bytes() - before;
+        if size_bytes == 0 {
+            break;
+        }
+        upload.send().await?;
+        tier.throttle.passed(size_bytes as usize).await;
+    }
+    if upload.size_bytes() == 0 {
+        return Ok(false);
+    }
+    step.number("bytes", upload.size_bytes());
+    writer.add(upload.finish(now_ms()).await?).await?;
+    tier.metrics.uploaded_bytes.inc_by(upload.size_bytes());
+    Ok(true)
+}
+
+/// Uploads all records below `until`, and only then writes the manifest.
+pub async fn all(
+    tier: &Tier,
+    replica: &Replica,
+    writer: &mut Writer,
+    until: Offset,
+) -> Result<(), PassError> {
+    let work = async {
+        while next(tier, replica, writer, until).await? {}
+        let end = writer.manifest().end_offset;
+        if end < until.0 {
+            return Err(PassError::Log(format!(
+                "it has no batch between offsets {end} and {until}"
+            )));
+        }
+        Ok(Step::child("tier.write_manifest")
+            .finish(writer.write())
+            .await?)
+    };
+    replica.step("tier.upload_all").finish(work).await
+}
+
+fn add_chunk(
+    log: &PartitionLog,
+    mut upload: Upload,
+    until: Offset,
+    high_watermark: Offset,
+    max_bytes: usize,
+) -> Result<Upload, PassError> {
+    let mut batches = log.read(Offset(upload.end_offset()), until, max_bytes)?;
+    // A read from the bucket has to find the batch that follows a filler.
+    let mut last = batches.len().saturating_sub(1);
+    while let Some(next) = filler::skip(&batches[last..], until) {
+        last = batches.len();
+        batches.extend(log.read(next, until, 1)?);
+    }
+    let transactions = log.transactions_of(&batches, high_watermark)?;
+    if let Some((producer_id, offset)) = transactions.open.iter().next() {
+        return Err(PassError::Log(format!(
+            "the transaction of producer {producer_id} at offset {offset} has no marker"
+        )));
+    }
+    let (mut end_offset, mut max_timestamp) = (None, -1);
+    for batch in &batches {
+        let header =
+            BatchHeader::parse(batch).map_err(|error| PassError::Log(error.to_string()))?;
+        end_offset = Some(header.next_offset().0);
+        max_timestamp = max_timestamp.max(chronik_records::max_timestamp(&header, batch));
+    }
+    if let Some(end_offset) = end_offset {
+        let aborted = transactions
+            .aborted
+            .iter()
+            .map(|one| (one.producer_id.0, one.first_offset.0))
+            .collect();
+        upload.add(Batches {
+            batches,
+            end_offset,
+            max_timestamp,
+            aborted,
+        });
+    }
+    Ok(upload)
+}
