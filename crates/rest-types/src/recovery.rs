@@ -46,6 +46,9 @@ pub struct PlannedRecovery {
     /// For a partition of `__consumer_offsets`: what the newest backup has for its groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_offsets: Option<SavedOffsets>,
+    /// For a partition of `__consumer_offsets`: why the backups cannot be read. It is recovered without their offsets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_error: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -76,6 +79,9 @@ pub struct AcceptedLoss {
     pub partition: i32,
     /// From the plan. The request is refused if the partition would now end earlier.
     pub end_offset: i64,
+    /// The plan had `saved_offsets`. The request is refused if the bucket does not supply them now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_saved_offsets: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -61,7 +61,9 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
     let expected = Vec::from_iter((0..100).chain(1_000..1_250));
     assert_eq!(read(&tiered.cluster, TAKEN_BACK), expected);
 
-    operator.chronik("partition recover --all --yes");
+    let line = "partition recover --all --yes";
+    let shown = operator.run(line).output_of_success(line);
+    assert!(shown.contains("the offsets of the snapshots"), "{shown}");
     tiered.fill(RECOVERED, 300, 550);
     assert_eq!(read(&tiered.cluster, RECOVERED), Vec::from_iter(0..550));
     assert_eq!(read(&tiered.cluster, COMPACTED), Vec::from_iter(0..300));
@@ -97,20 +99,21 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     write(&tiered.cluster, "overtaken", 1_000, 20);
     tiered.relay.heal();
 
+    // The leaders have not tried the bucket again yet, so this has to wait for them.
+    let operator = tiered.operator();
+    operator.assert_fails(
+        "tier take-back --yes",
+        "the last copy of offsets 100 to 299",
+    );
     let state = tiered.wait_for_failure("forked", "other records than the log from offset 100 on");
     assert_eq!(state["local_start_offset"], 100);
     let expected = Vec::from_iter((0..100).chain(1_000..1_250));
     assert_eq!(read(&tiered.cluster, "forked"), expected);
     assert_eq!(tiered.segments("forked"), old_history);
-    let operator = tiered.operator();
     operator.assert_fails("partition recover forked --yes", "names no partition");
     tiered.wait_for_failure("overtaken", "other records than the log from offset 100 on");
     operator.assert_fails("partition recover overtaken --yes", "names no partition");
 
-    operator.assert_fails(
-        "tier take-back --yes",
-        "the last copy of offsets 100 to 299",
-    );
     operator.chronik("tier take-back --yes --force");
     tiered.wait_until_only_in_bucket("forked", 350);
     assert_eq!(read(&tiered.cluster, "forked"), expected);
