@@ -153,7 +153,8 @@ async fn a_resting_candidate_learns_a_higher_term_from_its_pre_vote() {
     cluster.wait_for_rest().await;
     let mut followers = BROKERS.into_iter().filter(|broker| *broker != leader);
     let (asking, ahead) = (followers.next().unwrap(), followers.next().unwrap());
-    let taken = cluster.replica_of(ahead, 1).engine().stand(20).await;
+    let engine = cluster.replica_of(ahead, 1).engine().clone();
+    let taken = engine.stand_from(engine.vote(), 20).await;
     assert_eq!(taken.unwrap().vote.leader_id.term, 21);
     let replica = cluster.replica_of(asking, 1);
     let peers = &cluster.brokers[&asking].peers;

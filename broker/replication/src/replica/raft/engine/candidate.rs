@@ -90,6 +90,7 @@ impl Engine {
         tokio::spawn(stand).await.ok().flatten()
     }
 
+    #[cfg(test)]
     pub async fn stand(self: &Arc<Self>, rival: u64) -> Option<Candidacy> {
         self.stand_from(self.vote(), rival).await
     }
