@@ -15,12 +15,12 @@ use std::time::Duration;
 use anyhow::Context;
 use chronik_broker_core::controller_client::ControllerClient;
 use chronik_broker_replication::disk::file_system::FileSystems;
-use chronik_broker_replication::leadership::{Successors, hand_over_all};
+use chronik_broker_replication::leadership::{SuccessorFinder, hand_over_all};
 use chronik_broker_replication::peers::{Connector, Peers};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_client::SessionThread;
 use chronik_coordinator::consumer_group::ConsumerGroups;
-use chronik_coordinator::runtime::Resources;
+use chronik_coordinator::runtime::CoordinatorResources;
 use chronik_coordinator::transactions::Transactions;
 use chronik_service::http::{Health, ServedMetrics, serve_http};
 use chronik_service::shards::{ShardThreads, Shards};
@@ -60,7 +60,7 @@ pub struct Running {
     peers: Peers,
     groups: Arc<ConsumerGroups>,
     transactions: Arc<Transactions>,
-    coordinator_resources: Resources,
+    coordinator_resources: CoordinatorResources,
     health: Health,
     draining: watch::Sender<bool>,
     /// Ends everything but the gRPC and HTTP servers.
@@ -294,7 +294,7 @@ impl Running {
                 (replica, isr.unwrap_or_default())
             })
             .collect();
-        let successors = Successors {
+        let successors = SuccessorFinder {
             links: self.peers.links(),
             view: self.client.view(),
         };

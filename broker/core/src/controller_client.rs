@@ -30,7 +30,7 @@ use uuid::Uuid;
 
 /// Identity and address of this broker.
 #[derive(Debug, Clone)]
-pub struct Registration {
+pub struct BrokerRegistration {
     pub broker_id: BrokerId,
     pub incarnation_id: Uuid,
     pub rpc_address: String,
@@ -41,7 +41,7 @@ pub struct Registration {
 
 /// Inputs of [`ControllerClient::open`].
 pub struct ClientOptions {
-    pub registration: Registration,
+    pub registration: BrokerRegistration,
     pub controllers: Vec<String>,
     pub data_dir: PathBuf,
     pub level: RecordedLevel,
@@ -82,7 +82,7 @@ pub struct ControllerClient {
 /// This broker as the controllers see it.
 #[derive(Clone)]
 struct Broker {
-    registration: Arc<Registration>,
+    registration: Arc<BrokerRegistration>,
     held: HeldLogs,
     security: SecurityReporter,
     /// Incarnations of this broker's replicas in the image that was saved before it started.
@@ -159,7 +159,7 @@ impl ControllerClient {
     }
 
     /// This process, as it registers.
-    pub fn registration(&self) -> Arc<Registration> {
+    pub fn registration(&self) -> Arc<BrokerRegistration> {
         self.broker.registration.clone()
     }
 

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use chronik_broker_replication::peers::{GrpcConnector, Peers, PeersOptions};
 use chronik_broker_replication::replica::raft::config::raft_config;
 use chronik_broker_replication::replica::{
-    LogConfig, PartitionState, RecordConfig, Replica, ReplicaOptions, Upkeep,
+    LogConfig, PartitionState, RecordConfig, Replica, ReplicaDependencies, ReplicaOptions,
 };
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
 use chronik_broker_replication::timing::{LinkTiming, RaftTiming};
 use chronik_broker_testing::wait::{until, within};
-use chronik_coordinator::consumer_group::classic::Sync;
-use chronik_coordinator::consumer_group::table::Commit;
+use chronik_coordinator::consumer_group::classic::SyncRequest;
+use chronik_coordinator::consumer_group::table::OffsetCommit;
 use chronik_coordinator::consumer_group::{
     ConsumerGroups, GroupConfig, GroupCoordinator, GroupError,
 };
@@ -144,7 +144,7 @@ impl Broker {
             network: peers.network(group, ME),
             raft_config: raft_config(RaftTiming::default()),
             state: seen,
-            upkeep: Upkeep::default(),
+            dependencies: ReplicaDependencies::default(),
         })
         .unwrap();
         replica.wake().await.unwrap();
@@ -188,8 +188,8 @@ impl Broker {
     }
 }
 
-fn commit(topic: &str, offset: i64) -> Commit {
-    Commit {
+fn commit(topic: &str, offset: i64) -> OffsetCommit {
+    OffsetCommit {
         topic: topic.to_owned(),
         topic_id: Uuid::from_u128(2),
         partition: 0,
@@ -207,11 +207,11 @@ async fn groups_and_offsets_survive_a_restart_of_the_broker() {
     assert!(broker.groups.get(ORDERS).is_none());
     let coordinator = broker.coordinator().await;
     let joined = within(coordinator.join("g", join("", "a"))).await.unwrap();
-    let sync = Sync {
+    let sync = SyncRequest {
         generation: joined.generation,
         member_id: "a".to_owned(),
         assignments: vec![("a".to_owned(), Bytes::from_static(b"p0"))],
-        ..Sync::default()
+        ..SyncRequest::default()
     };
     let synced = within(coordinator.sync("g", sync)).await.unwrap();
     assert_eq!(&synced.assignment[..], b"p0");
@@ -275,7 +275,7 @@ async fn coordinators_follow_the_image() {
     let coordinator = broker.coordinator().await;
     let commits = vec![
         commit("orders", 1),
-        Commit {
+        OffsetCommit {
             topic_id: Uuid::nil(),
             ..commit("kept", 2)
         },

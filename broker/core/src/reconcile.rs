@@ -39,9 +39,9 @@ pub use self::before_restores::EarlierImages;
 use self::contradicted_file::ContradictedFile;
 use self::deletions::Deletions;
 pub use self::holdings::HoldingsRequest;
-use chronik_broker_replication::leadership::{Assigned, GroupEvent};
+use chronik_broker_replication::leadership::{GroupEvent, ReplicaAssignment};
 use chronik_broker_replication::peers::Peers;
-use chronik_broker_replication::replica::{PartitionState, Upkeep};
+use chronik_broker_replication::replica::{PartitionState, ReplicaDependencies};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_client::ClusterView;
 
@@ -69,7 +69,7 @@ pub struct ReconcileOptions {
     pub raft_config: Arc<openraft::Config>,
     pub client: ControllerClient,
     pub groups: mpsc::UnboundedSender<GroupEvent>,
-    pub upkeep: Upkeep,
+    pub dependencies: ReplicaDependencies,
     /// The number of replicas that are assigned to this broker but do not run.
     pub missing: watch::Sender<usize>,
     pub logs_kept: Gauge,
@@ -79,7 +79,7 @@ pub struct ReconcileOptions {
 
 struct RunningReplica {
     replica_id: ReplicaId,
-    assigned: Assigned,
+    assigned: ReplicaAssignment,
     state: watch::Sender<PartitionState>,
 }
 
@@ -121,7 +121,7 @@ impl Reconciler {
             marked.context("cannot mark the logs of a moved data folder")?;
         }
         let contradicted_file = ContradictedFile::load(&options.data_dir)?;
-        let contradicted = &options.upkeep.contradicted;
+        let contradicted = &options.dependencies.contradicted;
         contradicted.send_replace(contradicted_file.saved().clone());
         let groups = options.storage.group_ids().into_iter();
         Ok(Self {
@@ -154,7 +154,7 @@ impl Reconciler {
 
     async fn run_until_stopped(mut self, mut view: watch::Receiver<ClusterView>) {
         let stop = self.options.stop.clone();
-        let mut contradicted = self.options.upkeep.contradicted.subscribe();
+        let mut contradicted = self.options.dependencies.contradicted.subscribe();
         let mut request = None;
         loop {
             let now = view.borrow_and_update().clone();
@@ -209,7 +209,7 @@ impl Reconciler {
             let is_other = registered.is_some_and(|broker| {
                 have_same_lock(broker.incarnation_id, options.incarnation) == Some(false)
             });
-            let is_other_registered = &options.upkeep.is_other_registered;
+            let is_other_registered = &options.dependencies.is_other_registered;
             is_other_registered
                 .send_if_modified(|was| std::mem::replace(was, is_other) != is_other);
             let outdated = self.before_restores.follow(&view.image).await;

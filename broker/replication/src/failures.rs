@@ -17,13 +17,13 @@ struct Failure {
 }
 
 /// What failed lately, with the delays.
-pub struct Failures<K = RaftGroupId> {
+pub struct RetryDelays<K = RaftGroupId> {
     delay_min: Duration,
     delay_max: Duration,
     by_key: HashMap<K, Failure>,
 }
 
-impl<K: Copy + Eq + Hash> Failures<K> {
+impl<K: Copy + Eq + Hash> RetryDelays<K> {
     pub fn new(delay_min: Duration, delay_max: Duration) -> Self {
         Self {
             delay_min,
@@ -72,7 +72,7 @@ mod tests {
     fn delays_double_up_to_their_limit_and_expire() {
         let (group, other) = (RaftGroupId(1), RaftGroupId(2));
         let seconds = Duration::from_secs;
-        let mut failures = Failures::new(seconds(1), seconds(5));
+        let mut failures = RetryDelays::new(seconds(1), seconds(5));
         let mut now = Instant::now();
         for pause in [1, 2, 4, 5, 5] {
             assert_eq!(failures.failed(group, now), seconds(pause));

@@ -26,9 +26,9 @@ use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
 use tokio::time::Instant;
 
-pub use driver::{DriverOptions, LedEvent, run as run_driver};
-pub use hand_over::{HandOver, Successors, hand_over_all, hand_over_to, is_caught_up};
-pub use progress::{FollowerState, Followers, Reach};
+pub use driver::{DriverOptions, LeadershipEvent, run as run_driver};
+pub use hand_over::{HandOverOutcome, SuccessorFinder, hand_over_all, hand_over_to, is_caught_up};
+pub use progress::{FollowerState, FollowerTracker, Reachability};
 
 use crate::peers::{LeaderContact, LinkState, LinkTable};
 use crate::replica::{Replica, TopicIdPartition};
@@ -36,18 +36,18 @@ use crate::timing::{CampaignTiming, ELECTION_ROUND_TRIPS};
 
 /// A group's replicas as assigned, preferred leader first.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Assigned {
+pub struct ReplicaAssignment {
     pub group: RaftGroupId,
     pub place: TopicIdPartition,
     pub replicas: Vec<ReplicaId>,
     /// The voters once any move has completed.
     pub voters: Vec<ReplicaId>,
-    pub moving: Option<Moving>,
+    pub moving: Option<ReassignmentState>,
 }
 
-impl Assigned {
-    pub fn new(topic_id: TopicId, partition: &Partition) -> Assigned {
-        Assigned {
+impl ReplicaAssignment {
+    pub fn new(topic_id: TopicId, partition: &Partition) -> ReplicaAssignment {
+        ReplicaAssignment {
             group: partition.raft_group_id,
             place: TopicIdPartition {
                 topic_id,
@@ -55,7 +55,7 @@ impl Assigned {
             },
             replicas: partition.replicas.clone(),
             voters: partition.target_replicas(),
-            moving: partition.active_reassignment().map(|_| Moving {
+            moving: partition.active_reassignment().map(|_| ReassignmentState {
                 partition_epoch: partition.partition_epoch,
                 leader: partition.leader,
                 leader_epoch: partition.leader_epoch,
@@ -66,7 +66,7 @@ impl Assigned {
 
 /// The image's state of a partition whose replicas are being moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moving {
+pub struct ReassignmentState {
     pub partition_epoch: PartitionEpoch,
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
@@ -74,8 +74,8 @@ pub struct Moving {
 
 /// Events from `reconcile` to the driver.
 pub enum GroupEvent {
-    Opened(Assigned, Arc<Replica>),
-    Assigned(Assigned),
+    Opened(ReplicaAssignment, Arc<Replica>),
+    Assigned(ReplicaAssignment),
     Closed(RaftGroupId),
 }
 

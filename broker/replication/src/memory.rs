@@ -18,7 +18,7 @@ use crate::memory::producers::ProducerMemory;
 
 /// The sizes and pools of one broker. Clones share the pools.
 #[derive(Clone)]
-pub struct Memory {
+pub struct MemoryPools {
     pub budget: Budget,
     /// The newest entries of all logs. Decompressors may reserve half as much again.
     pub log_bytes: usize,
@@ -45,7 +45,7 @@ pub struct Memory {
     pub instances: Instances,
 }
 
-impl Memory {
+impl MemoryPools {
     /// `tier_cached_bytes` is `None` if the broker has no bucket.
     pub fn register(
         self,

@@ -4,7 +4,7 @@
 //! cache makes better use of the rest.
 
 use chronik_broker_replication::disk::readers::DiskReaders;
-use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::memory::instances::{INSTANCE_BYTES, Instances};
 use chronik_broker_replication::memory::produce::ProduceMemory;
 use chronik_broker_replication::memory::producers::ProducerMemory;
@@ -18,12 +18,12 @@ pub const UPLOAD_BYTES: usize = 40 * MIB;
 
 impl Config {
     /// Creates the pools of one broker.
-    pub fn memory_pools(&self) -> Memory {
+    pub fn memory_pools(&self) -> MemoryPools {
         let budget = self.memory_budget();
         let share = |parts, max_mib: usize| budget.part(parts).min(max_mib * MIB);
         let log_bytes = self.storage.memory_max_bytes;
         let open_max = self.replication.open_max(budget.part(4) / INSTANCE_BYTES);
-        Memory {
+        MemoryPools {
             budget,
             log_bytes: log_bytes.unwrap_or(share(4, 256)),
             log_waits: Waits::default(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use chronik_broker_core::controller_client::{
-    ClientOptions, ControllerClient, HeldLogs, Registration,
+    BrokerRegistration, ClientOptions, ControllerClient, HeldLogs,
 };
 use chronik_broker_core::gauges::ReplicaGauges;
 use chronik_broker_core::observer::ClusterObserver;
@@ -24,17 +24,19 @@ use chronik_broker_core::rpc::routes::{ControlServices, control_routes};
 use chronik_broker_core::share::{SharePartitions, ShareService};
 use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
 use chronik_broker_core::upkeep::log_life::{
-    COMPACTIONS_MAX, CompactionLimits, LogLifeOptions, run_log_life,
+    COMPACTIONS_MAX, CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
 };
 use chronik_broker_mirror::{MirrorOptions, Mirrors};
 use chronik_broker_replication::disk::file_system::FileSystems;
 use chronik_broker_replication::disk::folder_watch::FolderWatch;
 use chronik_broker_replication::disk::watch::DiskWatch;
 use chronik_broker_replication::leadership::{DriverOptions, GroupEvent, run_driver};
-use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::metrics::BrokerMetrics;
-use chronik_broker_replication::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
-use chronik_broker_replication::replica::Upkeep;
+use chronik_broker_replication::peers::{
+    CampaignRequest, GrpcConnector, LogCopyRequest, Peers, PeersOptions,
+};
+use chronik_broker_replication::replica::ReplicaDependencies;
 use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
 use chronik_broker_replication::replica::raft::completions::Completions;
 use chronik_broker_replication::replica::raft::config::raft_config;
@@ -47,7 +49,7 @@ use chronik_broker_tier::{TierOptions, TieredStorage};
 use chronik_client::names::Names;
 use chronik_client::{SecurityReporter, SessionThread};
 use chronik_coordinator::consumer_group::ConsumerGroups;
-use chronik_coordinator::runtime::Resources;
+use chronik_coordinator::runtime::CoordinatorResources;
 use chronik_coordinator::transactions::Transactions;
 use chronik_coordinator::transactions::markers::GrpcTransport;
 use chronik_os::open_files_limit;
@@ -85,14 +87,14 @@ pub(super) struct Parts {
     storage: Storage,
     pub(super) client: ControllerClient,
     pub(super) registry: Registry,
-    memory: Memory,
+    memory: MemoryPools,
     meter: Meter,
     metrics: BrokerMetrics,
     pub(super) replicas: Replicas,
     pub(super) peers: Peers,
-    nudges: mpsc::Receiver<Nudge>,
+    nudges: mpsc::Receiver<CampaignRequest>,
     group_events: mpsc::UnboundedReceiver<GroupEvent>,
-    behind: mpsc::Receiver<Behind>,
+    behind: mpsc::Receiver<LogCopyRequest>,
     copying: ThreadPool,
     compacting: ThreadPool,
     disk_watch: Option<DiskWatch>,
@@ -101,7 +103,7 @@ pub(super) struct Parts {
     missing: watch::Sender<usize>,
     pub(super) reconciler: Reconciler,
     image: Arc<ArcSwap<ClusterImage>>,
-    pub(super) coordinator_resources: Resources,
+    pub(super) coordinator_resources: CoordinatorResources,
     groups: Arc<ConsumerGroups>,
     shares: Arc<SharePartitions>,
     tier: TieredStorage,
@@ -153,7 +155,7 @@ impl Parts {
         let mut security = SecurityReporter::new(&tls, &config.telemetry);
         security.fixed.has_plaintext_bucket = config.bucket.is_plaintext();
         let client_options = ClientOptions {
-            registration: Registration {
+            registration: BrokerRegistration {
                 broker_id,
                 incarnation_id: incarnation,
                 rpc_address: config
@@ -244,7 +246,7 @@ impl Parts {
             raft_config: raft_config(config.replication.raft_timing()),
             client: client.clone(),
             groups: groups_sender,
-            upkeep: Upkeep {
+            dependencies: ReplicaDependencies {
                 peer_disks: None,
                 shards: shards.clone(),
                 completions: Completions::default(),
@@ -267,7 +269,7 @@ impl Parts {
             missing: missing.clone(),
             stop: stop.clone(),
         })?;
-        let coordinator_resources = Resources::new(shards.count(), memory.loads.clone());
+        let coordinator_resources = CoordinatorResources::new(shards.count(), memory.loads.clone());
         let groups = Arc::new(ConsumerGroups::new(
             config.consumer_groups.clone(),
             coordinator_resources.clone(),
@@ -479,7 +481,7 @@ impl Parts {
             metrics: self.metrics.clone(),
             stop: self.stop.clone(),
         };
-        let log_life = LogLifeOptions {
+        let log_life = LogMaintenanceOptions {
             replicas: self.replicas.clone(),
             image: self.image.clone(),
             wanted: self.upkeep_wanted,
@@ -500,7 +502,7 @@ impl Parts {
             tasks.spawn(named("disk watch", watch.run(self.stop.clone())));
         }
         tasks.spawn(named("catch-up", run_catch_up(catch_up)));
-        tasks.spawn(named("log life", run_log_life(log_life)));
+        tasks.spawn(named("log life", run_log_maintenance(log_life)));
         if let Some(tier) = self.tier.into_task(self.stop.clone()) {
             tasks.spawn(named("tier", tier));
         }
@@ -551,7 +553,7 @@ fn open_files_max(limit: u64) -> usize {
 
 async fn open_storage(
     config: &Config,
-    memory: &Memory,
+    memory: &MemoryPools,
     disk: Arc<dyn Disk>,
 ) -> anyhow::Result<Storage> {
     let folder = config.data_dir.clone();

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_broker::config::Config;
 use chronik_broker_core::share::{SharePartitions, ShareService};
-use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::memory::produce::ProduceMemory;
 use chronik_broker_replication::peers::LinkTable;
 use chronik_broker_replication::replicas::Replicas;
@@ -62,7 +62,7 @@ async fn serve_replicas(
     links: watch::Receiver<LinkTable>,
     produce_memory: usize,
 ) -> DataClient<Channel> {
-    let memory = Memory {
+    let memory = MemoryPools {
         produce: ProduceMemory::new(produce_memory),
         ..Config::default().memory_pools()
     };
@@ -70,7 +70,7 @@ async fn serve_replicas(
 }
 
 async fn serve_in(
-    memory: &Memory,
+    memory: &MemoryPools,
     replicas: Replicas,
     storage: Storage,
     links: watch::Receiver<LinkTable>,

@@ -11,12 +11,14 @@ use chronik_broker::config::ReplicationSettings;
 use chronik_broker_replication::disk::folder::DataFolder;
 use chronik_broker_replication::disk::watch::DiskWatch;
 use chronik_broker_replication::leadership::{
-    Assigned, DriverOptions, GroupEvent, Successors, hand_over_all, run_driver,
+    DriverOptions, GroupEvent, ReplicaAssignment, SuccessorFinder, hand_over_all, run_driver,
 };
 use chronik_broker_replication::metrics::BrokerMetrics;
-use chronik_broker_replication::peers::{Nudge, Peers, PeersOptions};
+use chronik_broker_replication::peers::{CampaignRequest, Peers, PeersOptions};
 use chronik_broker_replication::replica::raft::config::raft_config;
-use chronik_broker_replication::replica::{PartitionState, Replica, ReplicaOptions, Upkeep};
+use chronik_broker_replication::replica::{
+    PartitionState, Replica, ReplicaDependencies, ReplicaOptions,
+};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::resting;
 use chronik_broker_replication::throttle::Throttle;
@@ -80,7 +82,7 @@ impl Boot {
             replicas: self.replicas.clone(),
             peers: peers.clone(),
             raft_config: raft_config(settings.raft_timing()),
-            upkeep: Upkeep::default(),
+            dependencies: ReplicaDependencies::default(),
             view: self.view.clone(),
             events,
         };
@@ -129,7 +131,7 @@ impl Boot {
             }
         }
         draining.send_replace(true);
-        let successors = Successors {
+        let successors = SuccessorFinder {
             links: peers.links(),
             view: self.view,
         };
@@ -148,7 +150,7 @@ impl Boot {
         &self,
         settings: &ReplicationSettings,
         end: &CancellationToken,
-    ) -> (Peers, mpsc::Receiver<Nudge>) {
+    ) -> (Peers, mpsc::Receiver<CampaignRequest>) {
         let stuck_after = Duration::from_millis(settings.disk_stuck_ms);
         let watch = DiskWatch::new(self.storage.clone(), stuck_after, Gauge::default());
         let is_disk_stuck = watch.is_stuck();
@@ -200,13 +202,13 @@ async fn follow_voters(
     }
 }
 
-fn assigned(group: &GroupPlan, view: &ClusterView) -> Assigned {
+fn assigned(group: &GroupPlan, view: &ClusterView) -> ReplicaAssignment {
     let topic = view.image.topic(group.place.topic_id).unwrap();
     let partition = topic.partition(group.place.partition).unwrap();
     // No controller records the leader, which it would wait for during a move.
-    Assigned {
+    ReplicaAssignment {
         moving: None,
-        ..Assigned::new(topic.topic_id, partition)
+        ..ReplicaAssignment::new(topic.topic_id, partition)
     }
 }
 
@@ -218,7 +220,7 @@ async fn watch_space(storage: Storage, folder: Arc<DataFolder>) {
     }
 }
 
-async fn hand_over(replicas: &Replicas, successors: &Successors) {
+async fn hand_over(replicas: &Replicas, successors: &SuccessorFinder) {
     let led = |(_, replica): &(_, Arc<Replica>)| replica.leadership().borrow().is_leader;
     let led = replicas.all().into_iter().filter(led);
     let led = led.map(|(_, replica)| (replica, Vec::new())).collect();
@@ -232,7 +234,7 @@ struct Opener {
     peers: Peers,
     raft_config: Arc<openraft::Config>,
     /// Its pools and observed delays are shared by all replicas.
-    upkeep: Upkeep,
+    dependencies: ReplicaDependencies,
     view: watch::Receiver<ClusterView>,
     events: mpsc::UnboundedSender<GroupEvent>,
 }
@@ -249,7 +251,7 @@ impl Opener {
             network: self.peers.network(group.id, replica_id),
             raft_config: self.raft_config.clone(),
             state,
-            upkeep: self.upkeep.clone(),
+            dependencies: self.dependencies.clone(),
         })
         .unwrap();
         if is_new && group.replicas.contains(&replica_id) {

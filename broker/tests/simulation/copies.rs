@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_broker_replication::peers::Behind;
+use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::{CopyError, Fetched};
+use chronik_broker_replication::replica::copy::{CopyError, FetchedCopy};
 use chronik_broker_replication::replica::raft::config::LogId;
 use chronik_broker_replication::replica::recovery::vote_term;
 use chronik_broker_replication::replicas::Replicas;
@@ -72,7 +72,7 @@ impl Sources {
         self,
         storage: Storage,
         replicas: Replicas,
-        mut requests: mpsc::Receiver<Behind>,
+        mut requests: mpsc::Receiver<LogCopyRequest>,
     ) {
         while let Some(behind) = requests.recv().await {
             let Some(files) = self.fetch(&behind).await else {
@@ -91,7 +91,7 @@ impl Sources {
         }
     }
 
-    async fn fetch(&self, behind: &Behind) -> Option<Files> {
+    async fn fetch(&self, behind: &LogCopyRequest) -> Option<Files> {
         let (reply, answer) = oneshot::channel();
         let source = self.0.lock().by_broker[&behind.leader.broker_id].clone();
         source.send((behind.group, reply)).ok()?;
@@ -141,12 +141,16 @@ async fn read_files(replica: &Replica) -> Result<Files, CopyError> {
     })
 }
 
-fn write_files(storage: &Storage, group: RaftGroupId, files: Files) -> Result<Fetched, CopyError> {
+fn write_files(
+    storage: &Storage,
+    group: RaftGroupId,
+    files: Files,
+) -> Result<FetchedCopy, CopyError> {
     let segment_count = files.manifest.segments.len();
     let installer = storage.install(group, files.manifest)?;
     for (segment, file, position, bytes) in &files.chunks {
         installer.write(*segment, *file, *position, bytes)?;
     }
     (0..segment_count).try_for_each(|segment| installer.check_segment(segment))?;
-    Fetched::new(installer, &files.state, files.last_log_id.index)
+    FetchedCopy::new(installer, &files.state, files.last_log_id.index)
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_broker_replication::replica::{Acks, Members};
+use chronik_broker_replication::replica::{Acks, RaftMembers};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -301,7 +301,7 @@ impl Run {
     fn count_voter_changes(&mut self) {
         let running = self.hosts.values().flat_map(|host| &host.running);
         for (group, replica) in running.flat_map(|running| running.replicas.all()) {
-            let members = Members::observe(&replica).filter(|members| members.is_applied);
+            let members = RaftMembers::observe(&replica).filter(|members| members.is_applied);
             if let Some(members) = members.filter(|_| replica.leadership().borrow().ready) {
                 let before = self.voters.insert(group, members.voters.clone());
                 self.voter_changes += usize::from(before.is_some_and(|old| old != members.voters));

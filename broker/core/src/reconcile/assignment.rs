@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_broker_replication::leadership::Assigned;
+use chronik_broker_replication::leadership::ReplicaAssignment;
 use chronik_broker_replication::replica::PartitionState;
 use chronik_types::cluster_image::partition_list::PartitionList;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
@@ -20,7 +20,7 @@ use chronik_types::topic_config::tier::Mount;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     pub replica_id: ReplicaId,
-    pub assigned: Assigned,
+    pub assigned: ReplicaAssignment,
     pub state: PartitionState,
     pub topic: Arc<str>,
     pub recovery: Option<Recovery>,
@@ -43,7 +43,7 @@ impl Wanted {
         }
         Self {
             replica_id,
-            assigned: Assigned::new(topic.topic_id, partition),
+            assigned: ReplicaAssignment::new(topic.topic_id, partition),
             state,
             topic: topic.name.clone(),
             recovery,

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use chronik_broker_replication::replica::{Members, Replica, recovery};
+use chronik_broker_replication::replica::{RaftMembers, Replica, recovery};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use tokio::sync::oneshot;
@@ -129,5 +129,6 @@ impl Reconciler {
 }
 
 fn voter_sets(replica: &Replica) -> Vec<BTreeSet<ReplicaId>> {
-    Members::of(replica).map_or_else(|| vec![replica.applied_voters()], |members| members.voters)
+    RaftMembers::of(replica)
+        .map_or_else(|| vec![replica.applied_voters()], |members| members.voters)
 }

@@ -61,7 +61,7 @@ pub(super) async fn open_one(
         network: options.peers.network(group, wanted.replica_id),
         raft_config: options.raft_config.clone(),
         state: state.subscribe(),
-        upkeep: options.upkeep.clone(),
+        dependencies: options.dependencies.clone(),
     })?;
     // A replica with a log already has its membership. Its Raft instance opens on demand.
     if is_new

@@ -16,7 +16,7 @@ impl Reconciler {
     /// Saves which replicas are contradicted. One may start again when its log has been deleted and a blank one has
     /// begun, or when an operator has recovered the partition from it. Returns false if that has to be tried again.
     pub(super) async fn settle_contradicted(&mut self, trust: Trust) -> bool {
-        let all = self.options.upkeep.contradicted.borrow().clone();
+        let all = self.options.dependencies.contradicted.borrow().clone();
         let (mut stopped, mut has_failed) = (all.clone(), false);
         for (group, own) in all.iter().filter(|_| trust == Trust::Full) {
             match self.release(*group, *own).await {
@@ -32,10 +32,13 @@ impl Reconciler {
         if !self.contradicted_file.save(stopped.clone()).await {
             return false;
         }
-        self.options.upkeep.contradicted.send_if_modified(|now| {
-            now.retain(|group, _| stopped.contains_key(group) || !all.contains_key(group));
-            stopped.len() < all.len()
-        });
+        self.options
+            .dependencies
+            .contradicted
+            .send_if_modified(|now| {
+                now.retain(|group, _| stopped.contains_key(group) || !all.contains_key(group));
+                stopped.len() < all.len()
+            });
         !has_failed
     }
 
@@ -76,7 +79,7 @@ impl Reconciler {
 
     /// Takes these logs out of what `plan` opens, leaves running or deletes after a move.
     pub(super) fn keep_other_histories(&self, plan: &mut Plan) {
-        let contradicted = self.options.upkeep.contradicted.borrow().clone();
+        let contradicted = self.options.dependencies.contradicted.borrow().clone();
         let is_contradicted = |group: &RaftGroupId| contradicted.contains_key(group);
         let is_kept = |group: &RaftGroupId| {
             let own = contradicted.get(group);
@@ -143,7 +146,7 @@ impl Reconciler {
             let own = self.replica_among_others(*group)?.incarnation;
             (own < restored_at).then_some((*group, own))
         });
-        let contradicted = &self.options.upkeep.contradicted;
+        let contradicted = &self.options.dependencies.contradicted;
         contradicted.send_modify(|all| all.extend(replicas));
         let all = contradicted.borrow().clone();
         self.contradicted_file.save(all).await

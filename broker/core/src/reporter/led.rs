@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_replication::leadership::LedEvent;
-use chronik_broker_replication::leadership::Reach;
-use chronik_broker_replication::leadership::{FollowerState, Followers};
+use chronik_broker_replication::leadership::LeadershipEvent;
+use chronik_broker_replication::leadership::Reachability;
+use chronik_broker_replication::leadership::{FollowerState, FollowerTracker};
 use chronik_broker_replication::peers::{LinkState, LinkTable};
 use chronik_broker_replication::replica::TopicIdPartition;
-use chronik_broker_replication::replica::{Members, Replica};
+use chronik_broker_replication::replica::{RaftMembers, Replica};
 use chronik_proto::v1;
 use chronik_types::backoff::Backoff;
 use chronik_types::cluster_image::{ClusterImage, Partition};
@@ -33,7 +33,7 @@ struct Led {
     leadership: Leadership,
     place: TopicIdPartition,
     /// The assigned replicas and the state of the followers. Set once the image has the partition.
-    followers: Option<(Vec<ReplicaId>, Followers)>,
+    followers: Option<(Vec<ReplicaId>, FollowerTracker)>,
     states: BTreeMap<BrokerId, FollowerState>,
     /// The partition epoch whose required voters the group has.
     settled_at: Option<PartitionEpoch>,
@@ -109,16 +109,16 @@ impl LedTable {
         self.due.first().map(|(at, _)| *at)
     }
 
-    pub fn take_event(&mut self, event: LedEvent) {
+    pub fn take_event(&mut self, event: LeadershipEvent) {
         match event {
-            LedEvent::Follows(group) => self.remove(group),
-            LedEvent::Settled(group, epoch) => {
+            LeadershipEvent::Follows(group) => self.remove(group),
+            LeadershipEvent::Settled(group, epoch) => {
                 if let Some(led) = self.led.get_mut(&group) {
                     led.settled_at = Some(epoch);
                     self.stale.insert(group);
                 }
             }
-            LedEvent::Leads(group, place, replica, leadership) => {
+            LeadershipEvent::Leads(group, place, replica, leadership) => {
                 let before = self.led.get(&group).map(|led| led.leadership.leader_epoch);
                 if before == Some(leadership.leader_epoch) {
                     // A follower may have become absent, or come back.
@@ -216,7 +216,7 @@ impl LedTable {
             let me = led.replica.replica_id();
             let others = partition.replicas.iter().copied();
             let others: Vec<ReplicaId> = others.filter(|replica| *replica != me).collect();
-            let followers = Followers::new(&others, &partition.isr, self.lag_max, now);
+            let followers = FollowerTracker::new(&others, &partition.isr, self.lag_max, now);
             led.followers = Some((partition.replicas.clone(), followers));
         }
         let Some((_, followers)) = &mut led.followers else {
@@ -224,7 +224,7 @@ impl LedTable {
         };
         let mut states = followers.observe(&progress, |broker| reach(&self.links, broker), now);
         let is_settled = followers.is_settled() && progress.last_index == end;
-        let members = Members::of(&led.replica);
+        let members = RaftMembers::of(&led.replica);
         let voters = members.map(|members| members.eligible_for(&partition.isr));
         let voters = voters.unwrap_or_default();
         let mut all_vote = true;
@@ -300,12 +300,12 @@ impl LedTable {
     }
 }
 
-fn reach(links: &LinkTable, broker: BrokerId) -> Reach {
+fn reach(links: &LinkTable, broker: BrokerId) -> Reachability {
     match links.status(broker).state {
-        LinkState::Refused => Reach::Dead,
-        LinkState::Unreachable => Reach::Unreachable,
+        LinkState::Refused => Reachability::Dead,
+        LinkState::Unreachable => Reachability::Unreachable,
         LinkState::Connecting | LinkState::Up | LinkState::OneWay | LinkState::Silent => {
-            Reach::Reachable
+            Reachability::Reachable
         }
     }
 }

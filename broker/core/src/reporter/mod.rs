@@ -8,7 +8,7 @@ mod report;
 
 use std::time::Duration;
 
-use chronik_broker_replication::leadership::LedEvent;
+use chronik_broker_replication::leadership::LeadershipEvent;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::peers::LinkTable;
 use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
@@ -45,7 +45,7 @@ pub struct ReporterOptions {
     pub client: ControllerClient,
     pub view: watch::Receiver<ClusterView>,
     pub links: watch::Receiver<LinkTable>,
-    pub led: mpsc::UnboundedReceiver<LedEvent>,
+    pub led: mpsc::UnboundedReceiver<LeadershipEvent>,
     /// The copies that this broker fetches.
     pub copies: CopiesInProgress,
     pub metrics: BrokerMetrics,

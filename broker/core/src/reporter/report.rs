@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_broker_replication::leadership::FollowerState;
-use chronik_broker_replication::replica::Progress;
+use chronik_broker_replication::replica::ReplicationProgress;
 use chronik_proto::v1;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
@@ -67,7 +67,7 @@ pub fn report(
 pub fn move_progress(
     partition: &Partition,
     leadership: Leadership,
-    progress: &Progress,
+    progress: &ReplicationProgress,
 ) -> v1::MoveProgress {
     let entries = |index: Option<u64>| index.map_or(0, |index| index + 1);
     let log_entries = entries(progress.last_index);

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use chronik_coordinator::consumer_group::assigned::member::{
     Member, Partitions, TopicPartition, by_topic,
 };
-use chronik_coordinator::consumer_group::assigned::{AssignedGroup, Kind};
-use chronik_coordinator::consumer_group::table::{GroupTable, Heartbeat};
+use chronik_coordinator::consumer_group::assigned::{AssignedGroup, GroupKind};
+use chronik_coordinator::consumer_group::table::{GroupHeartbeatRequest, GroupTable};
 use chronik_coordinator::consumer_group::{ConsumerGroups, GroupCoordinator, GroupError};
-use chronik_coordinator::runtime::{Cost, Step};
+use chronik_coordinator::runtime::{CoordinatorStep, StepCost};
 use chronik_proto::v1::assigned_groups_server::AssignedGroups;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_telemetry::rpc::server_span;
@@ -33,8 +33,8 @@ impl AssignedGroupsService {
     async fn decide<T: Send + 'static>(
         &self,
         group: Option<v1::GroupRef>,
-        cost: Cost<GroupTable>,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        cost: StepCost<GroupTable>,
+        decide: impl FnOnce(&mut GroupTable, &mut CoordinatorStep<'_>, &str) -> Result<T, GroupError>
         + Send
         + 'static,
     ) -> Result<T, GroupError> {
@@ -103,15 +103,15 @@ impl AssignedGroups for AssignedGroupsService {
         mut request: Request<v1::GroupRef>,
     ) -> Result<Response<v1::DescribeShareOffsetsResponse>, Status> {
         let _span = server_span(&mut request, "broker.describe_share_offsets");
-        let describe = |table: &mut GroupTable, _: &mut Step<'_>, id: &str| {
+        let describe = |table: &mut GroupTable, _: &mut CoordinatorStep<'_>, id: &str| {
             let shares = table
-                .assigned(id, Kind::Share)
+                .assigned(id, GroupKind::Share)
                 .into_iter()
                 .flat_map(|group| &group.shares);
             Ok(shares.map(from_share).collect())
         };
         let offsets = self
-            .decide(Some(request.into_inner()), Cost::Heavy, describe)
+            .decide(Some(request.into_inner()), StepCost::Heavy, describe)
             .await;
         Ok(Response::new(v1::DescribeShareOffsetsResponse {
             error: code(offsets.as_ref().map(|_| ()).map_err(|error| *error)),
@@ -129,9 +129,9 @@ impl AssignedGroups for AssignedGroupsService {
         let mut offsets: Vec<_> = offsets
             .map(|one| ((to_topic(&one.topic_id), one.partition), one.start_offset))
             .collect();
-        let altered = self.decide(request.group, Cost::Heavy, move |table, step, id| {
+        let altered = self.decide(request.group, StepCost::Heavy, move |table, step, id| {
             if request.keeps_present
-                && let Ok(group) = table.assigned(id, Kind::Share)
+                && let Ok(group) = table.assigned(id, GroupKind::Share)
             {
                 offsets.retain(|(partition, _)| !group.shares.contains_key(partition));
             }
@@ -149,7 +149,7 @@ impl AssignedGroups for AssignedGroupsService {
         let _span = server_span(&mut request, "broker.delete_share_offsets");
         let request = request.into_inner();
         let topics: Vec<TopicId> = request.topic_ids.iter().map(|id| to_topic(id)).collect();
-        let deleted = self.decide(request.group, Cost::Heavy, move |table, step, id| {
+        let deleted = self.decide(request.group, StepCost::Heavy, move |table, step, id| {
             table.delete_share_offsets(step, id, &topics)
         });
         Ok(Response::new(from_outcomes(deleted.await)))
@@ -166,7 +166,7 @@ impl AssignedGroups for AssignedGroupsService {
         );
         let owner = (state.owner, state.leader_epoch);
         let loaded = self
-            .decide(request.group, Cost::Heavy, move |table, step, id| {
+            .decide(request.group, StepCost::Heavy, move |table, step, id| {
                 table.load_share(step, id, partition, owner)
             })
             .await;
@@ -189,7 +189,7 @@ impl AssignedGroups for AssignedGroupsService {
             .progress
             .as_ref()
             .map(|progress| progress.ranges.len());
-        let cost = Cost::of_items(ranges.unwrap_or(0));
+        let cost = StepCost::of_items(ranges.unwrap_or(0));
         let stored = self.decide(request.group, cost, move |table, step, id| {
             table.store_share(step, id, partition, state)
         });
@@ -200,10 +200,10 @@ impl AssignedGroups for AssignedGroupsService {
     }
 }
 
-fn to_kind(kind: v1::GroupKind) -> Kind {
+fn to_kind(kind: v1::GroupKind) -> GroupKind {
     match kind {
-        v1::GroupKind::Consumer => Kind::Consumer,
-        v1::GroupKind::Share => Kind::Share,
+        v1::GroupKind::Consumer => GroupKind::Consumer,
+        v1::GroupKind::Share => GroupKind::Share,
     }
 }
 
@@ -212,7 +212,7 @@ fn to_topic(id: &[u8]) -> TopicId {
     TopicId(Uuid::from_slice(id).unwrap_or_default())
 }
 
-fn to_heartbeat(request: v1::MemberHeartbeatRequest) -> Heartbeat {
+fn to_heartbeat(request: v1::MemberHeartbeatRequest) -> GroupHeartbeatRequest {
     let to_partitions = |set: v1::PartitionSet| {
         let mut partitions = Partitions::new();
         for topic in set.topics {
@@ -226,7 +226,7 @@ fn to_heartbeat(request: v1::MemberHeartbeatRequest) -> Heartbeat {
         }
         partitions
     };
-    Heartbeat {
+    GroupHeartbeatRequest {
         member_id: request.member_id,
         member_epoch: request.member_epoch,
         instance_id: request.instance_id,

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_coordinator::consumer_group::assigned::Kind;
+use chronik_coordinator::consumer_group::assigned::GroupKind;
 use chronik_coordinator::consumer_group::classic::{
-    ClassicGroup, Join, JoinRefused, Joined, Sync, Synced,
+    ClassicGroup, JoinRefused, JoinRequest, Joined, SyncRequest, Synced,
 };
 use chronik_coordinator::consumer_group::table::{
-    CallerMembership, Commit, FetchedOffset, Group, GroupTable, Waiter,
+    CallerMembership, FetchedOffset, Group, GroupTable, OffsetCommit, PendingResponse,
 };
 use chronik_coordinator::consumer_group::{ConsumerGroups, GroupCoordinator, GroupError};
 use chronik_coordinator::runtime::{STRING_MAX_BYTES, TransactionRefusal};
@@ -381,7 +381,7 @@ pub(super) fn to_wire(error: GroupError) -> v1::GroupError {
 }
 
 /// Rejects names that do not fit into Kafka's record formats.
-fn to_join(request: v1::JoinGroupRequest) -> Result<Join, GroupError> {
+fn to_join(request: v1::JoinGroupRequest) -> Result<JoinRequest, GroupError> {
     let prefix = request
         .group_instance_id
         .as_ref()
@@ -401,7 +401,7 @@ fn to_join(request: v1::JoinGroupRequest) -> Result<Join, GroupError> {
     if names.into_iter().chain(protocols).any(too_long) {
         return Err(GroupError::MetadataTooLarge);
     }
-    Ok(Join {
+    Ok(JoinRequest {
         new_member_id: format!("{prefix}-{}", Uuid::new_v4()),
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
@@ -425,8 +425,8 @@ fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-fn to_sync(request: v1::SyncGroupRequest) -> Sync {
-    Sync {
+fn to_sync(request: v1::SyncGroupRequest) -> SyncRequest {
+    SyncRequest {
         generation: request.generation,
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
@@ -440,8 +440,8 @@ fn to_sync(request: v1::SyncGroupRequest) -> Sync {
     }
 }
 
-pub(super) fn to_commit(offset: v1::OffsetToCommit) -> Commit {
-    Commit {
+pub(super) fn to_commit(offset: v1::OffsetToCommit) -> OffsetCommit {
+    OffsetCommit {
         // An id that does not have 16 bytes means that the offset is committed by topic name.
         topic_id: Uuid::from_slice(&offset.topic_id).unwrap_or_default(),
         topic: offset.topic,
@@ -504,7 +504,9 @@ fn listed((id, group): (&str, &Group)) -> v1::ListedGroup {
             group.protocol_type().unwrap_or_default(),
             group.state().name(),
         ),
-        Group::Assigned(group) if group.kind == Kind::Share => ("share", "share", group.state()),
+        Group::Assigned(group) if group.kind == GroupKind::Share => {
+            ("share", "share", group.state())
+        }
         Group::Assigned(group) => ("consumer", "consumer", group.state()),
     };
     v1::ListedGroup {
@@ -515,7 +517,10 @@ fn listed((id, group): (&str, &Group)) -> v1::ListedGroup {
     }
 }
 
-fn from_classic(consumer_group: String, group: &ClassicGroup<Waiter>) -> v1::DescribedGroup {
+fn from_classic(
+    consumer_group: String,
+    group: &ClassicGroup<PendingResponse>,
+) -> v1::DescribedGroup {
     let members = group
         .describe()
         .into_iter()

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use chronik_broker_replication::peers::{LinkState, LinkTable};
 use chronik_broker_replication::replica::raft::engine::EngineStatus;
-use chronik_broker_replication::replica::{Members, Replica};
+use chronik_broker_replication::replica::{RaftMembers, Replica};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_client::ClusterView;
 use chronik_client::memory_health;
@@ -138,7 +138,7 @@ fn led(replica: &Replica, partition: &Partition, links: &LinkTable) -> Option<v1
             .map(|voter| voter.broker_id.0)
             .collect(),
     };
-    let voters = match Members::observe(replica) {
+    let voters = match RaftMembers::observe(replica) {
         Some(members) => members.voters,
         None => vec![partition.replicas.iter().copied().collect()],
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chronik_broker_replication::disk::file_system::FileSystems;
-use chronik_broker_replication::memory::Memory;
+use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replicas::Replicas;
@@ -38,7 +38,7 @@ pub struct ControlServices<'a> {
     pub transactions: &'a Arc<Transactions>,
     pub storage: &'a Storage,
     pub metrics: &'a BrokerMetrics,
-    pub memory: &'a Memory,
+    pub memory: &'a MemoryPools,
     pub holdings: HoldingsService,
     pub file_systems: FileSystems,
     pub settings: SettingsService,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::{CopyError, Offer, parts};
+use chronik_broker_replication::replica::copy::{CopyError, OfferedCopy, term_and_index};
 use chronik_broker_replication::replica::recovery::vote_term;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_proto::v1;
@@ -33,7 +33,7 @@ pub struct SegmentsService {
 #[derive(Clone)]
 enum Given {
     /// The whole log. The copy is kept for a while and shared by all calls.
-    Copy(Arc<Offer>),
+    Copy(Arc<OfferedCopy>),
     /// Files for a rebuild, exported again for every call.
     Files(Arc<Export>, Arc<Replica>, BrokerId),
 }
@@ -99,7 +99,7 @@ impl Segments for SegmentsService {
         let given = Self::given(&replica, request.rebuild).await?;
         let manifest = given.export().manifest();
         let ((term, index), state) = match &given {
-            Given::Copy(offer) => (parts(&offer.last_log_id), offer.state.clone()),
+            Given::Copy(offer) => (term_and_index(&offer.last_log_id), offer.state.clone()),
             Given::Files(..) => {
                 let last = (manifest.last_term, manifest.last_index);
                 (last, bytes::Bytes::new())

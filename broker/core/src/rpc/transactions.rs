@@ -10,10 +10,12 @@ use chronik_coordinator::consumer_group::table::CallerMembership;
 use chronik_coordinator::consumer_group::{ConsumerGroups, GroupError};
 use chronik_coordinator::runtime::{CoordinatorError, InTransaction, TransactionRefusal};
 use chronik_coordinator::transactions::add_partitions::AddPartitions;
-use chronik_coordinator::transactions::coordinators::{Described, TransactionCoordinator};
+use chronik_coordinator::transactions::coordinators::{
+    TransactionCoordinator, TransactionDescription,
+};
 use chronik_coordinator::transactions::end::EndTransaction;
 use chronik_coordinator::transactions::init_producer::InitProducer;
-use chronik_coordinator::transactions::transaction::{Partitions, Producer, Transaction};
+use chronik_coordinator::transactions::transaction::{Partitions, ProducerIdAndEpoch, Transaction};
 use chronik_coordinator::transactions::{TransactionError, Transactions};
 use chronik_proto::v1;
 use chronik_proto::v1::transactions_server::Transactions as Service;
@@ -76,7 +78,10 @@ impl TransactionsService {
         arrived_ms <= 0 || !(-AHEAD_MAX_MS..=AGE_MAX_MS).contains(&age_ms)
     }
 
-    async fn try_init(&self, asked: v1::InitProducerRequest) -> Result<Producer, TransactionError> {
+    async fn try_init(
+        &self,
+        asked: v1::InitProducerRequest,
+    ) -> Result<ProducerIdAndEpoch, TransactionError> {
         let current = match (asked.producer_id, asked.producer_epoch) {
             (-1, -1) => None,
             (-1, _) | (_, -1) => return Err(TransactionError::InvalidRequest),
@@ -126,7 +131,7 @@ impl TransactionsService {
     async fn try_end(
         &self,
         asked: v1::EndTransactionRequest,
-    ) -> Result<Producer, TransactionError> {
+    ) -> Result<ProducerIdAndEpoch, TransactionError> {
         let request = EndTransaction {
             transactional_id: asked.transactional_id.clone(),
             producer: producer(asked.producer_id, asked.producer_epoch)?,
@@ -318,10 +323,10 @@ fn error_code<T>(outcome: &Result<T, TransactionError>) -> i32 {
     error.map_or(v1::TransactionError::None, to_wire).into()
 }
 
-fn producer(id: i64, epoch: i32) -> Result<Producer, TransactionError> {
+fn producer(id: i64, epoch: i32) -> Result<ProducerIdAndEpoch, TransactionError> {
     let epoch = i16::try_from(epoch).map_err(|_| TransactionError::InvalidRequest)?;
     match id >= 0 && epoch >= 0 {
-        true => Ok(Producer {
+        true => Ok(ProducerIdAndEpoch {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
         }),
@@ -352,7 +357,7 @@ fn from_partitions(partitions: Partitions) -> Vec<v1::TopicPartitions> {
 }
 
 fn from_producer(
-    outcome: Result<Producer, TransactionError>,
+    outcome: Result<ProducerIdAndEpoch, TransactionError>,
     clock_ms: i64,
 ) -> v1::ProducerResponse {
     let (producer_id, producer_epoch) = match &outcome {
@@ -369,7 +374,7 @@ fn from_producer(
 
 fn from_described(
     transactional_id: String,
-    outcome: Result<Described, TransactionError>,
+    outcome: Result<TransactionDescription, TransactionError>,
 ) -> v1::TransactionDescription {
     match outcome {
         Ok(described) => from_transaction(

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use chronik_broker_replication::replica::read::offsets::{EARLIEST, LATEST};
-use chronik_broker_replication::replica::read::watermark::Registration;
+use chronik_broker_replication::replica::read::watermark::WatermarkSubscription;
 use chronik_broker_replication::replica::{Isolation, Replica};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_client::rpc::OwnCluster;
@@ -52,7 +52,7 @@ pub struct Attachment {
     partitions: Arc<SharePartitions>,
     group: Arc<str>,
     session: u64,
-    _new_records: Registration,
+    _new_records: WatermarkSubscription,
 }
 
 impl SharePartitions {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_broker_replication::disk::readers::DiskReaders;
-use chronik_broker_replication::memory::fetch::{FetchMemory, Reserved};
+use chronik_broker_replication::memory::fetch::{FetchMemory, FetchReservation};
 use chronik_coordinator::consumer_group::config::ShareRules;
 use chronik_types::id::{PartitionIndex, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify};
@@ -201,7 +201,7 @@ impl ShareSession {
         rules: &ShareRules,
     ) {
         let (mut demand, mut max_bytes, room_bytes) = limits;
-        let (mut memory, mut read_bytes) = (None::<Reserved>, 0);
+        let (mut memory, mut read_bytes) = (None::<FetchReservation>, 0);
         let (later, first) = parts.split_at_mut(turn % parts.len());
         for part in first.iter_mut().chain(later).filter(|part| part.is_fetched) {
             let fetch = async {
@@ -216,7 +216,7 @@ impl ShareSession {
                     .batch_to_read(&replica, rules, &self.readers)
                     .await
                 {
-                    let is_short = |held: &mut Reserved| held.bytes() < read_bytes + size;
+                    let is_short = |held: &mut FetchReservation| held.bytes() < read_bytes + size;
                     // Records that are read keep their memory, and a fetch that holds memory must not wait for more.
                     if size > room.max(max_bytes)
                         || read_bytes > 0 && memory.as_mut().is_some_and(is_short)

@@ -16,15 +16,15 @@ pub struct Retention {
 
 /// A segment, on the disk or in the bucket.
 #[derive(Debug, Clone, Copy)]
-pub struct Extent {
+pub struct SegmentExtent {
     pub next_offset: Offset,
     pub size_bytes: u64,
     pub newest_ms: i64,
 }
 
-impl From<&SegmentSummary> for Extent {
-    fn from(segment: &SegmentSummary) -> Extent {
-        Extent {
+impl From<&SegmentSummary> for SegmentExtent {
+    fn from(segment: &SegmentSummary) -> SegmentExtent {
+        SegmentExtent {
             next_offset: segment.next_offset,
             size_bytes: segment.size_bytes,
             newest_ms: segment.newest_ms,
@@ -56,7 +56,7 @@ impl Retention {
     /// The new start offset; `None` if nothing may be deleted.
     pub fn target(
         self,
-        segments: &[Extent],
+        segments: &[SegmentExtent],
         now_ms: i64,
         start_offset: Offset,
         high_watermark: Offset,
@@ -79,7 +79,7 @@ impl Retention {
     }
 
     /// How many segments from the front can be deleted while at least `bytes` remain.
-    fn beyond_size(self, segments: &[Extent]) -> usize {
+    fn beyond_size(self, segments: &[SegmentExtent]) -> usize {
         let total = segments
             .iter()
             .fold(0u64, |sum, segment| sum.saturating_add(segment.size_bytes));
@@ -124,7 +124,7 @@ mod tests {
         start: Offset,
         end: Offset,
     ) -> Option<Offset> {
-        let extents: Vec<Extent> = log.iter().map(Extent::from).collect();
+        let extents: Vec<SegmentExtent> = log.iter().map(SegmentExtent::from).collect();
         Retention::of(config).target(&extents, now_ms, start, end)
     }
 

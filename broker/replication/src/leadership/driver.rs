@@ -36,12 +36,12 @@ use self::summary::Summary;
 use super::campaigns::CampaignQueue;
 use super::contention::Contention;
 use super::hand_back_limit::HandBackLimit;
-use super::hand_over::HandOver;
-use super::{Assigned, GroupEvent, LeaderStatus, Moving};
-use crate::failures::Failures;
+use super::hand_over::HandOverOutcome;
+use super::{GroupEvent, LeaderStatus, ReassignmentState, ReplicaAssignment};
+use crate::failures::RetryDelays;
 use crate::metrics::BrokerMetrics;
 use crate::peers::contact::contact_follower;
-use crate::peers::{LinkTable, Nudge, Peers};
+use crate::peers::{CampaignRequest, LinkTable, Peers};
 use crate::replica::Replica;
 use crate::replica::TopicIdPartition;
 use crate::replicas::Replicas;
@@ -64,9 +64,9 @@ pub struct DriverOptions {
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
     pub groups: mpsc::UnboundedReceiver<GroupEvent>,
-    pub nudges: mpsc::Receiver<Nudge>,
+    pub nudges: mpsc::Receiver<CampaignRequest>,
     /// Notifies `reporter` of changes to the groups that this broker leads.
-    pub led: mpsc::UnboundedSender<LedEvent>,
+    pub led: mpsc::UnboundedSender<LeadershipEvent>,
     pub metrics: BrokerMetrics,
     /// Set while the broker hands its partitions over in order to stop.
     pub draining: watch::Receiver<bool>,
@@ -74,7 +74,7 @@ pub struct DriverOptions {
 }
 
 /// A change to the groups that this broker leads.
-pub enum LedEvent {
+pub enum LeadershipEvent {
     Leads(RaftGroupId, TopicIdPartition, Arc<Replica>, Leadership),
     Follows(RaftGroupId),
     /// The group has the voters that this partition epoch requires. They stay until the image shows a later epoch.
@@ -87,7 +87,7 @@ struct Group {
     replicas: Vec<ReplicaId>,
     /// The voters that the assignment requires, preferred leader first.
     voters: Vec<ReplicaId>,
-    moving: Option<Moving>,
+    moving: Option<ReassignmentState>,
     leadership: Leadership,
     status: LeaderStatus,
     attempts: u32,
@@ -123,7 +123,7 @@ enum TaskEvent {
     Leadership(RaftGroupId),
     /// With the replica, because the group may have been closed and opened again since.
     Campaigned(RaftGroupId, Weak<Replica>),
-    HandedOver(RaftGroupId, HandOver),
+    HandedOver(RaftGroupId, HandOverOutcome),
     VotersChanged(RaftGroupId),
 }
 
@@ -143,7 +143,7 @@ struct Driver {
     unsettled: BTreeSet<RaftGroupId>,
     next_hand_back: Option<Instant>,
     /// Replicas that did not take over when they were asked to.
-    failed_hand_overs: Failures<(RaftGroupId, ReplicaId)>,
+    failed_hand_overs: RetryDelays<(RaftGroupId, ReplicaId)>,
     hand_back_limits: HashMap<BrokerId, HandBackLimit>,
     /// The requested hand-overs that are running, with the brokers that they go to.
     hand_backs: HashMap<RaftGroupId, BrokerId>,
@@ -222,7 +222,7 @@ impl Driver {
             fenced: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             next_hand_back: None,
-            failed_hand_overs: Failures::new(HAND_OVER_RETRY_MIN, HAND_OVER_RETRY_MAX),
+            failed_hand_overs: RetryDelays::new(HAND_OVER_RETRY_MIN, HAND_OVER_RETRY_MAX),
             hand_back_limits: HashMap::new(),
             hand_backs: HashMap::new(),
             events,
@@ -245,7 +245,7 @@ impl Driver {
     fn group_event(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::Opened(assigned, replica) => {
-                let Assigned {
+                let ReplicaAssignment {
                     group,
                     place,
                     replicas,
@@ -305,7 +305,7 @@ impl Driver {
                 self.unsettled.remove(&group);
                 if let Some(state) = self.groups.remove(&group) {
                     self.forget(&state);
-                    self.options.led.send(LedEvent::Follows(group)).ok();
+                    self.options.led.send(LeadershipEvent::Follows(group)).ok();
                 }
             }
         }
@@ -392,8 +392,8 @@ impl Driver {
             }
         }
         let event = match now.is_leader {
-            true => LedEvent::Leads(group, state.place, state.replica.clone(), now),
-            false => LedEvent::Follows(group),
+            true => LeadershipEvent::Leads(group, state.place, state.replica.clone(), now),
+            false => LeadershipEvent::Follows(group),
         };
         self.options.led.send(event).ok();
         if now.is_leader {

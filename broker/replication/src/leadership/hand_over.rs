@@ -21,7 +21,7 @@ use tracing::{debug, warn};
 
 use super::slowdown;
 use crate::peers::{LinkState, LinkStatus, LinkTable};
-use crate::replica::{Members, Replica};
+use crate::replica::{RaftMembers, Replica};
 
 /// How long one follower may take to win its election, while elections are as fast as usual.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(700);
@@ -50,7 +50,7 @@ fn is_led(now: &Leadership) -> bool {
 
 /// The outcome of a hand-over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HandOver {
+pub enum HandOverOutcome {
     /// Another replica leads, or this one no longer does.
     Done,
     /// No follower can win at once. Nothing was handed over, and this replica still leads.
@@ -61,10 +61,13 @@ pub enum HandOver {
 }
 
 /// Asks the replicas in `wanted` that are caught up to take over, one after the other until one of them leads.
-pub fn hand_over_to<'a>(replica: &'a Replica, wanted: &'a [ReplicaId]) -> BoxFuture<'a, HandOver> {
+pub fn hand_over_to<'a>(
+    replica: &'a Replica,
+    wanted: &'a [ReplicaId],
+) -> BoxFuture<'a, HandOverOutcome> {
     Box::pin(async move {
         let outcome = try_hand_over(replica, wanted).await;
-        if outcome == HandOver::Failed {
+        if outcome == HandOverOutcome::Failed {
             warn!(
                 partition = %replica.log().name(),
                 followers = ?wanted,
@@ -75,15 +78,15 @@ pub fn hand_over_to<'a>(replica: &'a Replica, wanted: &'a [ReplicaId]) -> BoxFut
     })
 }
 
-async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
+async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOverOutcome {
     let wanted = wanted.iter().copied();
     let followers: Vec<ReplicaId> = wanted.filter(|id| is_caught_up(replica, *id)).collect();
     let mut leadership = replica.leadership();
     if !leadership.borrow().is_leader {
-        return HandOver::Done;
+        return HandOverOutcome::Done;
     }
     if followers.is_empty() {
-        return HandOver::NoneReady;
+        return HandOverOutcome::NoneReady;
     }
     let step = replica.step("broker.hand_over");
     let _narrowed = replica.narrow(DRAIN_TIMEOUT).await;
@@ -95,20 +98,20 @@ async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
         }
         if replica.transfer_leadership(*follower).await.is_err() {
             // This replica no longer leads, or has stopped.
-            return HandOver::Done;
+            return HandOverOutcome::Done;
         }
         let limit = deadline.min(Instant::now() + FOLLOWER_TIMEOUT + slowdown);
         // Wait for a known leader: a follower that has only this replica's vote may still lose.
         let succeeded = leadership.wait_for(|now| !now.is_leader && is_led(now));
         if timeout_at(limit, succeeded).await.is_ok() {
-            return HandOver::Done;
+            return HandOverOutcome::Done;
         }
     }
     if leadership.borrow().is_leader {
         replica.step_down().await;
     }
     step.fail("no follower took over in time");
-    HandOver::Failed
+    HandOverOutcome::Failed
 }
 
 /// Whether a follower is close enough to the log end to take over within moments.
@@ -129,12 +132,12 @@ pub fn is_caught_up(replica: &Replica, follower: ReplicaId) -> bool {
 }
 
 /// Finds the followers that could take over from a stopping broker.
-pub struct Successors {
+pub struct SuccessorFinder {
     pub links: watch::Receiver<LinkTable>,
     pub view: watch::Receiver<ClusterView>,
 }
 
-impl Successors {
+impl SuccessorFinder {
     /// Waits until all other brokers are dead, as when the whole cluster stops.
     ///
     /// A fenced broker may be alive and take over: the controllers also fence brokers whose heartbeats they missed.
@@ -172,7 +175,7 @@ impl Successors {
                 .is_some_and(|broker| broker.fenced)
         };
         // A new replica that is still being filled cannot win an election.
-        let voters = Members::of(replica).map(|members| members.all_voters());
+        let voters = RaftMembers::of(replica).map(|members| members.all_voters());
         let votes = |id: &ReplicaId| voters.as_ref().is_none_or(|voters| voters.contains(id));
         let mut followers = progress.followers;
         followers.retain(|follower| {
@@ -214,7 +217,7 @@ impl Leaving {
     }
 
     /// Hands over if that is due and possible. Returns `None` once the partition is no longer led here.
-    async fn leave(mut self, successors: &Successors, deadline: Instant) -> Option<Self> {
+    async fn leave(mut self, successors: &SuccessorFinder, deadline: Instant) -> Option<Self> {
         let now = Instant::now();
         if now < self.retry_at || now >= deadline {
             return self.replica.leadership().borrow().is_leader.then_some(self);
@@ -222,9 +225,9 @@ impl Leaving {
         let followers = successors.of(&self.replica, &self.isr);
         self.has_successor = !followers.is_empty();
         match try_hand_over(&self.replica, &followers).await {
-            HandOver::Done => return None,
-            HandOver::NoneReady => {}
-            HandOver::Failed => {
+            HandOverOutcome::Done => return None,
+            HandOverOutcome::NoneReady => {}
+            HandOverOutcome::Failed => {
                 // Usual when the followers stop too. The broker reports at the end what it still leads.
                 debug!(partition = %self.replica.log().name(), ?followers, "no follower took over, will retry");
                 campaign_until_led(&self.replica).await;
@@ -258,7 +261,7 @@ async fn campaign_until_led(replica: &Replica) {
 /// 3. Broker 1 waits for the new leader, and then campaigns without a majority.
 pub fn hand_over_all(
     led: Vec<(Arc<Replica>, Vec<BrokerId>)>,
-    successors: &Successors,
+    successors: &SuccessorFinder,
     limit: Duration,
 ) -> BoxFuture<'_, usize> {
     Box::pin(async move {
@@ -276,7 +279,7 @@ pub fn hand_over_all(
 
 async fn leave_all(
     led: Vec<(Arc<Replica>, Vec<BrokerId>)>,
-    successors: &Successors,
+    successors: &SuccessorFinder,
     limit: Duration,
 ) -> usize {
     let deadline = Instant::now() + limit;

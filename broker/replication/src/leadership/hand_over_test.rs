@@ -9,7 +9,7 @@ use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::hand_over::{HandOver, Successors, hand_over_all, hand_over_to};
+use super::hand_over::{HandOverOutcome, SuccessorFinder, hand_over_all, hand_over_to};
 use crate::peers::{LinkState, LinkTable};
 use crate::replica::{Acks, Replica};
 use crate::testing::batches::value;
@@ -38,7 +38,7 @@ async fn a_follower_that_has_the_log_takes_over() {
     let mut cluster = cluster().await;
     allow_for_stalls(cluster.replica(0));
     let (leader, next) = (cluster.replica(0).clone(), cluster.nodes[1].id);
-    assert_eq!(hand_over_to(&leader, &[next]).await, HandOver::Done);
+    assert_eq!(hand_over_to(&leader, &[next]).await, HandOverOutcome::Done);
     assert_eq!(leader.leadership().borrow().leader, Some(next));
     assert_eq!(cluster.ack(1, value("b")).await, 1);
     cluster.stop_all().await;
@@ -62,7 +62,7 @@ async fn a_resting_follower_takes_over_without_the_third_voter() {
     cluster.router.cut(cluster.nodes[2].id);
     assert_eq!(
         hand_over_to(&leader, &[next.replica_id()]).await,
-        HandOver::Done
+        HandOverOutcome::Done
     );
     assert_eq!(cluster.ack(1, value("b")).await, 1);
     cluster.stop_all().await;
@@ -76,7 +76,10 @@ async fn a_partition_accepts_writes_after_a_failed_hand_over() {
     let (leader, next) = (cluster.replica(0).clone(), cluster.nodes[1].id);
     let before = leader.leadership().borrow().leader_epoch;
     cluster.router.lose_hand_overs();
-    assert_eq!(hand_over_to(&leader, &[next]).await, HandOver::Failed);
+    assert_eq!(
+        hand_over_to(&leader, &[next]).await,
+        HandOverOutcome::Failed
+    );
     // The driver would start this election.
     cluster.elect(0).await;
     assert!(leader.leadership().borrow().leader_epoch > before);
@@ -93,7 +96,10 @@ async fn leadership_is_not_handed_to_a_follower_that_is_behind() {
         assert_eq!(cluster.ack(0, value("b")).await, offset);
     }
     let before = *leader.leadership().borrow();
-    assert_eq!(hand_over_to(&leader, &[behind]).await, HandOver::NoneReady);
+    assert_eq!(
+        hand_over_to(&leader, &[behind]).await,
+        HandOverOutcome::NoneReady
+    );
     assert_eq!(cluster.ack(0, value("c")).await, 100);
     assert_eq!(*leader.leadership().borrow(), before);
     cluster.router.heal();
@@ -101,15 +107,15 @@ async fn leadership_is_not_handed_to_a_follower_that_is_behind() {
 }
 
 /// Successors of which only the nodes in `up` are reachable.
-fn successors(cluster: &Cluster, up: &[usize]) -> Successors {
+fn successors(cluster: &Cluster, up: &[usize]) -> SuccessorFinder {
     let link = |node: &usize| (cluster.nodes[*node].id.broker_id.0, LinkState::Up);
     let up: Vec<_> = up.iter().map(link).collect();
     successors_behind(watch::channel(links(&up)).1)
 }
 
-fn successors_behind(links: watch::Receiver<LinkTable>) -> Successors {
+fn successors_behind(links: watch::Receiver<LinkTable>) -> SuccessorFinder {
     let view = watch::channel(ClusterView::default()).1;
-    Successors { links, view }
+    SuccessorFinder { links, view }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -25,7 +25,7 @@ pub use self::goal::Goal;
 use self::goal::{Change, Next};
 use crate::peers::LinkTable;
 use crate::replica::raft::config::TypeConfig;
-use crate::replica::{Members, Replica};
+use crate::replica::{RaftMembers, Replica};
 
 /// A new replica becomes a voter once it has the log as it was one to two rounds ago. This is the last round of section
 /// 4.2.1 of the Raft dissertation, measured in time. The number of missing entries would not show how long the group
@@ -73,7 +73,7 @@ pub async fn change_voters(
         let mut metrics = raft.data_metrics();
         drop(metrics.borrow_and_update());
         ends.observe(log_end(replica)?, Instant::now());
-        let members = Members::of(replica).ok_or(MembershipError::NotLeader)?;
+        let members = RaftMembers::of(replica).ok_or(MembershipError::NotLeader)?;
         let reached = goal.reached(&links.borrow_and_update());
         let whole = followers_with_entry(replica, ends.older)?;
         match goal.next(&members, &reached, &whole) {
@@ -277,8 +277,11 @@ mod tests {
         let [old, new] = [1, 3].map(|count| BTreeSet::from_iter(ids[..count].iter().copied()));
         let raft = leader.raft().unwrap();
         raft.change_membership(old.clone(), true).await.unwrap();
-        let has_members = async |what, holds: &(dyn Fn(Members) -> bool + Sync)| {
-            wait_for(what, async || holds(Members::of(&leader)?).then_some(())).await;
+        let has_members = async |what, holds: &(dyn Fn(RaftMembers) -> bool + Sync)| {
+            wait_for(what, async || {
+                holds(RaftMembers::of(&leader)?).then_some(())
+            })
+            .await;
         };
         has_members("the other replicas are learners", &|members| {
             members.eligible_for(&[]) == old
@@ -287,14 +290,14 @@ mod tests {
 
         cluster.router.cut(ids[1]);
         cluster.router.cut(ids[2]);
-        let is_proposed = |members: Members| members.all_voters() == new;
+        let is_proposed = |members: RaftMembers| members.all_voters() == new;
         let change = Change::Voters(new.clone());
         tokio::select! {
             changed = carry_out(&leader, &change) => panic!("{changed:?}"),
             () = has_members("the change is proposed", &is_proposed) => {}
         }
-        assert_eq!(Members::of(&leader).unwrap().eligible_for(&[]), old);
-        let with_third = Members::of(&leader)
+        assert_eq!(RaftMembers::of(&leader).unwrap().eligible_for(&[]), old);
+        let with_third = RaftMembers::of(&leader)
             .unwrap()
             .eligible_for(&[ids[2].broker_id]);
         assert_eq!(
@@ -308,7 +311,7 @@ mod tests {
             members.is_applied
         })
         .await;
-        assert_eq!(Members::of(&leader).unwrap().eligible_for(&[]), old);
+        assert_eq!(RaftMembers::of(&leader).unwrap().eligible_for(&[]), old);
         carry_out(&leader, &change).await.unwrap();
         has_members("the change is complete", &|members| {
             members.eligible_for(&[]) == new

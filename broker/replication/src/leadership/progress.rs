@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_types::id::{BrokerId, ReplicaId};
 use tokio::time::Instant;
 
-use crate::replica::Progress;
+use crate::replica::ReplicationProgress;
 
 /// The reported state of one replica, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ const HOLD_MAX: Duration = Duration::from_secs(30);
 
 /// Whether a follower's broker can be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum Reachability {
     Reachable,
     /// Not reachable now, but its process may be alive.
     Unreachable,
@@ -98,7 +98,7 @@ impl Follower {
 
 /// The followers of one partition that is led here.
 #[derive(Debug)]
-pub struct Followers {
+pub struct FollowerTracker {
     followers: BTreeMap<ReplicaId, Follower>,
     /// The entry that was due at the last observation, and the time of it.
     seen: Option<(Option<u64>, Instant)>,
@@ -106,7 +106,7 @@ pub struct Followers {
     lag_max: Duration,
 }
 
-impl Followers {
+impl FollowerTracker {
     /// The state when a leadership begins. In-sync replicas get the full lag time to show that they still are in sync.
     pub fn new(followers: &[ReplicaId], isr: &[BrokerId], lag_max: Duration, now: Instant) -> Self {
         let followers = followers.iter().map(|replica| {
@@ -130,8 +130,8 @@ impl Followers {
     /// Applies the leader's current view, and returns the state of each follower.
     pub fn observe(
         &mut self,
-        progress: &Progress,
-        reach: impl Fn(BrokerId) -> Reach,
+        progress: &ReplicationProgress,
+        reach: impl Fn(BrokerId) -> Reachability,
         now: Instant,
     ) -> BTreeMap<BrokerId, FollowerState> {
         let seen = self.seen.replace((progress.due_index, now));
@@ -161,12 +161,12 @@ impl Followers {
                 .caught_up_at
                 .is_some_and(|at| now.saturating_duration_since(at) <= self.lag_max);
             let is_reachable = match reach(replica.broker_id) {
-                Reach::Reachable => {
+                Reachability::Reachable => {
                     follower.unreachable_since = None;
                     true
                 }
-                Reach::Dead => false,
-                Reach::Unreachable => {
+                Reachability::Dead => false,
+                Reachability::Unreachable => {
                     let since = *follower.unreachable_since.get_or_insert(now);
                     now.saturating_duration_since(since) < UNREACHABLE_GRACE
                 }
@@ -195,7 +195,7 @@ impl Followers {
 #[cfg(test)]
 mod tests {
     use FollowerState::{CaughtUp, Lagging, Unreachable};
-    use Reach::{Dead, Reachable};
+    use Reachability::{Dead, Reachable};
 
     use super::*;
     use crate::replica::FollowerProgress;
@@ -205,7 +205,7 @@ mod tests {
 
     /// The only follower of a partition, on broker 2.
     struct Observed {
-        followers: Followers,
+        followers: FollowerTracker,
         start: Instant,
         /// Entries in flight behind the oldest one.
         ahead: u64,
@@ -214,7 +214,7 @@ mod tests {
     impl Observed {
         fn new(isr: &[BrokerId], lag_max_seconds: u64) -> Observed {
             let (start, lag_max) = (Instant::now(), Duration::from_secs(lag_max_seconds));
-            let followers = Followers::new(&[replica_on(2)], isr, lag_max, start);
+            let followers = FollowerTracker::new(&[replica_on(2)], isr, lag_max, start);
             Observed {
                 followers,
                 start,
@@ -227,11 +227,11 @@ mod tests {
             &mut self,
             last: u64,
             matched: Option<u64>,
-            reach: Reach,
+            reach: Reachability,
             ms: u64,
         ) -> FollowerState {
             let replica = replica_on(2);
-            let progress = Progress {
+            let progress = ReplicationProgress {
                 last_index: Some(last),
                 due_index: Some(last - self.ahead),
                 followers: vec![FollowerProgress { replica, matched }],
@@ -245,11 +245,11 @@ mod tests {
     fn a_short_link_failure_removes_no_follower_from_the_isr() {
         let mut follower = Observed::new(IN_SYNC, 10);
         let mut at = |ms, reach| follower.look(100, Some(100), reach, ms);
-        assert_eq!(at(0, Reach::Unreachable), CaughtUp);
-        assert_eq!(at(400, Reach::Unreachable), CaughtUp);
+        assert_eq!(at(0, Reachability::Unreachable), CaughtUp);
+        assert_eq!(at(400, Reachability::Unreachable), CaughtUp);
         assert_eq!(at(450, Reachable), CaughtUp);
-        assert_eq!(at(500, Reach::Unreachable), CaughtUp);
-        assert_eq!(at(1_000, Reach::Unreachable), Unreachable);
+        assert_eq!(at(500, Reachability::Unreachable), CaughtUp);
+        assert_eq!(at(1_000, Reachability::Unreachable), Unreachable);
         assert_eq!(at(1_100, Reachable), CaughtUp);
         assert_eq!(at(1_200, Dead), Unreachable);
     }

@@ -23,12 +23,12 @@ pub struct FetchMemory {
 }
 
 /// Held until the answer is sent.
-pub struct Reserved([Held; 2]);
+pub struct FetchReservation([Held; 2]);
 
 /// The last records of an answer.
 struct Last {
     records: Bytes,
-    _memory: Reserved,
+    _memory: FetchReservation,
 }
 
 impl AsRef<[u8]> for Last {
@@ -54,19 +54,19 @@ impl FetchMemory {
         (free_bytes / PART_MAX).max(READ_MIN_BYTES)
     }
 
-    /// The result may be less than `wanted`, but covers a first batch of this size. The caller must hold no `Reserved`.
-    pub async fn reserve(&self, wanted: usize, first_batch_bytes: usize) -> Reserved {
+    /// The result may be less than `wanted`, but covers a first batch of this size. The caller must hold no `FetchReservation`.
+    pub async fn reserve(&self, wanted: usize, first_batch_bytes: usize) -> FetchReservation {
         let bytes = wanted
             .clamp(READ_MIN_BYTES, self.allowed_bytes())
             .max(first_batch_bytes);
-        Reserved([
+        FetchReservation([
             take_in_task(&self.of_gateway, bytes).await,
             take_in_task(&self.of_broker, bytes).await,
         ])
     }
 }
 
-impl Reserved {
+impl FetchReservation {
     pub fn bytes(&self) -> usize {
         self.0[0].bytes()
     }

@@ -14,7 +14,7 @@ use crate::peers::contact::contact_follower;
 use crate::replica::raft::append_session;
 use crate::replica::raft::config::{AppendAnswer, LogId, TypeConfig, Vote};
 use crate::replica::raft::voting::accept_transfer;
-use crate::replica::{Members, Replica, Stopped};
+use crate::replica::{RaftMembers, Replica, Stopped};
 use crate::replicas::WeakReplicas;
 
 pub type AppendRequests = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
@@ -143,7 +143,7 @@ impl RaftEndpoint for Replica {
     }
 
     fn is_voter(&self, replica: ReplicaId) -> bool {
-        Members::of(self).is_none_or(|members| members.all_voters().contains(&replica))
+        RaftMembers::of(self).is_none_or(|members| members.all_voters().contains(&replica))
     }
 
     fn is_leader(&self) -> bool {
@@ -160,7 +160,7 @@ impl RaftEndpoint for Replica {
             // is ignored.
             let is_reached = peers.links().borrow().status(follower.broker_id).is_up();
             let is_member =
-                || Members::of(&self).is_some_and(|members| members.nodes.contains(&follower));
+                || RaftMembers::of(&self).is_some_and(|members| members.nodes.contains(&follower));
             if is_reached && is_member() {
                 contact_follower(&peers, &self, follower).await;
             }

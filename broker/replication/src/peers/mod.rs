@@ -64,7 +64,7 @@ pub use state::{LinkState, LinkStatus, LinkTable};
 
 /// A rival with a shorter log asked the replica here for its vote. The replica should campaign in a higher term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Nudge {
+pub struct CampaignRequest {
     pub group: RaftGroupId,
     /// The last term that the rival has taken, according to its request.
     pub term: u64,
@@ -75,7 +75,7 @@ const NUDGES_MAX: usize = 65_536;
 
 /// A replica of this broker whose log ends before its leader's log begins, so it needs a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Behind {
+pub struct LogCopyRequest {
     pub group: RaftGroupId,
     pub leader: ReplicaId,
     /// The leader's term.
@@ -93,7 +93,7 @@ pub struct PeersOptions {
     pub timing: LinkTiming,
     pub groups: Arc<dyn RaftGroups>,
     /// Receives the replicas here that need a copy of their leader's log.
-    pub behind: mpsc::Sender<Behind>,
+    pub behind: mpsc::Sender<LogCopyRequest>,
     pub metrics: BrokerMetrics,
     /// Maximum number of unanswered bytes of all sessions of a link together.
     pub link_bytes: usize,
@@ -115,7 +115,7 @@ struct Inner {
     contacting: Mutex<HashSet<Route>>,
     /// Followers that have lost entries, until their leader has stepped down.
     refilling: Mutex<HashSet<Route>>,
-    nudges: mpsc::Sender<Nudge>,
+    nudges: mpsc::Sender<CampaignRequest>,
     tasks: TaskTracker,
     /// The common time base for the pings of all links.
     beat: Instant,
@@ -135,7 +135,7 @@ pub struct Peers {
 
 impl Peers {
     #[cfg(test)]
-    pub fn new(options: PeersOptions) -> (Peers, mpsc::Receiver<Nudge>) {
+    pub fn new(options: PeersOptions) -> (Peers, mpsc::Receiver<CampaignRequest>) {
         Peers::with_connector(options, Arc::new(GrpcConnector::default()), Arc::default())
     }
 
@@ -145,7 +145,7 @@ impl Peers {
         options: PeersOptions,
         connector: Arc<dyn Connector>,
         folder: Arc<DataFolder>,
-    ) -> (Peers, mpsc::Receiver<Nudge>) {
+    ) -> (Peers, mpsc::Receiver<CampaignRequest>) {
         let (nudges, nudged) = mpsc::channel(NUDGES_MAX);
         let inner = Inner {
             options,
@@ -192,7 +192,7 @@ impl Peers {
     pub fn open_replica(
         mut options: ReplicaOptions<GroupNetwork>,
     ) -> Result<Arc<Replica>, OpenError> {
-        options.upkeep.peer_disks = Some(Arc::new(options.network.peers.links()));
+        options.dependencies.peer_disks = Some(Arc::new(options.network.peers.links()));
         Replica::open_at_rest(options)
     }
 
@@ -349,12 +349,12 @@ impl Peers {
     }
 
     /// Drops the nudge if the queue is full: the driver is busy then, and retries on its own.
-    fn nudge(&self, nudge: Nudge) {
+    fn nudge(&self, nudge: CampaignRequest) {
         let _ = self.inner.nudges.try_send(nudge);
     }
 
     /// Drops the request if the queue is full. Leaders repeat it.
-    fn behind(&self, behind: Behind) {
+    fn behind(&self, behind: LogCopyRequest) {
         let _ = self.inner.options.behind.try_send(behind);
     }
 

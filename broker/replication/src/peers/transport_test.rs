@@ -207,8 +207,8 @@ impl RaftGroups for FakeGroups {
 
 struct Node {
     peers: Peers,
-    nudged: mpsc::Receiver<Nudge>,
-    behind: mpsc::Receiver<Behind>,
+    nudged: mpsc::Receiver<CampaignRequest>,
+    behind: mpsc::Receiver<LogCopyRequest>,
     groups: Arc<FakeGroups>,
     address: SocketAddr,
     stop: CancellationToken,

@@ -49,7 +49,7 @@ pub enum CopyError {
 }
 
 /// A copy of this replica's log that other replicas can read.
-pub struct Offer {
+pub struct OfferedCopy {
     pub last_log_id: LogId,
     pub export: Export,
     /// The replica's state as of `last_log_id`.
@@ -59,7 +59,7 @@ pub struct Offer {
     used_ms: AtomicU64,
 }
 
-impl Offer {
+impl OfferedCopy {
     /// Extends the lifetime of the copy.
     pub fn touch(&self) {
         let since = u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -73,18 +73,22 @@ impl Offer {
 }
 
 /// Complete and verified files of another replica's log, with the state as of their end.
-pub struct Fetched {
+pub struct FetchedCopy {
     installer: Installer,
     applied: Applied,
     last_log_id: LogId,
 }
 
-impl Fetched {
+impl FetchedCopy {
     /// `state` was sent with the manifest of the copy, which ends at `last_index`.
-    pub fn new(installer: Installer, state: &[u8], last_index: u64) -> Result<Fetched, CopyError> {
+    pub fn new(
+        installer: Installer,
+        state: &[u8],
+        last_index: u64,
+    ) -> Result<FetchedCopy, CopyError> {
         let applied = Applied::decode(state)?;
         match applied.log_id {
-            Some(last_log_id) if last_log_id.index == last_index => Ok(Fetched {
+            Some(last_log_id) if last_log_id.index == last_index => Ok(FetchedCopy {
                 installer,
                 applied,
                 last_log_id,
@@ -100,7 +104,7 @@ impl Fetched {
 /// The copy that this replica provides.
 #[derive(Default)]
 pub struct Copies {
-    offer: Mutex<Option<Arc<Offer>>>,
+    offer: Mutex<Option<Arc<OfferedCopy>>>,
     /// Held while a copy is made.
     making: tokio::sync::Mutex<()>,
 }
@@ -111,7 +115,7 @@ impl Copies {
         self.current().map(|offer| offer.last_log_id)
     }
 
-    fn current(&self) -> Option<Arc<Offer>> {
+    fn current(&self) -> Option<Arc<OfferedCopy>> {
         let offer = self.offer.lock();
         let offer = offer.as_ref()?;
         (Instant::now() < offer.expires_at()).then(|| offer.clone())
@@ -144,13 +148,13 @@ impl Replica {
     /// Returns the copy that other replicas are already reading, or a new one of all applied entries. A new one has to
     /// wait until entries in memory are written to segments. Only reads extend its lifetime, so a receiver that keeps
     /// failing does not stop purges here.
-    pub fn offer_copy(&self) -> BoxFuture<'_, Result<Arc<Offer>, CopyError>> {
+    pub fn offer_copy(&self) -> BoxFuture<'_, Result<Arc<OfferedCopy>, CopyError>> {
         Box::pin(async move {
             let _one = self.state.copies.making.lock().await;
             // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could not
             // continue from its end.
             let purged = log_store::purged(self.log());
-            let is_usable = |offer: &Arc<Offer>| Some(offer.last_log_id) >= purged;
+            let is_usable = |offer: &Arc<OfferedCopy>| Some(offer.last_log_id) >= purged;
             if let Some(offer) = self.state.copies.current().filter(is_usable) {
                 return Ok(offer);
             }
@@ -172,7 +176,7 @@ impl Replica {
                 if export.manifest().log_start_offset > applied.high_watermark {
                     continue;
                 }
-                let offer = Arc::new(Offer {
+                let offer = Arc::new(OfferedCopy {
                     last_log_id,
                     export,
                     state: applied.encode(self.log.level().get()),
@@ -261,7 +265,7 @@ impl Replica {
     pub fn install_copy(
         self: &Arc<Self>,
         term: u64,
-        fetched: Fetched,
+        fetched: FetchedCopy,
     ) -> BoxFuture<'_, Result<bool, CopyError>> {
         Box::pin(async move {
             if !self.needs_copy(&fetched.last_log_id) {
@@ -284,8 +288,8 @@ impl Replica {
         Ok(is_installed)
     }
 
-    async fn replace_log(self: Arc<Self>, fetched: Fetched) -> Result<bool, CopyError> {
-        let Fetched {
+    async fn replace_log(self: Arc<Self>, fetched: FetchedCopy) -> Result<bool, CopyError> {
+        let FetchedCopy {
             installer,
             applied,
             last_log_id,
@@ -306,6 +310,6 @@ impl Replica {
 }
 
 /// Term and index of a log id, for the wire.
-pub fn parts(log_id: &LogId) -> (u64, u64) {
+pub fn term_and_index(log_id: &LogId) -> (u64, u64) {
     (codec::term(log_id), log_id.index)
 }

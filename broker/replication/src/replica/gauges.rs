@@ -10,7 +10,7 @@ use chronik_types::id::BrokerId;
 use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
-use super::{AppendError, Progress, Replica};
+use super::{AppendError, Replica, ReplicationProgress};
 use crate::metrics::TrafficCounters;
 
 impl Replica {
@@ -55,7 +55,7 @@ impl Replica {
     }
 
     /// Dates the entries that a follower lacks. The age of a lag is as exact as the time between two calls.
-    pub fn note_progress(&self, progress: &Progress, now: Instant) {
+    pub fn note_progress(&self, progress: &ReplicationProgress, now: Instant) {
         drop(self.log_ends_at(progress, now));
     }
 
@@ -105,7 +105,7 @@ impl Replica {
         u64::try_from(self.state.leadership.borrow().leader_epoch.0).unwrap_or(0)
     }
 
-    fn log_ends_at(&self, progress: &Progress, now: Instant) -> MutexGuard<'_, LogEnds> {
+    fn log_ends_at(&self, progress: &ReplicationProgress, now: Instant) -> MutexGuard<'_, LogEnds> {
         let (term, own_end) = (self.term(), end(progress.last_index).unwrap_or(0));
         let followers = progress.followers.iter().map(|one| end(one.matched));
         let mut ends = self.log_ends.lock();

@@ -11,6 +11,7 @@ mod write;
 
 mod cause;
 pub mod decode;
+mod dependencies;
 pub mod filler;
 mod manifest_view;
 mod mirror_entry;
@@ -75,17 +76,17 @@ pub use error::{
 pub use mirror_entry::{MirrorEntry, MirrorFailure, MirrorPhase, SourceEpochs};
 pub use mirrored::{MirrorGoal, MirroredBatches};
 pub use raft::absences::Absences;
-pub use raft::members::Members;
+pub use raft::members::RaftMembers;
 pub use raft::pace::Pace;
 pub use read::aborted::AbortedBatches;
 pub use read::offsets::TimestampOffset;
 pub use write::admission::is_corrupt;
 
+pub use dependencies::ReplicaDependencies;
 pub use manifest_view::ManifestSummary;
 pub use raft::config::{Batches, Raft, TypeConfig, Vote};
-pub use raft::purge::Upkeep;
 pub use read::tiered::{TierReader, TieredBatches, TieredLog};
-pub use read::watermark::{Ends, Isolation};
+pub use read::watermark::{Isolation, ReadLimits};
 pub use read::{EpochEnd, ReadRequest, ReadResult};
 pub use tier_state::TierState;
 pub use write::queue::{Acks, AppendFuture, Appended, ENTRY_SIZE_MAX, ProduceItem};
@@ -208,7 +209,7 @@ pub struct FollowerProgress {
 
 /// Replication progress of the group, as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReplicationProgress {
     /// Last Raft index of the leader's log.
     pub last_index: Option<u64>,
     /// The oldest entry in flight, or else the last one. Followers are measured against it: under steady load, even the
@@ -224,7 +225,7 @@ pub struct ReplicaOptions<N> {
     pub network: N,
     pub raft_config: Arc<openraft::Config>,
     pub state: watch::Receiver<PartitionState>,
-    pub upkeep: Upkeep,
+    pub dependencies: ReplicaDependencies,
 }
 
 /// A running replica. `reconcile` shuts it down and then drops it.
@@ -258,20 +259,23 @@ impl Replica {
             network,
             raft_config,
             state: partition,
-            upkeep,
+            dependencies,
         } = options;
         if let Some(vote) = log.vote() {
             codec::decode_vote(&vote)?;
         }
         log.set_segment_bytes(partition.borrow().log.segment_bytes);
         let topic_id = partition.borrow().log.place.topic_id;
-        let traffic = upkeep.traffic.counters_of(topic_id);
-        let shard = upkeep.shards.of(log.group_id().0);
-        let inbox = upkeep.completions.inbox_of(&shard);
-        let (replay_memory, log_waits) = (upkeep.replay_memory.clone(), upkeep.log_waits.clone());
-        let peer_disks = upkeep.peer_disks.clone();
-        let (pace, instances) = (upkeep.pace.clone(), upkeep.instances.clone());
-        let state = Arc::new(ReplicaState::load(log.clone(), topic_id, upkeep)?);
+        let traffic = dependencies.traffic.counters_of(topic_id);
+        let shard = dependencies.shards.of(log.group_id().0);
+        let inbox = dependencies.completions.inbox_of(&shard);
+        let (replay_memory, log_waits) = (
+            dependencies.replay_memory.clone(),
+            dependencies.log_waits.clone(),
+        );
+        let peer_disks = dependencies.peer_disks.clone();
+        let (pace, instances) = (dependencies.pace.clone(), dependencies.instances.clone());
+        let state = Arc::new(ReplicaState::load(log.clone(), topic_id, dependencies)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
         let start: engine::Start = Box::new(move |beginning| {
@@ -435,7 +439,7 @@ impl Replica {
     }
 
     /// None if this replica does not lead. An absent follower counts as having nothing.
-    pub fn progress(&self) -> Option<Progress> {
+    pub fn progress(&self) -> Option<ReplicationProgress> {
         let mut progress = self.engine.progress()?;
         for follower in &mut progress.followers {
             if self.absences.contains(follower.replica) {

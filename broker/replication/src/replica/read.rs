@@ -15,7 +15,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use futures::future::BoxFuture;
-use watermark::{Ends, Isolation};
+use watermark::{Isolation, ReadLimits};
 
 use super::{ReadError, Replica, filler};
 use crate::disk::blocking;
@@ -59,8 +59,8 @@ pub struct ReadResult {
 }
 
 impl ReadResult {
-    pub fn ends(&self) -> Ends {
-        Ends {
+    pub fn ends(&self) -> ReadLimits {
+        ReadLimits {
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset,
         }
@@ -140,7 +140,7 @@ impl Replica {
         let ends = self.ends();
         #[cfg(feature = "sabotage")]
         let ends = if crate::sabotage::is(crate::sabotage::Sabotage::ReadUncommitted) {
-            Ends {
+            ReadLimits {
                 high_watermark: self.log.log_end_offset(),
                 ..ends
             }
@@ -194,24 +194,24 @@ impl Replica {
     }
 
     /// How far consumers may read now.
-    pub fn ends(&self) -> Ends {
+    pub fn ends(&self) -> ReadLimits {
         let ends = self.state.watermark.ends();
         #[cfg(feature = "sabotage")]
         if crate::sabotage::is(crate::sabotage::Sabotage::ReadOpenTransactions) {
-            return Ends {
+            return ReadLimits {
                 last_stable_offset: ends.high_watermark,
                 ..ends
             };
         }
         // The log start may just have moved, perhaps after the ends were read.
         let last_stable_offset = ends.last_stable_offset.max(self.log.log_start_offset());
-        Ends {
+        ReadLimits {
             last_stable_offset: last_stable_offset.min(ends.high_watermark),
             ..ends
         }
     }
 
-    fn empty_result(&self, ends: Ends) -> ReadResult {
+    fn empty_result(&self, ends: ReadLimits) -> ReadResult {
         ReadResult {
             high_watermark: ends.high_watermark,
             last_stable_offset: ends.last_stable_offset,
@@ -225,7 +225,7 @@ impl Replica {
 
     async fn read_up_to(
         &self,
-        ends: Ends,
+        ends: ReadLimits,
         request: &ReadRequest,
         runs: Option<Vec<Bytes>>,
     ) -> Result<ReadResult, ReadError> {
@@ -260,7 +260,7 @@ impl Replica {
 
     async fn read_local(
         &self,
-        ends: Ends,
+        ends: ReadLimits,
         request: &ReadRequest,
         mut runs: Option<Vec<Bytes>>,
     ) -> Result<ReadResult, ReadError> {
@@ -285,7 +285,7 @@ impl Replica {
     async fn aborted_in(
         &self,
         records: &[Bytes],
-        ends: Ends,
+        ends: ReadLimits,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
         let limit = ends.high_watermark;
         let found = match self.log.transactions_of_cached(records, limit) {

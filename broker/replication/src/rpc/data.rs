@@ -37,7 +37,7 @@ pub use self::fetch::{MAX_BYTES_MAX, MAX_WAIT_MAX};
 use self::share::ShareFetchService;
 use super::error::{WireError, leader};
 use crate::disk::readers::DiskReaders;
-use crate::memory::Memory;
+use crate::memory::MemoryPools;
 use crate::memory::produce::ProduceMemory;
 use crate::peers::LinkTable;
 use crate::replica::{Isolation, ReadError, Replica};
@@ -71,7 +71,7 @@ impl DataService {
         storage: Storage,
         folder: PathBuf,
         shares: Arc<dyn ShareFetchService>,
-        memory: &Memory,
+        memory: &MemoryPools,
     ) -> DataService {
         DataService {
             replicas,

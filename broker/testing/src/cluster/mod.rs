@@ -13,7 +13,7 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::raft::config::raft_config;
 use chronik_broker_replication::replica::{
     Acks, AppendError, Appended, Isolation, LogConfig, PartitionState, ProduceItem, RecordConfig,
-    Replica, ReplicaOptions, Upkeep,
+    Replica, ReplicaDependencies, ReplicaOptions,
 };
 use chronik_broker_replication::timing::RaftTiming;
 use chronik_faulty_disk::FaultyDisk;

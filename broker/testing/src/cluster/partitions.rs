@@ -42,7 +42,7 @@ impl Cluster {
             },
             raft_config: raft_config(self.timing),
             state: self.state.subscribe(),
-            upkeep: Upkeep::default(),
+            dependencies: ReplicaDependencies::default(),
         };
         let replica = Replica::open_at_rest(options).unwrap();
         self.router.add(replica.clone(), storage.clone());

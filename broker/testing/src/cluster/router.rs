@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::Fetched;
+use chronik_broker_replication::replica::copy::FetchedCopy;
 use chronik_broker_replication::replica::raft::append_session;
 use chronik_broker_replication::replica::raft::config::{AppendAnswer, TypeConfig, Vote};
 use chronik_broker_replication::replica::raft::engine::RaftHandle;
@@ -260,7 +260,7 @@ pub async fn copy_log(
         .map_err(|e| failed(&e))?
         .map_err(|e| failed(&e))?;
     let index = offer.last_log_id.index;
-    let fetched = Fetched::new(installer, &offer.state, index).map_err(|e| failed(&e))?;
+    let fetched = FetchedCopy::new(installer, &offer.state, index).map_err(|e| failed(&e))?;
     let installed = follower.install_copy(term, fetched).await;
     installed.map_err(|e| failed(&e))
 }

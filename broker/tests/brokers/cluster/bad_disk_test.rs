@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_replication::replica::{Members, Replica};
+use chronik_broker_replication::replica::{RaftMembers, Replica};
 use chronik_broker_testing::batches::value;
 use chronik_broker_testing::wait::{stays, until, wait_for};
 use chronik_faulty_disk::{Fault, Operation};
@@ -89,7 +89,7 @@ async fn a_former_leader_ends_its_session_to_a_follower_whose_disk_is_full() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_ends_its_session_to_a_removed_follower_whose_disk_is_full() {
     assert_ends_session_to_full_disk(async |leader| {
-        let mut voters = Members::of(leader).unwrap().all_voters();
+        let mut voters = RaftMembers::of(leader).unwrap().all_voters();
         voters.retain(|voter| voter.broker_id.0 != FULL);
         leader
             .raft()

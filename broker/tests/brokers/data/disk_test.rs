@@ -15,7 +15,7 @@ const PARTITIONS: usize = 10;
 
 struct OnDisk {
     cluster: Cluster,
-    memory: Memory,
+    memory: MemoryPools,
     stream: FetchStream,
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_broker_replication::replica::Ends;
+use chronik_broker_replication::replica::ReadLimits;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 
@@ -12,7 +12,7 @@ use super::Stored;
 #[derive(Default)]
 pub struct WatermarkNeverFalls {
     /// By group, broker and the number of its process.
-    highest: BTreeMap<(RaftGroupId, BrokerId, u64), Ends>,
+    highest: BTreeMap<(RaftGroupId, BrokerId, u64), ReadLimits>,
 }
 
 impl WatermarkNeverFalls {
@@ -21,7 +21,7 @@ impl WatermarkNeverFalls {
         group: RaftGroupId,
         broker: BrokerId,
         process: u64,
-        ends: Ends,
+        ends: ReadLimits,
     ) -> Result<(), String> {
         let highest = self.highest.entry((group, broker, process)).or_insert(ends);
         let falls = ends.high_watermark < highest.high_watermark

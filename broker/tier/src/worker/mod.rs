@@ -53,8 +53,8 @@ use crate::reads::TierReads;
 pub use metrics::TierMetrics;
 pub use rules::total_bytes;
 
-use chronik_broker_core::controller_client::{ControllerClient, Registration};
-use chronik_broker_replication::memory::Memory;
+use chronik_broker_core::controller_client::{BrokerRegistration, ControllerClient};
+use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
@@ -84,7 +84,7 @@ pub struct TierOptions<'a> {
     pub settings: TierSettings,
     /// Time between two checks of a partition's retention.
     pub retention_interval: Duration,
-    pub memory: &'a Memory,
+    pub memory: &'a MemoryPools,
     pub replicas: Replicas,
     pub image: Arc<ArcSwap<ClusterImage>>,
     pub client: &'a ControllerClient,
@@ -106,7 +106,7 @@ pub struct Tier {
     retention_interval: Duration,
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
-    registration: Arc<Registration>,
+    registration: Arc<BrokerRegistration>,
     brokers: Channels,
     uploads: Semaphore,
     /// Reads the logs for uploads.

@@ -2,8 +2,8 @@
 //!
 //! Invariant: only records below the last stable offset are uploaded, so every transaction in the bucket has ended.
 
-use chronik_broker_core::upkeep::retention::{Extent, Retention};
-use chronik_broker_replication::replica::{Ends, Replica};
+use chronik_broker_core::upkeep::retention::{Retention, SegmentExtent};
+use chronik_broker_replication::replica::{ReadLimits, Replica};
 use chronik_storage::{SegmentState, SegmentSummary};
 use chronik_tier::manifest::Segment;
 use chronik_types::cluster_image::ClusterImage;
@@ -43,7 +43,7 @@ impl Waiting {
         Waiting::within(&replica.log().segments(), uploaded_end(replica), ends)
     }
 
-    fn within(segments: &[SegmentSummary], from: Offset, ends: Ends) -> Waiting {
+    fn within(segments: &[SegmentSummary], from: Offset, ends: ReadLimits) -> Waiting {
         let end = ends.last_stable_offset;
         let size_below = |end| {
             extents(segments, from, end)
@@ -96,7 +96,11 @@ pub fn uploaded_end(replica: &Replica) -> Offset {
 }
 
 /// The local log between two offsets. A part of a segment counts with its share of the offsets.
-fn extents(segments: &[SegmentSummary], from: Offset, end: Offset) -> impl Iterator<Item = Extent> {
+fn extents(
+    segments: &[SegmentSummary],
+    from: Offset,
+    end: Offset,
+) -> impl Iterator<Item = SegmentExtent> {
     segments.iter().filter_map(move |segment| {
         let (first, next) = (segment.base_offset.max(from), segment.next_offset.min(end));
         let count = u128::try_from(next.0 - first.0)
@@ -104,7 +108,7 @@ fn extents(segments: &[SegmentSummary], from: Offset, end: Offset) -> impl Itera
             .filter(|count| *count > 0)?;
         let share = (u128::from(segment.size_bytes) * count)
             .div_ceil(segment.next_offset.0.abs_diff(segment.base_offset.0).into());
-        Some(Extent {
+        Some(SegmentExtent {
             next_offset: next,
             size_bytes: share as u64,
             newest_ms: segment.newest_ms,
@@ -124,7 +128,7 @@ pub fn local_start(replica: &Replica, now_ms: i64) -> Offset {
     if log.is_damaged() || log.check_room(0).is_err() {
         return state.end_offset;
     }
-    let extents: Vec<Extent> = log.segments().iter().map(Extent::from).collect();
+    let extents: Vec<SegmentExtent> = log.segments().iter().map(SegmentExtent::from).collect();
     let target = Retention::local(&replica.log_config()).target(
         &extents,
         now_ms,
@@ -159,14 +163,14 @@ pub fn retention_target(
     in_bucket: &[Segment],
     now_ms: i64,
 ) -> Option<Offset> {
-    let extent = |segment: &Segment| Extent {
+    let extent = |segment: &Segment| SegmentExtent {
         next_offset: Offset(segment.end_offset),
         size_bytes: segment.size_bytes,
         newest_ms: segment.newest_ms,
     };
     let local = replica.log().segments();
     let from = Offset(in_bucket.last()?.end_offset);
-    let all: Vec<Extent> = in_bucket
+    let all: Vec<SegmentExtent> = in_bucket
         .iter()
         .map(extent)
         .chain(extents(&local, from, Offset(i64::MAX)))
@@ -228,7 +232,7 @@ mod tests {
             (SegmentState::Active, 1_000, 0),
         ]);
         let waiting = |from, stable| {
-            let ends = Ends {
+            let ends = ReadLimits {
                 high_watermark: Offset(300),
                 last_stable_offset: Offset(stable),
             };

@@ -19,7 +19,7 @@ use chronik_proto::v1;
 
 use self::assignor::{Assignor, Subscriber};
 use self::member::{
-    Holding, Member, MemberState, Partitions, Profile, Surroundings, TopicPartition,
+    Holding, Member, MemberState, Partitions, Profile, ReconcileContext, TopicPartition,
 };
 use self::records::Change;
 use self::subscriptions::Subscriptions;
@@ -31,7 +31,7 @@ use crate::runtime::Moment;
 pub const FIRST_EPOCH: i32 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum GroupKind {
     /// Each partition has one member.
     Consumer,
     /// Members may share a partition, and get its records one by one.
@@ -41,7 +41,7 @@ pub enum Kind {
 /// Owned by the coordinator's table.
 #[derive(Debug)]
 pub struct AssignedGroup {
-    pub kind: Kind,
+    pub kind: GroupKind,
     pub epoch: i32,
     /// What `Subscriptions::hash` was when the epoch last rose.
     pub hash: u64,
@@ -59,7 +59,7 @@ pub struct AssignedGroup {
 }
 
 impl AssignedGroup {
-    pub fn new(kind: Kind) -> AssignedGroup {
+    pub fn new(kind: GroupKind) -> AssignedGroup {
         AssignedGroup {
             kind,
             epoch: FIRST_EPOCH,
@@ -101,7 +101,7 @@ impl AssignedGroup {
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
-        } else if self.kind == Kind::Share || self.is_stable() {
+        } else if self.kind == GroupKind::Share || self.is_stable() {
             "Stable"
         } else if self.epoch > self.assignment_epoch {
             "Assigning"
@@ -143,9 +143,11 @@ impl AssignedGroup {
             self.members.values().filter(asks).count()
         };
         match self.kind {
-            Kind::Share => Assignor::Simple,
-            Kind::Consumer if votes(Assignor::Range) > votes(Assignor::Uniform) => Assignor::Range,
-            Kind::Consumer => Assignor::Uniform,
+            GroupKind::Share => Assignor::Simple,
+            GroupKind::Consumer if votes(Assignor::Range) > votes(Assignor::Uniform) => {
+                Assignor::Range
+            }
+            GroupKind::Consumer => Assignor::Uniform,
         }
     }
 
@@ -181,8 +183,8 @@ impl AssignedGroup {
         view: &ClusterView,
     ) -> Holding {
         let nothing = Partitions::new();
-        let is_shared = self.kind == Kind::Share;
-        member.holding.next(&Surroundings {
+        let is_shared = self.kind == GroupKind::Share;
+        member.holding.next(&ReconcileContext {
             target: &member.target,
             assignment_epoch: self.assignment_epoch,
             is_subscribed: &self.subscriptions.has_topic(&member.profile, view),

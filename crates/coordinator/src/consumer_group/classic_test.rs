@@ -13,7 +13,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::GroupError;
-use super::classic::{ClassicGroup, Effect, GroupState, Join, JoinRefused, Purpose, Reply, Sync};
+use super::classic::{
+    ClassicGroup, Effect, GroupState, JoinRefused, JoinRequest, Purpose, Reply, SyncRequest,
+};
 use super::config::GroupConfig;
 use super::records::GroupValue;
 use crate::runtime::Now;
@@ -140,8 +142,8 @@ fn pairs(list: &str) -> Vec<(String, Bytes)> {
         .collect()
 }
 
-fn join(words: &[&str]) -> Join {
-    Join {
+fn join(words: &[&str]) -> JoinRequest {
+    JoinRequest {
         member_id: text(words, "id").unwrap_or_default().to_owned(),
         new_member_id: text(words, "new").unwrap_or_default().to_owned(),
         group_instance_id: text(words, "instance").map(str::to_owned),
@@ -156,8 +158,8 @@ fn join(words: &[&str]) -> Join {
     }
 }
 
-fn sync(words: &[&str]) -> Sync {
-    Sync {
+fn sync(words: &[&str]) -> SyncRequest {
+    SyncRequest {
         generation: number(words, "gen"),
         member_id: text(words, "id").unwrap().to_owned(),
         group_instance_id: text(words, "instance").map(str::to_owned),

@@ -8,7 +8,7 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::group_config::{self as names, OffsetReset};
 use chronik_types::resource_configs::{Configs, ResourceKind};
 
-use super::assigned::Kind;
+use super::assigned::GroupKind;
 use super::limit::{Excess, Limit};
 
 settings! {
@@ -166,10 +166,10 @@ impl GroupConfig {
         }
     }
 
-    pub(super) fn check_member_count(&self, kind: Kind, count: usize) -> Result<(), Excess> {
+    pub(super) fn check_member_count(&self, kind: GroupKind, count: usize) -> Result<(), Excess> {
         match kind {
-            Kind::Consumer => Limit::Members.check(count, self.members_max),
-            Kind::Share => Limit::ShareMembers.check(count, self.share_members_max),
+            GroupKind::Consumer => Limit::Members.check(count, self.members_max),
+            GroupKind::Share => Limit::ShareMembers.check(count, self.share_members_max),
         }
     }
 
@@ -178,10 +178,10 @@ impl GroupConfig {
         Limit::GroupBytes.check(size_bytes, max_bytes)
     }
 
-    pub fn timing(&self, image: &ClusterImage, group: &str, kind: Kind) -> Timing {
+    pub fn timing(&self, image: &ClusterImage, group: &str, kind: GroupKind) -> Timing {
         let own = image.resource_configs.get(ResourceKind::Group, group);
         let values = match kind {
-            Kind::Consumer => [
+            GroupKind::Consumer => [
                 (
                     names::CONSUMER_SESSION_TIMEOUT_MS,
                     self.consumer_session_timeout_ms,
@@ -195,7 +195,7 @@ impl GroupConfig {
                     self.consumer_assignment_interval_ms,
                 ),
             ],
-            Kind::Share => [
+            GroupKind::Share => [
                 (
                     names::SHARE_SESSION_TIMEOUT_MS,
                     self.share_session_timeout_ms,

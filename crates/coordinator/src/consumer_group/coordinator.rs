@@ -9,14 +9,15 @@ use chronik_telemetry::log_limit::LogLimit;
 use tokio::sync::oneshot;
 
 use super::GroupError;
-use super::assigned::Kind;
-use super::classic::{Join, JoinRefused, Joined, Reply, Sync, Synced};
+use super::assigned::GroupKind;
+use super::classic::{JoinRefused, JoinRequest, Joined, Reply, SyncRequest, Synced};
 use super::config::GroupConfig;
 use super::table::{
-    CallerMembership, Commit, FetchedOffset, GroupTable, Heartbeat, HeartbeatAnswer, Outcomes,
+    CallerMembership, FetchedOffset, GroupHeartbeatRequest, GroupHeartbeatResponse, GroupTable,
+    OffsetCommit, Outcomes,
 };
 use crate::runtime::fields::STRING_MAX_BYTES;
-use crate::runtime::{Coordinator, Cost, InTransaction, Step};
+use crate::runtime::{Coordinator, CoordinatorStep, InTransaction, StepCost};
 
 /// Most assignors of one member. Each is compared with those of all other members; clients have a few.
 const PROTOCOLS_MAX: usize = 32;
@@ -34,13 +35,13 @@ impl GroupCoordinator {
     pub(super) async fn run<T: Send + 'static>(
         &self,
         group: &str,
-        cost: Cost<GroupTable>,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        cost: StepCost<GroupTable>,
+        decide: impl FnOnce(&mut GroupTable, &mut CoordinatorStep<'_>, &str) -> Result<T, GroupError>
         + Send
         + 'static,
     ) -> Result<T, GroupError> {
         let id = group.to_owned();
-        let step = move |table: &mut _, step: &mut Step<'_>| decide(table, step, &id);
+        let step = move |table: &mut _, step: &mut CoordinatorStep<'_>| decide(table, step, &id);
         let decided = self.coordinator.run(cost, step).await?;
         decided.inspect_err(|error| self.log_refusal(group, error))
     }
@@ -49,13 +50,13 @@ impl GroupCoordinator {
     pub async fn run_confirmed<T: Send + 'static>(
         &self,
         group: &str,
-        cost: Cost<GroupTable>,
-        decide: impl FnOnce(&mut GroupTable, &mut Step<'_>, &str) -> Result<T, GroupError>
+        cost: StepCost<GroupTable>,
+        decide: impl FnOnce(&mut GroupTable, &mut CoordinatorStep<'_>, &str) -> Result<T, GroupError>
         + Send
         + 'static,
     ) -> Result<T, GroupError> {
         let id = group.to_owned();
-        let step = move |table: &mut _, step: &mut Step<'_>| decide(table, step, &id);
+        let step = move |table: &mut _, step: &mut CoordinatorStep<'_>| decide(table, step, &id);
         let decided = self.coordinator.run_confirmed(cost, step).await?;
         decided.inspect_err(|error| self.log_refusal(group, error))
     }
@@ -75,7 +76,7 @@ impl GroupCoordinator {
     }
 
     /// Waits until the group's rebalance has ended.
-    pub async fn join(&self, group: &str, request: Join) -> Result<Joined, JoinRefused> {
+    pub async fn join(&self, group: &str, request: JoinRequest) -> Result<Joined, JoinRefused> {
         check_group_id(group).map_err(JoinRefused::without_id)?;
         if request.protocols.len() > PROTOCOLS_MAX {
             let error = GroupError::InvalidRequest("the member has too many protocols");
@@ -88,7 +89,7 @@ impl GroupCoordinator {
             return Err(JoinRefused::without_id(GroupError::InvalidSessionTimeout));
         }
         let (waiter, reply) = oneshot::channel();
-        let begun = self.run(group, Cost::Heavy, |table, step, id| {
+        let begun = self.run(group, StepCost::Heavy, |table, step, id| {
             table.join(step, id, request, waiter);
             Ok(())
         });
@@ -102,10 +103,10 @@ impl GroupCoordinator {
     }
 
     /// Waits until the leader's assignments are in the log.
-    pub async fn sync(&self, group: &str, request: Sync) -> Result<Synced, GroupError> {
+    pub async fn sync(&self, group: &str, request: SyncRequest) -> Result<Synced, GroupError> {
         check_group_id(group)?;
         let (waiter, reply) = oneshot::channel();
-        let begun = self.run(group, Cost::Heavy, |table, step, id| {
+        let begun = self.run(group, StepCost::Heavy, |table, step, id| {
             table.sync(step, id, request, waiter);
             Ok(())
         });
@@ -120,7 +121,7 @@ impl GroupCoordinator {
         check_group_id(group)?;
         let who = who.clone();
         let id = group.to_owned();
-        let cost = Cost::light_if(move |table: &GroupTable| table.is_classic(&id));
+        let cost = StepCost::light_if(move |table: &GroupTable| table.is_classic(&id));
         self.run(group, cost, move |table, step, id| {
             table.heartbeat(step, id, &who)
         })
@@ -131,12 +132,13 @@ impl GroupCoordinator {
     pub async fn member_heartbeat(
         &self,
         group: &str,
-        kind: Kind,
-        request: Heartbeat,
-    ) -> Result<HeartbeatAnswer, GroupError> {
+        kind: GroupKind,
+        request: GroupHeartbeatRequest,
+    ) -> Result<GroupHeartbeatResponse, GroupError> {
         let request = Arc::new(request);
         let (id, asked) = (group.to_owned(), request.clone());
-        let cost = Cost::light_if(move |table: &GroupTable| table.only_renews(&id, kind, &asked));
+        let cost =
+            StepCost::light_if(move |table: &GroupTable| table.only_renews(&id, kind, &asked));
         self.run(group, cost, move |table, step, id| {
             table.member_heartbeat(step, id, kind, &request)
         })
@@ -150,7 +152,7 @@ impl GroupCoordinator {
     ) -> Result<Outcomes, GroupError> {
         check_group_id(group)?;
         let members = members.to_vec();
-        self.run(group, Cost::Heavy, move |table, step, id| {
+        self.run(group, StepCost::Heavy, move |table, step, id| {
             table.leave(step, id, &members)
         })
         .await
@@ -160,12 +162,12 @@ impl GroupCoordinator {
         &self,
         group: &str,
         who: &CallerMembership,
-        offsets: Vec<Commit>,
+        offsets: Vec<OffsetCommit>,
         retention_ms: Option<i64>,
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
         let who = who.clone();
-        let cost = Cost::of_items(offsets.len());
+        let cost = StepCost::of_items(offsets.len());
         self.run(group, cost, move |table, step, id| {
             table.commit(step, id, &who, offsets, retention_ms)
         })
@@ -177,11 +179,11 @@ impl GroupCoordinator {
     pub async fn commit_missing(
         &self,
         group: &str,
-        mut offsets: Vec<Commit>,
+        mut offsets: Vec<OffsetCommit>,
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
         let (who, count) = (CallerMembership::outside(), offsets.len());
-        let committed = self.run(group, Cost::Heavy, move |table, step, id| {
+        let committed = self.run(group, StepCost::Heavy, move |table, step, id| {
             let present = table.fetch_offsets(id, &who, None)?.into_iter();
             let present = HashSet::<_>::from_iter(present.map(|one| (one.topic, one.partition)));
             offsets.retain(|one| !present.contains(&(one.topic.clone(), one.partition)));
@@ -196,12 +198,12 @@ impl GroupCoordinator {
         &self,
         group: &str,
         who: &CallerMembership,
-        offsets: Vec<Commit>,
+        offsets: Vec<OffsetCommit>,
         transaction: InTransaction,
     ) -> Result<Outcomes, GroupError> {
         check_length(group)?;
         let (id, who) = (group.to_owned(), who.clone());
-        let cost = Cost::of_items(offsets.len());
+        let cost = StepCost::of_items(offsets.len());
         let decide =
             move |table: &GroupTable, now| table.commit_in_transaction(now, &id, &who, offsets);
         let written = self
@@ -221,17 +223,18 @@ impl GroupCoordinator {
         require_stable: bool,
     ) -> Result<Vec<FetchedOffset>, GroupError> {
         let (who, topics) = (who.clone(), topics.map(<[_]>::to_vec));
-        let fetch = move |table: &mut GroupTable, _: &mut Step<'_>, id: &str| {
+        let fetch = move |table: &mut GroupTable, _: &mut CoordinatorStep<'_>, id: &str| {
             table.fetch_offsets(id, &who, topics.as_deref())
         };
         match require_stable {
-            true => self.run_confirmed(group, Cost::Heavy, fetch).await,
-            false => self.run(group, Cost::Heavy, fetch).await,
+            true => self.run_confirmed(group, StepCost::Heavy, fetch).await,
+            false => self.run(group, StepCost::Heavy, fetch).await,
         }
     }
 
     pub async fn delete_group(&self, group: &str) -> Result<(), GroupError> {
-        self.run(group, Cost::Heavy, GroupTable::delete_group).await
+        self.run(group, StepCost::Heavy, GroupTable::delete_group)
+            .await
     }
 
     pub async fn delete_offsets(
@@ -240,7 +243,7 @@ impl GroupCoordinator {
         topics: &[(String, Vec<i32>)],
     ) -> Result<Outcomes, GroupError> {
         let topics = topics.to_vec();
-        self.run(group, Cost::Heavy, move |table, step, id| {
+        self.run(group, StepCost::Heavy, move |table, step, id| {
             table.delete_offsets(step, id, &topics)
         })
         .await

@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::classic::{Join, JoinRefused, Joined, JoinedMember, Sync, Synced};
+use super::classic::{JoinRefused, JoinRequest, Joined, JoinedMember, SyncRequest, Synced};
 use super::consumer_protocol::subscription;
-use super::table::{CallerMembership, Commit};
+use super::table::{CallerMembership, OffsetCommit};
 use super::{GroupConfig, GroupCoordinator, GroupError};
 use crate::testing::groups::*;
 use crate::testing::memory_log::MemoryLog;
@@ -42,11 +42,11 @@ async fn reader(coordinator: &GroupCoordinator, protocol_type: &str) -> CallerMe
     request.protocol_type = protocol_type.to_owned();
     request.protocols = vec![("range".to_owned(), subscription(&["read"], &Vec::new()))];
     let joined = within(coordinator.join("g", request)).await.unwrap();
-    let sync = Sync {
+    let sync = SyncRequest {
         generation: joined.generation,
         member_id: joined.member_id.clone(),
         assignments: vec![(joined.member_id.clone(), Bytes::new())],
-        ..Sync::default()
+        ..SyncRequest::default()
     };
     within(coordinator.sync("g", sync)).await.unwrap();
     membership(&joined)
@@ -76,11 +76,11 @@ async fn member(coordinator: GroupCoordinator, name: String) -> (Joined, Synced)
         };
         id = joined.member_id.clone();
         let assign = |m: &JoinedMember| (m.member_id.clone(), m.metadata.clone());
-        let sync = Sync {
+        let sync = SyncRequest {
             generation: joined.generation,
             member_id: id.clone(),
             assignments: joined.members.iter().map(assign).collect(),
-            ..Sync::default()
+            ..SyncRequest::default()
         };
         match coordinator.sync("g", sync).await {
             Ok(synced) => return (joined, synced),

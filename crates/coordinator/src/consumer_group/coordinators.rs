@@ -16,13 +16,13 @@ use super::config::GroupConfig;
 use super::table::GroupTable;
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
-use crate::runtime::{Clock, Coordinator, CoordinatorOptions, Resources};
+use crate::runtime::{Clock, Coordinator, CoordinatorOptions, CoordinatorResources};
 
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct ConsumerGroups {
     config: Arc<GroupConfig>,
     clock: Clock,
-    resources: Resources,
+    resources: CoordinatorResources,
     view: Arc<ArcSwap<ClusterView>>,
     hosted: Hosted<GroupCoordinator>,
 }
@@ -31,7 +31,7 @@ impl ConsumerGroups {
     /// No coordinator runs before the first `refresh`.
     pub fn new(
         config: GroupConfig,
-        resources: Resources,
+        resources: CoordinatorResources,
         stop: CancellationToken,
     ) -> ConsumerGroups {
         ConsumerGroups {

@@ -22,22 +22,22 @@ use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use tokio::sync::oneshot;
 
-pub use commits::{CallerMembership, Commit, FetchedOffset, Outcomes};
-pub use heartbeat::{Heartbeat, HeartbeatAnswer};
+pub use commits::{CallerMembership, FetchedOffset, OffsetCommit, Outcomes};
+pub use heartbeat::{GroupHeartbeatRequest, GroupHeartbeatResponse};
 
 use super::GroupError;
 use super::assigned::records::Change;
-use super::assigned::{AssignedGroup, Kind};
+use super::assigned::{AssignedGroup, GroupKind};
 use super::classic::{ClassicGroup, Reply};
 use super::cluster_view::ClusterView;
 use super::config::GroupConfig;
 use super::offsets::{CommittedOffset, Offsets};
 use super::records::{GroupValue, Key, OffsetValue};
 use crate::runtime::batch::{Record, UnreadableRecord};
-use crate::runtime::{ClockSteps, Moment, Now, Pending, StateMachine, Step};
+use crate::runtime::{ClockSteps, CoordinatorStep, Moment, Now, Pending, StateMachine};
 
 /// A call of JoinGroup or SyncGroup that waits for other members.
-pub type Waiter = oneshot::Sender<Reply>;
+pub type PendingResponse = oneshot::Sender<Reply>;
 
 /// The state of a group coordinator.
 pub struct GroupTable {
@@ -63,7 +63,7 @@ struct Entry {
 
 pub enum Group {
     /// Also a group that has nothing but offsets.
-    Classic(ClassicGroup<Waiter>),
+    Classic(ClassicGroup<PendingResponse>),
     Assigned(AssignedGroup),
 }
 
@@ -96,14 +96,18 @@ impl GroupTable {
     }
 
     /// The group, if it is of this kind.
-    pub fn assigned(&self, id: &str, kind: Kind) -> Result<&AssignedGroup, GroupError> {
+    pub fn assigned(&self, id: &str, kind: GroupKind) -> Result<&AssignedGroup, GroupError> {
         match self.get(id).ok_or(GroupError::UnknownGroup)? {
             Group::Assigned(group) if group.kind == kind => Ok(group),
             _ => Err(wrong_type(kind)),
         }
     }
 
-    fn assigned_mut(&mut self, id: &str, kind: Kind) -> Result<&mut AssignedGroup, GroupError> {
+    fn assigned_mut(
+        &mut self,
+        id: &str,
+        kind: GroupKind,
+    ) -> Result<&mut AssignedGroup, GroupError> {
         match self.get_mut(id).ok_or(GroupError::UnknownGroup)? {
             Group::Assigned(group) if group.kind == kind => Ok(group),
             _ => Err(wrong_type(kind)),
@@ -126,9 +130,9 @@ impl GroupTable {
     /// Writes changes of a consumer or share group, together or not at all.
     fn write(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
+        kind: GroupKind,
         changes: &[Change],
     ) -> Result<(), GroupError> {
         Ok(step.write(self, records(id, kind, changes))?)
@@ -186,7 +190,7 @@ impl GroupTable {
         Ok(())
     }
 
-    fn replay_change(&mut self, id: String, kind: Kind, change: Change) {
+    fn replay_change(&mut self, id: String, kind: GroupKind, change: Change) {
         match self.assigned_mut(&id, kind) {
             Ok(_) if change == Change::Epoch(None) => self.forget(id),
             Ok(group) => group.apply(change),
@@ -291,7 +295,7 @@ impl StateMachine for GroupTable {
         Some(timer.min(self.next_expiry_check))
     }
 
-    fn on_time(&mut self, step: &mut Step<'_>) {
+    fn on_time(&mut self, step: &mut CoordinatorStep<'_>) {
         self.run_timers(step);
         self.remove_deleted_topics(step);
         if self.next_expiry_check <= step.now.moment {
@@ -302,16 +306,16 @@ impl StateMachine for GroupTable {
     }
 }
 
-fn records(id: &str, kind: Kind, changes: &[Change]) -> Vec<Record> {
+fn records(id: &str, kind: GroupKind, changes: &[Change]) -> Vec<Record> {
     changes
         .iter()
         .map(|change| change.record(kind, id))
         .collect()
 }
 
-fn wrong_type(wanted: Kind) -> GroupError {
+fn wrong_type(wanted: GroupKind) -> GroupError {
     GroupError::WrongType(match wanted {
-        Kind::Consumer => "the group is not a consumer group",
-        Kind::Share => "the group is not a share group",
+        GroupKind::Consumer => "the group is not a consumer group",
+        GroupKind::Share => "the group is not a share group",
     })
 }

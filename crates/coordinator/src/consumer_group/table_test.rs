@@ -20,14 +20,17 @@ use chronik_types::offset::Offset;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::assigned::Kind;
+use super::assigned::GroupKind;
 use super::assigned::member::{Partitions, TopicPartition};
-use super::classic::{Join, Joined, Reply, Sync};
+use super::classic::{JoinRequest, Joined, Reply, SyncRequest};
 use super::cluster_view::{ClusterView, image_with};
 use super::consumer_protocol::{Assignment, ByTopic, subscription};
-use super::table::{CallerMembership, Commit, Group, GroupTable, Heartbeat, HeartbeatAnswer};
+use super::table::{
+    CallerMembership, Group, GroupHeartbeatRequest, GroupHeartbeatResponse, GroupTable,
+    OffsetCommit,
+};
 use super::{GroupConfig, GroupError};
-use crate::runtime::{StateMachine, Step, Transcript};
+use crate::runtime::{CoordinatorStep, StateMachine, Transcript};
 use crate::testing::groups::{join, outside};
 
 const SESSION: Duration = Duration::from_secs(45);
@@ -84,7 +87,10 @@ impl Coordinator {
         self.wait(Duration::ZERO);
     }
 
-    fn run<A>(&mut self, request: impl FnOnce(&mut GroupTable, &mut Step<'_>) -> A) -> A {
+    fn run<A>(
+        &mut self,
+        request: impl FnOnce(&mut GroupTable, &mut CoordinatorStep<'_>) -> A,
+    ) -> A {
         self.log.step(|step| request(&mut self.table, step))
     }
 
@@ -112,22 +118,26 @@ impl Coordinator {
         self.table.loaded(self.log.now);
     }
 
-    fn send(&mut self, kind: Kind, request: &Heartbeat) -> Result<HeartbeatAnswer, GroupError> {
+    fn send(
+        &mut self,
+        kind: GroupKind,
+        request: &GroupHeartbeatRequest,
+    ) -> Result<GroupHeartbeatResponse, GroupError> {
         self.run(|table, step| table.member_heartbeat(step, "g", kind, request))
     }
 
     /// A consumer's heartbeat. The answer is `epoch`, or `epoch: partitions`.
-    fn ask(&mut self, request: Heartbeat) -> Result<String, GroupError> {
-        self.send(Kind::Consumer, &request).map(shown)
+    fn ask(&mut self, request: GroupHeartbeatRequest) -> Result<String, GroupError> {
+        self.send(GroupKind::Consumer, &request).map(shown)
     }
 
     #[track_caller]
-    fn check(&mut self, request: Heartbeat, expected: &str) {
+    fn check(&mut self, request: GroupHeartbeatRequest, expected: &str) {
         assert_eq!(self.ask(request).as_deref(), Ok(expected));
     }
 
     #[track_caller]
-    fn check_refused(&mut self, request: Heartbeat, expected: GroupError) {
+    fn check_refused(&mut self, request: GroupHeartbeatRequest, expected: GroupError) {
         assert_eq!(self.ask(request), Err(expected));
     }
 
@@ -148,7 +158,7 @@ impl Coordinator {
     fn commit(&mut self, who: &CallerMembership, partition: &str) -> Result<(), GroupError> {
         let commits = partitions(partition)
             .into_iter()
-            .map(|(topic, partition)| Commit {
+            .map(|(topic, partition)| OffsetCommit {
                 topic: topic_name(topic),
                 topic_id: topic.0,
                 partition,
@@ -173,7 +183,7 @@ impl Coordinator {
         is_known: bool,
         owned: &Partitions,
     ) -> oneshot::Receiver<Reply> {
-        let request = Join {
+        let request = JoinRequest {
             protocols: vec![("range".to_owned(), subscription(&["t"], &with_names(owned)))],
             ..join(if is_known { id } else { "" }, id)
         };
@@ -193,11 +203,11 @@ impl Coordinator {
                 Assignment::encode(&with_names(&partitions), Default::default()),
             )
         };
-        let request = Sync {
+        let request = SyncRequest {
             generation: joined.generation,
             member_id: joined.member_id.clone(),
             assignments: assignments.into_iter().map(encode).collect(),
-            ..Sync::default()
+            ..SyncRequest::default()
         };
         let (waiter, reply) = oneshot::channel();
         self.run(|table, step| table.sync(step, "g", request, waiter));
@@ -241,7 +251,7 @@ fn with_ids(topics: ByTopic) -> Partitions {
     topics.into_iter().flat_map(each).collect()
 }
 
-fn shown(answer: HeartbeatAnswer) -> String {
+fn shown(answer: GroupHeartbeatResponse) -> String {
     let each = |(topic, index): &TopicPartition| format!(" {}{index}", topic_name(*topic));
     match answer.assignment {
         Some(assignment) => format!(
@@ -254,24 +264,24 @@ fn shown(answer: HeartbeatAnswer) -> String {
 }
 
 /// The first heartbeat of a member that subscribes to `t`.
-fn joins(id: &str) -> Heartbeat {
-    Heartbeat {
+fn joins(id: &str) -> GroupHeartbeatRequest {
+    GroupHeartbeatRequest {
         rebalance_timeout_ms: Some(10_000),
         topics: Some(["t".to_owned()].into()),
         ..owns(id, 0, "")
     }
 }
 
-fn beat(id: &str, member_epoch: i32) -> Heartbeat {
-    Heartbeat {
+fn beat(id: &str, member_epoch: i32) -> GroupHeartbeatRequest {
+    GroupHeartbeatRequest {
         member_id: id.to_owned(),
         member_epoch,
-        ..Heartbeat::default()
+        ..GroupHeartbeatRequest::default()
     }
 }
 
-fn owns(id: &str, member_epoch: i32, owned: &str) -> Heartbeat {
-    Heartbeat {
+fn owns(id: &str, member_epoch: i32, owned: &str) -> GroupHeartbeatRequest {
+    GroupHeartbeatRequest {
         owned: Some(partitions(owned)),
         ..beat(id, member_epoch)
     }

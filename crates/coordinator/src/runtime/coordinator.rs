@@ -19,9 +19,9 @@ use tokio_util::task::TaskTracker;
 
 use super::clock::{Clock, Moment, Now};
 use super::log::{AppendError, CoordinatorLog};
-use super::resources::{Place, Resources};
+use super::resources::{CoordinatorResources, Place};
 use super::state_machine::{Decision, StateMachine};
-use super::step::{Environment, LogEnvironment, Step};
+use super::step::{CoordinatorStep, Environment, LogEnvironment};
 use super::task::Task;
 use super::writes::{InTransaction, TransactionRefusal, Writes, Written};
 
@@ -46,7 +46,7 @@ pub enum CoordinatorError {
 #[derive(Debug, Clone)]
 pub struct CoordinatorOptions {
     pub clock: Clock,
-    pub resources: Resources,
+    pub resources: CoordinatorResources,
     /// After this time, a request is answered with an error.
     pub write_timeout: Duration,
     /// Maximum size of the records that wait for the log. Above it, requests wait.
@@ -54,12 +54,12 @@ pub struct CoordinatorOptions {
 }
 
 /// Decides where a step runs. Waking a thread costs more than a heartbeat, so frequent requests avoid it if they can.
-pub enum Cost<M> {
+pub enum StepCost<M> {
     /// The step is short, however large the state is. It may run on the shard.
     Light,
     /// Light if this holds right before the step. The check itself has to be light.
     LightIf(Box<dyn Fn(&M) -> bool + Send>),
-    /// The step runs on a thread of `Resources`.
+    /// The step runs on a thread of `CoordinatorResources`.
     Heavy,
 }
 
@@ -110,7 +110,7 @@ pub(super) struct Shared<M> {
 }
 
 pub(super) struct Request<M> {
-    pub cost: Cost<M>,
+    pub cost: StepCost<M>,
     pub work: Work<M>,
     _queued: Arc<()>,
 }
@@ -182,10 +182,10 @@ impl<M: StateMachine> Coordinator<M> {
     /// Like `run_confirmed`, for a request that is decided by a function of the state and the time.
     pub async fn ask<A: Send + 'static>(
         &self,
-        cost: Cost<M>,
+        cost: StepCost<M>,
         decide: impl FnOnce(&M, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        let step = |machine: &mut M, step: &mut Step<'_>| {
+        let step = |machine: &mut M, step: &mut CoordinatorStep<'_>| {
             let Decision { records, answer } = decide(machine, step.now.wall_ms);
             step.write(machine, records).map(|()| answer)
         };
@@ -196,8 +196,8 @@ impl<M: StateMachine> Coordinator<M> {
     /// may still give answers that write nothing.
     pub async fn run<A: Send + 'static>(
         &self,
-        cost: Cost<M>,
-        step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
+        cost: StepCost<M>,
+        step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         self.run_with(cost, Certainty::Committed, step).await
     }
@@ -205,8 +205,8 @@ impl<M: StateMachine> Coordinator<M> {
     /// Like `run`, but the answer is certainly that of the current leader.
     pub async fn run_confirmed<A: Send + 'static>(
         &self,
-        cost: Cost<M>,
-        step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
+        cost: StepCost<M>,
+        step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         self.run_with(cost, Certainty::Confirmed, step).await
     }
@@ -214,12 +214,12 @@ impl<M: StateMachine> Coordinator<M> {
     /// Writes records as part of a producer's transaction. The partition may refuse them.
     pub async fn run_in_transaction<A: Send + 'static>(
         &self,
-        cost: Cost<M>,
+        cost: StepCost<M>,
         transaction: InTransaction,
         decide: impl FnOnce(&M, Now) -> Decision<A> + Send + 'static,
     ) -> Result<Result<A, TransactionRefusal>, CoordinatorError> {
         let (refused, mut refusal) = oneshot::channel();
-        let step = move |machine: &mut M, step: &mut Step<'_>| {
+        let step = move |machine: &mut M, step: &mut CoordinatorStep<'_>| {
             let Decision { records, answer } = decide(machine, step.now);
             step.write_in_transaction(machine, records, transaction, refused)
                 .map(|()| answer)
@@ -237,7 +237,7 @@ impl<M: StateMachine> Coordinator<M> {
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
     ) -> Result<T, CoordinatorError> {
-        self.call(Cost::Heavy, self.deadline(), |leading, _| {
+        self.call(StepCost::Heavy, self.deadline(), |leading, _| {
             read(&leading.machine)
         })
         .await
@@ -269,14 +269,14 @@ impl<M: StateMachine> Coordinator<M> {
 
     async fn run_with<A: Send + 'static>(
         &self,
-        cost: Cost<M>,
+        cost: StepCost<M>,
         certainty: Certainty,
-        step: impl FnOnce(&mut M, &mut Step<'_>) -> A + Send + 'static,
+        step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
         let deadline = self.deadline();
         let decided = self.call(cost, deadline, move |leading, environment| {
             let from = leading.writes.next();
-            let mut running = Step::new(&mut leading.writes, environment);
+            let mut running = CoordinatorStep::new(&mut leading.writes, environment);
             let answer = step(&mut leading.machine, &mut running);
             leading.park(from, certainty, answer)
         });
@@ -286,7 +286,7 @@ impl<M: StateMachine> Coordinator<M> {
     /// Runs `work`, unless its turn comes after the deadline. It also runs if this future is dropped.
     async fn call<T: Send + 'static>(
         &self,
-        cost: Cost<M>,
+        cost: StepCost<M>,
         deadline: Instant,
         work: impl FnOnce(&mut Leading<M>, &dyn Environment) -> T + Send + 'static,
     ) -> Result<T, CoordinatorError> {
@@ -326,7 +326,7 @@ impl<M: StateMachine> Coordinator<M> {
 
     /// Runs `work` in place if it is light and passes no other request, and otherwise returns it. A turn of the task
     /// would cost more than a heartbeat.
-    fn try_at_once<T, W>(&self, cost: &Cost<M>, work: W) -> Result<T, W>
+    fn try_at_once<T, W>(&self, cost: &StepCost<M>, work: W) -> Result<T, W>
     where
         W: FnOnce(&mut Leading<M>, &dyn Environment) -> T,
     {
@@ -365,24 +365,24 @@ impl<M> Shared<M> {
     }
 }
 
-impl<M> Cost<M> {
-    pub fn light_if(is_light: impl Fn(&M) -> bool + Send + 'static) -> Cost<M> {
-        Cost::LightIf(Box::new(is_light))
+impl<M> StepCost<M> {
+    pub fn light_if(is_light: impl Fn(&M) -> bool + Send + 'static) -> StepCost<M> {
+        StepCost::LightIf(Box::new(is_light))
     }
 
     /// For a step that goes only through the items of its request.
-    pub fn of_items(count: usize) -> Cost<M> {
+    pub fn of_items(count: usize) -> StepCost<M> {
         match count <= LIGHT_ITEMS_MAX {
-            true => Cost::Light,
-            false => Cost::Heavy,
+            true => StepCost::Light,
+            false => StepCost::Heavy,
         }
     }
 
     pub(super) fn is_light(&self, machine: &M) -> bool {
         match self {
-            Cost::Light => true,
-            Cost::LightIf(is_light) => is_light(machine),
-            Cost::Heavy => false,
+            StepCost::Light => true,
+            StepCost::LightIf(is_light) => is_light(machine),
+            StepCost::Heavy => false,
         }
     }
 }

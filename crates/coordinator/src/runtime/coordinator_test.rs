@@ -11,8 +11,8 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Record};
 use super::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Cost, Decision, Moment, Now,
-    StateMachine, Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, CoordinatorStep, Decision, Moment,
+    Now, StateMachine, StepCost,
 };
 use crate::testing::memory_log::{Fault, MemoryLog};
 use crate::testing::resources;
@@ -48,7 +48,7 @@ impl StateMachine for Numbers {
             .then_some(now.moment)
     }
 
-    fn on_time(&mut self, step: &mut Step<'_>) {
+    fn on_time(&mut self, step: &mut CoordinatorStep<'_>) {
         let negative = self.0.iter().filter(|(_, number)| **number < 0);
         let records = negative.map(|(name, _)| record(name, None)).collect();
         step.write(self, records).unwrap();
@@ -117,7 +117,7 @@ impl Broker {
         &self,
         decide: impl FnOnce(&Numbers, i64) -> Decision<A> + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        within(self.coordinator.ask(Cost::Light, decide)).await
+        within(self.coordinator.ask(StepCost::Light, decide)).await
     }
 
     fn state(&self) -> Numbers {
@@ -129,7 +129,7 @@ impl Broker {
         let before = self.state();
         let coordinator = self.coordinator.clone();
         let asked =
-            tokio::spawn(async move { coordinator.ask(Cost::Heavy, add("a", count)).await });
+            tokio::spawn(async move { coordinator.ask(StepCost::Heavy, add("a", count)).await });
         until("the request is decided", || self.state() != before).await;
         asked
     }
@@ -226,7 +226,7 @@ async fn a_leader_that_was_replaced_unnoticed_answers_nothing() {
     assert_eq!(broker.ask(get("a")).await, gone);
     // Unless the caller does not need that certainty.
     assert_eq!(
-        within(broker.coordinator.run(Cost::Light, |_, _| ())).await,
+        within(broker.coordinator.run(StepCost::Light, |_, _| ())).await,
         Ok(())
     );
     broker.log.set_confirmed(true);

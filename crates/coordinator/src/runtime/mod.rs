@@ -38,12 +38,12 @@ mod resources_test;
 
 pub(crate) use clock::{Clock, ClockSteps, Moment, Now};
 pub(crate) use coordinator::{Coordinator, CoordinatorOptions, LIGHT_ITEMS_MAX};
-pub use coordinator::{CoordinatorError, Cost};
+pub use coordinator::{CoordinatorError, StepCost};
 pub use fields::STRING_MAX_BYTES;
 pub use hosted::LocalReplicas;
-pub use resources::Resources;
+pub use resources::CoordinatorResources;
 pub(crate) use state_machine::{Decision, Pending, StateMachine};
-pub use step::Step;
+pub use step::CoordinatorStep;
 #[cfg(test)]
 pub(crate) use step::Transcript;
 pub use writes::{InTransaction, TransactionRefusal};

@@ -19,7 +19,7 @@ const LOADING_THREADS_MAX: usize = 4;
 
 /// One for each broker, and clones share it. A thread exists only while there is work for it.
 #[derive(Debug, Clone)]
-pub struct Resources {
+pub struct CoordinatorResources {
     serving: Lane,
     loading: Lane,
     /// What loads have read, until it is replayed.
@@ -33,10 +33,10 @@ pub(super) struct Place {
     has_thread: AtomicBool,
 }
 
-impl Resources {
-    pub fn new(shard_count: usize, load_memory: Pool) -> Resources {
+impl CoordinatorResources {
+    pub fn new(shard_count: usize, load_memory: Pool) -> CoordinatorResources {
         let lane = |thread_count| Lane::new(u16::try_from(thread_count).unwrap_or(u16::MAX));
-        Resources {
+        CoordinatorResources {
             serving: lane(shard_count.max(SERVING_THREADS_MIN)),
             // Loads follow a failure, when the shards need their cores most.
             loading: lane(shard_count.div_ceil(2).min(LOADING_THREADS_MAX)),

@@ -14,8 +14,8 @@ use tokio_util::task::TaskTracker;
 
 use super::batch::{self, Record};
 use super::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Cost, Moment, Now, Resources,
-    StateMachine, Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, CoordinatorResources,
+    CoordinatorStep, Moment, Now, StateMachine, StepCost,
 };
 use crate::testing::memory_log::MemoryLog;
 use crate::testing::resources;
@@ -50,7 +50,7 @@ impl StateMachine for Witness {
         self.is_due.then_some(now.moment)
     }
 
-    fn on_time(&mut self, _: &mut Step<'_>) {
+    fn on_time(&mut self, _: &mut CoordinatorStep<'_>) {
         self.is_due = false;
         self.note("timers");
     }
@@ -65,7 +65,7 @@ impl Drop for Witness {
 /// Starts a coordinator that is elected at once.
 fn start(
     log: &MemoryLog,
-    resources: &Resources,
+    resources: &CoordinatorResources,
     calls: &Calls,
     write_timeout: Duration,
 ) -> Coordinator<Witness> {
@@ -117,7 +117,7 @@ async fn the_shard_runs_only_light_steps() {
     let (log, calls) = (log_of(1), Calls::default());
     let coordinator = start(&log, &resources(), &calls, PATIENT);
     until("the timers have run", || count(&calls, "timers") > 0).await;
-    within(coordinator.run(Cost::Heavy, |state, _| state.note("step")))
+    within(coordinator.run(StepCost::Heavy, |state, _| state.note("step")))
         .await
         .unwrap();
     within(coordinator.read(|state| state.note("read")))
@@ -127,9 +127,9 @@ async fn the_shard_runs_only_light_steps() {
         let ran_on = coordinator.run(cost, |_, _| thread::current().id());
         within(ran_on).await == Ok(thread::current().id())
     };
-    assert!(!is_on_shard(Cost::light_if(|_| false)).await);
+    assert!(!is_on_shard(StepCost::light_if(|_| false)).await);
     // A thread that is awake takes light steps too.
-    within(async { while !is_on_shard(Cost::light_if(|_| true)).await {} }).await;
+    within(async { while !is_on_shard(StepCost::light_if(|_| true)).await {} }).await;
     log.follow();
     until("the state is dropped", || count(&calls, "drop") > 0).await;
     let (names, threads): (Vec<_>, Vec<_>) = calls.lock().iter().copied().unzip();
@@ -145,20 +145,20 @@ async fn a_light_step_needs_no_turn_of_the_task_and_passes_no_request() {
     let calls = Calls::default();
     let coordinator = start(&MemoryLog::new(), &resources(), &calls, PATIENT);
     until("the timers have run", || count(&calls, "timers") > 0).await;
-    let answer_at_once = || coordinator.run(Cost::Light, |_, _| ()).now_or_never();
+    let answer_at_once = || coordinator.run(StepCost::Light, |_, _| ()).now_or_never();
     until("the task is idle", || answer_at_once() == Some(Ok(()))).await;
 
     // A request keeps its place even if its caller has stopped waiting.
-    let heavy = coordinator.run(Cost::Heavy, |state, _| state.note("heavy"));
+    let heavy = coordinator.run(StepCost::Heavy, |state, _| state.note("heavy"));
     let _ = heavy.now_or_never();
-    let light = coordinator.run(Cost::Light, |state, _| state.note("light"));
+    let light = coordinator.run(StepCost::Light, |state, _| state.note("light"));
     assert_eq!(within(light).await, Ok(()));
     let names = Vec::from_iter(calls.lock().iter().map(|(name, _)| *name));
     assert_eq!(names, ["loaded", "timers", "heavy", "light"]);
 
     // The task would sleep for longer than this test waits.
     until("the task is idle", || answer_at_once() == Some(Ok(()))).await;
-    let make_due = coordinator.run(Cost::Light, |state, _| state.is_due = true);
+    let make_due = coordinator.run(StepCost::Light, |state, _| state.is_due = true);
     assert_eq!(within(make_due).await, Ok(()));
     until("the timers run again", || count(&calls, "timers") > 1).await;
 }
@@ -167,7 +167,12 @@ async fn a_light_step_needs_no_turn_of_the_task_and_passes_no_request() {
 async fn a_load_that_is_cut_off_is_not_dropped_on_the_shard() {
     let (log, calls, pool) = (log_of(1), Calls::default(), Pool::new(MIB));
     log.hold_reads();
-    start(&log, &Resources::new(1, pool.clone()), &calls, PATIENT);
+    start(
+        &log,
+        &CoordinatorResources::new(1, pool.clone()),
+        &calls,
+        PATIENT,
+    );
     until("the load has begun", || pool.used_bytes() > 0).await;
     log.follow();
     until("the state is dropped", || count(&calls, "drop") > 0).await;
@@ -188,7 +193,7 @@ async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_neve
     let stick = async {
         loop {
             let (release, released) = mpsc::channel::<()>();
-            let stuck = slow.run(Cost::Heavy, move |_, _| released.recv().unwrap_err());
+            let stuck = slow.run(StepCost::Heavy, move |_, _| released.recv().unwrap_err());
             if stuck.await == Err(CoordinatorError::Unknown) {
                 break release;
             }
@@ -198,8 +203,8 @@ async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_neve
 
     let other = start(&log_of(1), &resources, &calls, PATIENT);
     until_leading(&other).await;
-    assert_eq!(within(other.run(Cost::Heavy, |_, _| ())).await, Ok(()));
-    let behind = slow.run(Cost::Heavy, |state, _| state.note("late"));
+    assert_eq!(within(other.run(StepCost::Heavy, |_, _| ())).await, Ok(()));
+    let behind = slow.run(StepCost::Heavy, |state, _| state.note("late"));
     assert_eq!(within(behind).await, Err(CoordinatorError::Unavailable));
 
     drop(release);
@@ -210,7 +215,7 @@ async fn a_slow_step_delays_only_its_coordinator_and_what_gave_up_behind_it_neve
 #[tokio::test]
 async fn loads_wait_for_their_pool_and_a_short_one_passes_a_long_one() {
     let pool = Pool::new(MIB);
-    let (resources, calls) = (Resources::new(1, pool.clone()), Calls::default());
+    let (resources, calls) = (CoordinatorResources::new(1, pool.clone()), Calls::default());
     let (long_log, short_log) = (log_of(20), log_of(1));
     long_log.hold_reads();
     let long = start(&long_log, &resources, &calls, PATIENT);

@@ -9,7 +9,7 @@ use chronik_types::offset::Offset;
 
 use super::batch::Record;
 use super::clock::{Moment, Now};
-use super::step::Step;
+use super::step::CoordinatorStep;
 
 /// What records of a producer's transaction wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,7 +47,7 @@ pub trait StateMachine: Send + 'static {
     fn next_deadline(&self, now: Now) -> Option<Moment>;
 
     /// Does what is due, such as timeouts. It is called again as long as something is due.
-    fn on_time(&mut self, step: &mut Step<'_>);
+    fn on_time(&mut self, step: &mut CoordinatorStep<'_>);
 }
 
 /// What a request leads to: records, which are written together or not at all, and the answer.

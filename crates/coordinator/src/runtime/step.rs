@@ -42,7 +42,7 @@ impl<L: CoordinatorLog> Environment for LogEnvironment<L> {
 }
 
 /// Lives while the coordinator is locked.
-pub struct Step<'a> {
+pub struct CoordinatorStep<'a> {
     /// When the step began.
     pub now: Now,
     writes: &'a mut Writes,
@@ -51,9 +51,9 @@ pub struct Step<'a> {
     from: Offset,
 }
 
-impl<'a> Step<'a> {
+impl<'a> CoordinatorStep<'a> {
     pub(super) fn new(writes: &'a mut Writes, environment: &'a dyn Environment) -> Self {
-        Step {
+        CoordinatorStep {
             now: environment.now(),
             from: writes.next(),
             writes,
@@ -203,9 +203,9 @@ impl Environment for Transcript {
 
 #[cfg(test)]
 impl Transcript {
-    pub fn step<A>(&mut self, run: impl FnOnce(&mut Step<'_>) -> A) -> A {
+    pub fn step<A>(&mut self, run: impl FnOnce(&mut CoordinatorStep<'_>) -> A) -> A {
         let mut writes = Writes::new(Offset(self.records.len() as i64));
-        let mut step = Step::new(&mut writes, self);
+        let mut step = CoordinatorStep::new(&mut writes, self);
         step.now = self.now;
         let answer = run(&mut step);
         self.now = Environment::now(self);

@@ -26,7 +26,7 @@ use super::coordinator::{CoordinatorError, Lead, Leading, Request, Shared};
 use super::load::load;
 use super::log::{CoordinatorLog, led_epoch};
 use super::state_machine::StateMachine;
-use super::step::Step;
+use super::step::CoordinatorStep;
 use super::writes::Writes;
 
 /// Delay before the log is read again, and before what is due is tried again.
@@ -276,7 +276,7 @@ where
                 if self.shared.place.is_on_shard() {
                     return None;
                 }
-                let mut step = Step::new(&mut leading.writes, &*self.shared.environment);
+                let mut step = CoordinatorStep::new(&mut leading.writes, &*self.shared.environment);
                 leading.machine.on_time(&mut step);
                 let left = left(&leading.machine);
                 // If something is still due and nothing was written, the log takes nothing at the moment.

@@ -12,8 +12,10 @@ use uuid::Uuid;
 
 use super::memory_log::MemoryLog;
 use super::wait::{until, within};
-use crate::consumer_group::classic::{Join, Joined, MemberDescription};
-use crate::consumer_group::table::{CallerMembership, Commit, FetchedOffset, Group, Outcomes};
+use crate::consumer_group::classic::{JoinRequest, Joined, MemberDescription};
+use crate::consumer_group::table::{
+    CallerMembership, FetchedOffset, Group, OffsetCommit, Outcomes,
+};
 use crate::consumer_group::{ConsumerGroups, GroupConfig, GroupCoordinator, GroupError};
 use crate::runtime::InTransaction;
 
@@ -115,8 +117,8 @@ impl GroupCoordinator {
     }
 }
 
-pub fn join(id: &str, new: &str) -> Join {
-    Join {
+pub fn join(id: &str, new: &str) -> JoinRequest {
+    JoinRequest {
         member_id: id.to_owned(),
         new_member_id: new.to_owned(),
         group_instance_id: None,
@@ -131,8 +133,8 @@ pub fn join(id: &str, new: &str) -> Join {
     }
 }
 
-pub fn commit(topic: &str, partition: i32, offset: i64) -> Commit {
-    Commit {
+pub fn commit(topic: &str, partition: i32, offset: i64) -> OffsetCommit {
+    OffsetCommit {
         topic: topic.to_owned(),
         topic_id: Uuid::nil(),
         partition,
@@ -159,7 +161,7 @@ pub async fn commit_all(
     coordinator: &GroupCoordinator,
     group: &str,
     who: &CallerMembership,
-    commits: Vec<Commit>,
+    commits: Vec<OffsetCommit>,
 ) -> Outcomes {
     let outcomes = within(coordinator.commit(group, who, commits, None)).await;
     outcomes.unwrap()

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use chronik_service::memory::{MIB, Pool};
 use chronik_types::record_batch::{HEADER_SIZE, crc32c};
 
-use crate::runtime::Resources;
+use crate::runtime::CoordinatorResources;
 
 /// Those of the smallest broker.
-pub fn resources() -> Resources {
-    Resources::new(1, Pool::new(4 * MIB))
+pub fn resources() -> CoordinatorResources {
+    CoordinatorResources::new(1, Pool::new(4 * MIB))
 }
 
 /// The bytes with a checksum that is right again, so that the damage reaches the records.

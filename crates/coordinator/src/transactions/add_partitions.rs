@@ -5,7 +5,7 @@
 use super::error::TransactionError;
 use super::record::record;
 use super::table::{Answer, TransactionTable, refuse};
-use super::transaction::{Partitions, Producer, Status, Transaction};
+use super::transaction::{Partitions, ProducerIdAndEpoch, Status, Transaction};
 use crate::runtime::{CoordinatorError, Decision};
 
 /// Maximum size of a record with partitions in bytes. The records that end the transaction are a little larger, and
@@ -15,7 +15,7 @@ const RECORD_MAX_BYTES: usize = 990_000;
 #[derive(Debug, Clone)]
 pub struct AddPartitions {
     pub transactional_id: String,
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     pub partitions: Partitions,
     pub verify_only: bool,
     /// From `EPOCH_PER_TRANSACTION` on, the producer's epoch ends with the transaction.

@@ -24,7 +24,8 @@ use super::transaction::{Partitions, Transaction};
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
 use crate::runtime::{
-    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Resources, Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, CoordinatorResources,
+    CoordinatorStep, Decision,
 };
 
 /// How long a request waits for the markers of the previous transaction. Gateways stop asking again after this time.
@@ -40,7 +41,7 @@ pub struct TransactionCoordinator {
 
 /// A transactional id as operators see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct TransactionDescription {
     pub transaction: Transaction,
     /// The partitions of the transaction; once it is decided, those without a marker.
     pub partitions: Partitions,
@@ -73,7 +74,7 @@ impl TransactionCoordinator {
     ) -> Result<Partitions, TransactionError> {
         let decided_at = marked.as_ref().map(|marked| marked.decided_at);
         let transactional_id = request.transactional_id.clone();
-        let add = move |table: &mut TransactionTable, step: &mut Step<'_>| {
+        let add = move |table: &mut TransactionTable, step: &mut CoordinatorStep<'_>| {
             let now_ms = step.now.wall_ms;
             if let Some(decided_at) = decided_at {
                 let complete = table.complete(&request.transactional_id, decided_at, now_ms);
@@ -98,7 +99,10 @@ impl TransactionCoordinator {
         answer
     }
 
-    pub async fn describe(&self, transactional_id: &str) -> Result<Described, TransactionError> {
+    pub async fn describe(
+        &self,
+        transactional_id: &str,
+    ) -> Result<TransactionDescription, TransactionError> {
         if transactional_id.is_empty() {
             return Err(TransactionError::InvalidRequest);
         }
@@ -112,7 +116,7 @@ impl TransactionCoordinator {
             true => self.unmarked.get(transactional_id),
             false => None,
         };
-        Ok(Described {
+        Ok(TransactionDescription {
             partitions: unmarked.unwrap_or_else(|| transaction.partitions.clone()),
             transaction,
         })
@@ -163,7 +167,7 @@ impl TransactionCoordinator {
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct Transactions {
     clock: Clock,
-    resources: Resources,
+    resources: CoordinatorResources,
     config: Arc<TransactionConfig>,
     image: Arc<ArcSwap<ClusterImage>>,
     markers: Arc<Markers>,
@@ -176,7 +180,7 @@ impl Transactions {
         config: TransactionConfig,
         image: Arc<ArcSwap<ClusterImage>>,
         transport: Arc<dyn MarkerTransport>,
-        resources: Resources,
+        resources: CoordinatorResources,
         stop: CancellationToken,
     ) -> Transactions {
         let hosted = Hosted::new(TRANSACTION_STATE, stop.clone());

@@ -9,13 +9,13 @@ use chronik_types::id::ProducerId;
 
 use super::error::TransactionError;
 use super::table::{Answer, TransactionTable, refuse, write};
-use super::transaction::{LAST_EPOCH, NO_PRODUCER, Producer, Status, Transaction};
+use super::transaction::{LAST_EPOCH, NO_PRODUCER, ProducerIdAndEpoch, Status, Transaction};
 use crate::runtime::{CoordinatorError, Decision};
 
 #[derive(Debug, Clone)]
 pub struct EndTransaction {
     pub transactional_id: String,
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     pub is_commit: bool,
     /// From `EPOCH_PER_TRANSACTION` on, the producer's epoch ends with the transaction.
     pub version: u32,
@@ -27,7 +27,7 @@ pub struct EndTransaction {
 
 impl TransactionTable {
     /// Answers with the producer of the next transaction.
-    pub fn end(&self, request: &EndTransaction, now_ms: i64) -> Answer<Producer> {
+    pub fn end(&self, request: &EndTransaction, now_ms: i64) -> Answer<ProducerIdAndEpoch> {
         if request.transactional_id.is_empty() {
             return refuse(TransactionError::InvalidRequest);
         }
@@ -53,7 +53,7 @@ fn end_within_epoch(
     begun_ms: i64,
     request: &EndTransaction,
     now_ms: i64,
-) -> Answer<Producer> {
+) -> Answer<ProducerIdAndEpoch> {
     if known.producer.id != request.producer.id {
         return refuse(TransactionError::InvalidProducerId);
     }
@@ -75,7 +75,11 @@ fn end_within_epoch(
 }
 
 /// The new protocol (KIP-890): an epoch belongs to one transaction.
-fn end_with_epoch(known: &Transaction, request: &EndTransaction, now_ms: i64) -> Answer<Producer> {
+fn end_with_epoch(
+    known: &Transaction,
+    request: &EndTransaction,
+    now_ms: i64,
+) -> Answer<ProducerIdAndEpoch> {
     if known.was(request.producer) {
         return repeat(known, request, now_ms);
     }
@@ -106,7 +110,11 @@ fn end_with_epoch(known: &Transaction, request: &EndTransaction, now_ms: i64) ->
 
 /// The producer's epoch has ended: either the producer did not see the answer, or the coordinator has aborted the
 /// transaction.
-fn repeat(known: &Transaction, request: &EndTransaction, now_ms: i64) -> Answer<Producer> {
+fn repeat(
+    known: &Transaction,
+    request: &EndTransaction,
+    now_ms: i64,
+) -> Answer<ProducerIdAndEpoch> {
     match (known.status, request.is_commit) {
         (Status::CompleteCommit, true) | (Status::CompleteAbort, false) => {
             match known.producer.epoch <= LAST_EPOCH {
@@ -122,7 +130,11 @@ fn repeat(known: &Transaction, request: &EndTransaction, now_ms: i64) -> Answer<
     }
 }
 
-fn next_epoch(known: &Transaction, request: &EndTransaction, now_ms: i64) -> Answer<Producer> {
+fn next_epoch(
+    known: &Transaction,
+    request: &EndTransaction,
+    now_ms: i64,
+) -> Answer<ProducerIdAndEpoch> {
     if !has_next_epoch(known, request) {
         return no_producer_id();
     }

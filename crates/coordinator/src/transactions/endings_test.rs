@@ -21,7 +21,7 @@ use super::endings::Marked;
 use super::init_producer::InitProducer;
 use super::markers::MarkerTransport;
 use super::table::TransactionTable;
-use super::transaction::{NO_PRODUCER, Partitions, Producer, Status};
+use super::transaction::{NO_PRODUCER, Partitions, ProducerIdAndEpoch, Status};
 use super::{TransactionConfig, TransactionError, Transactions};
 use crate::runtime::CoordinatorError;
 use crate::testing::memory_log::MemoryLog;
@@ -29,7 +29,7 @@ use crate::testing::wait::{until, within};
 
 const COORDINATOR: RaftGroupId = RaftGroupId(50);
 const ID: &str = "a";
-const FIRST: Producer = Producer {
+const FIRST: ProducerIdAndEpoch = ProducerIdAndEpoch {
     id: ProducerId(7),
     epoch: ProducerEpoch(0),
 };
@@ -175,7 +175,7 @@ impl Node {
         assert_eq!(self.add(FIRST).await, Ok(Partitions::new()));
     }
 
-    async fn add(&self, producer: Producer) -> Result<Partitions, TransactionError> {
+    async fn add(&self, producer: ProducerIdAndEpoch) -> Result<Partitions, TransactionError> {
         let request = AddPartitions {
             transactional_id: ID.to_owned(),
             producer,
@@ -201,7 +201,7 @@ impl Node {
         within(marked).await.unwrap()
     }
 
-    async fn commit(&self) -> Result<Producer, TransactionError> {
+    async fn commit(&self) -> Result<ProducerIdAndEpoch, TransactionError> {
         commit(self.get()).await
     }
 
@@ -227,7 +227,9 @@ impl Node {
     }
 }
 
-async fn commit(coordinator: TransactionCoordinator) -> Result<Producer, TransactionError> {
+async fn commit(
+    coordinator: TransactionCoordinator,
+) -> Result<ProducerIdAndEpoch, TransactionError> {
     commit_by(2, coordinator).await
 }
 
@@ -235,7 +237,7 @@ async fn commit(coordinator: TransactionCoordinator) -> Result<Producer, Transac
 async fn commit_by(
     version: u32,
     coordinator: TransactionCoordinator,
-) -> Result<Producer, TransactionError> {
+) -> Result<ProducerIdAndEpoch, TransactionError> {
     let request = EndTransaction {
         transactional_id: ID.to_owned(),
         producer: FIRST,
@@ -247,8 +249,8 @@ async fn commit_by(
     within(coordinator.ask(ID, move |table, now_ms| table.end(&request, now_ms))).await
 }
 
-fn second() -> Producer {
-    Producer {
+fn second() -> ProducerIdAndEpoch {
+    ProducerIdAndEpoch {
         epoch: ProducerEpoch(1),
         ..FIRST
     }

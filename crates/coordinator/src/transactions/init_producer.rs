@@ -8,7 +8,7 @@ use chronik_types::id::ProducerId;
 use super::error::TransactionError;
 use super::record::record;
 use super::table::{Answer, TransactionTable, refuse, write};
-use super::transaction::{LAST_EPOCH, Partitions, Producer, Status, Transaction};
+use super::transaction::{LAST_EPOCH, Partitions, ProducerIdAndEpoch, Status, Transaction};
 use crate::runtime::Decision;
 use crate::runtime::fields::STRING_MAX_BYTES;
 
@@ -17,14 +17,14 @@ pub struct InitProducer {
     pub transactional_id: String,
     pub timeout_ms: i32,
     /// What the producer has, if it continues after an error.
-    pub current: Option<Producer>,
+    pub current: Option<ProducerIdAndEpoch>,
     /// An unused producer id, or `NO_PRODUCER`. If one is needed then, the answer is `InvalidRequest`, and the gateway
     /// asks again with one.
     pub new_producer_id: ProducerId,
 }
 
 impl TransactionTable {
-    pub fn init_producer(&self, request: &InitProducer, now_ms: i64) -> Answer<Producer> {
+    pub fn init_producer(&self, request: &InitProducer, now_ms: i64) -> Answer<ProducerIdAndEpoch> {
         let id = &*request.transactional_id;
         let needs_id = self
             .get(id)

@@ -12,7 +12,9 @@ use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::varint::put_uvarint;
 
-use super::transaction::{NO_EPOCH, NO_PRODUCER, Partitions, Producer, Status, Transaction};
+use super::transaction::{
+    NO_EPOCH, NO_PRODUCER, Partitions, ProducerIdAndEpoch, Status, Transaction,
+};
 use crate::runtime::batch::{Record, UnreadableRecord, parse_versioned};
 use crate::runtime::fields::{
     for_each_tag, get_i16, get_i32, get_i64, get_string, get_versioned_length,
@@ -119,7 +121,7 @@ pub fn parse_value(bytes: &[u8]) -> Result<Transaction, UnreadableRecord> {
 
 fn parse(bytes: &mut &[u8], version: i16) -> Option<Transaction> {
     let flexible = version >= 1;
-    let producer = Producer {
+    let producer = ProducerIdAndEpoch {
         id: ProducerId(get_i64(bytes)?),
         epoch: ProducerEpoch(get_i16(bytes)?),
     };
@@ -200,7 +202,7 @@ mod tests {
             |(topics, numbers, epochs, status, version, image_revision)| {
                 let status = Status::ALL[status];
                 Transaction {
-                    producer: Producer {
+                    producer: ProducerIdAndEpoch {
                         id: ProducerId(numbers.0),
                         epoch: ProducerEpoch(epochs.0),
                     },

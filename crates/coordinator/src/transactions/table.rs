@@ -14,9 +14,11 @@ use chronik_types::offset::Offset;
 use super::config::TransactionConfig;
 use super::error::TransactionError;
 use super::record::{parse_key, parse_value, record};
-use super::transaction::{Partitions, Producer, Status, Transaction};
+use super::transaction::{Partitions, ProducerIdAndEpoch, Status, Transaction};
 use crate::runtime::batch::Record;
-use crate::runtime::{Cost, Decision, LIGHT_ITEMS_MAX, Moment, Now, StateMachine, Step};
+use crate::runtime::{
+    CoordinatorStep, Decision, LIGHT_ITEMS_MAX, Moment, Now, StateMachine, StepCost,
+};
 
 /// Timed-out transactions and expired ids written at once.
 const DUE_MAX: usize = 1_000;
@@ -54,7 +56,7 @@ pub struct Ending {
     /// Offset of the record that decides the transaction. It names the transaction: with the old protocol, later ones
     /// have the same producer and epoch.
     pub decided_at: Offset,
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     pub is_commit: bool,
     pub version: u32,
     pub partitions: Partitions,
@@ -240,7 +242,7 @@ impl StateMachine for TransactionTable {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    fn on_time(&mut self, step: &mut Step<'_>) {
+    fn on_time(&mut self, step: &mut CoordinatorStep<'_>) {
         for record in self.due(step.now) {
             // What the log does not take stays due.
             let _ = step.write(self, vec![record]);
@@ -257,9 +259,9 @@ fn deadline(config: &TransactionConfig, transaction: &Transaction, now: Now) -> 
 }
 
 /// The cost of a step about one transactional id. Each of its records has all partitions of the transaction.
-pub(super) fn cost_of(transactional_id: &str) -> Cost<TransactionTable> {
+pub(super) fn cost_of(transactional_id: &str) -> StepCost<TransactionTable> {
     let id = transactional_id.to_owned();
-    Cost::light_if(move |table: &TransactionTable| {
+    StepCost::light_if(move |table: &TransactionTable| {
         let topics = table
             .get(&id)
             .into_iter()

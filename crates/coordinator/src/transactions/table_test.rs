@@ -15,7 +15,7 @@ use super::end::EndTransaction;
 use super::init_producer::InitProducer;
 use super::record::record;
 use super::table::{Answer, TransactionTable};
-use super::transaction::{NO_PRODUCER, Partitions, Producer, Transaction};
+use super::transaction::{NO_PRODUCER, Partitions, ProducerIdAndEpoch, Transaction};
 use crate::runtime::batch::Record;
 use crate::runtime::{Now, StateMachine};
 
@@ -193,15 +193,15 @@ fn loaded(log: &[Record], now: Now) -> TransactionTable {
     table
 }
 
-fn producer(word: &str) -> Producer {
+fn producer(word: &str) -> ProducerIdAndEpoch {
     let (id, epoch) = word.split_once('/').unwrap();
-    Producer {
+    ProducerIdAndEpoch {
         id: ProducerId(id.parse().unwrap()),
         epoch: ProducerEpoch(epoch.parse().unwrap()),
     }
 }
 
-fn shown(producer: Producer) -> String {
+fn shown(producer: ProducerIdAndEpoch) -> String {
     format!("{}/{}", producer.id, producer.epoch)
 }
 

@@ -20,7 +20,7 @@ const NO_TIMEOUT: i32 = i32::MAX;
 
 /// A producer id and its epoch: together they name one producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Producer {
+pub struct ProducerIdAndEpoch {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
@@ -70,7 +70,7 @@ impl Status {
 /// The last record of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     /// The epoch that the same producer had before, so that a repeated request is recognized. `NO_EPOCH` if another
     /// producer had the transactional id.
     pub last_epoch: ProducerEpoch,
@@ -94,7 +94,7 @@ impl Transaction {
     /// A transactional id that is new.
     pub fn new(producer_id: ProducerId, timeout_ms: i32, now_ms: i64) -> Transaction {
         Transaction {
-            producer: Producer {
+            producer: ProducerIdAndEpoch {
                 id: producer_id,
                 epoch: ProducerEpoch(0),
             },
@@ -112,7 +112,7 @@ impl Transaction {
     }
 
     /// Whether `producer` is the current producer in its previous epoch.
-    pub fn was(&self, producer: Producer) -> bool {
+    pub fn was(&self, producer: ProducerIdAndEpoch) -> bool {
         let had_epoch = producer.id == self.producer.id
             && producer.epoch.0.checked_add(1) == Some(self.producer.epoch.0);
         let had_id = self.producer.epoch == ProducerEpoch(0)
@@ -122,7 +122,7 @@ impl Transaction {
     }
 
     /// Whether `producer` is repeating the request that gave it the current epoch, because it did not see the answer.
-    pub fn is_repeated_by(&self, producer: Producer) -> bool {
+    pub fn is_repeated_by(&self, producer: ProducerIdAndEpoch) -> bool {
         self.last_epoch == producer.epoch && self.was(producer)
     }
 
@@ -145,7 +145,7 @@ impl Transaction {
 
     fn replace_producer_id(&mut self, new_id: ProducerId) {
         self.previous_producer_id = self.producer.id;
-        self.producer = Producer {
+        self.producer = ProducerIdAndEpoch {
             id: new_id,
             epoch: ProducerEpoch(0),
         };
@@ -228,10 +228,10 @@ impl Transaction {
     }
 
     /// The producer of the next transaction, once this one is complete.
-    pub fn next_producer(&self) -> Producer {
+    pub fn next_producer(&self) -> ProducerIdAndEpoch {
         match self.next_producer_id {
             NO_PRODUCER => self.producer,
-            id => Producer {
+            id => ProducerIdAndEpoch {
                 id,
                 epoch: ProducerEpoch(0),
             },

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker_replication::metrics::BrokerMetrics;
-use chronik_broker_replication::peers::Behind;
+use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::{CopyError, Fetched};
+use chronik_broker_replication::replica::copy::{CopyError, FetchedCopy};
 use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
 use chronik_broker_replication::replica::raft::codec;
 use chronik_broker_replication::replicas::Replicas;
@@ -97,7 +97,7 @@ impl FetchError {
 
 /// Replaces the log of a replica that is behind with a copy of its leader's log. Returns false if the replica has
 /// caught up meanwhile.
-pub async fn run(shared: Arc<Shared>, behind: Behind) -> Result<bool, FetchError> {
+pub async fn run(shared: Arc<Shared>, behind: LogCopyRequest) -> Result<bool, FetchError> {
     let replica = shared.replicas.get(behind.group);
     let replica = replica.ok_or(FetchError::NoReplica)?;
     let leader = shared.source(&replica, behind.leader.broker_id)?;
@@ -171,7 +171,7 @@ pub(super) async fn replace_log(
         return Err(error);
     }
     let installer = copy.into_installer()?;
-    let fetched = Fetched::new(installer, &description.state, index)?;
+    let fetched = FetchedCopy::new(installer, &description.state, index)?;
     if !replica.install_copy(term, fetched).await? {
         return Ok(false);
     }

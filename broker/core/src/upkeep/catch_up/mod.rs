@@ -15,9 +15,9 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_replication::failures::Failures;
+use chronik_broker_replication::failures::RetryDelays;
 use chronik_broker_replication::metrics::BrokerMetrics;
-use chronik_broker_replication::peers::Behind;
+use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
@@ -48,7 +48,7 @@ pub struct CatchUpOptions {
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
     pub cluster: OwnCluster,
-    pub behind: mpsc::Receiver<Behind>,
+    pub behind: mpsc::Receiver<LogCopyRequest>,
     /// Limit for all copies together; `None` means no limit.
     pub bytes_per_second: Option<NonZeroU64>,
     /// Copies and rebuilds that run at the same time.
@@ -73,10 +73,10 @@ struct Worker {
     parallel_max: usize,
     /// Copies in progress.
     running: HashSet<RaftGroupId>,
-    failures: Failures,
+    failures: RetryDelays,
     /// Rebuilds in progress.
     rebuilding: HashSet<RaftGroupId>,
-    rebuild_failures: Failures,
+    rebuild_failures: RetryDelays,
     /// Earliest retry of a failed rebuild.
     rebuild_at: Option<Instant>,
     tasks: JoinSet<Ended>,
@@ -123,9 +123,9 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
         }),
         parallel_max,
         running: HashSet::new(),
-        failures: Failures::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX),
+        failures: RetryDelays::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX),
         rebuilding: HashSet::new(),
-        rebuild_failures: Failures::new(RETRY_DELAY_MIN, REBUILD_DELAY_MAX),
+        rebuild_failures: RetryDelays::new(RETRY_DELAY_MIN, REBUILD_DELAY_MAX),
         rebuild_at: None,
         tasks: JoinSet::new(),
     };
@@ -173,7 +173,7 @@ impl Worker {
         }
     }
 
-    fn requested(&mut self, behind: Behind) {
+    fn requested(&mut self, behind: LogCopyRequest) {
         let group = behind.group;
         let now = Instant::now();
         self.shared.unfinished.renew(group, now);

@@ -11,9 +11,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use chronik_broker_replication::leadership::{HandOver, hand_over_to, is_caught_up};
+use chronik_broker_replication::leadership::{HandOverOutcome, hand_over_to, is_caught_up};
 use chronik_broker_replication::replica::raft::engine::WakeError;
-use chronik_broker_replication::replica::{Members, Replica};
+use chronik_broker_replication::replica::{RaftMembers, Replica};
 use chronik_proto::v1;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
@@ -116,7 +116,7 @@ async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<boo
             break;
         }
         if may_hand_over {
-            may_hand_over = hand_over_first(replica, &peers).await != HandOver::Failed;
+            may_hand_over = hand_over_first(replica, &peers).await != HandOverOutcome::Failed;
         }
         for (source, description) in peers {
             match from_peer(shared, replica, source, description).await {
@@ -183,12 +183,12 @@ async fn describe_all(
 }
 
 /// If this replica leads, hands leadership over to a replica with an undamaged log, if there is one.
-async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOver {
+async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOverOutcome {
     if !replica.leadership().borrow().is_leader {
-        return HandOver::Done;
+        return HandOverOutcome::Done;
     }
-    let Some(members) = Members::of(replica) else {
-        return HandOver::NoneReady;
+    let Some(members) = RaftMembers::of(replica) else {
+        return HandOverOutcome::NoneReady;
     };
     let voters = members.all_voters();
     let sound = peers.iter().filter(|(_, found)| !found.is_damaged);
@@ -198,7 +198,7 @@ async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOver {
         .copied()
         .collect();
     if successors.is_empty() {
-        return HandOver::NoneReady;
+        return HandOverOutcome::NoneReady;
     }
     info!(
         partition = %replica.log().name(),

@@ -32,7 +32,7 @@ use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
 
 use self::compaction_queue::{CompactionQueue, DueLog};
-use super::retention::{Extent, Retention};
+use super::retention::{Retention, SegmentExtent};
 
 /// How long a new log start offset may take to be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const PARALLEL_MAX: usize = 16;
 
 /// Inputs of [`run_log_life`].
-pub struct LogLifeOptions {
+pub struct LogMaintenanceOptions {
     pub replicas: Replicas,
     /// Has `producer.id.expiration.ms` and the cleaner's rate.
     pub image: Arc<ArcSwap<ClusterImage>>,
@@ -79,12 +79,12 @@ struct Shared {
 }
 
 /// Runs until the token is cancelled.
-pub fn run_log_life(options: LogLifeOptions) -> BoxFuture<'static, ()> {
+pub fn run_log_maintenance(options: LogMaintenanceOptions) -> BoxFuture<'static, ()> {
     Box::pin(maintain_until_stopped(options))
 }
 
-async fn maintain_until_stopped(options: LogLifeOptions) {
-    let LogLifeOptions {
+async fn maintain_until_stopped(options: LogMaintenanceOptions) {
+    let LogMaintenanceOptions {
         replicas,
         image,
         mut wanted,
@@ -269,7 +269,12 @@ async fn retain(shared: &Shared, replica: &Arc<Replica>) {
     {
         return;
     }
-    let segments: Vec<Extent> = replica.log().segments().iter().map(Extent::from).collect();
+    let segments: Vec<SegmentExtent> = replica
+        .log()
+        .segments()
+        .iter()
+        .map(SegmentExtent::from)
+        .collect();
     let target = Retention::of(&replica.log_config()).target(
         &segments,
         now_ms(),

@@ -18,7 +18,9 @@ use crate::peers::LinkState::{Refused, Up};
 use crate::peers::PeersOptions;
 use crate::replica::TopicIdPartition;
 use crate::replica::raft::config::{Vote, raft_config};
-use crate::replica::{LogConfig, PartitionState, RecordConfig, ReplicaOptions, Upkeep};
+use crate::replica::{
+    LogConfig, PartitionState, RecordConfig, ReplicaDependencies, ReplicaOptions,
+};
 use crate::testing::values::{links, replica_on};
 use crate::testing::wait::until;
 use crate::throttle::Throttle;
@@ -41,7 +43,7 @@ async fn open(storage: &Storage, peers: &Peers, voters: &[ReplicaId]) -> Arc<Rep
         network: peers.network(GROUP, voters[0]),
         raft_config: raft_config(RaftTiming::default()),
         state: watch::channel(state).1,
-        upkeep: Upkeep::default(),
+        dependencies: ReplicaDependencies::default(),
     });
     let replica = replica.unwrap();
     replica
@@ -125,7 +127,7 @@ impl Setup {
 }
 
 fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
-    let assigned = Assigned {
+    let assigned = ReplicaAssignment {
         group: GROUP,
         place: TopicIdPartition {
             topic_id: TopicId(Uuid::from_u128(1)),
@@ -160,7 +162,7 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     replica.campaign(false).await.unwrap();
     until("the first election", || held_vote(replica).term == 1).await;
     driver.group_event(opened(&voters, replica));
-    let nudge = |term| Nudge { group: GROUP, term };
+    let nudge = |term| CampaignRequest { group: GROUP, term };
     // Broker 2 is connected, broker 3 is not.
     driver.links = links(&[(2, Up)]);
     driver.nudged(nudge(1));

@@ -21,8 +21,8 @@ use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::leadership::{
     GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority, slowdown,
 };
-use crate::peers::{LinkState, LinkTable, Nudge};
-use crate::replica::Members;
+use crate::peers::{CampaignRequest, LinkState, LinkTable};
+use crate::replica::RaftMembers;
 use crate::timing::CampaignTiming;
 
 /// How long to wait for a campaign before the next attempt is considered.
@@ -113,7 +113,7 @@ impl Driver {
 
     /// A rival with a shorter log campaigns and cannot win: campaign with a higher term than the rival's. Otherwise the
     /// two could block each other term after term for a long time.
-    pub(super) fn nudged(&mut self, nudge: Nudge) {
+    pub(super) fn nudged(&mut self, nudge: CampaignRequest) {
         let Some(group) = self.groups.get_mut(&nudge.group) else {
             return;
         };
@@ -489,9 +489,9 @@ fn lacks_present_majority(group: &Group, links: &LinkTable) -> bool {
     let is_present = |id: &&ReplicaId| {
         **id == me || (links.status(id.broker_id).is_answered() && !absences.contains(**id))
     };
-    let lacks_majority = |members: Members| {
+    let lacks_majority = |members: RaftMembers| {
         let mut sets = members.voters.iter();
         sets.any(|voters| voters.iter().filter(is_present).count() <= voters.len() / 2)
     };
-    !absences.is_empty() && Members::of(&group.replica).is_some_and(lacks_majority)
+    !absences.is_empty() && RaftMembers::of(&group.replica).is_some_and(lacks_majority)
 }

@@ -13,9 +13,9 @@ use tracing::info;
 
 use super::{Driver, TaskEvent};
 use crate::leadership::hand_back_limit::RUNNING_MAX;
-use crate::leadership::hand_over::{DRAIN_TIMEOUT, HandOver, hand_over_to, is_caught_up};
+use crate::leadership::hand_over::{DRAIN_TIMEOUT, HandOverOutcome, hand_over_to, is_caught_up};
 use crate::leadership::slowdown;
-use crate::replica::Members;
+use crate::replica::RaftMembers;
 
 /// The time between the passes that start requested hand-overs.
 pub(super) const HAND_BACK_INTERVAL: Duration = Duration::from_millis(300);
@@ -107,7 +107,7 @@ impl Driver {
         if !leads || group.handing_back.is_some() {
             return Successor::None;
         }
-        let members = Members::of(&group.replica);
+        let members = RaftMembers::of(&group.replica);
         let voters = members.map(|members| members.all_voters());
         let voters = voters.unwrap_or_default();
         let is_full = self.options.peers.folder().is_full();
@@ -212,13 +212,13 @@ impl Driver {
 
     /// Ends a hand-over. If no successor took over, this broker campaigns at once, because its followers still consider
     /// it the leader.
-    pub(super) fn handed_over(&mut self, id: RaftGroupId, outcome: HandOver) {
+    pub(super) fn handed_over(&mut self, id: RaftGroupId, outcome: HandOverOutcome) {
         if let Some(broker) = self.hand_backs.remove(&id) {
             let limit = self.hand_back_limits.entry(broker).or_default();
             match outcome {
-                HandOver::Done => limit.succeeded(),
-                HandOver::NoneReady => {}
-                HandOver::Failed => limit.failed(Instant::now()),
+                HandOverOutcome::Done => limit.succeeded(),
+                HandOverOutcome::NoneReady => {}
+                HandOverOutcome::Failed => limit.failed(Instant::now()),
             }
         }
         let Some(group) = self.groups.get_mut(&id) else {
@@ -230,17 +230,17 @@ impl Driver {
             None => group.voters.clone(),
         };
         match outcome {
-            HandOver::Done => {
+            HandOverOutcome::Done => {
                 for successor in asked {
                     self.failed_hand_overs.forget((id, successor));
                 }
             }
-            HandOver::NoneReady => {
+            HandOverOutcome::NoneReady => {
                 // A change of voters may have waited for the hand-over.
                 self.check_voters(id);
                 self.plan_hand_back(HAND_BACK_INTERVAL);
             }
-            HandOver::Failed => {
+            HandOverOutcome::Failed => {
                 group.yields_until = None;
                 for successor in asked {
                     let failed = (id, successor);

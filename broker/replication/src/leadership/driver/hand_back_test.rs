@@ -15,8 +15,8 @@ use uuid::Uuid;
 use super::driver_test::options;
 use super::hand_back::successors;
 use super::{Driver, TaskEvent};
-use crate::leadership::hand_over::HandOver;
-use crate::leadership::{Assigned, GroupEvent};
+use crate::leadership::hand_over::HandOverOutcome;
+use crate::leadership::{GroupEvent, ReplicaAssignment};
 use crate::peers::LinkState::Up;
 use crate::replica::TopicIdPartition;
 use crate::testing::batches::value;
@@ -97,7 +97,7 @@ impl Scene {
     /// Shows the image to the driver, and gives it the first replica.
     fn open(&mut self, image: ClusterImage) {
         let partition = PLACE.find(&image, GROUP).unwrap();
-        let assigned = Assigned::new(PLACE.topic_id, partition);
+        let assigned = ReplicaAssignment::new(PLACE.topic_id, partition);
         let view = ClusterView {
             image: Arc::new(image),
             live: true,
@@ -183,7 +183,7 @@ async fn a_drain_does_not_wait_for_a_replica_that_does_not_take_over() {
     for _ in 0..10 {
         let group = scene.driver.groups.get_mut(&GROUP).unwrap();
         group.handing_back = Some(wanted);
-        scene.driver.handed_over(GROUP, HandOver::Failed);
+        scene.driver.handed_over(GROUP, HandOverOutcome::Failed);
     }
     assert_eq!(scene.next_leader().await, THIRD);
     scene.end().await;
@@ -195,7 +195,7 @@ async fn a_failed_hand_over_of_another_partition_pauses_those_to_the_same_broker
     scene.open(image(partition(scene.replicas()), &[]));
     let (other, failed_at) = (RaftGroupId(2), Instant::now());
     scene.driver.hand_backs.insert(other, WANTED);
-    scene.driver.handed_over(other, HandOver::Failed);
+    scene.driver.handed_over(other, HandOverOutcome::Failed);
     scene.driver.hand_back(failed_at);
     assert_eq!(scene.driver.groups[&GROUP].handing_back, None);
     assert_eq!(scene.next_leader().await, WANTED);

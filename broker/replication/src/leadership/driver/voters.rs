@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::hand_back::{HAND_OVER_RETRY_MIN, YIELD_TIME};
-use super::{Driver, Group, LedEvent, TaskEvent};
-use crate::leadership::hand_over::{HandOver, hand_over_to};
+use super::{Driver, Group, LeadershipEvent, TaskEvent};
+use crate::leadership::hand_over::{HandOverOutcome, hand_over_to};
 use crate::leadership::membership::{Goal, MembershipError, change_voters};
 use crate::peers::LinkTable;
-use crate::replica::{Members, Replica};
+use crate::replica::{RaftMembers, Replica};
 
 const CHANGE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -40,13 +40,13 @@ impl Driver {
             return;
         }
         let wanted: BTreeSet<ReplicaId> = group.voters.iter().copied().collect();
-        let Some(members) = Members::of(&group.replica) else {
+        let Some(members) = RaftMembers::of(&group.replica) else {
             return;
         };
         if members.are(&wanted) {
             self.unsettled.remove(&id);
             if let Some(moving) = group.moving {
-                let event = LedEvent::Settled(id, moving.partition_epoch);
+                let event = LeadershipEvent::Settled(id, moving.partition_epoch);
                 self.options.led.send(event).ok();
             }
             return;
@@ -76,10 +76,10 @@ impl Driver {
         let change = async move {
             let settled = settle_voters(&replica, &goal, links, &changes, &abandoned);
             let retry_delay = match settled.await {
-                Ok(HandOver::Done) => Duration::ZERO,
-                Ok(HandOver::NoneReady) => CHANGE_RETRY_DELAY,
-                Ok(HandOver::Failed) => {
-                    let outcome = HandOver::Failed;
+                Ok(HandOverOutcome::Done) => Duration::ZERO,
+                Ok(HandOverOutcome::NoneReady) => CHANGE_RETRY_DELAY,
+                Ok(HandOverOutcome::Failed) => {
+                    let outcome = HandOverOutcome::Failed;
                     events.send(TaskEvent::HandedOver(id, outcome)).ok();
                     HAND_OVER_RETRY_MIN
                 }
@@ -113,7 +113,7 @@ impl Driver {
 /// The voters of the group as far as this replica knows, preferred leader first. A new replica has no membership yet
 /// and uses its assignment.
 pub(super) fn electorate(group: &Group) -> Vec<ReplicaId> {
-    let members = Members::of(&group.replica);
+    let members = RaftMembers::of(&group.replica);
     let voting = members
         .map(|members| members.all_voters())
         .unwrap_or_default();
@@ -134,7 +134,7 @@ async fn settle_voters(
     links: watch::Receiver<LinkTable>,
     changes: &Semaphore,
     abandoned: &CancellationToken,
-) -> Result<HandOver, MembershipError> {
+) -> Result<HandOverOutcome, MembershipError> {
     let permit = tokio::select! {
         permit = changes.acquire() => permit,
         () = abandoned.cancelled() => return Err(MembershipError::Abandoned),
@@ -154,5 +154,5 @@ async fn settle_voters(
         );
         return Ok(hand_over_to(replica, voters).await);
     }
-    Ok(HandOver::Done)
+    Ok(HandOverOutcome::Done)
 }

@@ -9,7 +9,7 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, ReplicaId};
 
 use crate::peers::LinkTable;
-use crate::replica::Members;
+use crate::replica::RaftMembers;
 
 type Replicas = BTreeSet<ReplicaId>;
 
@@ -71,7 +71,7 @@ impl Goal {
     }
 
     /// Whether nothing can change before another broker is reachable.
-    pub fn is_blocked(&self, members: &Members, links: &LinkTable) -> bool {
+    pub fn is_blocked(&self, members: &RaftMembers, links: &LinkTable) -> bool {
         self.next(members, &self.reached(links), &Replicas::new()) == Next::Blocked
     }
 
@@ -82,7 +82,7 @@ impl Goal {
     }
 
     /// `whole` are the followers that have confirmed the log up to its recent end.
-    pub(super) fn next(&self, members: &Members, reached: &Replicas, whole: &Replicas) -> Next {
+    pub(super) fn next(&self, members: &RaftMembers, reached: &Replicas, whole: &Replicas) -> Next {
         let (last, voting) = (self.last_voters(), members.all_voters());
         if members.have_voters(&last) {
             return match &members.nodes - &last {
@@ -116,7 +116,7 @@ impl Goal {
 
     fn change_of_voters(
         &self,
-        members: &Members,
+        members: &RaftMembers,
         reached: &Replicas,
         whole: &Replicas,
     ) -> Option<Change> {

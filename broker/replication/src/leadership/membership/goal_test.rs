@@ -7,7 +7,7 @@ use chronik_types::cluster_image::{Broker, ClusterImage};
 use chronik_types::id::{BrokerId, ReplicaId};
 
 use super::goal::{Change, Goal, Next};
-use crate::replica::Members;
+use crate::replica::RaftMembers;
 use crate::testing::values::{broker, replica_on};
 
 fn replicas(names: &str) -> BTreeSet<ReplicaId> {
@@ -23,7 +23,7 @@ fn replicas(names: &str) -> BTreeSet<ReplicaId> {
 
 struct Group {
     goal: Goal,
-    members: Members,
+    members: RaftMembers,
 }
 
 impl Group {
@@ -38,7 +38,7 @@ impl Group {
         let target = Vec::from_iter(replicas(target));
         Group {
             goal: Goal::new(replica_on(2), &target, &assigned, &image),
-            members: Members::with_voters(voters.split(' ').map(replicas).collect()),
+            members: RaftMembers::with_voters(voters.split(' ').map(replicas).collect()),
         }
     }
 

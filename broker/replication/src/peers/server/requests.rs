@@ -16,7 +16,7 @@ use v1::peer_request::Request as RaftRequest;
 use super::{InboundPeer, peer_error};
 use crate::peers::codec::{self, InvalidPeerMessage, Route};
 use crate::peers::endpoint::RaftEndpoint;
-use crate::peers::{Behind, Nudge};
+use crate::peers::{CampaignRequest, LogCopyRequest};
 use crate::replica::Stopped;
 use crate::replica::raft::voting::{SURVEY_TERM, ignores_lease, vote_request};
 
@@ -140,7 +140,7 @@ impl InboundPeer {
             let vote = Some(codec::vote_to_wire(&own));
             return Answer::Snapshot(v1::RaftSnapshotAnswer { vote });
         }
-        self.peers.behind(Behind {
+        self.peers.behind(LogCopyRequest {
             group: route.group,
             leader: route.from,
             term: request.vote.leader_id.term,
@@ -221,7 +221,7 @@ impl InboundPeer {
                 // The candidate cannot win against this longer log. Campaign now, not only when it is this replica's
                 // turn.
                 let group = route.group;
-                peers.nudge(Nudge { group, term });
+                peers.nudge(CampaignRequest { group, term });
             }
             answer(result, |response| {
                 Answer::Vote(codec::vote_answer_to_wire(&response))

@@ -52,7 +52,7 @@ async fn votes_are_answered_and_a_longer_log_causes_a_nudge() {
     assert!(!grants_pre_vote(&mut client, &request).await);
     let nudge = |term| {
         let group = RaftGroupId(5);
-        Some(Nudge { group, term })
+        Some(CampaignRequest { group, term })
     };
     assert_eq!(two.nudged.recv().await, nudge(3), "term 4 is not taken");
     assert!(!grants_vote(&mut client, &request).await);
@@ -101,7 +101,7 @@ async fn a_replica_behind_the_start_of_the_leaders_log_requests_a_copy() {
     assert_eq!(ask(HAS_UP_TO).await.unwrap().vote, vote(3, ONE));
     assert!(two.behind.try_recv().is_err());
     assert!(ask(HAS_UP_TO + 1).await.is_err());
-    let behind = Behind {
+    let behind = LogCopyRequest {
         group: RaftGroupId(5),
         leader: replica(ONE),
         term: 3,

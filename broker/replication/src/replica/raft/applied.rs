@@ -14,7 +14,7 @@ use chronik_types::offset::Offset;
 use super::codec::{self};
 use super::config::{LogId, StoredMembership};
 use crate::replica::mirror_entry::MirrorEntry;
-use crate::replica::read::watermark::Ends;
+use crate::replica::read::watermark::ReadLimits;
 use crate::replica::tier_state::TierState;
 
 /// Only for partitions that are or were part of a mirror.
@@ -41,11 +41,11 @@ pub struct Applied {
 
 impl Applied {
     /// How far consumers may read.
-    pub fn ends(&self) -> Ends {
+    pub fn ends(&self) -> ReadLimits {
         let high_watermark = self.high_watermark;
         // Records of an open transaction may be deleted; the transaction stays open all the same.
         let first_open = self.producers.first_open().unwrap_or(high_watermark);
-        Ends {
+        ReadLimits {
             high_watermark,
             last_stable_offset: first_open.clamp(self.log_start_offset, high_watermark),
         }

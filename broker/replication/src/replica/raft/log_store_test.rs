@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use super::codec;
 use super::config::{Batches, Entry, EntryData, LogId, TypeConfig, Vote};
 use super::log_store::LogStore;
-use super::purge::Upkeep;
 use super::state_machine::{ReplicaState, StateMachine};
+use crate::replica::ReplicaDependencies;
 use crate::replica::testing::{blank, store_of};
 use crate::testing::batches::{value, with_records};
 
@@ -239,7 +239,7 @@ async fn of_two_concurrent_saves_the_newer_state_is_kept() {
 
 fn state_of(log: &PartitionLog) -> ReplicaState {
     let topic = chronik_types::id::TopicId(uuid::Uuid::nil());
-    ReplicaState::load(log.clone(), topic, Upkeep::default()).unwrap()
+    ReplicaState::load(log.clone(), topic, ReplicaDependencies::default()).unwrap()
 }
 
 fn new_log() -> (Folder, PartitionLog, LogStore) {

@@ -10,7 +10,7 @@ use crate::replica::Replica;
 
 /// The members of a group, as one of its replicas knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Members {
+pub struct RaftMembers {
     /// One set, or two during a joint change.
     pub voters: Vec<BTreeSet<ReplicaId>>,
     /// The voters after the last change that is complete: committed, and no longer joint.
@@ -21,33 +21,33 @@ pub struct Members {
     pub is_applied: bool,
 }
 
-impl Members {
+impl RaftMembers {
     /// Returns `None` if only Raft knows the membership and the replica's instance is closed.
-    pub fn of(replica: &Replica) -> Option<Members> {
-        let open = replica.raft().map(|raft| Members::in_raft(&raft));
-        open.or_else(|| Members::at_rest(replica))
+    pub fn of(replica: &Replica) -> Option<RaftMembers> {
+        let open = replica.raft().map(|raft| RaftMembers::in_raft(&raft));
+        open.or_else(|| RaftMembers::at_rest(replica))
     }
 
     /// Like `of`, for callers that poll: it does not keep the replica from resting.
-    pub fn observe(replica: &Replica) -> Option<Members> {
-        let open = replica.engine().peek(Members::in_raft);
-        open.or_else(|| Members::at_rest(replica))
+    pub fn observe(replica: &Replica) -> Option<RaftMembers> {
+        let open = replica.engine().peek(RaftMembers::in_raft);
+        open.or_else(|| RaftMembers::at_rest(replica))
     }
 
     /// An applied membership without learners.
     #[cfg(test)]
-    pub fn with_voters(voters: Vec<BTreeSet<ReplicaId>>) -> Members {
+    pub fn with_voters(voters: Vec<BTreeSet<ReplicaId>>) -> RaftMembers {
         let membership = Membership::new_with_defaults(voters, []);
-        Members::new(&membership, Some(&membership), true)
+        RaftMembers::new(&membership, Some(&membership), true)
     }
 
-    fn at_rest(replica: &Replica) -> Option<Members> {
+    fn at_rest(replica: &Replica) -> Option<RaftMembers> {
         let (membership, is_applied) = replica.engine().membership_at_rest()?;
         let committed = is_applied.then_some(&membership);
-        Some(Members::new(&membership, committed, is_applied))
+        Some(RaftMembers::new(&membership, committed, is_applied))
     }
 
-    fn in_raft(raft: &Raft) -> Members {
+    fn in_raft(raft: &Raft) -> RaftMembers {
         let applied = {
             let metrics = raft.data_metrics();
             let metrics = metrics.borrow_watched();
@@ -59,13 +59,17 @@ impl Members {
         let index = stored.log_id().as_ref().map(|log_id| log_id.index);
         let is_applied = index.is_some() && index <= applied;
         let committed = metrics.committed_membership_config.membership();
-        Members::new(stored.membership(), Some(committed), is_applied)
+        RaftMembers::new(stored.membership(), Some(committed), is_applied)
     }
 
-    fn new(membership: &Membership, committed: Option<&Membership>, is_applied: bool) -> Members {
+    fn new(
+        membership: &Membership,
+        committed: Option<&Membership>,
+        is_applied: bool,
+    ) -> RaftMembers {
         // The first set of a joint membership is the old one.
         let established = committed.and_then(|committed| committed.get_joint_config().first());
-        Members {
+        RaftMembers {
             established: established.cloned().unwrap_or_default(),
             voters: membership.get_joint_config().clone(),
             nodes: membership.nodes().map(|(id, ())| *id).collect(),

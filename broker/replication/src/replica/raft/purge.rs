@@ -5,28 +5,18 @@
 //! purged unless it frees disk space.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chronik_service::memory::{Pool, Waits};
-use chronik_service::shards::Shards;
-use chronik_telemetry::metrics;
 use chronik_types::id::RaftGroupId;
 use futures::future::BoxFuture;
 use openraft::RaftMetrics;
 use openraft::errors::Fatal;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{mpsc, watch};
 
-use super::completions::Completions;
 use super::config::{Raft, TypeConfig};
-use super::engine::Contradicted;
 use super::log_store;
-use crate::memory::instances::Instances;
-use crate::memory::producers::ProducerMemory;
-use crate::metrics::TopicTraffic;
-use crate::replica::{Pace, PeerDisks, Replica, TierReader};
+use crate::replica::{Replica, ReplicaDependencies};
 
 /// Bytes between two marks.
 const MARK_BYTES: u64 = 4 * 1024 * 1024;
@@ -38,54 +28,6 @@ const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How many entries a resting leader may keep in its Raft log. Its next instance has to find the position of a
 /// follower that lags among them; with so few, it simply sends them all.
 const REMEMBERED_AT_REST_MAX: u64 = 16;
-
-/// Where a replica runs, and how it requests upkeep from `log_life`, reads what has left its disk, and counts its work.
-#[derive(Debug, Clone)]
-pub struct Upkeep {
-    pub shards: Shards,
-    pub completions: Completions,
-    /// None: there is no upkeep (tests).
-    pub wanted: Option<mpsc::UnboundedSender<RaftGroupId>>,
-    /// Bytes of entries that Raft keeps for followers that are slightly behind.
-    pub keep_bytes: u64,
-    pub replay_memory: Pool,
-    pub producer_memory: ProducerMemory,
-    /// The appends that wait for the `log` pool.
-    pub log_waits: Waits,
-    /// Set by the transport that opens the replica.
-    pub peer_disks: Option<Arc<dyn PeerDisks>>,
-    /// None: the broker has no bucket.
-    pub tier_reads: Option<Arc<dyn TierReader>>,
-    pub metrics: Arc<metrics::RaftMetrics>,
-    pub traffic: TopicTraffic,
-    pub pace: Arc<Pace>,
-    /// Set by `reconcile` while the process that is registered as this broker has the lock of another data folder.
-    pub is_other_registered: watch::Sender<bool>,
-    pub contradicted: Contradicted,
-    pub instances: Instances,
-}
-
-impl Default for Upkeep {
-    fn default() -> Self {
-        Upkeep {
-            shards: Shards::default(),
-            completions: Completions::default(),
-            wanted: None,
-            keep_bytes: 64 * 1024 * 1024,
-            replay_memory: Pool::new(usize::MAX),
-            producer_memory: ProducerMemory::new(usize::MAX / 2),
-            log_waits: Waits::default(),
-            peer_disks: None,
-            tier_reads: None,
-            metrics: Arc::default(),
-            traffic: TopicTraffic::default(),
-            pace: Arc::default(),
-            is_other_registered: watch::Sender::new(false),
-            contradicted: Contradicted::default(),
-            instances: Instances::default(),
-        }
-    }
-}
 
 /// Why the log was not purged. The next upkeep tries again.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +48,7 @@ impl From<Fatal<TypeConfig>> for PurgeError {
 #[derive(Debug)]
 pub struct PurgeMarks {
     group: RaftGroupId,
-    upkeep: Upkeep,
+    dependencies: ReplicaDependencies,
     /// Upkeep was requested and has not started yet.
     is_asked: AtomicBool,
     inner: Mutex<Inner>,
@@ -123,10 +65,10 @@ struct Inner {
 }
 
 impl PurgeMarks {
-    pub fn new(group: RaftGroupId, upkeep: Upkeep) -> PurgeMarks {
+    pub fn new(group: RaftGroupId, dependencies: ReplicaDependencies) -> PurgeMarks {
         PurgeMarks {
             group,
-            upkeep,
+            dependencies,
             is_asked: AtomicBool::new(false),
             inner: Mutex::default(),
         }
@@ -149,18 +91,18 @@ impl PurgeMarks {
         let kept = applied_bytes.saturating_sub(inner.purged_bytes);
         drop(inner);
         // Twice the size to keep, so that purging is rare.
-        if kept >= self.upkeep.keep_bytes.saturating_mul(2) {
+        if kept >= self.dependencies.keep_bytes.saturating_mul(2) {
             self.ask();
         }
     }
 
     pub fn keep_bytes(&self) -> u64 {
-        self.upkeep.keep_bytes
+        self.dependencies.keep_bytes
     }
 
     /// Requests upkeep of the replica from `log_life`.
     pub fn ask(&self) {
-        if let Some(wanted) = &self.upkeep.wanted
+        if let Some(wanted) = &self.dependencies.wanted
             && !self.is_asked.swap(true, Ordering::SeqCst)
         {
             // Sending fails only at shutdown, when `log_life` ends before the replicas.
@@ -177,7 +119,9 @@ impl PurgeMarks {
     /// the caller purges up to there.
     pub fn take_target(&self) -> Option<u64> {
         let mut inner = self.lock();
-        let limit = inner.applied_bytes.checked_sub(self.upkeep.keep_bytes)?;
+        let limit = inner
+            .applied_bytes
+            .checked_sub(self.dependencies.keep_bytes)?;
         let mut target = None;
         while let Some((index, bytes)) = inner.marks.front().copied()
             && bytes <= limit
@@ -336,12 +280,12 @@ mod tests {
 
     fn marks() -> (PurgeMarks, mpsc::UnboundedReceiver<RaftGroupId>) {
         let (wanted, asked) = mpsc::unbounded_channel();
-        let upkeep = Upkeep {
+        let dependencies = ReplicaDependencies {
             wanted: Some(wanted),
             keep_bytes: 16 * MIB as u64,
-            ..Upkeep::default()
+            ..ReplicaDependencies::default()
         };
-        (PurgeMarks::new(RaftGroupId(7), upkeep), asked)
+        (PurgeMarks::new(RaftGroupId(7), dependencies), asked)
     }
 
     #[test]

@@ -32,17 +32,18 @@ use super::config::{
     SnapshotMeta, StoredMembership, TypeConfig,
 };
 use super::engine::Contradicted;
-use super::purge::{PurgeMarks, Upkeep};
+use super::purge::PurgeMarks;
 use super::traces::Traces;
 use super::{codec, log_store};
 use crate::memory::producers::ProducerPart;
+use crate::replica::ReplicaDependencies;
 use crate::replica::copy::Copies;
 use crate::replica::error::OpenError;
 use crate::replica::growth::Growth;
 use crate::replica::manifest_view::ManifestView;
 use crate::replica::mirror_entry::MirrorEntry;
 use crate::replica::read::tiered::TierReader;
-use crate::replica::read::watermark::{Ends, Watermark};
+use crate::replica::read::watermark::{ReadLimits, Watermark};
 use crate::replica::rebuild::Rebuilding;
 use crate::replica::tier_state::TierState;
 
@@ -87,7 +88,7 @@ impl ReplicaState {
     pub fn load(
         log: PartitionLog,
         topic: TopicId,
-        upkeep: Upkeep,
+        dependencies: ReplicaDependencies,
     ) -> Result<ReplicaState, OpenError> {
         let applied = match log.replica_state() {
             Some((_, bytes)) => Applied::decode(&bytes)?,
@@ -106,15 +107,15 @@ impl ReplicaState {
             leadership: watch::Sender::new(Leadership::default()),
             traces: Arc::default(),
             tier: Mutex::new(applied.tier),
-            tier_reads: upkeep.tier_reads.clone(),
+            tier_reads: dependencies.tier_reads.clone(),
             manifest: Mutex::default(),
-            is_other_registered: upkeep.is_other_registered.subscribe(),
-            contradicted: upkeep.contradicted.clone(),
-            metrics: upkeep.metrics.clone(),
-            producers_held: Mutex::new(upkeep.producer_memory.part(topic)),
+            is_other_registered: dependencies.is_other_registered.subscribe(),
+            contradicted: dependencies.contradicted.clone(),
+            metrics: dependencies.metrics.clone(),
+            producers_held: Mutex::new(dependencies.producer_memory.part(topic)),
             compaction_turn: tokio::sync::Mutex::default(),
             retry_turn: tokio::sync::Mutex::default(),
-            marks: PurgeMarks::new(log.group_id(), upkeep),
+            marks: PurgeMarks::new(log.group_id(), dependencies),
             copies: Copies::default(),
             rebuilding: Rebuilding::default(),
             growth: Arc::default(),
@@ -257,7 +258,7 @@ impl ReplicaState {
     }
 
     /// Applies one entry and returns the ends after it.
-    fn apply(&self, entry: &Entry, now_ms: i64) -> io::Result<Ends> {
+    fn apply(&self, entry: &Entry, now_ms: i64) -> io::Result<ReadLimits> {
         let mut applied = self.applied();
         let producer_bytes = applied.producers.memory_bytes();
         match &entry.payload {
@@ -343,7 +344,7 @@ impl ReplicaState {
         Ok(())
     }
 
-    fn entry_applied(&self, log_id: &LogId, ends: Ends) {
+    fn entry_applied(&self, log_id: &LogId, ends: ReadLimits) {
         self.watermark.advance(ends);
         self.traces.forget_applied(log_id.index);
         let term = codec::term(log_id);

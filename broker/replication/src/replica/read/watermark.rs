@@ -33,13 +33,13 @@ impl Isolation {
 
 /// How far a partition can be read. Both ends are exclusive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Ends {
+pub struct ReadLimits {
     pub high_watermark: Offset,
     /// All transactions with records below it have ended.
     pub last_stable_offset: Offset,
 }
 
-impl Ends {
+impl ReadLimits {
     pub fn of(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::ReadUncommitted => self.high_watermark,
@@ -86,7 +86,7 @@ impl Watermark {
         Offset(self.high_watermark.load(Ordering::SeqCst))
     }
 
-    pub fn ends(&self) -> Ends {
+    pub fn ends(&self) -> ReadLimits {
         // In the opposite order to `advance`, so that the last stable offset is not above the high watermark.
         let last_stable_offset = Offset(self.last_stable_offset.load(Ordering::SeqCst));
         let high_watermark = self.get();
@@ -94,7 +94,7 @@ impl Watermark {
             last_stable_offset <= high_watermark,
             "last stable offset {last_stable_offset} is above high watermark {high_watermark}"
         );
-        Ends {
+        ReadLimits {
             high_watermark,
             last_stable_offset,
         }
@@ -102,7 +102,7 @@ impl Watermark {
 
     /// Moves the ends up and wakes those who wait for them; lower values change nothing. Watchers are woken in any
     /// case, because an entry without records may have moved the log start.
-    pub fn advance(&self, to: Ends) {
+    pub fn advance(&self, to: ReadLimits) {
         assert!(
             (Offset::ZERO..=to.high_watermark).contains(&to.last_stable_offset),
             "the last stable offset is not between 0 and the high watermark: {to:?}"
@@ -150,22 +150,26 @@ impl Watermark {
 
     /// Notifies `waiter` of every advance of the end that `isolation` names, until the registration is dropped. A
     /// waiter may be registered with many partitions.
-    pub fn register(self: &Arc<Self>, isolation: Isolation, waiter: Arc<Notify>) -> Registration {
+    pub fn register(
+        self: &Arc<Self>,
+        isolation: Isolation,
+        waiter: Arc<Notify>,
+    ) -> WatermarkSubscription {
         self.add(Waiter::Reader(isolation, waiter))
     }
 
     /// Adds `key` to `changes` once: at the next applied entry or change of leadership. Call it before each read.
-    pub fn watch(self: &Arc<Self>, key: u64, changes: Arc<Changes>) -> Registration {
+    pub fn watch(self: &Arc<Self>, key: u64, changes: Arc<Changes>) -> WatermarkSubscription {
         self.add(Waiter::Watcher(key, changes))
     }
 
-    fn add(self: &Arc<Self>, waiter: Waiter) -> Registration {
+    fn add(self: &Arc<Self>, waiter: Waiter) -> WatermarkSubscription {
         let id = self.next_waiter.fetch_add(1, Ordering::Relaxed);
         let mut waiters = self.waiters();
         waiters.insert(id, waiter);
         self.waiter_count.store(waiters.len(), Ordering::SeqCst);
         drop(waiters);
-        Registration {
+        WatermarkSubscription {
             watermark: self.clone(),
             id,
         }
@@ -178,12 +182,12 @@ impl Watermark {
 
 /// Keeps a waiter registered; owned by the long poll or its session.
 #[derive(Debug)]
-pub struct Registration {
+pub struct WatermarkSubscription {
     watermark: Arc<Watermark>,
     id: u64,
 }
 
-impl Drop for Registration {
+impl Drop for WatermarkSubscription {
     fn drop(&mut self) {
         let mut waiters = self.watermark.waiters();
         waiters.remove(&self.id);
@@ -201,8 +205,8 @@ mod tests {
 
     use super::*;
 
-    fn ends(high_watermark: i64, last_stable_offset: i64) -> Ends {
-        Ends {
+    fn ends(high_watermark: i64, last_stable_offset: i64) -> ReadLimits {
+        ReadLimits {
             high_watermark: Offset(high_watermark),
             last_stable_offset: Offset(last_stable_offset),
         }

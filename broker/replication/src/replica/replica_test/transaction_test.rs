@@ -8,7 +8,7 @@ use chronik_types::id::ProducerId;
 use super::*;
 use crate::replica::raft::log_store;
 use crate::replica::testing::purge_all;
-use crate::replica::{Ends, ReadResult};
+use crate::replica::{ReadLimits, ReadResult};
 use crate::testing::batches::{commit_marker, transactional};
 use crate::testing::wait::{until, wait_for};
 
@@ -87,14 +87,14 @@ fn aborted(read: &ReadResult) -> Vec<(i64, i64)> {
     read.aborted.iter().map(parts).collect()
 }
 
-fn ends(high_watermark: i64, last_stable_offset: i64) -> Ends {
-    Ends {
+fn ends(high_watermark: i64, last_stable_offset: i64) -> ReadLimits {
+    ReadLimits {
         high_watermark: Offset(high_watermark),
         last_stable_offset: Offset(last_stable_offset),
     }
 }
 
-async fn wait_for_ends(cluster: &Cluster, n: usize, expected: Ends) {
+async fn wait_for_ends(cluster: &Cluster, n: usize, expected: ReadLimits) {
     let replica = cluster.replica(n).clone();
     until("the replica has applied it", || replica.ends() == expected).await;
 }

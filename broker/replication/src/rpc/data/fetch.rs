@@ -32,7 +32,7 @@ use super::share::ShareFetchStream;
 use crate::disk::readers::DiskReaders;
 use crate::memory::fetch::FetchMemory;
 use crate::peers::LinkTable;
-use crate::replica::read::watermark::Registration;
+use crate::replica::read::watermark::WatermarkSubscription;
 use crate::replica::{EpochEnd, Isolation, Replica};
 use crate::replicas::Replicas;
 
@@ -155,7 +155,7 @@ async fn fetch(
     let _span = trace::span(context.as_ref(), "broker.fetch", SpanKind::Server);
     let max_wait = Duration::from_millis(start.max_wait_ms.into()).min(MAX_WAIT_MAX);
     let deadline = Instant::now() + max_wait;
-    let mut registrations: Vec<Registration> = Vec::new();
+    let mut registrations: Vec<WatermarkSubscription> = Vec::new();
     let is_empty = session.is_none() && start.partitions.is_empty();
     loop {
         if let Some(session) = &mut session {
@@ -213,7 +213,11 @@ fn count_fetched(replicas: &Replicas, partitions: &[v1::PartitionFetchResult]) {
     }
 }
 
-fn register(replicas: &Replicas, start: &v1::FetchStart, signal: &Signal) -> Vec<Registration> {
+fn register(
+    replicas: &Replicas,
+    start: &v1::FetchStart,
+    signal: &Signal,
+) -> Vec<WatermarkSubscription> {
     let replica =
         |partition: &v1::PartitionFetch| replicas.get(RaftGroupId(partition.raft_group_id));
     let isolation = Isolation::new(start.read_committed);

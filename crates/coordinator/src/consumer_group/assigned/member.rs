@@ -81,7 +81,7 @@ pub enum MemberState {
 }
 
 /// What a member's next step depends on.
-pub struct Surroundings<'a> {
+pub struct ReconcileContext<'a> {
     pub target: &'a Partitions,
     pub assignment_epoch: i32,
     /// Whether the member subscribes to the topic. The target may have been computed for more topics.
@@ -140,7 +140,7 @@ impl Holding {
         epoch == self.epoch || since.is_some_and(|since| (*since..self.epoch).contains(&epoch))
     }
 
-    pub fn next(&self, around: &Surroundings<'_>) -> Holding {
+    pub fn next(&self, around: &ReconcileContext<'_>) -> Holding {
         let owns_any = |partitions: &Held| match around.owned {
             Some(owned) => partitions.keys().any(|partition| owned.contains(partition)),
             None => !partitions.is_empty(),

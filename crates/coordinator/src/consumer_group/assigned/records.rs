@@ -9,7 +9,7 @@ use chronik_types::id::TopicId;
 use prost::Message;
 use uuid::Uuid;
 
-use super::Kind;
+use super::GroupKind;
 use super::member::{
     ClassicProfile, Held, Holding, MemberState, Partitions, Profile, TopicPartition, by_topic,
 };
@@ -60,8 +60,8 @@ impl Change {
     }
 
     /// The ids are at most `STRING_MAX_BYTES` long.
-    pub fn record(&self, kind: Kind, group: &str) -> Record {
-        let column = usize::from(kind == Kind::Share);
+    pub fn record(&self, kind: GroupKind, group: &str) -> Record {
+        let column = usize::from(kind == GroupKind::Share);
         let (record_type, member, value) = match self {
             Change::Epoch(epoch) => (
                 EPOCH[column],
@@ -105,15 +105,15 @@ impl Change {
     }
 
     /// The group's kind and id, and the change. None: the record is of another type.
-    pub fn parse(record: &Record) -> Result<Option<(Kind, String, Change)>, UnreadableRecord> {
+    pub fn parse(record: &Record) -> Result<Option<(GroupKind, String, Change)>, UnreadableRecord> {
         const WHAT: &str = "record of a group";
         let mut key = &record.key[..];
         let record_type = get_i16(&mut key).ok_or(UnreadableRecord::Malformed(WHAT))?;
         let all = [EPOCH, PROFILE, ASSIGNMENT, TARGET, HOLDING];
         let kind = match all.iter().find(|types| types.contains(&record_type)) {
-            Some([consumer, _]) if *consumer == record_type => Kind::Consumer,
+            Some([consumer, _]) if *consumer == record_type => GroupKind::Consumer,
             None if record_type != SHARE_STATE => return Ok(None),
-            _ => Kind::Share,
+            _ => GroupKind::Share,
         };
         let mut value = record.value.as_deref();
         if let Some(version) = value
@@ -142,7 +142,7 @@ fn value<T>(content: &Option<T>, put: impl FnOnce(&mut BytesMut, &T)) -> Option<
 
 fn parse_change(
     record_type: i16,
-    kind: Kind,
+    kind: GroupKind,
     key: &mut &[u8],
     value: Option<&[u8]>,
 ) -> Option<Change> {
@@ -181,22 +181,22 @@ fn parse_change(
     })
 }
 
-fn put_epoch(out: &mut BytesMut, kind: Kind, (epoch, hash): (i32, u64)) {
+fn put_epoch(out: &mut BytesMut, kind: GroupKind, (epoch, hash): (i32, u64)) {
     out.put_i32(epoch);
     match kind {
-        Kind::Consumer => put_tags(out, Some(&hash.to_be_bytes())),
-        Kind::Share => {
+        GroupKind::Consumer => put_tags(out, Some(&hash.to_be_bytes())),
+        GroupKind::Share => {
             out.put_u64(hash);
             put_tags(out, None);
         }
     }
 }
 
-fn get_epoch(bytes: &mut &[u8], kind: Kind) -> Option<(i32, u64)> {
+fn get_epoch(bytes: &mut &[u8], kind: GroupKind) -> Option<(i32, u64)> {
     let epoch = get_i32(bytes)?;
     let hash = match kind {
-        Kind::Consumer => get_tagged_i64(bytes)?,
-        Kind::Share => get_i64(bytes)?,
+        GroupKind::Consumer => get_tagged_i64(bytes)?,
+        GroupKind::Share => get_i64(bytes)?,
     };
     Some((epoch, hash.cast_unsigned()))
 }
@@ -211,8 +211,8 @@ fn get_tagged_i64(bytes: &mut &[u8]) -> Option<i64> {
     get_tag(bytes)?.map_or(Some(0), |mut tag| get_i64(&mut tag))
 }
 
-fn put_profile(out: &mut BytesMut, kind: Kind, profile: &Profile) {
-    if kind == Kind::Consumer {
+fn put_profile(out: &mut BytesMut, kind: GroupKind, profile: &Profile) {
+    if kind == GroupKind::Consumer {
         put_compact_nullable_string(out, profile.instance_id.as_deref());
     }
     put_compact_nullable_string(out, profile.rack.as_deref());
@@ -221,7 +221,7 @@ fn put_profile(out: &mut BytesMut, kind: Kind, profile: &Profile) {
     put_compact_list(out, &profile.topics, |out, topic| {
         put_compact_string(out, topic)
     });
-    if kind == Kind::Share {
+    if kind == GroupKind::Share {
         return put_tags(out, None);
     }
     put_compact_string(out, profile.regex.as_deref().unwrap_or_default());
@@ -246,10 +246,10 @@ fn put_profile(out: &mut BytesMut, kind: Kind, profile: &Profile) {
     }
 }
 
-fn get_profile(bytes: &mut &[u8], kind: Kind) -> Option<Profile> {
+fn get_profile(bytes: &mut &[u8], kind: GroupKind) -> Option<Profile> {
     let nullable = |bytes: &mut &[u8]| get_versioned_string(bytes, true);
     let mut profile = Profile {
-        instance_id: if kind == Kind::Consumer {
+        instance_id: if kind == GroupKind::Consumer {
             nullable(bytes)?
         } else {
             None
@@ -260,7 +260,7 @@ fn get_profile(bytes: &mut &[u8], kind: Kind) -> Option<Profile> {
         topics: get_compact_list(bytes, |bytes| nullable(bytes)?)?,
         ..Profile::default()
     };
-    if kind == Kind::Share {
+    if kind == GroupKind::Share {
         return Some(profile);
     }
     profile.regex = nullable(bytes)?.filter(|regex| !regex.is_empty());
@@ -292,13 +292,13 @@ fn put_target(out: &mut BytesMut, target: &Partitions) {
     put_tags(out, None);
 }
 
-fn put_holding(out: &mut BytesMut, kind: Kind, holding: &Holding) {
+fn put_holding(out: &mut BytesMut, kind: GroupKind, holding: &Holding) {
     out.put_i32(holding.epoch);
     out.put_i32(holding.previous_epoch);
     out.put_i8(holding.state as i8);
     match kind {
-        Kind::Share => put_partitions(out, holding.assigned.keys(), None),
-        Kind::Consumer => {
+        GroupKind::Share => put_partitions(out, holding.assigned.keys(), None),
+        GroupKind::Consumer => {
             for held in [&holding.assigned, &holding.revoking] {
                 put_partitions(out, held.keys(), Some(held));
             }
@@ -307,7 +307,7 @@ fn put_holding(out: &mut BytesMut, kind: Kind, holding: &Holding) {
     put_tags(out, None);
 }
 
-fn get_holding(bytes: &mut &[u8], kind: Kind) -> Option<Holding> {
+fn get_holding(bytes: &mut &[u8], kind: GroupKind) -> Option<Holding> {
     let epoch = get_i32(bytes)?;
     let states = [
         MemberState::Stable,
@@ -319,7 +319,7 @@ fn get_holding(bytes: &mut &[u8], kind: Kind) -> Option<Holding> {
         previous_epoch: get_i32(bytes)?,
         state: *states.get(usize::from(bytes.try_get_u8().ok()?))?,
         assigned: get_held(bytes, epoch)?,
-        revoking: if kind == Kind::Consumer {
+        revoking: if kind == GroupKind::Consumer {
             get_held(bytes, epoch)?
         } else {
             Held::new()

@@ -5,7 +5,7 @@ use super::*;
 const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
 
 /// With Kafka's key and value in hex.
-fn examples() -> Vec<(Kind, Change, &'static str, String)> {
+fn examples() -> Vec<(GroupKind, Change, &'static str, String)> {
     let id = || "m".to_owned();
     let sharing = Profile {
         rack: Some("r".to_owned()),
@@ -47,7 +47,7 @@ fn examples() -> Vec<(Kind, Change, &'static str, String)> {
     let target = Change::Target(id(), Some([(TOPIC, 0), (TOPIC, 2)].into()));
     let profile = |profile| Change::Profile(id(), Some(profile));
     let holding = |holding| Change::Holding(id(), Some(holding));
-    let (c, s) = (Kind::Consumer, Kind::Share);
+    let (c, s) = (GroupKind::Consumer, GroupKind::Share);
     // `T` is the topic's id, and `P` a profile's start.
     #[rustfmt::skip]
     let rows = [
@@ -82,7 +82,7 @@ pub fn all_types() -> Vec<Record> {
         progress: Some(v1::ShareProgress::default()),
         ..Default::default()
     };
-    let share = Change::Share((TOPIC, 2), Some(state)).record(Kind::Share, "g");
+    let share = Change::Share((TOPIC, 2), Some(state)).record(GroupKind::Share, "g");
     let others = examples()
         .into_iter()
         .map(|(kind, change, ..)| change.record(kind, "g"));
@@ -96,7 +96,7 @@ pub fn all_types() -> Vec<Record> {
         })),
         ..Profile::default()
     };
-    let limited = Change::Profile("m".to_owned(), Some(limited)).record(Kind::Consumer, "g");
+    let limited = Change::Profile("m".to_owned(), Some(limited)).record(GroupKind::Consumer, "g");
     others.chain([share, limited]).collect()
 }
 

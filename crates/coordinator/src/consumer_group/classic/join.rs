@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::member::{Member, elect_protocol};
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, Join, Joined, JoinedMember,
+    ClassicGroup, Effect, GroupError, GroupState, JoinRequest, Joined, JoinedMember,
     NEW_MEMBER_JOIN_TIMEOUT, Now, Out, Purpose, Reply,
 };
-use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::{Excess, Limit};
 
 impl<W> ClassicGroup<W> {
@@ -17,7 +17,7 @@ impl<W> ClassicGroup<W> {
     pub fn join(
         &mut self,
         now: Now,
-        request: Join,
+        request: JoinRequest,
         batch_max_bytes: usize,
         waiter: W,
         out: &mut Out<W>,
@@ -50,7 +50,7 @@ impl<W> ClassicGroup<W> {
     }
 
     /// Checks that the next generation can have this member too.
-    fn check_room(&self, request: &Join, batch_max_bytes: usize) -> Result<(), Excess> {
+    fn check_room(&self, request: &JoinRequest, batch_max_bytes: usize) -> Result<(), Excess> {
         let is_rebalancing = self.state == GroupState::PreparingRebalance;
         // Members that have not joined again may be dead, with the others in their place.
         let counts = |member: &Member<W>| !is_rebalancing || member.awaiting_join.is_some();
@@ -61,7 +61,7 @@ impl<W> ClassicGroup<W> {
                 .filter(|member| counts(member))
                 .count();
             let count = self.pending_members.len().max(count + 1);
-            self.config.check_member_count(Kind::Consumer, count)?;
+            self.config.check_member_count(GroupKind::Consumer, count)?;
         }
         let instance = request.group_instance_id.as_ref();
         let replaced = instance.and_then(|instance| self.static_members.get(instance));
@@ -81,7 +81,7 @@ impl<W> ClassicGroup<W> {
     }
 
     /// Whether the member has a protocol that all members support.
-    pub(super) fn supports(&self, request: &Join) -> bool {
+    pub(super) fn supports(&self, request: &JoinRequest) -> bool {
         if self.members.is_empty() {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
@@ -111,7 +111,7 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn join_new(&mut self, now: Now, request: Join, waiter: W, out: &mut Out<W>) {
+    pub(super) fn join_new(&mut self, now: Now, request: JoinRequest, waiter: W, out: &mut Out<W>) {
         let id = request.new_member_id.clone();
         if let Some(instance) = &request.group_instance_id {
             return match self.static_members.get(instance).cloned() {
@@ -132,7 +132,7 @@ impl<W> ClassicGroup<W> {
         &mut self,
         now: Now,
         id: String,
-        request: Join,
+        request: JoinRequest,
         waiter: W,
         out: &mut Out<W>,
     ) {
@@ -165,7 +165,7 @@ impl<W> ClassicGroup<W> {
         self.prepare_or_complete(now, out);
     }
 
-    pub(super) fn rejoin(&mut self, now: Now, request: Join, waiter: W, out: &mut Out<W>) {
+    pub(super) fn rejoin(&mut self, now: Now, request: JoinRequest, waiter: W, out: &mut Out<W>) {
         let id = request.member_id.clone();
         let is_leader = self.leader.as_ref() == Some(&id);
         let unchanged = self
@@ -196,7 +196,13 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn update_member(&mut self, id: &str, request: Join, waiter: W, out: &mut Out<W>) {
+    pub(super) fn update_member(
+        &mut self,
+        id: &str,
+        request: JoinRequest,
+        waiter: W,
+        out: &mut Out<W>,
+    ) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
@@ -216,7 +222,7 @@ impl<W> ClassicGroup<W> {
         &mut self,
         now: Now,
         old_id: String,
-        request: Join,
+        request: JoinRequest,
         waiter: W,
         out: &mut Out<W>,
     ) {

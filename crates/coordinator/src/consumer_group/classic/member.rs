@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Effect, GroupError, Join, Out, Reply};
+use super::{Effect, GroupError, JoinRequest, Out, Reply};
 use crate::consumer_group::config::{millis, whole_millis};
 use crate::consumer_group::records::MemberValue;
 use crate::runtime::Moment;
@@ -112,7 +112,7 @@ impl<W> Member<W> {
     }
 }
 
-impl Join {
+impl JoinRequest {
     /// Approximate size of the member in the group's record.
     pub(super) fn size_bytes(&self) -> usize {
         let instance = self.group_instance_id.as_ref().map_or(0, String::len);

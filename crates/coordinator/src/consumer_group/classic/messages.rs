@@ -34,7 +34,7 @@ impl GroupState {
 
 /// A JoinGroup request.
 #[derive(Debug, Clone)]
-pub struct Join {
+pub struct JoinRequest {
     /// Empty if the client has no member id yet.
     pub member_id: String,
     /// The id that a member without one gets. Unique, chosen by the caller.
@@ -88,7 +88,7 @@ impl JoinRefused {
 
 /// A SyncGroup request.
 #[derive(Debug, Clone, Default)]
-pub struct Sync {
+pub struct SyncRequest {
     pub generation: i32,
     pub member_id: String,
     pub group_instance_id: Option<String>,

@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use super::{
     ClassicGroup, Effect, GroupError, GroupState, JoinRefused, Joined, Now, Out, Purpose, Reply,
-    Sync, Synced,
+    SyncRequest, Synced,
 };
 
 impl<W> ClassicGroup<W> {
     /// The answer is an effect of this call or of a later one.
-    pub fn sync(&mut self, now: Now, request: Sync, waiter: W, out: &mut Out<W>) {
+    pub fn sync(&mut self, now: Now, request: SyncRequest, waiter: W, out: &mut Out<W>) {
         if let Err(error) = self.check_sync(&request) {
             return out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
         }
@@ -43,7 +43,7 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn check_sync(&self, request: &Sync) -> Result<(), GroupError> {
+    pub(super) fn check_sync(&self, request: &SyncRequest) -> Result<(), GroupError> {
         let instance = request.group_instance_id.as_deref();
         self.check_generation(request.generation, &request.member_id, instance)?;
         let differs =
@@ -60,7 +60,7 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn store_assignments(&mut self, now: Now, request: Sync, out: &mut Out<W>) {
+    pub(super) fn store_assignments(&mut self, now: Now, request: SyncRequest, out: &mut Out<W>) {
         let size: usize = request
             .assignments
             .iter()

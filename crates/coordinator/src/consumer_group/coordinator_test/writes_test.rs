@@ -50,7 +50,7 @@ async fn commits_wait_while_the_queue_is_full() {
     for n in 0..100 {
         let coordinator = coordinator.clone();
         clients.spawn(async move {
-            let commits = vec![Commit {
+            let commits = vec![OffsetCommit {
                 metadata: "x".repeat(100),
                 ..commit("t", n, 1)
             }];
@@ -87,18 +87,18 @@ async fn an_append_that_never_ends_has_an_unknown_outcome() {
 async fn a_dropped_call_leaves_a_member_that_times_out() {
     let broker = Broker::leading(config()).await;
     let coordinator = broker.get();
-    let short = Join {
+    let short = JoinRequest {
         session_timeout: Duration::from_millis(60),
         ..join("", "a")
     };
     let joined = within(coordinator.join("g", short.clone())).await.unwrap();
     // The caller of sync gives up while the log is slow.
     broker.log.hold_appends();
-    let sync = Sync {
+    let sync = SyncRequest {
         generation: joined.generation,
         member_id: joined.member_id,
         assignments: vec![("a".to_owned(), Bytes::from_static(b"p0"))],
-        ..Sync::default()
+        ..SyncRequest::default()
     };
     let call = tokio::time::timeout(Duration::from_millis(20), coordinator.sync("g", sync)).await;
     assert!(call.is_err());
@@ -179,7 +179,7 @@ async fn offsets_of_topics_without_subscribers_expire_in_a_live_group() {
 async fn offsets_of_a_deleted_topic_are_removed_and_those_of_its_successor_stay() {
     let broker = Broker::leading(config()).await;
     let coordinator = broker.get();
-    let with_id = |partition, id| Commit {
+    let with_id = |partition, id| OffsetCommit {
         topic_id: Uuid::from_u128(id),
         ..commit("t", partition, 1)
     };
@@ -223,7 +223,7 @@ async fn offsets_of_a_topic_that_was_deleted_during_a_failover_are_removed() {
 async fn a_large_commit_goes_in_several_batches_below_the_size_limit() {
     let broker = Broker::leading(config()).await;
     let commits: Vec<_> = (0..2_000)
-        .map(|n| Commit {
+        .map(|n| OffsetCommit {
             metadata: "x".repeat(900),
             ..commit("topic", n, i64::from(n))
         })

@@ -7,21 +7,21 @@ use super::GroupTable;
 use super::commits::{CallerMembership, Outcomes};
 use super::conversion::{assignment_of, common_protocol, subscription_of, with_ids};
 use crate::consumer_group::GroupError;
-use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::assigned::member::{ClassicProfile, Member, MemberState, Profile};
-use crate::consumer_group::classic::{Join, JoinRefused, Joined, Sync, Synced};
+use crate::consumer_group::classic::{JoinRefused, JoinRequest, Joined, SyncRequest, Synced};
 use crate::consumer_group::config::whole_millis;
 use crate::consumer_group::consumer_protocol::CONSUMER;
-use crate::runtime::{Moment, Step};
+use crate::runtime::{CoordinatorStep, Moment};
 
-const KIND: Kind = Kind::Consumer;
+const KIND: GroupKind = GroupKind::Consumer;
 
 impl GroupTable {
     pub(super) fn classic_member_joins(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        request: Join,
+        request: JoinRequest,
     ) -> Result<Joined, JoinRefused> {
         let asked = request.member_id.clone();
         let member_id = if asked.is_empty() {
@@ -42,10 +42,10 @@ impl GroupTable {
 
     fn try_join(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         member_id: &str,
-        request: Join,
+        request: JoinRequest,
     ) -> Result<Joined, GroupError> {
         let group = self.assigned(id, KIND)?;
         let is_allowed = self.config.online_upgrade || self.config.online_downgrade;
@@ -109,9 +109,9 @@ impl GroupTable {
 
     pub(super) fn classic_member_syncs(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        request: Sync,
+        request: SyncRequest,
     ) -> Result<Synced, GroupError> {
         let member_id = &request.member_id;
         let member = self.classic_member(
@@ -155,7 +155,7 @@ impl GroupTable {
 
     pub(super) fn classic_member_heartbeat(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         who: &CallerMembership,
     ) -> Result<(), GroupError> {
@@ -189,7 +189,7 @@ impl GroupTable {
     /// LeaveGroup, with which operators also remove members that use the consumer protocol.
     pub(super) fn classic_members_leave(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         members: &[(String, Option<String>)],
     ) -> Result<Outcomes, GroupError> {

@@ -6,17 +6,23 @@
 use std::collections::VecDeque;
 
 use super::commits::{CallerMembership, Outcomes};
-use super::{Group, GroupTable, Waiter};
+use super::{Group, GroupTable, PendingResponse};
 use crate::consumer_group::GroupError;
-use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::assigned::records::Change;
-use crate::consumer_group::classic::{Effect, Join, JoinRefused, Reply, Sync};
+use crate::consumer_group::classic::{Effect, JoinRefused, JoinRequest, Reply, SyncRequest};
 use crate::consumer_group::records::group_record;
-use crate::runtime::Step;
+use crate::runtime::CoordinatorStep;
 
 impl GroupTable {
-    pub fn join(&mut self, step: &mut Step<'_>, id: &str, request: Join, waiter: Waiter) {
-        if let Ok(group) = self.assigned(id, Kind::Consumer)
+    pub fn join(
+        &mut self,
+        step: &mut CoordinatorStep<'_>,
+        id: &str,
+        request: JoinRequest,
+        waiter: PendingResponse,
+    ) {
+        if let Ok(group) = self.assigned(id, GroupKind::Consumer)
             && !group.members.is_empty()
         {
             let joined = self.classic_member_joins(step, id, request);
@@ -50,27 +56,33 @@ impl GroupTable {
     /// Clears the way for a classic group: an empty consumer group gives way, and leaves its offsets.
     fn make_classic(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        request: &Join,
+        request: &JoinRequest,
     ) -> Result<(), GroupError> {
         match self.get(id) {
             Some(Group::Classic(_)) => Ok(()),
-            Some(Group::Assigned(group)) if group.kind == Kind::Share => {
+            Some(Group::Assigned(group)) if group.kind == GroupKind::Share => {
                 Err(GroupError::InconsistentProtocol)
             }
             _ if !request.member_id.is_empty() => Err(GroupError::UnknownMember),
             Some(_) => self.write(
                 step,
                 id,
-                Kind::Consumer,
+                GroupKind::Consumer,
                 &[Change::Assignment(None), Change::Epoch(None)],
             ),
             None => Ok(()),
         }
     }
 
-    pub fn sync(&mut self, step: &mut Step<'_>, id: &str, request: Sync, waiter: Waiter) {
+    pub fn sync(
+        &mut self,
+        step: &mut CoordinatorStep<'_>,
+        id: &str,
+        request: SyncRequest,
+        waiter: PendingResponse,
+    ) {
         let synced = match self.get_mut(id) {
             Some(Group::Classic(group)) => {
                 let mut effects = Vec::new();
@@ -78,7 +90,7 @@ impl GroupTable {
                 self.carry_out(step, id, effects);
                 return;
             }
-            Some(Group::Assigned(group)) if group.kind == Kind::Consumer => {
+            Some(Group::Assigned(group)) if group.kind == GroupKind::Consumer => {
                 self.classic_member_syncs(step, id, request)
             }
             _ => Err(GroupError::UnknownMember),
@@ -88,7 +100,7 @@ impl GroupTable {
 
     pub fn heartbeat(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         who: &CallerMembership,
     ) -> Result<(), GroupError> {
@@ -99,7 +111,7 @@ impl GroupTable {
                 &who.member_id,
                 who.group_instance_id.as_deref(),
             ),
-            Some(Group::Assigned(group)) if group.kind == Kind::Consumer => {
+            Some(Group::Assigned(group)) if group.kind == GroupKind::Consumer => {
                 self.classic_member_heartbeat(step, id, who)
             }
             _ => Err(GroupError::UnknownMember),
@@ -109,7 +121,7 @@ impl GroupTable {
     /// Members are named by member id and group instance id.
     pub fn leave(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         members: &[(String, Option<String>)],
     ) -> Result<Outcomes, GroupError> {
@@ -122,7 +134,7 @@ impl GroupTable {
                 let outcomes = members.iter().map(leave).collect();
                 self.carry_out(step, id, effects).map_or(Ok(outcomes), Err)
             }
-            Some(Group::Assigned(group)) if group.kind == Kind::Consumer => {
+            Some(Group::Assigned(group)) if group.kind == GroupKind::Consumer => {
                 self.classic_members_leave(step, id, members)
             }
             _ => Err(GroupError::UnknownMember),
@@ -132,9 +144,9 @@ impl GroupTable {
     /// Carries out the effects of a classic group's step, and sets its timer. Returns the error of a write that failed.
     pub(super) fn carry_out(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        effects: Vec<Effect<Waiter>>,
+        effects: Vec<Effect<PendingResponse>>,
     ) -> Option<GroupError> {
         let (mut effects, mut failure) = (VecDeque::from(effects), None);
         while let Some(effect) = effects.pop_front() {
@@ -160,7 +172,7 @@ impl GroupTable {
     }
 }
 
-fn reply(step: &mut Step<'_>, waiter: Waiter, answer: Reply) {
+fn reply(step: &mut CoordinatorStep<'_>, waiter: PendingResponse, answer: Reply) {
     step.when_committed(move |written| {
         let answer = match (written.map_err(GroupError::from), answer) {
             (Ok(()), answer) => answer,

@@ -8,12 +8,12 @@ use uuid::Uuid;
 
 use super::{Group, GroupTable, wrong_type};
 use crate::consumer_group::GroupError;
-use crate::consumer_group::assigned::{AssignedGroup, Kind};
+use crate::consumer_group::assigned::{AssignedGroup, GroupKind};
 use crate::consumer_group::offsets::Offsets;
 use crate::consumer_group::records::{OffsetValue, offset_record};
 use crate::runtime::batch::Record;
 use crate::runtime::fields::STRING_MAX_BYTES;
-use crate::runtime::{Decision, Now, Step};
+use crate::runtime::{CoordinatorStep, Decision, Now};
 
 /// Maximum length of a topic name (Kafka's rule).
 const TOPIC_NAME_MAX_BYTES: usize = 249;
@@ -25,7 +25,7 @@ pub type Outcomes = Vec<Result<(), GroupError>>;
 
 /// One partition's offset in a commit.
 #[derive(Debug, Clone)]
-pub struct Commit {
+pub struct OffsetCommit {
     pub topic: String,
     pub topic_id: Uuid,
     pub partition: i32,
@@ -72,10 +72,10 @@ impl GroupTable {
     /// `retention_ms`: None means the retention of the cluster. An error applies to all offsets.
     pub fn commit(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         who: &CallerMembership,
-        offsets: Vec<Commit>,
+        offsets: Vec<OffsetCommit>,
         retention_ms: Option<i64>,
     ) -> Result<Outcomes, GroupError> {
         match self.get_mut(id) {
@@ -90,7 +90,7 @@ impl GroupTable {
             Some(Group::Assigned(group)) => {
                 let member = group.members.get(&who.member_id);
                 if !who.knows_member_epochs
-                    && group.kind == Kind::Consumer
+                    && group.kind == GroupKind::Consumer
                     && member.is_some_and(|one| !one.is_classic())
                 {
                     return Err(GroupError::UnsupportedVersion);
@@ -113,7 +113,7 @@ impl GroupTable {
         now: Now,
         id: &str,
         who: &CallerMembership,
-        offsets: Vec<Commit>,
+        offsets: Vec<OffsetCommit>,
     ) -> Decision<Result<Outcomes, GroupError>> {
         let checked = match self.get(id) {
             Some(Group::Classic(group)) => group.check_transactional_commit(
@@ -121,7 +121,9 @@ impl GroupTable {
                 &who.member_id,
                 who.group_instance_id.as_deref(),
             ),
-            Some(Group::Assigned(group)) if group.kind == Kind::Consumer && who.is_outside() => {
+            Some(Group::Assigned(group))
+                if group.kind == GroupKind::Consumer && who.is_outside() =>
+            {
                 Ok(())
             }
             Some(Group::Assigned(group)) => check_assigned(group, who, &offsets),
@@ -144,7 +146,7 @@ impl GroupTable {
         }
     }
 
-    fn check_offsets(&self, id: &str, offsets: &[Commit]) -> Result<(), GroupError> {
+    fn check_offsets(&self, id: &str, offsets: &[OffsetCommit]) -> Result<(), GroupError> {
         check_record_count(id, offsets.len())?;
         // The gateway or this broker has not seen yet that a topic was created again. The client repeats its request.
         let view = self.view.load();
@@ -161,12 +163,12 @@ impl GroupTable {
         &self,
         now: Now,
         id: &str,
-        offsets: Vec<Commit>,
+        offsets: Vec<OffsetCommit>,
         retention_ms: Option<i64>,
     ) -> (Vec<Record>, Outcomes) {
         let metadata_max_bytes = self.config.offset_metadata_max_bytes.min(STRING_MAX_BYTES);
         let mut records = Vec::with_capacity(offsets.len());
-        let write = |commit: Commit| {
+        let write = |commit: OffsetCommit| {
             if commit.metadata.len() > metadata_max_bytes
                 || commit.topic.len() > TOPIC_NAME_MAX_BYTES
             {
@@ -199,7 +201,7 @@ impl GroupTable {
         who: &CallerMembership,
         topics: Option<&[(String, Vec<i32>)]>,
     ) -> Result<Vec<FetchedOffset>, GroupError> {
-        if let Ok(group) = self.assigned(id, Kind::Consumer)
+        if let Ok(group) = self.assigned(id, GroupKind::Consumer)
             && !who.is_outside()
         {
             let member = group.member(&who.member_id, None)?;
@@ -247,16 +249,16 @@ pub(super) fn check_record_count(id: &str, count: usize) -> Result<(), GroupErro
 fn check_assigned(
     group: &AssignedGroup,
     who: &CallerMembership,
-    offsets: &[Commit],
+    offsets: &[OffsetCommit],
 ) -> Result<(), GroupError> {
-    if group.kind == Kind::Share {
-        return Err(wrong_type(Kind::Consumer));
+    if group.kind == GroupKind::Share {
+        return Err(wrong_type(GroupKind::Consumer));
     }
     if who.generation < 0 && group.members.is_empty() {
         return Ok(());
     }
     let member = group.member(&who.member_id, None)?;
-    let is_own = |commit: &Commit| {
+    let is_own = |commit: &OffsetCommit| {
         let partition = (TopicId(commit.topic_id), commit.partition);
         who.generation >= 0 && member.holding.has_held_since(who.generation, &partition)
     };

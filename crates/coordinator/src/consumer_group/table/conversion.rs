@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::heartbeat::tombstones;
-use super::{Group, GroupTable, Waiter, records, wrong_type};
+use super::{Group, GroupTable, PendingResponse, records, wrong_type};
 use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::member::{
     ClassicProfile, Held, Holding, Member, MemberState, Partitions, Profile, TopicPartition,
@@ -14,28 +14,28 @@ use crate::consumer_group::assigned::member::{
 };
 use crate::consumer_group::assigned::records::Change;
 use crate::consumer_group::assigned::subscriptions::Subscriptions;
-use crate::consumer_group::assigned::{AssignedGroup, FIRST_EPOCH, Kind};
+use crate::consumer_group::assigned::{AssignedGroup, FIRST_EPOCH, GroupKind};
 use crate::consumer_group::classic::{ClassicGroup, GroupState};
 use crate::consumer_group::cluster_view::ClusterView;
 use crate::consumer_group::config::whole_millis;
 use crate::consumer_group::consumer_protocol::{Assignment, ByTopic, CONSUMER, Subscription};
 use crate::consumer_group::records::{GroupValue, MemberValue, group_record};
-use crate::runtime::Step;
+use crate::runtime::CoordinatorStep;
 use crate::runtime::fields::STRING_MAX_BYTES;
 
 impl GroupTable {
     /// Creates a group of this kind, or converts a classic one.
     pub(super) fn make_assigned(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
+        kind: GroupKind,
     ) -> Result<(), GroupError> {
         let first = Change::Epoch(Some((FIRST_EPOCH, 0)));
         let changes = match self.get(id) {
             None => return self.write(step, id, kind, &[first]),
             Some(Group::Assigned(group)) if group.kind == kind => return Ok(()),
-            Some(Group::Classic(group)) if kind == Kind::Consumer => match group.state() {
+            Some(Group::Classic(group)) if kind == GroupKind::Consumer => match group.state() {
                 GroupState::Empty => vec![first],
                 _ if self.config.online_upgrade => upgraded(group, &self.view.load())?,
                 _ => {
@@ -66,11 +66,11 @@ impl GroupTable {
     /// answered. If the group cannot be converted, it goes on as it is.
     pub(super) fn downgrade_if_all_classic(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         joiner: Option<&str>,
     ) {
-        let Ok(group) = self.assigned(id, Kind::Consumer) else {
+        let Ok(group) = self.assigned(id, GroupKind::Consumer) else {
             return;
         };
         if !self.config.online_downgrade || !group.members.values().all(Member::is_classic) {
@@ -85,7 +85,7 @@ impl GroupTable {
             .flat_map(|member| tombstones(member))
             .collect();
         changes.extend([Change::Assignment(None), Change::Epoch(None)]);
-        let mut all = records(id, Kind::Consumer, &changes);
+        let mut all = records(id, GroupKind::Consumer, &changes);
         all.push(group_record(id, Some(&value)));
         if step.write(self, all).is_ok() {
             self.start_sessions(step.now, id);
@@ -94,7 +94,10 @@ impl GroupTable {
 }
 
 /// The records of the consumer group that takes the place of a classic one. Its generation becomes every epoch.
-fn upgraded(group: &ClassicGroup<Waiter>, view: &ClusterView) -> Result<Vec<Change>, GroupError> {
+fn upgraded(
+    group: &ClassicGroup<PendingResponse>,
+    view: &ClusterView,
+) -> Result<Vec<Change>, GroupError> {
     let not_consumers =
         GroupError::WrongType("the group is classic, and its members are not consumers");
     if group.protocol_type() != Some(CONSUMER) {

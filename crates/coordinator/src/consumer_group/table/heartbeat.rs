@@ -17,17 +17,17 @@ use crate::consumer_group::assigned::member::{
 };
 use crate::consumer_group::assigned::records::Change;
 use crate::consumer_group::assigned::subscriptions::compile;
-use crate::consumer_group::assigned::{FIRST_EPOCH, Kind};
+use crate::consumer_group::assigned::{FIRST_EPOCH, GroupKind};
 use crate::consumer_group::cluster_view::ClusterView;
 use crate::runtime::fields::STRING_MAX_BYTES;
-use crate::runtime::{LIGHT_ITEMS_MAX, Step};
+use crate::runtime::{CoordinatorStep, LIGHT_ITEMS_MAX};
 
 /// How soon the first member of a share group asks for its partitions again.
 const FIRST_SHARE_INTERVAL_MS: u32 = 500;
 
 /// ConsumerGroupHeartbeat or ShareGroupHeartbeat. `None` means unchanged.
 #[derive(Debug, Clone, Default)]
-pub struct Heartbeat {
+pub struct GroupHeartbeatRequest {
     pub member_id: String,
     pub member_epoch: i32,
     pub instance_id: Option<String>,
@@ -44,7 +44,7 @@ pub struct Heartbeat {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeartbeatAnswer {
+pub struct GroupHeartbeatResponse {
     pub member_epoch: i32,
     /// 0 for a member that leaves.
     pub interval_ms: u32,
@@ -55,11 +55,11 @@ pub struct HeartbeatAnswer {
 impl GroupTable {
     pub fn member_heartbeat(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
-        request: &Heartbeat,
-    ) -> Result<HeartbeatAnswer, GroupError> {
+        kind: GroupKind,
+        request: &GroupHeartbeatRequest,
+    ) -> Result<GroupHeartbeatResponse, GroupError> {
         request.check(id, kind)?;
         if request.member_epoch < JOIN_EPOCH {
             return self.member_leaves(step, id, kind, request);
@@ -95,12 +95,12 @@ impl GroupTable {
         let group = self.assigned(id, kind)?;
         let holding = &group.member(member_id, None)?.holding;
         let mut interval_ms = self.timing(id, kind).heartbeat_interval_ms;
-        if kind == Kind::Share && group.assignment_ms == 0 {
+        if kind == GroupKind::Share && group.assignment_ms == 0 {
             interval_ms = interval_ms.min(FIRST_SHARE_INTERVAL_MS);
         }
         // An old epoch or a full request means that the client has missed an answer.
         let is_sent = has_changed || request.member_epoch != holding.epoch || request.is_full(kind);
-        Ok(HeartbeatAnswer {
+        Ok(GroupHeartbeatResponse {
             member_epoch: holding.epoch,
             interval_ms,
             assignment: is_sent.then(|| holding.assigned.keys().copied().collect()),
@@ -108,7 +108,7 @@ impl GroupTable {
     }
 
     /// Whether the heartbeat will only renew the session of a small member. Any other may look up topics, or assign.
-    pub fn only_renews(&self, id: &str, kind: Kind, request: &Heartbeat) -> bool {
+    pub fn only_renews(&self, id: &str, kind: GroupKind, request: &GroupHeartbeatRequest) -> bool {
         let Ok(group) = self.assigned(id, kind) else {
             return false;
         };
@@ -130,10 +130,10 @@ impl GroupTable {
     /// Prepares the group for a member that joins. Returns the static member whose place it takes.
     fn admit(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
-        request: &Heartbeat,
+        kind: GroupKind,
+        request: &GroupHeartbeatRequest,
     ) -> Result<Option<String>, GroupError> {
         self.make_assigned(step, id, kind)?;
         let group = self.assigned(id, kind)?;
@@ -155,7 +155,7 @@ impl GroupTable {
     pub(super) fn check_room(
         &self,
         id: &str,
-        kind: Kind,
+        kind: GroupKind,
         member_id: &str,
     ) -> Result<(), GroupError> {
         let members = &self.assigned(id, kind)?.members;
@@ -166,11 +166,16 @@ impl GroupTable {
         checked.map_err(GroupError::GroupFull)
     }
 
-    fn check_epoch(&self, id: &str, kind: Kind, request: &Heartbeat) -> Result<(), GroupError> {
+    fn check_epoch(
+        &self,
+        id: &str,
+        kind: GroupKind,
+        request: &GroupHeartbeatRequest,
+    ) -> Result<(), GroupError> {
         let member = (self.assigned(id, kind)?)
             .member(&request.member_id, request.instance_id.as_deref())?;
         let nothing = Partitions::new();
-        let owned = if kind == Kind::Share {
+        let owned = if kind == GroupKind::Share {
             Some(&nothing)
         } else {
             request.owned.as_ref()
@@ -185,8 +190,8 @@ impl GroupTable {
     /// written.
     pub(super) fn put_member(
         &mut self,
-        step: &mut Step<'_>,
-        (id, kind): (&str, Kind),
+        step: &mut CoordinatorStep<'_>,
+        (id, kind): (&str, GroupKind),
         member_id: &str,
         replaced: Option<String>,
         profile: Profile,
@@ -224,8 +229,8 @@ impl GroupTable {
     /// partitions have changed.
     pub(super) fn reconcile(
         &mut self,
-        step: &mut Step<'_>,
-        (id, kind): (&str, Kind),
+        step: &mut CoordinatorStep<'_>,
+        (id, kind): (&str, GroupKind),
         member_id: &str,
         owned: Option<&Partitions>,
         has_new_profile: bool,
@@ -261,9 +266,9 @@ impl GroupTable {
     /// Raises the group's epoch if its members or their topics have changed.
     fn update_epoch(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
+        kind: GroupKind,
         view: &ClusterView,
     ) -> Result<(), GroupError> {
         let group = self.assigned_mut(id, kind)?;
@@ -278,9 +283,9 @@ impl GroupTable {
     /// Computes the target for a new epoch, unless the last one has just ended: more members may be about to join.
     pub(super) fn update_target(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
+        kind: GroupKind,
         view: &ClusterView,
     ) -> Result<(), GroupError> {
         self.update_epoch(step, id, kind, view)?;
@@ -292,8 +297,8 @@ impl GroupTable {
             return Ok(());
         }
         let mut changes = match kind {
-            Kind::Share => super::shares::missing_states(group, view),
-            Kind::Consumer => Vec::new(),
+            GroupKind::Share => super::shares::missing_states(group, view),
+            GroupKind::Consumer => Vec::new(),
         };
         // As in Kafka, a new share group has no target before its second heartbeat. If several members start together,
         // the first one does not take all the records that are waiting.
@@ -312,11 +317,11 @@ impl GroupTable {
 
     fn member_leaves(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
-        request: &Heartbeat,
-    ) -> Result<HeartbeatAnswer, GroupError> {
+        kind: GroupKind,
+        request: &GroupHeartbeatRequest,
+    ) -> Result<GroupHeartbeatResponse, GroupError> {
         let member_id = &request.member_id;
         let member = self
             .assigned(id, kind)?
@@ -345,7 +350,7 @@ impl GroupTable {
         } else {
             self.remove_members(step, id, kind, std::slice::from_ref(member_id))?;
         }
-        Ok(HeartbeatAnswer {
+        Ok(GroupHeartbeatResponse {
             member_epoch: request.member_epoch,
             interval_ms: 0,
             assignment: None,
@@ -354,9 +359,9 @@ impl GroupTable {
 
     pub(super) fn remove_members(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
-        kind: Kind,
+        kind: GroupKind,
         member_ids: &[String],
     ) -> Result<(), GroupError> {
         let view = self.view.load_full();
@@ -379,11 +384,11 @@ pub(super) fn tombstones(member_id: &str) -> [Change; 3] {
     ]
 }
 
-impl Heartbeat {
+impl GroupHeartbeatRequest {
     /// Kafka's rules, with its messages.
-    fn check(&self, group: &str, kind: Kind) -> Result<(), GroupError> {
+    fn check(&self, group: &str, kind: GroupKind) -> Result<(), GroupError> {
         let is_blank = |text: &str| text.trim().is_empty();
-        let (joins, consumes) = (self.member_epoch == JOIN_EPOCH, kind == Kind::Consumer);
+        let (joins, consumes) = (self.member_epoch == JOIN_EPOCH, kind == GroupKind::Consumer);
         let least_epoch = if consumes {
             STATIC_LEAVE_EPOCH
         } else {
@@ -436,10 +441,11 @@ impl Heartbeat {
     }
 
     /// Clients send all fields after an error or a timeout.
-    fn is_full(&self, kind: Kind) -> bool {
+    fn is_full(&self, kind: GroupKind) -> bool {
         let has_subscription = self.topics.is_some() || self.regex.is_some();
         has_subscription
-            && (kind == Kind::Share || self.rebalance_timeout_ms.is_some() && self.owned.is_some())
+            && (kind == GroupKind::Share
+                || self.rebalance_timeout_ms.is_some() && self.owned.is_some())
     }
 
     fn update(&self, before: Option<&Profile>) -> Profile {

@@ -8,17 +8,21 @@ use std::time::Duration;
 use super::commits::Outcomes;
 use super::{Group, GroupTable, records, wrong_type};
 use crate::consumer_group::GroupError;
-use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::assigned::records::Change;
 use crate::consumer_group::classic::GroupState;
 use crate::consumer_group::offsets::Expiry;
 use crate::consumer_group::records::{group_record, offset_record};
 use crate::runtime::batch::Record;
-use crate::runtime::{Now, Step};
+use crate::runtime::{CoordinatorStep, Now};
 
 impl GroupTable {
     /// Deletes a group without members, and its offsets.
-    pub fn delete_group(&mut self, step: &mut Step<'_>, id: &str) -> Result<(), GroupError> {
+    pub fn delete_group(
+        &mut self,
+        step: &mut CoordinatorStep<'_>,
+        id: &str,
+    ) -> Result<(), GroupError> {
         let entry = self.groups.get(id).ok_or(GroupError::UnknownGroup)?;
         let mut all = offset_tombstones(id, entry.offsets.partitions(|_, _| true));
         match &entry.group {
@@ -45,15 +49,15 @@ impl GroupTable {
     /// deleted, as in Apache Kafka.
     pub fn delete_offsets(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         topics: &[(String, Vec<i32>)],
     ) -> Result<Outcomes, GroupError> {
         let entry = self.groups.get_mut(id).ok_or(GroupError::UnknownGroup)?;
         let in_use: Option<BTreeSet<String>> = match &mut entry.group {
             Group::Classic(group) => group.topics_in_use()?,
-            Group::Assigned(group) if group.kind == Kind::Share => {
-                return Err(wrong_type(Kind::Consumer));
+            Group::Assigned(group) if group.kind == GroupKind::Share => {
+                return Err(wrong_type(GroupKind::Consumer));
             }
             Group::Assigned(group) => Some(group.subscriptions.topic_names(&self.view.load())),
         };
@@ -84,14 +88,14 @@ impl GroupTable {
     }
 
     /// Removes expired offsets, and groups without members that have no other offsets. Share groups do not expire.
-    pub(super) fn expire(&mut self, step: &mut Step<'_>) {
+    pub(super) fn expire(&mut self, step: &mut CoordinatorStep<'_>) {
         let (view, retention_ms) = (self.view.load_full(), self.config.offsets_retention_ms());
         let now_ms = self.expiry_time_ms(step.now);
         let (mut offsets, mut groups) = (Vec::new(), Vec::new());
         for (id, entry) in &mut self.groups {
             let (expiry, is_unused) = match &mut entry.group {
                 Group::Classic(group) => (group.offset_expiry(), group.is_unused()),
-                Group::Assigned(group) if group.kind == Kind::Share => continue,
+                Group::Assigned(group) if group.kind == GroupKind::Share => continue,
                 Group::Assigned(group) => {
                     let expiry = Expiry {
                         subscribed: group.subscriptions.topic_names(&view),
@@ -115,7 +119,7 @@ impl GroupTable {
     }
 
     /// Removes the offsets and the share partitions of topics that were deleted.
-    pub(super) fn remove_deleted_topics(&mut self, step: &mut Step<'_>) {
+    pub(super) fn remove_deleted_topics(&mut self, step: &mut CoordinatorStep<'_>) {
         let deleted = self.view.load().deleted.clone();
         if deleted.version == self.deletions_seen {
             return;

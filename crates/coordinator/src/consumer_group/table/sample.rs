@@ -8,7 +8,7 @@ use chronik_proto::{uuid_bytes, v1};
 use chronik_types::id::TopicId;
 
 use super::{Entry, Group, GroupTable};
-use crate::consumer_group::assigned::{AssignedGroup, Kind};
+use crate::consumer_group::assigned::{AssignedGroup, GroupKind};
 use crate::consumer_group::cluster_view::ClusterView;
 use crate::consumer_group::consumer_protocol::{Assignment, CONSUMER};
 use crate::consumer_group::offsets::Offsets;
@@ -33,8 +33,8 @@ fn sampled(id: &str, entry: &Entry, view: &ClusterView) -> v1::SampledGroup {
             offsets(),
         ),
         Group::Assigned(group) => match group.kind {
-            Kind::Consumer => ("consumer", group.state(), group.members.len(), offsets()),
-            Kind::Share => ("share", group.state(), group.members.len(), shared(group)),
+            GroupKind::Consumer => ("consumer", group.state(), group.members.len(), offsets()),
+            GroupKind::Share => ("share", group.state(), group.members.len(), shared(group)),
         },
     };
     v1::SampledGroup {
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_share_group_has_passed_what_it_finished_out_of_order() {
-        let mut group = AssignedGroup::new(Kind::Share);
+        let mut group = AssignedGroup::new(GroupKind::Share);
         for (partition, start_offset) in [(0, None), (1, Some(10))] {
             let mut progress = v1::ShareProgress {
                 start_offset,

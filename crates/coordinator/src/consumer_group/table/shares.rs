@@ -13,18 +13,18 @@ use super::{GroupTable, records};
 use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::member::TopicPartition;
 use crate::consumer_group::assigned::records::Change;
-use crate::consumer_group::assigned::{AssignedGroup, Kind};
+use crate::consumer_group::assigned::{AssignedGroup, GroupKind};
 use crate::consumer_group::cluster_view::ClusterView;
-use crate::runtime::Step;
+use crate::runtime::CoordinatorStep;
 use crate::runtime::fields::STRING_MAX_BYTES;
 
-const KIND: Kind = Kind::Share;
+const KIND: GroupKind = GroupKind::Share;
 
 impl GroupTable {
     /// Makes a partition's leader the owner of the state, and returns it.
     pub fn load_share(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         partition: TopicPartition,
         (owner, leader_epoch): (u64, i32),
@@ -49,7 +49,7 @@ impl GroupTable {
 
     pub fn store_share(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         partition: TopicPartition,
         state: v1::ShareState,
@@ -69,7 +69,7 @@ impl GroupTable {
     /// Makes a group without members start again at these offsets. Creates the group if it does not exist.
     pub fn alter_share_offsets(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         offsets: &[(TopicPartition, i64)],
     ) -> Result<(), GroupError> {
@@ -100,7 +100,7 @@ impl GroupTable {
     /// Makes a group without members forget these topics.
     pub fn delete_share_offsets(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut CoordinatorStep<'_>,
         id: &str,
         topics: &[TopicId],
     ) -> Result<Outcomes, GroupError> {

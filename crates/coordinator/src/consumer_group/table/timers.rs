@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use super::{Group, GroupTable};
 use crate::consumer_group::GroupError;
-use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::assigned::member::{Member, MemberState};
 use crate::consumer_group::config::{Timing, millis};
-use crate::runtime::{Moment, Now, Step};
+use crate::runtime::{CoordinatorStep, Moment, Now};
 
 /// Delay before members are removed again if the log took nothing.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 impl GroupTable {
-    pub(super) fn timing(&self, id: &str, kind: Kind) -> Timing {
+    pub(super) fn timing(&self, id: &str, kind: GroupKind) -> Timing {
         self.config.timing(&self.view.load().image, id, kind)
     }
 
@@ -38,7 +38,7 @@ impl GroupTable {
     pub(super) fn refresh(
         &mut self,
         now: Now,
-        (id, kind): (&str, Kind),
+        (id, kind): (&str, GroupKind),
         member_id: &str,
         rebalance: impl FnOnce(&Member, Moment) -> Option<Moment>,
     ) -> Result<(), GroupError> {
@@ -79,7 +79,7 @@ impl GroupTable {
         }
     }
 
-    pub(super) fn run_timers(&mut self, step: &mut Step<'_>) {
+    pub(super) fn run_timers(&mut self, step: &mut CoordinatorStep<'_>) {
         let now = step.now;
         let mut due = Vec::new();
         while self
@@ -108,7 +108,7 @@ impl GroupTable {
         }
     }
 
-    fn remove_late_members(&mut self, step: &mut Step<'_>, id: &str, kind: Kind) {
+    fn remove_late_members(&mut self, step: &mut CoordinatorStep<'_>, id: &str, kind: GroupKind) {
         let now = step.now.moment;
         let members = self
             .assigned(id, kind)

@@ -40,7 +40,7 @@ fn reads(user: &str, host: &str, topic: &str) -> Resource {
 }
 
 /// The member's id is also the name of its user.
-fn from(host: &str, mut request: Heartbeat) -> Heartbeat {
+fn from(host: &str, mut request: GroupHeartbeatRequest) -> GroupHeartbeatRequest {
     request.caller = Some(v1::MemberCaller {
         user: request.member_id.clone(),
         host: host.to_owned(),
@@ -50,12 +50,12 @@ fn from(host: &str, mut request: Heartbeat) -> Heartbeat {
     request
 }
 
-fn local(request: Heartbeat) -> Heartbeat {
+fn local(request: GroupHeartbeatRequest) -> GroupHeartbeatRequest {
     from("127.0.0.1", request)
 }
 
-fn wants_all(id: &str) -> Heartbeat {
-    local(Heartbeat {
+fn wants_all(id: &str) -> GroupHeartbeatRequest {
+    local(GroupHeartbeatRequest {
         topics: None,
         regex: Some(".*".to_owned()),
         ..joins(id)
@@ -101,7 +101,7 @@ fn the_latest_heartbeat_names_the_caller() {
 
 #[test]
 fn a_member_has_the_rights_of_its_groups_but_not_the_role_of_a_namesake() {
-    let in_groups = |groups: &[&str], mut request: Heartbeat| {
+    let in_groups = |groups: &[&str], mut request: GroupHeartbeatRequest| {
         let caller = request.caller.as_mut().unwrap();
         caller.groups = groups.iter().map(|&group| group.to_owned()).collect();
         caller.is_namesake = true;

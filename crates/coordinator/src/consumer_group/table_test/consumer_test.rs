@@ -13,8 +13,8 @@ fn pair() -> Coordinator {
     c
 }
 
-fn as_instance(instance: &str, request: Heartbeat) -> Heartbeat {
-    Heartbeat {
+fn as_instance(instance: &str, request: GroupHeartbeatRequest) -> GroupHeartbeatRequest {
+    GroupHeartbeatRequest {
         instance_id: Some(instance.to_owned()),
         ..request
     }
@@ -114,7 +114,7 @@ fn a_static_member_keeps_its_partitions_over_a_restart() {
 #[test]
 fn a_pattern_follows_the_topics() {
     let mut c = Coordinator::new();
-    let by_pattern = |pattern: &str| Heartbeat {
+    let by_pattern = |pattern: &str| GroupHeartbeatRequest {
         topics: None,
         regex: Some(pattern.to_owned()),
         ..joins("a")
@@ -206,14 +206,14 @@ fn bad_requests_name_their_fault() {
         (beat("a", -3), invalid("MemberEpoch is invalid.")),
         (beat("a", -2), invalid("InstanceId can't be null.")),
         (
-            Heartbeat {
+            GroupHeartbeatRequest {
                 owned: None,
                 ..joins("a")
             },
             invalid("TopicPartitions must be empty when (re-)joining."),
         ),
         (
-            Heartbeat {
+            GroupHeartbeatRequest {
                 assignor: Some("simple".to_owned()),
                 ..joins("a")
             },

@@ -25,7 +25,7 @@ fn rejoin(
     let assignment = Some(with_ids(
         Assignment::parse(&synced?.assignment).unwrap().partitions,
     ));
-    Ok(shown(HeartbeatAnswer {
+    Ok(shown(GroupHeartbeatResponse {
         member_epoch: joined.generation,
         interval_ms: 0,
         assignment,
@@ -127,7 +127,7 @@ fn with_online_changes_off_only_empty_groups_change() {
 #[test]
 fn a_group_of_other_programs_is_not_upgraded() {
     let mut c = Coordinator::new();
-    let request = Join {
+    let request = JoinRequest {
         protocol_type: "connect".to_owned(),
         ..join("", "worker")
     };

@@ -44,13 +44,17 @@ fn only_a_deletion_takes_offsets_and_share_state_along() {
     for (image, expected) in [(restored, (1, 4)), (absent, (1, 4)), (deleted, (0, 0))] {
         let (mut consumers, mut sharers) = (Coordinator::new(), Coordinator::new());
         consumers.commit(&outside(), "t0").unwrap();
-        sharers.send(Kind::Share, &joins("a")).unwrap();
+        sharers.send(GroupKind::Share, &joins("a")).unwrap();
         for c in [&mut consumers, &mut sharers] {
             c.set_image(image.clone());
             c.set_topics(&[("t", 4)]);
             c.fail_over();
         }
-        let shares = &sharers.table.assigned("g", Kind::Share).unwrap().shares;
+        let shares = &sharers
+            .table
+            .assigned("g", GroupKind::Share)
+            .unwrap()
+            .shares;
         assert_eq!((consumers.offset_count(), shares.len()), expected);
     }
 }

@@ -4,8 +4,8 @@ use chronik_proto::v1;
 
 use super::*;
 
-fn ask(c: &mut Coordinator, request: Heartbeat) -> String {
-    shown(c.send(Kind::Share, &request).unwrap())
+fn ask(c: &mut Coordinator, request: GroupHeartbeatRequest) -> String {
+    shown(c.send(GroupKind::Share, &request).unwrap())
 }
 
 /// Returns the start offset.
@@ -43,7 +43,7 @@ fn store(
 fn members_share_partitions_and_revoke_nothing() {
     let mut c = Coordinator::new();
     c.set_topics(&[("t", 1)]);
-    let first = c.send(Kind::Share, &joins("a")).unwrap();
+    let first = c.send(GroupKind::Share, &joins("a")).unwrap();
     assert_eq!(
         (first.interval_ms, first.assignment),
         (500, Some([].into()))
@@ -72,7 +72,7 @@ fn a_group_id_has_one_type() {
     let mut c = Coordinator::new();
     c.commit(&outside(), "t0").unwrap();
     assert!(matches!(
-        c.send(Kind::Share, &joins("a")),
+        c.send(GroupKind::Share, &joins("a")),
         Err(GroupError::WrongType(_))
     ));
 }
@@ -122,7 +122,7 @@ fn state_goes_with_its_topic_or_its_group_and_does_not_expire() {
     c.set_topics(&[("t", 1), ("u", 1)]);
     ask(
         &mut c,
-        Heartbeat {
+        GroupHeartbeatRequest {
             topics: Some(["t".to_owned(), "u".to_owned()].into()),
             ..joins("a")
         },
@@ -142,7 +142,7 @@ fn a_partition_that_is_added_to_a_known_topic_starts_at_its_first_record() {
     let topics = Some(["t".to_owned(), "u".to_owned()].into());
     ask(
         &mut c,
-        Heartbeat {
+        GroupHeartbeatRequest {
             topics,
             ..joins("a")
         },

@@ -68,12 +68,12 @@ impl Client {
         } else {
             beat(&self.id, 0)
         };
-        let request = Heartbeat {
+        let request = GroupHeartbeatRequest {
             member_epoch: self.epoch,
             owned: Some(self.owned.clone()),
             ..fields
         };
-        let answer = c.send(Kind::Consumer, &request);
+        let answer = c.send(GroupKind::Consumer, &request);
         self.is_unsure = loses_answer;
         match answer {
             _ if loses_answer => {}

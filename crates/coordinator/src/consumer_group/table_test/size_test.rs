@@ -9,11 +9,11 @@ use crate::consumer_group::{Excess, Limit};
 const DEFAULT_MAX_BYTES: usize = 1_048_588;
 
 /// A Java consumer with default settings, of 100 topics whose names have 40 characters.
-fn java_consumer(number: usize) -> Join {
+fn java_consumer(number: usize) -> JoinRequest {
     let names: Vec<_> = (0..100).map(|topic| format!("{topic:040}")).collect();
     let topics = subscription(&Vec::from_iter(names.iter().map(String::as_str)), &vec![]);
     let client_id = format!("consumer-g-{number}");
-    Join {
+    JoinRequest {
         protocols: ["range", "cooperative-sticky"]
             .map(|name| (name.to_owned(), topics.clone()))
             .into(),
@@ -44,11 +44,11 @@ fn join_all(
 
 /// The leader gives itself an assignment of this size.
 fn assign(c: &mut Coordinator, leader: &Joined, size_bytes: usize) -> Result<(), GroupError> {
-    let request = Sync {
+    let request = SyncRequest {
         generation: leader.generation,
         member_id: leader.member_id.clone(),
         assignments: vec![(leader.member_id.clone(), Bytes::from(vec![0; size_bytes]))],
-        ..Sync::default()
+        ..SyncRequest::default()
     };
     let (waiter, mut reply) = oneshot::channel();
     c.run(|table, step| table.sync(step, "g", request, waiter));
@@ -135,7 +135,7 @@ fn a_large_group_changes_its_protocol_once_the_topic_allows_it() {
 
 #[test]
 fn a_subscription_of_the_consumer_protocol_is_as_large_as_a_batch() {
-    let of_topics = |count| Heartbeat {
+    let of_topics = |count| GroupHeartbeatRequest {
         topics: Some((0..count).map(|topic| format!("{topic:0200}")).collect()),
         ..joins("a")
     };
@@ -188,7 +188,7 @@ fn an_assignment_costs_the_sum_of_members_and_topics() {
                 allow_if_no_acl: true,
                 ..Default::default()
             };
-            let request = Heartbeat {
+            let request = GroupHeartbeatRequest {
                 topics: None,
                 regex: Some("t.*".to_owned()),
                 assignor: Some(assignor.to_owned()),
@@ -197,7 +197,7 @@ fn an_assignment_costs_the_sum_of_members_and_topics() {
             };
             c.ask(request).unwrap();
         }
-        let group = c.table.assigned("g", Kind::Consumer).unwrap();
+        let group = c.table.assigned("g", GroupKind::Consumer).unwrap();
         let before = chronik_fuzz::allocations();
         let targets = group.next_targets(&c.view.load());
         let count = chronik_fuzz::allocations() - before;
@@ -218,12 +218,13 @@ fn an_assignment_costs_the_sum_of_members_and_topics() {
 
 #[test]
 fn a_heartbeat_that_may_look_up_topics_or_assign_is_not_light() {
-    let is_light = |c: &Coordinator, request| c.table.only_renews("g", Kind::Consumer, &request);
+    let is_light =
+        |c: &Coordinator, request| c.table.only_renews("g", GroupKind::Consumer, &request);
     let mut c = Coordinator::with(|_| {});
     assert!(!is_light(&c, joins("a")));
     c.check(joins("a"), "2: t0 t1 t2 t3");
     assert!(is_light(&c, beat("a", 2)));
-    let by_pattern = Heartbeat {
+    let by_pattern = GroupHeartbeatRequest {
         regex: Some("u".to_owned()),
         ..beat("a", 2)
     };

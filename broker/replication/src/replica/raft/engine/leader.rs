@@ -15,7 +15,7 @@ use parking_lot::MutexGuard;
 use super::{Engine, OpenRaft, Seat, epoch};
 use crate::replica::raft::codec;
 use crate::replica::raft::config::{AppendRequest, LogId, Membership, Raft};
-use crate::replica::{FollowerProgress, Progress};
+use crate::replica::{FollowerProgress, ReplicationProgress};
 
 /// A leader without an open Raft instance.
 pub(super) struct RestingLeader {
@@ -141,7 +141,7 @@ impl Engine {
     }
 
     /// None where this replica does not lead.
-    pub fn progress(&self) -> Option<Progress> {
+    pub fn progress(&self) -> Option<ReplicationProgress> {
         // Under one lock, so that a leader whose instance is being opened or closed is seen in one of the two states.
         let inner = self.lock();
         match &inner.seat {
@@ -151,7 +151,7 @@ impl Engine {
         }
     }
 
-    fn progress_at_rest(&self) -> Option<Progress> {
+    fn progress_at_rest(&self) -> Option<ReplicationProgress> {
         if !self.leads_at_rest() {
             return None;
         }
@@ -159,7 +159,7 @@ impl Engine {
         let followers = leader.as_ref()?.followers.iter();
         let followers = followers.map(|follower| follower.progress).collect();
         let last_index = self.log.last_entry_id().map(|(index, _)| index);
-        Some(Progress {
+        Some(ReplicationProgress {
             last_index,
             due_index: last_index,
             followers,
@@ -233,7 +233,7 @@ impl OpenRaft {
     /// Followers' progress as the leader's Raft reports it. An instance that continues for a resting leader starts
     /// without any progress. The progress known before (`floor`) still holds as a minimum, since matched
     /// logs only grow within a term.
-    fn progress(&self, me: ReplicaId) -> Option<Progress> {
+    fn progress(&self, me: ReplicaId) -> Option<ReplicationProgress> {
         let term = self
             .raft
             .server_metrics()
@@ -260,7 +260,7 @@ impl OpenRaft {
         let applied = metrics
             .last_applied
             .filter(|log_id| codec::term(log_id) == term);
-        Some(Progress {
+        Some(ReplicationProgress {
             last_index,
             due_index: applied.map_or(last_index, |log_id| last_index.min(Some(log_id.index + 1))),
             followers: followers.collect(),

@@ -19,7 +19,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 
 use super::{MAX_BYTES_MAX, Source, epoch_end};
-use crate::memory::fetch::{READ_MIN_BYTES, Reserved};
+use crate::memory::fetch::{FetchReservation, READ_MIN_BYTES};
 use crate::replica::{Isolation, ReadError, ReadRequest, ReadResult, Replica};
 use crate::rpc::data::aborted::without_aborted;
 use crate::rpc::error::{WireError, leader};
@@ -45,7 +45,7 @@ pub struct Attempt<'a> {
     beyond_end: Vec<Part>,
     downloads: Downloads,
     /// From the first search of the disk on.
-    memory: Option<Reserved>,
+    memory: Option<FetchReservation>,
     /// What searches have found for later partitions, by place.
     located: HashMap<usize, Option<Located>>,
     search_count: usize,

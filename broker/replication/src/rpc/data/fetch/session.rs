@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::peers::LinkTable;
-use crate::replica::read::watermark::{Changes, Registration};
+use crate::replica::read::watermark::{Changes, WatermarkSubscription};
 use crate::replicas::Replicas;
 
 /// Estimates, with the maps and the watch at the replica.
@@ -70,7 +70,7 @@ struct Slot {
     ask: v1::PartitionFetch,
     /// `None`: the next answer names the partition.
     reported: Option<Report>,
-    registration: Option<Registration>,
+    registration: Option<WatermarkSubscription>,
 }
 
 /// High watermark, last stable offset and log start offset, and the leader.

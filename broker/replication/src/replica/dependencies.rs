@@ -1,0 +1,64 @@
+//! What the broker gives each of its replicas.
+
+use std::sync::Arc;
+
+use chronik_service::memory::{Pool, Waits};
+use chronik_service::shards::Shards;
+use chronik_telemetry::metrics;
+use chronik_types::id::RaftGroupId;
+use tokio::sync::{mpsc, watch};
+
+use super::raft::completions::Completions;
+use super::raft::engine::Contradicted;
+use super::{Pace, PeerDisks, TierReader};
+use crate::memory::instances::Instances;
+use crate::memory::producers::ProducerMemory;
+use crate::metrics::TopicTraffic;
+
+/// Where a replica runs, and how it requests upkeep from `log_life`, reads what has left its disk, and counts its work.
+#[derive(Debug, Clone)]
+pub struct ReplicaDependencies {
+    pub shards: Shards,
+    pub completions: Completions,
+    /// None: there is no upkeep (tests).
+    pub wanted: Option<mpsc::UnboundedSender<RaftGroupId>>,
+    /// Bytes of entries that Raft keeps for followers that are slightly behind.
+    pub keep_bytes: u64,
+    pub replay_memory: Pool,
+    pub producer_memory: ProducerMemory,
+    /// The appends that wait for the `log` pool.
+    pub log_waits: Waits,
+    /// Set by the transport that opens the replica.
+    pub peer_disks: Option<Arc<dyn PeerDisks>>,
+    /// None: the broker has no bucket.
+    pub tier_reads: Option<Arc<dyn TierReader>>,
+    pub metrics: Arc<metrics::RaftMetrics>,
+    pub traffic: TopicTraffic,
+    pub pace: Arc<Pace>,
+    /// Set by `reconcile` while the process that is registered as this broker has the lock of another data folder.
+    pub is_other_registered: watch::Sender<bool>,
+    pub contradicted: Contradicted,
+    pub instances: Instances,
+}
+
+impl Default for ReplicaDependencies {
+    fn default() -> Self {
+        ReplicaDependencies {
+            shards: Shards::default(),
+            completions: Completions::default(),
+            wanted: None,
+            keep_bytes: 64 * 1024 * 1024,
+            replay_memory: Pool::new(usize::MAX),
+            producer_memory: ProducerMemory::new(usize::MAX / 2),
+            log_waits: Waits::default(),
+            peer_disks: None,
+            tier_reads: None,
+            metrics: Arc::default(),
+            traffic: TopicTraffic::default(),
+            pace: Arc::default(),
+            is_other_registered: watch::Sender::new(false),
+            contradicted: Contradicted::default(),
+            instances: Instances::default(),
+        }
+    }
+}
