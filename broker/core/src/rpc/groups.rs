@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_coordinator::consumer_group::assigned::GroupKind;
 use chronik_coordinator::consumer_group::classic::{
-    ClassicGroup, JoinRefused, JoinRequest, Joined, SyncRequest, Synced,
+    ClassicGroup, JoinRefused, JoinRequest, SyncRequest,
 };
 use chronik_coordinator::consumer_group::table::{
     CallerMembership, FetchedOffset, Group, GroupTable, OffsetCommit, PendingResponse,
@@ -46,7 +46,10 @@ impl GroupsService {
             .ok_or(GroupError::NotCoordinator)
     }
 
-    async fn try_join(&self, request: v1::JoinGroupRequest) -> Result<Joined, JoinRefused> {
+    async fn try_join(
+        &self,
+        request: v1::JoinGroupRequest,
+    ) -> Result<v1::JoinGroupResponse, JoinRefused> {
         let refused = JoinRefused::without_id;
         let coordinator = self.coordinator(request.raft_group_id).map_err(refused)?;
         let group = request.consumer_group.clone();
@@ -135,7 +138,7 @@ impl Groups for GroupsService {
     ) -> Result<Response<v1::JoinGroupResponse>, Status> {
         let _span = server_span(&mut request, "broker.join_group");
         let response = match self.try_join(request.into_inner()).await {
-            Ok(joined) => from_joined(joined),
+            Ok(response) => response,
             Err(refused) => v1::JoinGroupResponse {
                 error: to_wire(refused.error).into(),
                 error_message: refused.error.to_string(),
@@ -161,7 +164,7 @@ impl Groups for GroupsService {
             Err(error) => Err(error),
         };
         Ok(Response::new(match outcome {
-            Ok(synced) => from_synced(synced),
+            Ok(response) => response,
             Err(error) => v1::SyncGroupResponse {
                 error: to_wire(error).into(),
                 error_message: error.to_string(),
@@ -452,35 +455,6 @@ pub(super) fn to_commit(offset: v1::OffsetToCommit) -> OffsetCommit {
     }
 }
 
-fn from_joined(joined: Joined) -> v1::JoinGroupResponse {
-    let members = joined.members.into_iter().map(|member| v1::GroupMember {
-        member_id: member.member_id,
-        group_instance_id: member.group_instance_id,
-        metadata: member.metadata,
-    });
-    v1::JoinGroupResponse {
-        error: v1::GroupError::None.into(),
-        error_message: String::new(),
-        generation: joined.generation,
-        protocol_type: joined.protocol_type,
-        protocol_name: joined.protocol_name,
-        leader: joined.leader,
-        member_id: joined.member_id,
-        members: members.collect(),
-        skip_assignment: joined.skip_assignment,
-    }
-}
-
-fn from_synced(synced: Synced) -> v1::SyncGroupResponse {
-    v1::SyncGroupResponse {
-        error: v1::GroupError::None.into(),
-        error_message: String::new(),
-        protocol_type: synced.protocol_type,
-        protocol_name: synced.protocol_name,
-        assignment: synced.assignment,
-    }
-}
-
 fn from_fetched(fetched: FetchedOffset, require_stable: bool) -> v1::CommittedOffset {
     let unstable = require_stable && fetched.is_unstable;
     let (offset, leader_epoch, metadata) = match fetched.value {
@@ -521,23 +495,12 @@ fn from_classic(
     consumer_group: String,
     group: &ClassicGroup<PendingResponse>,
 ) -> v1::DescribedGroup {
-    let members = group
-        .describe()
-        .into_iter()
-        .map(|member| v1::DescribedMember {
-            member_id: member.member_id,
-            group_instance_id: member.group_instance_id,
-            client_id: member.client_id,
-            client_host: member.client_host,
-            metadata: member.metadata,
-            assignment: member.assignment,
-        });
     v1::DescribedGroup {
         consumer_group,
         error: v1::GroupError::None.into(),
         state: group.state().name().to_owned(),
         protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
         protocol_name: group.protocol_name().unwrap_or_default().to_owned(),
-        members: members.collect(),
+        members: group.describe(),
     }
 }

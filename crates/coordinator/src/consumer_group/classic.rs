@@ -10,6 +10,7 @@ mod messages;
 mod rebalance;
 mod sync;
 
+use chronik_proto::v1;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,9 +211,9 @@ impl<W> ClassicGroup<W> {
     }
 
     /// The members. Their subscriptions are included only if the group is stable.
-    pub fn describe(&self) -> Vec<MemberDescription> {
+    pub fn describe(&self) -> Vec<v1::DescribedMember> {
         let stable = self.state == GroupState::Stable;
-        let describe = |(id, member): (&String, &Member<W>)| MemberDescription {
+        let describe = |(id, member): (&String, &Member<W>)| v1::DescribedMember {
             member_id: id.clone(),
             group_instance_id: member.group_instance_id.clone(),
             client_id: member.client_id.clone(),

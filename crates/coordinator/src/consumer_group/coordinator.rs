@@ -2,6 +2,7 @@
 //!
 //! Invariant: a change is committed to the log before it is acknowledged. A refusal for a group's size is logged here.
 
+use chronik_proto::v1;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::GroupError;
 use super::assigned::GroupKind;
-use super::classic::{JoinRefused, JoinRequest, Joined, Reply, SyncRequest, Synced};
+use super::classic::{JoinRefused, JoinRequest, Reply, SyncRequest};
 use super::config::GroupConfig;
 use super::table::{
     CallerMembership, FetchedOffset, GroupHeartbeatRequest, GroupHeartbeatResponse, GroupTable,
@@ -76,7 +77,11 @@ impl GroupCoordinator {
     }
 
     /// Waits until the group's rebalance has ended.
-    pub async fn join(&self, group: &str, request: JoinRequest) -> Result<Joined, JoinRefused> {
+    pub async fn join(
+        &self,
+        group: &str,
+        request: JoinRequest,
+    ) -> Result<v1::JoinGroupResponse, JoinRefused> {
         check_group_id(group).map_err(JoinRefused::without_id)?;
         if request.protocols.len() > PROTOCOLS_MAX {
             let error = GroupError::InvalidRequest("the member has too many protocols");
@@ -103,7 +108,11 @@ impl GroupCoordinator {
     }
 
     /// Waits until the leader's assignments are in the log.
-    pub async fn sync(&self, group: &str, request: SyncRequest) -> Result<Synced, GroupError> {
+    pub async fn sync(
+        &self,
+        group: &str,
+        request: SyncRequest,
+    ) -> Result<v1::SyncGroupResponse, GroupError> {
         check_group_id(group)?;
         let (waiter, reply) = oneshot::channel();
         let begun = self.run(group, StepCost::Heavy, |table, step, id| {

@@ -5,13 +5,14 @@ mod leadership_test;
 mod transactions_test;
 mod writes_test;
 
+use chronik_proto::v1;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::classic::{JoinRefused, JoinRequest, Joined, JoinedMember, SyncRequest, Synced};
+use super::classic::{JoinRefused, JoinRequest, SyncRequest};
 use super::consumer_protocol::subscription;
 use super::table::{CallerMembership, OffsetCommit};
 use super::{GroupConfig, GroupCoordinator, GroupError};
@@ -63,7 +64,10 @@ async fn until_expired(coordinator: &GroupCoordinator, group: &str) {
 }
 
 /// A client that joins until it is accepted, assigns if it leads, and returns its own assignment.
-async fn member(coordinator: GroupCoordinator, name: String) -> (Joined, Synced) {
+async fn member(
+    coordinator: GroupCoordinator,
+    name: String,
+) -> (v1::JoinGroupResponse, v1::SyncGroupResponse) {
     let mut id = String::new();
     loop {
         let joined = match coordinator.join("g", join(&id, &name)).await {
@@ -75,7 +79,7 @@ async fn member(coordinator: GroupCoordinator, name: String) -> (Joined, Synced)
             Err(other) => panic!("{other:?}"),
         };
         id = joined.member_id.clone();
-        let assign = |m: &JoinedMember| (m.member_id.clone(), m.metadata.clone());
+        let assign = |m: &v1::GroupMember| (m.member_id.clone(), m.metadata.clone());
         let sync = SyncRequest {
             generation: joined.generation,
             member_id: id.clone(),

@@ -9,6 +9,7 @@ mod share_test;
 mod simulation_test;
 mod size_test;
 
+use chronik_proto::v1;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use uuid::Uuid;
 
 use super::assigned::GroupKind;
 use super::assigned::member::{Partitions, TopicPartition};
-use super::classic::{JoinRequest, Joined, Reply, SyncRequest};
+use super::classic::{JoinRequest, Reply, SyncRequest};
 use super::cluster_view::{ClusterView, image_with};
 use super::consumer_protocol::{Assignment, ByTopic, subscription};
 use super::table::{
@@ -194,7 +195,7 @@ impl Coordinator {
 
     fn begin_sync(
         &mut self,
-        joined: &Joined,
+        joined: &v1::JoinGroupResponse,
         assignments: Vec<(String, Partitions)>,
     ) -> oneshot::Receiver<Reply> {
         let encode = |(id, partitions)| {

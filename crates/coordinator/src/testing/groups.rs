@@ -1,5 +1,6 @@
 //! A group coordinator over a log in memory, and the requests of its clients.
 
+use chronik_proto::v1;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use uuid::Uuid;
 
 use super::memory_log::MemoryLog;
 use super::wait::{until, within};
-use crate::consumer_group::classic::{JoinRequest, Joined, MemberDescription};
+use crate::consumer_group::classic::JoinRequest;
 use crate::consumer_group::table::{
     CallerMembership, FetchedOffset, Group, OffsetCommit, Outcomes,
 };
@@ -84,7 +85,7 @@ impl Broker {
 #[derive(Debug, PartialEq)]
 pub struct Described {
     pub state: &'static str,
-    pub members: Vec<MemberDescription>,
+    pub members: Vec<v1::DescribedMember>,
 }
 
 /// What tests see of the state, without waiting for the log.
@@ -148,7 +149,7 @@ pub fn outside() -> CallerMembership {
     CallerMembership::outside()
 }
 
-pub fn membership(joined: &Joined) -> CallerMembership {
+pub fn membership(joined: &v1::JoinGroupResponse) -> CallerMembership {
     CallerMembership {
         generation: joined.generation,
         member_id: joined.member_id.clone(),

@@ -3,11 +3,12 @@
 //! Invariant: JoinGroup returns a generation only to its members.
 
 use bytes::Bytes;
+use chronik_proto::v1;
 
 use super::member::{Member, elect_protocol};
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, JoinRequest, Joined, JoinedMember,
-    NEW_MEMBER_JOIN_TIMEOUT, Now, Out, Purpose, Reply,
+    ClassicGroup, Effect, GroupError, GroupState, JoinRequest, NEW_MEMBER_JOIN_TIMEOUT, Now, Out,
+    Purpose, Reply,
 };
 use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::{Excess, Limit};
@@ -260,14 +261,19 @@ impl<W> ClassicGroup<W> {
         self.prepare_or_complete(now, out);
     }
 
-    pub(super) fn joined(&self, id: &str, with_members: bool, skip_assignment: bool) -> Joined {
+    pub(super) fn joined(
+        &self,
+        id: &str,
+        with_members: bool,
+        skip_assignment: bool,
+    ) -> v1::JoinGroupResponse {
         let protocol = self.protocol_name();
-        let view = |(id, member): (&String, &Member<W>)| JoinedMember {
+        let view = |(id, member): (&String, &Member<W>)| v1::GroupMember {
             member_id: id.clone(),
             group_instance_id: member.group_instance_id.clone(),
             metadata: member.metadata(protocol),
         };
-        Joined {
+        v1::JoinGroupResponse {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
@@ -279,6 +285,7 @@ impl<W> ClassicGroup<W> {
                 vec![]
             },
             skip_assignment,
+            ..Default::default()
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: these are plain values. A waiting call is a value of the type parameter `W`, which the state machine
 //! returns together with the answer.
 
+use chronik_proto::v1;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -50,27 +51,6 @@ pub struct JoinRequest {
     pub supports_skip_assignment: bool,
 }
 
-/// A member as the group's leader sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinedMember {
-    pub member_id: String,
-    pub group_instance_id: Option<String>,
-    pub metadata: Bytes,
-}
-
-/// A successful join.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
-    pub generation: i32,
-    pub protocol_type: Option<String>,
-    pub protocol_name: Option<String>,
-    pub leader: String,
-    pub member_id: String,
-    /// Set only for the leader.
-    pub members: Vec<JoinedMember>,
-    pub skip_assignment: bool,
-}
-
 /// A rejected join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefused {
@@ -98,19 +78,11 @@ pub struct SyncRequest {
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// A member's assignment.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
-    pub protocol_type: Option<String>,
-    pub protocol_name: Option<String>,
-    pub assignment: Bytes,
-}
-
-/// The answer to a waiting call.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The response to a waiting call. A successful one is the gRPC message itself.
+#[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    Join(Result<Joined, JoinRefused>),
-    Sync(Result<Synced, GroupError>),
+    Join(Result<v1::JoinGroupResponse, JoinRefused>),
+    Sync(Result<v1::SyncGroupResponse, GroupError>),
 }
 
 /// The step for which the group's record is written.
@@ -144,15 +116,4 @@ impl<W> Effect<W> {
         let member_id = member_id.to_owned();
         Effect::Reply(waiter, Reply::Join(Err(JoinRefused { error, member_id })))
     }
-}
-
-/// A member's description for operators.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberDescription {
-    pub member_id: String,
-    pub group_instance_id: Option<String>,
-    pub client_id: String,
-    pub client_host: String,
-    pub metadata: Bytes,
-    pub assignment: Bytes,
 }

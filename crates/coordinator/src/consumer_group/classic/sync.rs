@@ -2,13 +2,14 @@
 //!
 //! Invariant: no member gets an assignment before it is in the log.
 
+use chronik_proto::v1;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, JoinRefused, Joined, Now, Out, Purpose, Reply,
-    SyncRequest, Synced,
+    ClassicGroup, Effect, GroupError, GroupState, JoinRefused, Now, Out, Purpose, Reply,
+    SyncRequest,
 };
 
 impl<W> ClassicGroup<W> {
@@ -17,17 +18,17 @@ impl<W> ClassicGroup<W> {
         if let Err(error) = self.check_sync(&request) {
             return out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
         }
-        let synced = Synced {
+        let synced = v1::SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
-            assignment: Bytes::new(),
+            ..Default::default()
         };
         let Some(member) = self.members.get_mut(&request.member_id) else {
             return;
         };
         member.sync_pending = false;
         if self.state == GroupState::Stable {
-            let synced = Synced {
+            let synced = v1::SyncGroupResponse {
                 assignment: member.assignment.clone(),
                 ..synced
             };
@@ -124,7 +125,7 @@ impl<W> ClassicGroup<W> {
                     Ok(()) => {
                         let skip = skip_assignment && reported_leader == member_id;
                         let joined = self.joined(&member_id, skip, skip);
-                        Ok(Joined {
+                        Ok(v1::JoinGroupResponse {
                             leader: reported_leader,
                             ..joined
                         })
@@ -148,10 +149,11 @@ impl<W> ClassicGroup<W> {
             member.assignment = assignments.remove(id).unwrap_or_default();
             if let Some(waiter) = member.awaiting_sync.take() {
                 member.deadline = Some(now.moment + member.session_timeout);
-                let synced = Synced {
+                let synced = v1::SyncGroupResponse {
                     protocol_type: self.protocol_type.clone(),
                     protocol_name: self.protocol_name.clone(),
                     assignment: member.assignment.clone(),
+                    ..Default::default()
                 };
                 out.push(Effect::Reply(waiter, Reply::Sync(Ok(synced))));
             }

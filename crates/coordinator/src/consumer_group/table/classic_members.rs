@@ -9,10 +9,11 @@ use super::conversion::{assignment_of, common_protocol, subscription_of, with_id
 use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::assigned::member::{ClassicProfile, Member, MemberState, Profile};
-use crate::consumer_group::classic::{JoinRefused, JoinRequest, Joined, SyncRequest, Synced};
+use crate::consumer_group::classic::{JoinRefused, JoinRequest, SyncRequest};
 use crate::consumer_group::config::whole_millis;
 use crate::consumer_group::consumer_protocol::CONSUMER;
 use crate::runtime::{CoordinatorStep, Moment};
+use chronik_proto::v1;
 
 const KIND: GroupKind = GroupKind::Consumer;
 
@@ -22,7 +23,7 @@ impl GroupTable {
         step: &mut CoordinatorStep<'_>,
         id: &str,
         request: JoinRequest,
-    ) -> Result<Joined, JoinRefused> {
+    ) -> Result<v1::JoinGroupResponse, JoinRefused> {
         let asked = request.member_id.clone();
         let member_id = if asked.is_empty() {
             request.new_member_id.clone()
@@ -46,7 +47,7 @@ impl GroupTable {
         id: &str,
         member_id: &str,
         request: JoinRequest,
-    ) -> Result<Joined, GroupError> {
+    ) -> Result<v1::JoinGroupResponse, GroupError> {
         let group = self.assigned(id, KIND)?;
         let is_allowed = self.config.online_upgrade || self.config.online_downgrade;
         let protocol = common_protocol(group, &request.protocols);
@@ -96,14 +97,12 @@ impl GroupTable {
         if may_be_last {
             self.downgrade_if_all_classic(step, id, Some(member_id));
         }
-        Ok(Joined {
+        Ok(v1::JoinGroupResponse {
             generation,
             protocol_type: Some(CONSUMER.to_owned()),
             protocol_name: Some(protocol),
-            leader: String::new(),
             member_id: member_id.to_owned(),
-            members: Vec::new(),
-            skip_assignment: false,
+            ..Default::default()
         })
     }
 
@@ -112,7 +111,7 @@ impl GroupTable {
         step: &mut CoordinatorStep<'_>,
         id: &str,
         request: SyncRequest,
-    ) -> Result<Synced, GroupError> {
+    ) -> Result<v1::SyncGroupResponse, GroupError> {
         let member_id = &request.member_id;
         let member = self.classic_member(
             id,
@@ -144,10 +143,11 @@ impl GroupTable {
             self.refresh(step.now, (id, KIND), member_id, until_joined)?;
             return Err(GroupError::RebalanceInProgress);
         }
-        let synced = Synced {
+        let synced = v1::SyncGroupResponse {
             protocol_type: Some(CONSUMER.to_owned()),
             protocol_name: Some(protocol.clone()),
             assignment: assignment_of(member, subscription, &self.view.load()),
+            ..Default::default()
         };
         self.refresh(step.now, (id, KIND), member_id, |_, _| None)?;
         Ok(synced)

@@ -133,7 +133,7 @@ impl Client {
 }
 
 /// A classic leader's assignment: round robin, without what others still own.
-fn assign(joined: &Joined, partition_count: i32) -> Vec<(String, Partitions)> {
+fn assign(joined: &v1::JoinGroupResponse, partition_count: i32) -> Vec<(String, Partitions)> {
     let members = joined.members.iter();
     let owned: Vec<_> = members
         .map(|one| with_ids(Subscription::parse(&one.metadata).unwrap().owned))

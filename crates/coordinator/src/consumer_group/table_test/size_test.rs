@@ -26,7 +26,7 @@ fn java_consumer(number: usize) -> JoinRequest {
 fn join_all(
     c: &mut Coordinator,
     numbers: std::ops::Range<usize>,
-) -> Vec<Result<Joined, GroupError>> {
+) -> Vec<Result<v1::JoinGroupResponse, GroupError>> {
     let begin = |number| {
         let (waiter, reply) = oneshot::channel();
         c.run(|table, step| table.join(step, "g", java_consumer(number), waiter));
@@ -43,7 +43,11 @@ fn join_all(
 }
 
 /// The leader gives itself an assignment of this size.
-fn assign(c: &mut Coordinator, leader: &Joined, size_bytes: usize) -> Result<(), GroupError> {
+fn assign(
+    c: &mut Coordinator,
+    leader: &v1::JoinGroupResponse,
+    size_bytes: usize,
+) -> Result<(), GroupError> {
     let request = SyncRequest {
         generation: leader.generation,
         member_id: leader.member_id.clone(),
