@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use chronik_broker_core::controller_client::ControllerClient;
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::disk::file_system::FileSystems;
 use chronik_broker_replication::leadership::{SuccessorFinder, hand_over_all};
 use chronik_broker_replication::peers::{Connector, Peers};
@@ -273,7 +274,7 @@ impl Running {
             .await;
         // 4. Flush everything to disk, so that the next start replays almost nothing.
         let storage = self.storage.clone();
-        tokio::task::spawn_blocking(move || storage.close())
+        blocking::spawn(move || storage.close())
             .await?
             .context("closing storage")
     }

@@ -4,7 +4,7 @@
 //! Invariant: a wrong decision costs at most a moment without a leader, never a record, because Raft still counts votes
 //! and compares logs. Decisions are pure functions; `driver` carries them out.
 
-pub mod campaign;
+pub(crate) mod campaign;
 mod campaigns;
 mod contention;
 mod driver;
@@ -15,7 +15,7 @@ mod hand_over_test;
 pub mod membership;
 mod progress;
 pub mod rest_election;
-pub mod survey;
+pub(crate) mod survey;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

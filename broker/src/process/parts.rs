@@ -27,6 +27,7 @@ use chronik_broker_core::upkeep::log_life::{
     COMPACTIONS_MAX, CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
 };
 use chronik_broker_mirror::{MirrorOptions, Mirrors};
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::disk::file_system::FileSystems;
 use chronik_broker_replication::disk::folder_watch::FolderWatch;
 use chronik_broker_replication::disk::watch::DiskWatch;
@@ -571,7 +572,7 @@ async fn open_storage(
         unsynced_files_max: usize::try_from(open_files_limit() / 4).unwrap_or(usize::MAX),
         ..StorageConfig::default()
     };
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = blocking::spawn(move || {
         std::fs::create_dir_all(&storage.dir)
             .with_context(|| format!("cannot create {}; check data-dir", storage.dir.display()))?;
         // Recovery would take the formats of a later release for damage.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use chronik_broker_replication::disk::blocking;
 use chronik_client::{load_image, save_image};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::cluster_level::ClusterLevel;
@@ -134,7 +135,7 @@ impl BeforeRestores {
                 .iter()
                 .try_for_each(|image| save_or_remove(&folder, &now, image))
         };
-        match tokio::task::spawn_blocking(save)
+        match blocking::spawn(save)
             .await
             .unwrap_or_else(|error| Err(error.into()))
         {

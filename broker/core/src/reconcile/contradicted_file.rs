@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use chronik_broker_replication::disk::blocking;
 use chronik_types::id::RaftGroupId;
 
 /// In the data folder. Each line has a Raft group and the incarnation of its replica.
@@ -52,7 +53,7 @@ impl ContradictedFile {
             .map(|(group, own)| format!("{} {own}\n", group.0));
         let (folder, text) = (self.data_dir.clone(), String::from_iter(lines));
         let write = move || chronik_client::replace_file(&folder, NAME, text.as_bytes());
-        let written = tokio::task::spawn_blocking(write).await;
+        let written = blocking::spawn(write).await;
         match written.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => {
                 self.saved = replicas;

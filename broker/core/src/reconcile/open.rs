@@ -3,6 +3,7 @@
 //! Invariant: a replica is in the registry only while it runs. A group is initialized with its first voters only if
 //! the log is empty and all replicas were assigned together.
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::leadership::GroupEvent;
 use chronik_broker_replication::peers::Peers;
 use chronik_broker_replication::replica::recovery::{last_term, make_only_voter};
@@ -35,7 +36,7 @@ pub(super) async fn open_logs(
         groups.into_iter().map(open).collect()
     };
     // Fails only while the runtime shuts down.
-    tokio::task::spawn_blocking(open).await.unwrap_or_default()
+    blocking::spawn(open).await.unwrap_or_default()
 }
 
 pub(super) async fn open_one(

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::replica::recovery;
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use chronik_types::recovery::Recovery;
@@ -58,7 +59,7 @@ impl Reconciler {
                 let log = storage.open_log(group)?;
                 log.mark_incomplete().map(|()| log)
             };
-            let log = tokio::task::spawn_blocking(begin).await??;
+            let log = blocking::spawn(begin).await??;
             recovery::save_first_vote(&log, id).await?;
             self.logs.insert(group, None);
         }

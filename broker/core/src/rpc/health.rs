@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::peers::{LinkState, LinkTable};
 use chronik_broker_replication::replica::raft::engine::EngineStatus;
 use chronik_broker_replication::replica::{RaftMembers, Replica};
@@ -43,7 +44,7 @@ impl v1::broker_health_server::BrokerHealth for HealthService {
         }
         // It queries the disk and locks every log.
         let service = self.clone();
-        let report = tokio::task::spawn_blocking(move || service.report()).await;
+        let report = blocking::spawn(move || service.report()).await;
         report
             .map(Response::new)
             .map_err(|error| Status::internal(error.to_string()))

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_client::ClusterView;
 use chronik_proto::v1;
 use chronik_proto::v1::holdings_server::Holdings;
@@ -24,7 +25,7 @@ impl HoldingsService {
         work: impl FnOnce(SetAside<'_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
         let storage = self.storage.clone();
-        let done = tokio::task::spawn_blocking(move || work(storage.set_aside())).await;
+        let done = blocking::spawn(move || work(storage.set_aside())).await;
         done.map_err(stopping)?.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => Status::failed_precondition(error.to_string()),
             _ => Status::internal(error.to_string()),

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::disk::file_system::FileSystems;
 use chronik_broker_replication::metrics::{BrokerMetrics, Traffic};
 use chronik_broker_replication::replica::raft::engine::EngineStatus;
@@ -76,7 +77,7 @@ impl SamplesService {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let own = self.clone();
-        let done = tokio::task::spawn_blocking(move || work(&own)).await;
+        let done = blocking::spawn(move || work(&own)).await;
         done.map(Response::new)
             .map_err(|error| Status::internal(error.to_string()))
     }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replica::copy::{CopyError, OfferedCopy, term_and_index};
@@ -167,7 +168,7 @@ fn chunks(
                     .export()
                     .read_chunk(segment, file, position, CHUNK_SIZE)
             };
-            let data = tokio::task::spawn_blocking(read)
+            let data = blocking::spawn(read)
                 .await
                 .map_err(|error| Status::internal(error.to_string()))?
                 .map_err(|error| Status::data_loss(error.to_string()))?;

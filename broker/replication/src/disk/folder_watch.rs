@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
+use crate::disk::blocking;
 use crate::disk::earlier_processes;
 use crate::disk::folder::DataFolder;
 use crate::disk::peer_processes::PeerProcesses;
@@ -105,7 +106,7 @@ impl FolderWatch {
             let writes = std::mem::replace(&mut before, progress) != progress || progress.has_work;
             let folder = folder.clone();
             // It fails only when the process stops.
-            let _ = tokio::task::spawn_blocking(move || folder.probe(writes)).await;
+            let _ = blocking::spawn(move || folder.probe(writes)).await;
         }
     }
 
@@ -142,7 +143,7 @@ impl FolderWatch {
     async fn save(&self, positions: &v1::FolderPositions) -> io::Result<()> {
         let (dir, bytes) = (self.dir.clone(), positions.encode_to_vec());
         let write = move || chronik_client::replace_file(&dir, POSITIONS_FILE, &bytes);
-        tokio::task::spawn_blocking(write).await?
+        blocking::spawn(write).await?
     }
 }
 

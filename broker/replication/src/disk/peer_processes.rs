@@ -16,6 +16,8 @@ use parking_lot::RwLock;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::disk::blocking;
+
 /// One line for each peer: its id, and its processes.
 const FILE: &str = "peer-processes";
 /// For one peer. Every reboot adds one.
@@ -111,7 +113,7 @@ impl PeerProcesses {
             *known.write() = changed;
         };
         // It fails only when the process stops.
-        let _ = tokio::task::spawn_blocking(write).await;
+        let _ = blocking::spawn(write).await;
     }
 
     /// The number of processes after the one that matches, or 0 if none does.

@@ -23,6 +23,7 @@ use chronik_client::ClusterView;
 use chronik_types::epoch::PartitionEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::leadership::Leadership;
+use futures::FutureExt;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -325,21 +326,24 @@ impl Driver {
         let absences = replica.absences().clone();
         let mut leadership = replica.leadership();
         let events = self.events.clone();
-        self.tasks.spawn(async move {
-            loop {
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    () = absences.changed() => {}
-                    changed = leadership.changed() => if changed.is_err() {
+        self.tasks.spawn(
+            async move {
+                loop {
+                    tokio::select! {
+                        () = stop.cancelled() => return,
+                        () = absences.changed() => {}
+                        changed = leadership.changed() => if changed.is_err() {
+                            return;
+                        },
+                    }
+                    leadership.borrow_and_update();
+                    if events.send(TaskEvent::Leadership(group)).is_err() {
                         return;
-                    },
-                }
-                leadership.borrow_and_update();
-                if events.send(TaskEvent::Leadership(group)).is_err() {
-                    return;
+                    }
                 }
             }
-        });
+            .boxed(),
+        );
     }
 
     fn task_event(&mut self, event: TaskEvent) {
@@ -421,16 +425,19 @@ impl Driver {
             .collect();
         if !led.is_empty() {
             let peers = self.options.peers.clone();
-            self.tasks.spawn(async move {
-                let contacts = futures::stream::iter(led);
-                let contacts = contacts.for_each_concurrent(CONTACTS_MAX, |pair| {
-                    let peers = &peers;
-                    async move {
-                        contact_follower(peers, &pair.0, pair.1).await;
-                    }
-                });
-                contacts.await;
-            });
+            self.tasks.spawn(
+                async move {
+                    let contacts = futures::stream::iter(led);
+                    let contacts = contacts.for_each_concurrent(CONTACTS_MAX, |pair| {
+                        let peers = &peers;
+                        async move {
+                            contact_follower(peers, &pair.0, pair.1).await;
+                        }
+                    });
+                    contacts.await;
+                }
+                .boxed(),
+            );
         }
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::id::ReplicaId;
+use futures::FutureExt;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::network::{NetVote, RPCOption};
@@ -103,7 +104,7 @@ pub async fn elect_at_rest(
         candidacy,
         committed,
     );
-    peers.tasks().spawn(begin);
+    peers.tasks().spawn(begin.boxed());
     match timeout(STEP_TIMEOUT, is_committed).await {
         Ok(Ok(())) => Election::Won,
         Ok(Err(_)) | Err(_) => Election::Lost,

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use chronik_proto::v1;
+use futures::FutureExt;
 use tokio::time::timeout;
 use tracing::error;
 
@@ -67,13 +68,16 @@ impl Peers {
             "follower lost entries that it had confirmed: it is refilled after an election; check its disk"
         );
         let peers = self.clone();
-        self.tasks().spawn(async move {
-            let link = peers.link(route.to.broker_id);
-            let notice = v1::peer_request::Request::LostEntries(v1::LostEntries {});
-            // A broker before 0.2 refuses the notice, and is refilled all the same.
-            let _ = timeout(NOTICE_TIMEOUT, link.request(route, notice)).await;
-            leader.step_down().await;
-            peers.inner.refilling.lock().remove(&route);
-        });
+        self.tasks().spawn(
+            async move {
+                let link = peers.link(route.to.broker_id);
+                let notice = v1::peer_request::Request::LostEntries(v1::LostEntries {});
+                // A broker before 0.2 refuses the notice, and is refilled all the same.
+                let _ = timeout(NOTICE_TIMEOUT, link.request(route, notice)).await;
+                leader.step_down().await;
+                peers.inner.refilling.lock().remove(&route);
+            }
+            .boxed(),
+        );
     }
 }

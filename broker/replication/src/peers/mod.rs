@@ -8,7 +8,7 @@ mod budget;
 mod codec;
 mod connection;
 mod connector;
-pub mod contact;
+pub(crate) mod contact;
 mod dial;
 mod endpoint;
 mod leader_contacts;
@@ -38,6 +38,7 @@ use chronik_proto::MESSAGE_SIZE_MAX;
 use chronik_proto::v1::peers_server::PeersServer;
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -228,7 +229,7 @@ impl Peers {
                 let address = address.clone();
                 let is_stuck = self.inner.options.is_disk_stuck.clone();
                 let dial = dial::dial(link, connector, address, ends, timing, is_stuck, stop);
-                self.inner.tasks.spawn(dial);
+                self.inner.tasks.spawn(dial.boxed());
             }
         }
     }
@@ -338,10 +339,13 @@ impl Peers {
         if !self.contacting().insert(route) {
             return;
         }
-        self.tasks().spawn(async move {
-            leader.contact_follower(peers.clone(), route.from).await;
-            peers.contacting().remove(&route);
-        });
+        self.tasks().spawn(
+            async move {
+                leader.contact_follower(peers.clone(), route.from).await;
+                peers.contacting().remove(&route);
+            }
+            .boxed(),
+        );
     }
 
     fn contacting(&self) -> MutexGuard<'_, HashSet<Route>> {

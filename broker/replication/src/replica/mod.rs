@@ -23,7 +23,7 @@ pub mod copy_progress;
 pub mod error;
 mod gauges;
 mod growth;
-pub mod log_start;
+pub(crate) mod log_start;
 mod rebuild;
 pub mod recovery;
 mod tier_state;

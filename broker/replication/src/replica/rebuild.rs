@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Replica;
 use super::copy::CopyError;
+use crate::disk::blocking;
 
 /// A replica that has requested nothing for this long is rebuilt or gone. Longer than the delays between attempts to
 /// rebuild.
@@ -54,7 +55,7 @@ impl Replica {
         Box::pin(async move {
             self.note_rebuilding(broker);
             let log = self.log().clone();
-            let export = tokio::task::spawn_blocking(move || log.export_files(upto_index)).await;
+            let export = blocking::spawn(move || log.export_files(upto_index)).await;
             Ok(export.map_err(|_| CopyError::Cancelled)??)
         })
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::Replica;
@@ -205,7 +206,7 @@ async fn own_files(replica: &Replica) -> Option<Arc<Export>> {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, FetchError> {
-    tokio::task::spawn_blocking(work)
+    blocking::spawn(work)
         .await
         .map_err(|_| FetchError::Cancelled)
 }

@@ -15,6 +15,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::failures::RetryDelays;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::peers::LogCopyRequest;
@@ -26,6 +27,7 @@ use chronik_client::rpc::OwnCluster;
 use chronik_storage::{Storage, ThreadPool};
 use chronik_types::broker_config::FOLLOWER_THROTTLED_RATE;
 use chronik_types::id::{BrokerId, RaftGroupId};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -169,7 +171,7 @@ impl Worker {
         if !expired.is_empty() {
             let storage = self.shared.storage.clone();
             let remove = move || expired.into_iter().for_each(|copy| copy.remove(&storage));
-            tokio::task::spawn_blocking(remove);
+            drop(blocking::spawn(remove));
         }
     }
 
@@ -191,7 +193,7 @@ impl Worker {
             .map(|replica| replica.assigned_step("broker.copy_log"));
         let copy = step.unwrap_or_default().finish(fetch::run(shared, behind));
         self.tasks
-            .spawn(async move { Ended::Copy(group, copy.await) });
+            .spawn(async move { Ended::Copy(group, copy.await) }.boxed());
     }
 
     /// Starts a rebuild of each damaged log. Those beyond `parallel_max` start when another task ends.
@@ -214,8 +216,9 @@ impl Worker {
             }
             self.rebuilding.insert(group);
             let shared = self.shared.clone();
-            self.tasks
-                .spawn(async move { Ended::Rebuild(group, rebuild::run(shared, group).await) });
+            self.tasks.spawn(
+                async move { Ended::Rebuild(group, rebuild::run(shared, group).await) }.boxed(),
+            );
         }
     }
 

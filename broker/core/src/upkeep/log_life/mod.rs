@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chronik_broker_replication::disk::blocking;
 use chronik_storage::{SegmentState, ThreadPool};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
@@ -228,7 +229,7 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> Option<DueLog> {
     let frees_room = rules::is_roll_due_on_full_disk(&segments, &config) && log.is_disk_full();
     if frees_room || rules::is_roll_due(&segments, &config, now_ms()) {
         let rolling = log.clone();
-        match tokio::task::spawn_blocking(move || rolling.roll()).await {
+        match blocking::spawn(move || rolling.roll()).await {
             Ok(Ok(())) | Err(_) => {}
             Ok(Err(error)) => {
                 let partition = replica.log().name();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{RaftGroupId, ReplicaId};
+use futures::FutureExt;
 use rand::Rng;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -447,10 +448,13 @@ impl Driver {
             }
         };
         let campaigned = TaskEvent::Campaigned(id, Arc::downgrade(&group.replica));
-        self.tasks.spawn(async move {
-            cannot_win.run_until_cancelled(campaign).await;
-            events.send(campaigned).ok();
-        });
+        self.tasks.spawn(
+            async move {
+                cannot_win.run_until_cancelled(campaign).await;
+                events.send(campaigned).ok();
+            }
+            .boxed(),
+        );
     }
 
     /// Makes a leader that reaches no majority step down, so that it rejects records which it could not commit.
@@ -470,7 +474,8 @@ impl Driver {
             self.summary.stepped_down(group.replica.log().name());
         }
         let replica = group.replica.clone();
-        self.tasks.spawn(async move { replica.step_down().await });
+        self.tasks
+            .spawn(async move { replica.step_down().await }.boxed());
     }
 }
 

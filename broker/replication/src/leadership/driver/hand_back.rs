@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -186,10 +187,13 @@ impl Driver {
         } else {
             info!(%partition, to, "partition hand-over starts: requested by the controllers");
         }
-        self.tasks.spawn(async move {
-            let outcome = hand_over_to(&replica, &[successor]).await;
-            events.send(TaskEvent::HandedOver(id, outcome)).ok();
-        });
+        self.tasks.spawn(
+            async move {
+                let outcome = hand_over_to(&replica, &[successor]).await;
+                events.send(TaskEvent::HandedOver(id, outcome)).ok();
+            }
+            .boxed(),
+        );
     }
 
     /// Ends a change of voters, or its interruption. A requested hand-over goes before the next change.

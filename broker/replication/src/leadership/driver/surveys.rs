@@ -4,6 +4,7 @@
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::RaftGroupId;
+use futures::FutureExt;
 
 use super::{Driver, TaskEvent};
 use crate::leadership::survey::{Witnesses, until_complete};
@@ -36,10 +37,13 @@ impl Driver {
             is_moving: group.moving.is_some(),
         };
         let (peers, events) = (self.options.peers.clone(), self.events.clone());
-        self.tasks.spawn(stop.run_until_cancelled_owned(async move {
-            until_complete(&peers, &replica, &witnesses).await;
-            events.send(TaskEvent::Leadership(id)).ok();
-        }));
+        self.tasks.spawn(
+            stop.run_until_cancelled_owned(async move {
+                until_complete(&peers, &replica, &witnesses).await;
+                events.send(TaskEvent::Leadership(id)).ok();
+            })
+            .boxed(),
+        );
     }
 
     /// If all replicas have lost their latest terms, only the image has them, and the controllers ignore the leader of
@@ -59,7 +63,7 @@ impl Driver {
         {
             let engine = group.replica.engine().clone();
             self.tasks
-                .spawn(async move { engine.skip_to_term(term).await });
+                .spawn(async move { engine.skip_to_term(term).await }.boxed());
         }
     }
 }

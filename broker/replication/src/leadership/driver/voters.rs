@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_types::id::{RaftGroupId, ReplicaId};
+use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -95,12 +96,15 @@ impl Driver {
             }
             events.send(TaskEvent::VotersChanged(id)).ok();
         };
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = change => {}
+        self.tasks.spawn(
+            async move {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = change => {}
+                }
             }
-        });
+            .boxed(),
+        );
     }
 
     pub(super) fn check_unsettled(&mut self) {

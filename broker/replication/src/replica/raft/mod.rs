@@ -11,13 +11,13 @@ pub mod engine;
 mod engine_test;
 pub(super) mod instances;
 pub(super) mod lease;
-pub mod log_store;
+pub(crate) mod log_store;
 #[cfg(test)]
 mod log_store_test;
 pub(super) mod members;
 pub(super) mod pace;
-pub mod purge;
+pub(crate) mod purge;
 pub(crate) mod read_memory;
-pub mod state_machine;
+pub(crate) mod state_machine;
 pub(super) mod traces;
 pub mod voting;

@@ -274,6 +274,8 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc;
+
     use super::*;
 
     const MIB: usize = 1024 * 1024;
