@@ -5,15 +5,16 @@ mod leadership_test;
 mod transactions_test;
 mod writes_test;
 
+use chronik_proto::v1;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::classic::{Join, JoinRefused, Joined, JoinedMember, Sync, Synced};
+use super::classic::{JoinRefused, JoinRequest, SyncRequest};
 use super::consumer_protocol::subscription;
-use super::table::{CallerMembership, Commit};
+use super::table::{CallerMembership, OffsetCommit};
 use super::{GroupConfig, GroupCoordinator, GroupError};
 use crate::testing::groups::*;
 use crate::testing::memory_log::MemoryLog;
@@ -42,11 +43,11 @@ async fn reader(coordinator: &GroupCoordinator, protocol_type: &str) -> CallerMe
     request.protocol_type = protocol_type.to_owned();
     request.protocols = vec![("range".to_owned(), subscription(&["read"], &Vec::new()))];
     let joined = within(coordinator.join("g", request)).await.unwrap();
-    let sync = Sync {
+    let sync = SyncRequest {
         generation: joined.generation,
         member_id: joined.member_id.clone(),
         assignments: vec![(joined.member_id.clone(), Bytes::new())],
-        ..Sync::default()
+        ..SyncRequest::default()
     };
     within(coordinator.sync("g", sync)).await.unwrap();
     membership(&joined)
@@ -63,7 +64,10 @@ async fn until_expired(coordinator: &GroupCoordinator, group: &str) {
 }
 
 /// A client that joins until it is accepted, assigns if it leads, and returns its own assignment.
-async fn member(coordinator: GroupCoordinator, name: String) -> (Joined, Synced) {
+async fn member(
+    coordinator: GroupCoordinator,
+    name: String,
+) -> (v1::JoinGroupResponse, v1::SyncGroupResponse) {
     let mut id = String::new();
     loop {
         let joined = match coordinator.join("g", join(&id, &name)).await {
@@ -75,12 +79,12 @@ async fn member(coordinator: GroupCoordinator, name: String) -> (Joined, Synced)
             Err(other) => panic!("{other:?}"),
         };
         id = joined.member_id.clone();
-        let assign = |m: &JoinedMember| (m.member_id.clone(), m.metadata.clone());
-        let sync = Sync {
+        let assign = |m: &v1::GroupMember| (m.member_id.clone(), m.metadata.clone());
+        let sync = SyncRequest {
             generation: joined.generation,
             member_id: id.clone(),
             assignments: joined.members.iter().map(assign).collect(),
-            ..Sync::default()
+            ..SyncRequest::default()
         };
         match coordinator.sync("g", sync).await {
             Ok(synced) => return (joined, synced),

@@ -1,5 +1,6 @@
 //! A group coordinator over a log in memory, and the requests of its clients.
 
+use chronik_proto::v1;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,10 @@ use uuid::Uuid;
 
 use super::memory_log::MemoryLog;
 use super::wait::{until, within};
-use crate::consumer_group::classic::{Join, Joined, MemberDescription};
-use crate::consumer_group::table::{CallerMembership, Commit, FetchedOffset, Group, Outcomes};
+use crate::consumer_group::classic::JoinRequest;
+use crate::consumer_group::table::{
+    CallerMembership, FetchedOffset, Group, OffsetCommit, Outcomes,
+};
 use crate::consumer_group::{ConsumerGroups, GroupConfig, GroupCoordinator, GroupError};
 use crate::runtime::InTransaction;
 
@@ -82,7 +85,7 @@ impl Broker {
 #[derive(Debug, PartialEq)]
 pub struct Described {
     pub state: &'static str,
-    pub members: Vec<MemberDescription>,
+    pub members: Vec<v1::DescribedMember>,
 }
 
 /// What tests see of the state, without waiting for the log.
@@ -115,8 +118,8 @@ impl GroupCoordinator {
     }
 }
 
-pub fn join(id: &str, new: &str) -> Join {
-    Join {
+pub fn join(id: &str, new: &str) -> JoinRequest {
+    JoinRequest {
         member_id: id.to_owned(),
         new_member_id: new.to_owned(),
         group_instance_id: None,
@@ -131,8 +134,8 @@ pub fn join(id: &str, new: &str) -> Join {
     }
 }
 
-pub fn commit(topic: &str, partition: i32, offset: i64) -> Commit {
-    Commit {
+pub fn commit(topic: &str, partition: i32, offset: i64) -> OffsetCommit {
+    OffsetCommit {
         topic: topic.to_owned(),
         topic_id: Uuid::nil(),
         partition,
@@ -146,7 +149,7 @@ pub fn outside() -> CallerMembership {
     CallerMembership::outside()
 }
 
-pub fn membership(joined: &Joined) -> CallerMembership {
+pub fn membership(joined: &v1::JoinGroupResponse) -> CallerMembership {
     CallerMembership {
         generation: joined.generation,
         member_id: joined.member_id.clone(),
@@ -159,7 +162,7 @@ pub async fn commit_all(
     coordinator: &GroupCoordinator,
     group: &str,
     who: &CallerMembership,
-    commits: Vec<Commit>,
+    commits: Vec<OffsetCommit>,
 ) -> Outcomes {
     let outcomes = within(coordinator.commit(group, who, commits, None)).await;
     outcomes.unwrap()

@@ -3,13 +3,14 @@
 //! Invariant: JoinGroup returns a generation only to its members.
 
 use bytes::Bytes;
+use chronik_proto::v1;
 
 use super::member::{Member, elect_protocol};
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, Join, Joined, JoinedMember,
-    NEW_MEMBER_JOIN_TIMEOUT, Now, Out, Purpose, Reply,
+    ClassicGroup, Effect, GroupError, GroupState, JoinRequest, NEW_MEMBER_JOIN_TIMEOUT, Now, Out,
+    Purpose, Reply,
 };
-use crate::consumer_group::assigned::Kind;
+use crate::consumer_group::assigned::GroupKind;
 use crate::consumer_group::{Excess, Limit};
 
 impl<W> ClassicGroup<W> {
@@ -17,7 +18,7 @@ impl<W> ClassicGroup<W> {
     pub fn join(
         &mut self,
         now: Now,
-        request: Join,
+        request: JoinRequest,
         batch_max_bytes: usize,
         waiter: W,
         out: &mut Out<W>,
@@ -50,7 +51,7 @@ impl<W> ClassicGroup<W> {
     }
 
     /// Checks that the next generation can have this member too.
-    fn check_room(&self, request: &Join, batch_max_bytes: usize) -> Result<(), Excess> {
+    fn check_room(&self, request: &JoinRequest, batch_max_bytes: usize) -> Result<(), Excess> {
         let is_rebalancing = self.state == GroupState::PreparingRebalance;
         // Members that have not joined again may be dead, with the others in their place.
         let counts = |member: &Member<W>| !is_rebalancing || member.awaiting_join.is_some();
@@ -61,7 +62,7 @@ impl<W> ClassicGroup<W> {
                 .filter(|member| counts(member))
                 .count();
             let count = self.pending_members.len().max(count + 1);
-            self.config.check_member_count(Kind::Consumer, count)?;
+            self.config.check_member_count(GroupKind::Consumer, count)?;
         }
         let instance = request.group_instance_id.as_ref();
         let replaced = instance.and_then(|instance| self.static_members.get(instance));
@@ -81,7 +82,7 @@ impl<W> ClassicGroup<W> {
     }
 
     /// Whether the member has a protocol that all members support.
-    pub(super) fn supports(&self, request: &Join) -> bool {
+    pub(super) fn supports(&self, request: &JoinRequest) -> bool {
         if self.members.is_empty() {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
@@ -111,7 +112,7 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn join_new(&mut self, now: Now, request: Join, waiter: W, out: &mut Out<W>) {
+    pub(super) fn join_new(&mut self, now: Now, request: JoinRequest, waiter: W, out: &mut Out<W>) {
         let id = request.new_member_id.clone();
         if let Some(instance) = &request.group_instance_id {
             return match self.static_members.get(instance).cloned() {
@@ -132,7 +133,7 @@ impl<W> ClassicGroup<W> {
         &mut self,
         now: Now,
         id: String,
-        request: Join,
+        request: JoinRequest,
         waiter: W,
         out: &mut Out<W>,
     ) {
@@ -165,7 +166,7 @@ impl<W> ClassicGroup<W> {
         self.prepare_or_complete(now, out);
     }
 
-    pub(super) fn rejoin(&mut self, now: Now, request: Join, waiter: W, out: &mut Out<W>) {
+    pub(super) fn rejoin(&mut self, now: Now, request: JoinRequest, waiter: W, out: &mut Out<W>) {
         let id = request.member_id.clone();
         let is_leader = self.leader.as_ref() == Some(&id);
         let unchanged = self
@@ -196,7 +197,13 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn update_member(&mut self, id: &str, request: Join, waiter: W, out: &mut Out<W>) {
+    pub(super) fn update_member(
+        &mut self,
+        id: &str,
+        request: JoinRequest,
+        waiter: W,
+        out: &mut Out<W>,
+    ) {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
@@ -216,7 +223,7 @@ impl<W> ClassicGroup<W> {
         &mut self,
         now: Now,
         old_id: String,
-        request: Join,
+        request: JoinRequest,
         waiter: W,
         out: &mut Out<W>,
     ) {
@@ -254,14 +261,19 @@ impl<W> ClassicGroup<W> {
         self.prepare_or_complete(now, out);
     }
 
-    pub(super) fn joined(&self, id: &str, with_members: bool, skip_assignment: bool) -> Joined {
+    pub(super) fn joined(
+        &self,
+        id: &str,
+        with_members: bool,
+        skip_assignment: bool,
+    ) -> v1::JoinGroupResponse {
         let protocol = self.protocol_name();
-        let view = |(id, member): (&String, &Member<W>)| JoinedMember {
+        let view = |(id, member): (&String, &Member<W>)| v1::GroupMember {
             member_id: id.clone(),
             group_instance_id: member.group_instance_id.clone(),
             metadata: member.metadata(protocol),
         };
-        Joined {
+        v1::JoinGroupResponse {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
@@ -273,6 +285,7 @@ impl<W> ClassicGroup<W> {
                 vec![]
             },
             skip_assignment,
+            ..Default::default()
         }
     }
 }

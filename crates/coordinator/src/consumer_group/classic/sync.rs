@@ -2,32 +2,33 @@
 //!
 //! Invariant: no member gets an assignment before it is in the log.
 
+use chronik_proto::v1;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, JoinRefused, Joined, Now, Out, Purpose, Reply,
-    Sync, Synced,
+    ClassicGroup, Effect, GroupError, GroupState, JoinRefused, Now, Out, Purpose, Reply,
+    SyncRequest,
 };
 
 impl<W> ClassicGroup<W> {
     /// The answer is an effect of this call or of a later one.
-    pub fn sync(&mut self, now: Now, request: Sync, waiter: W, out: &mut Out<W>) {
+    pub fn sync(&mut self, now: Now, request: SyncRequest, waiter: W, out: &mut Out<W>) {
         if let Err(error) = self.check_sync(&request) {
             return out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
         }
-        let synced = Synced {
+        let synced = v1::SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
-            assignment: Bytes::new(),
+            ..Default::default()
         };
         let Some(member) = self.members.get_mut(&request.member_id) else {
             return;
         };
         member.sync_pending = false;
         if self.state == GroupState::Stable {
-            let synced = Synced {
+            let synced = v1::SyncGroupResponse {
                 assignment: member.assignment.clone(),
                 ..synced
             };
@@ -43,7 +44,7 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn check_sync(&self, request: &Sync) -> Result<(), GroupError> {
+    pub(super) fn check_sync(&self, request: &SyncRequest) -> Result<(), GroupError> {
         let instance = request.group_instance_id.as_deref();
         self.check_generation(request.generation, &request.member_id, instance)?;
         let differs =
@@ -60,7 +61,7 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn store_assignments(&mut self, now: Now, request: Sync, out: &mut Out<W>) {
+    pub(super) fn store_assignments(&mut self, now: Now, request: SyncRequest, out: &mut Out<W>) {
         let size: usize = request
             .assignments
             .iter()
@@ -124,7 +125,7 @@ impl<W> ClassicGroup<W> {
                     Ok(()) => {
                         let skip = skip_assignment && reported_leader == member_id;
                         let joined = self.joined(&member_id, skip, skip);
-                        Ok(Joined {
+                        Ok(v1::JoinGroupResponse {
                             leader: reported_leader,
                             ..joined
                         })
@@ -148,10 +149,11 @@ impl<W> ClassicGroup<W> {
             member.assignment = assignments.remove(id).unwrap_or_default();
             if let Some(waiter) = member.awaiting_sync.take() {
                 member.deadline = Some(now.moment + member.session_timeout);
-                let synced = Synced {
+                let synced = v1::SyncGroupResponse {
                     protocol_type: self.protocol_type.clone(),
                     protocol_name: self.protocol_name.clone(),
                     assignment: member.assignment.clone(),
+                    ..Default::default()
                 };
                 out.push(Effect::Reply(waiter, Reply::Sync(Ok(synced))));
             }

@@ -68,12 +68,12 @@ impl Client {
         } else {
             beat(&self.id, 0)
         };
-        let request = Heartbeat {
+        let request = GroupHeartbeatRequest {
             member_epoch: self.epoch,
             owned: Some(self.owned.clone()),
             ..fields
         };
-        let answer = c.send(Kind::Consumer, &request);
+        let answer = c.send(GroupKind::Consumer, &request);
         self.is_unsure = loses_answer;
         match answer {
             _ if loses_answer => {}
@@ -133,7 +133,7 @@ impl Client {
 }
 
 /// A classic leader's assignment: round robin, without what others still own.
-fn assign(joined: &Joined, partition_count: i32) -> Vec<(String, Partitions)> {
+fn assign(joined: &v1::JoinGroupResponse, partition_count: i32) -> Vec<(String, Partitions)> {
     let members = joined.members.iter();
     let owned: Vec<_> = members
         .map(|one| with_ids(Subscription::parse(&one.metadata).unwrap().owned))

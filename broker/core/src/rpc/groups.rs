@@ -1,0 +1,506 @@
+//! The gRPC service `Groups`: passes gateways' requests to the coordinators of consumer groups.
+//!
+//! Invariant: JoinGroup and SyncGroup wait inside the call and keep no other state. If a gateway drops the call, only
+//! the membership remains, which expires by its session timeout.
+
+mod deletion;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_coordinator::consumer_group::assigned::GroupKind;
+use chronik_coordinator::consumer_group::classic::{
+    ClassicGroup, JoinRefused, JoinRequest, SyncRequest,
+};
+use chronik_coordinator::consumer_group::table::{
+    CallerMembership, FetchedOffset, Group, GroupTable, OffsetCommit, PendingResponse,
+};
+use chronik_coordinator::consumer_group::{ConsumerGroups, GroupCoordinator, GroupError};
+use chronik_coordinator::runtime::{STRING_MAX_BYTES, TransactionRefusal};
+use chronik_proto::v1;
+use chronik_proto::v1::groups_server::Groups;
+use chronik_telemetry::rpc::server_span;
+use chronik_types::id::RaftGroupId;
+use futures::future::join_all;
+use tonic::{Request, Response, Status};
+use uuid::Uuid;
+
+/// Space for the random suffix of a member id.
+const MEMBER_ID_SUFFIX_BYTES: usize = 40;
+
+/// Serves all coordinators of this broker.
+#[derive(Clone)]
+pub struct GroupsService {
+    coordinators: Arc<ConsumerGroups>,
+}
+
+impl GroupsService {
+    pub fn new(coordinators: Arc<ConsumerGroups>) -> GroupsService {
+        GroupsService { coordinators }
+    }
+
+    fn coordinator(&self, raft_group_id: u64) -> Result<GroupCoordinator, GroupError> {
+        self.coordinators
+            .get(RaftGroupId(raft_group_id))
+            .ok_or(GroupError::NotCoordinator)
+    }
+
+    async fn try_join(
+        &self,
+        request: v1::JoinGroupRequest,
+    ) -> Result<v1::JoinGroupResponse, JoinRefused> {
+        let refused = JoinRefused::without_id;
+        let coordinator = self.coordinator(request.raft_group_id).map_err(refused)?;
+        let group = request.consumer_group.clone();
+        coordinator
+            .join(&group, to_join(request).map_err(refused)?)
+            .await
+    }
+
+    async fn try_describe(&self, group: &v1::GroupRef) -> Result<v1::DescribedGroup, GroupError> {
+        let id = group.consumer_group.clone();
+        let describe = |table: &GroupTable| match table.get(&id) {
+            Some(Group::Classic(classic)) => Ok(from_classic(id, classic)),
+            // Tools then ask for the other types.
+            Some(Group::Assigned(_)) | None => Err(GroupError::UnknownGroup),
+        };
+        self.coordinator(group.raft_group_id)?
+            .read(describe)
+            .await?
+    }
+
+    async fn try_leave(
+        &self,
+        request: &v1::LeaveGroupRequest,
+    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+        let members: Vec<_> = request
+            .members
+            .iter()
+            .map(|member| (member.member_id.clone(), member.group_instance_id.clone()))
+            .collect();
+        self.coordinator(request.raft_group_id)?
+            .leave(&request.consumer_group, &members)
+            .await
+    }
+
+    async fn try_commit(
+        &self,
+        request: v1::CommitOffsetsRequest,
+    ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+        let who = CallerMembership {
+            generation: request.generation,
+            member_id: request.member_id,
+            group_instance_id: request.group_instance_id,
+            knows_member_epochs: request.knows_member_epochs,
+        };
+        let retention_ms = (request.retention_ms >= 0).then_some(request.retention_ms);
+        let offsets = request.offsets.into_iter().map(to_commit).collect();
+        let coordinator = self.coordinator(request.raft_group_id)?;
+        if request.keeps_present {
+            return coordinator
+                .commit_missing(&request.consumer_group, offsets)
+                .await;
+        }
+        coordinator
+            .commit(&request.consumer_group, &who, offsets, retention_ms)
+            .await
+    }
+
+    async fn try_fetch(
+        &self,
+        request: &v1::GroupOffsetsRequest,
+        require_stable: bool,
+    ) -> Result<Vec<FetchedOffset>, GroupError> {
+        let coordinator = self.coordinator(request.raft_group_id)?;
+        let group = &request.consumer_group;
+        let topics = request.topics.iter();
+        let topics: Vec<_> = topics
+            .map(|t| (t.topic.clone(), t.partitions.clone()))
+            .collect();
+        let topics = (!request.all_topics).then_some(&topics[..]);
+        let who = CallerMembership {
+            generation: request.member_epoch,
+            member_id: request.member_id.clone().unwrap_or_default(),
+            ..CallerMembership::outside()
+        };
+        coordinator
+            .fetch_offsets(group, &who, topics, require_stable)
+            .await
+    }
+}
+
+#[tonic::async_trait]
+impl Groups for GroupsService {
+    async fn join_group(
+        &self,
+        mut request: Request<v1::JoinGroupRequest>,
+    ) -> Result<Response<v1::JoinGroupResponse>, Status> {
+        let _span = server_span(&mut request, "broker.join_group");
+        let response = match self.try_join(request.into_inner()).await {
+            Ok(response) => response,
+            Err(refused) => v1::JoinGroupResponse {
+                error: to_wire(refused.error).into(),
+                error_message: refused.error.to_string(),
+                generation: -1,
+                member_id: refused.member_id,
+                ..Default::default()
+            },
+        };
+        Ok(Response::new(response))
+    }
+
+    async fn sync_group(
+        &self,
+        mut request: Request<v1::SyncGroupRequest>,
+    ) -> Result<Response<v1::SyncGroupResponse>, Status> {
+        let _span = server_span(&mut request, "broker.sync_group");
+        let request = request.into_inner();
+        let outcome = match self.coordinator(request.raft_group_id) {
+            Ok(coordinator) => {
+                let group = request.consumer_group.clone();
+                coordinator.sync(&group, to_sync(request)).await
+            }
+            Err(error) => Err(error),
+        };
+        Ok(Response::new(match outcome {
+            Ok(response) => response,
+            Err(error) => v1::SyncGroupResponse {
+                error: to_wire(error).into(),
+                error_message: error.to_string(),
+                ..Default::default()
+            },
+        }))
+    }
+
+    async fn heartbeat(
+        &self,
+        mut request: Request<v1::HeartbeatRequest>,
+    ) -> Result<Response<v1::HeartbeatResponse>, Status> {
+        let _span = server_span(&mut request, "broker.heartbeat");
+        let request = request.into_inner();
+        let who = CallerMembership {
+            generation: request.generation,
+            member_id: request.member_id,
+            group_instance_id: request.group_instance_id,
+            knows_member_epochs: false,
+        };
+        let outcome = match self.coordinator(request.raft_group_id) {
+            Ok(coordinator) => coordinator.heartbeat(&request.consumer_group, &who).await,
+            Err(error) => Err(error),
+        };
+        Ok(Response::new(v1::HeartbeatResponse {
+            error: code(outcome),
+        }))
+    }
+
+    async fn leave_group(
+        &self,
+        mut request: Request<v1::LeaveGroupRequest>,
+    ) -> Result<Response<v1::LeaveGroupResponse>, Status> {
+        let _span = server_span(&mut request, "broker.leave_group");
+        let request = request.into_inner();
+        let response = match self.try_leave(&request).await {
+            Ok(outcomes) => {
+                let members = request.members.into_iter().zip(outcomes);
+                let result = |(member, outcome): (v1::LeavingMember, _)| v1::LeavingMemberResult {
+                    member_id: member.member_id,
+                    group_instance_id: member.group_instance_id,
+                    error: code(outcome),
+                };
+                v1::LeaveGroupResponse {
+                    error: v1::GroupError::None.into(),
+                    members: members.map(result).collect(),
+                }
+            }
+            Err(error) => v1::LeaveGroupResponse {
+                error: to_wire(error).into(),
+                members: Vec::new(),
+            },
+        };
+        Ok(Response::new(response))
+    }
+
+    async fn commit_offsets(
+        &self,
+        mut request: Request<v1::CommitOffsetsRequest>,
+    ) -> Result<Response<v1::CommitOffsetsResponse>, Status> {
+        let _span = server_span(&mut request, "broker.commit_offsets");
+        let request = request.into_inner();
+        let names: Vec<_> = request
+            .offsets
+            .iter()
+            .map(|offset| (offset.topic.clone(), offset.partition))
+            .collect();
+        let outcomes = match self.try_commit(request).await {
+            Ok(outcomes) => outcomes,
+            Err(error) => vec![Err(error); names.len()],
+        };
+        let result = |((topic, partition), outcome)| v1::OffsetCommitResult {
+            topic,
+            partition,
+            error: code(outcome),
+        };
+        let results = names.into_iter().zip(outcomes).map(result).collect();
+        Ok(Response::new(v1::CommitOffsetsResponse { results }))
+    }
+
+    async fn fetch_offsets(
+        &self,
+        mut request: Request<v1::FetchOffsetsRequest>,
+    ) -> Result<Response<v1::FetchOffsetsResponse>, Status> {
+        let _span = server_span(&mut request, "broker.fetch_offsets");
+        let request = request.into_inner();
+        let (require_stable, knows_unstable) = (request.require_stable, request.knows_unstable);
+        let answer = |asked: v1::GroupOffsetsRequest| async move {
+            let fetched = self.try_fetch(&asked, require_stable).await;
+            let fetched = fetched.and_then(|offsets| {
+                let is_unstable = require_stable && offsets.iter().any(|one| one.is_unstable);
+                match is_unstable && !knows_unstable {
+                    true => Err(GroupError::Loading),
+                    false => Ok(offsets),
+                }
+            });
+            let error = fetched.as_ref().err().copied();
+            let offsets = fetched.unwrap_or_default().into_iter();
+            v1::GroupOffsets {
+                consumer_group: asked.consumer_group,
+                error: error.map_or(v1::GroupError::None, to_wire).into(),
+                offsets: offsets
+                    .map(|one| from_fetched(one, require_stable))
+                    .collect(),
+            }
+        };
+        let groups = join_all(request.groups.into_iter().map(answer)).await;
+        Ok(Response::new(v1::FetchOffsetsResponse { groups }))
+    }
+
+    async fn describe_groups(
+        &self,
+        mut request: Request<v1::DescribeGroupsRequest>,
+    ) -> Result<Response<v1::DescribeGroupsResponse>, Status> {
+        let _span = server_span(&mut request, "broker.describe_groups");
+        let describe = |group: v1::GroupRef| async move {
+            match self.try_describe(&group).await {
+                Ok(description) => description,
+                Err(error) => v1::DescribedGroup {
+                    consumer_group: group.consumer_group,
+                    error: to_wire(error).into(),
+                    // Kafka reports this state for a group that does not exist.
+                    state: if error == GroupError::UnknownGroup {
+                        "Dead"
+                    } else {
+                        ""
+                    }
+                    .to_owned(),
+                    ..Default::default()
+                },
+            }
+        };
+        let groups = join_all(request.into_inner().groups.into_iter().map(describe)).await;
+        Ok(Response::new(v1::DescribeGroupsResponse { groups }))
+    }
+
+    async fn list_groups(
+        &self,
+        mut request: Request<v1::ListGroupsRequest>,
+    ) -> Result<Response<v1::ListGroupsResponse>, Status> {
+        let _span = server_span(&mut request, "broker.list_groups");
+        let mut response = v1::ListGroupsResponse::default();
+        let coordinators = self.coordinators.all();
+        let list = |table: &GroupTable| Vec::from_iter(table.iter().map(listed));
+        for groups in join_all(coordinators.iter().map(|(_, one)| one.read(list))).await {
+            match groups {
+                Ok(groups) => response.groups.extend(groups),
+                // A partition that another broker leads is listed there.
+                Err(GroupError::NotCoordinator) => {}
+                Err(_) => response.error = v1::GroupError::Loading.into(),
+            }
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn delete_groups(
+        &self,
+        mut request: Request<v1::DeleteGroupsRequest>,
+    ) -> Result<Response<v1::DeleteGroupsResponse>, Status> {
+        let _span = server_span(&mut request, "broker.delete_groups");
+        let response = deletion::delete_groups(self, request.into_inner()).await;
+        Ok(Response::new(response))
+    }
+
+    async fn delete_offsets(
+        &self,
+        mut request: Request<v1::DeleteOffsetsRequest>,
+    ) -> Result<Response<v1::DeleteOffsetsResponse>, Status> {
+        let _span = server_span(&mut request, "broker.delete_offsets");
+        let response = deletion::delete_offsets(self, request.into_inner()).await;
+        Ok(Response::new(response))
+    }
+}
+
+pub(super) fn code(outcome: Result<(), GroupError>) -> i32 {
+    outcome
+        .map_or_else(to_wire, |()| v1::GroupError::None)
+        .into()
+}
+
+/// The one table that maps a coordinator's errors to the wire.
+pub(super) fn to_wire(error: GroupError) -> v1::GroupError {
+    match error {
+        GroupError::NotCoordinator => v1::GroupError::NotCoordinator,
+        GroupError::Loading => v1::GroupError::Loading,
+        GroupError::UnknownMember => v1::GroupError::UnknownMember,
+        GroupError::IllegalGeneration => v1::GroupError::IllegalGeneration,
+        GroupError::InconsistentProtocol => v1::GroupError::InconsistentProtocol,
+        GroupError::InvalidSessionTimeout => v1::GroupError::InvalidSessionTimeout,
+        GroupError::RebalanceInProgress => v1::GroupError::RebalanceInProgress,
+        GroupError::MemberIdRequired => v1::GroupError::MemberIdRequired,
+        GroupError::FencedInstance => v1::GroupError::FencedInstance,
+        GroupError::GroupFull(_) => v1::GroupError::GroupFull,
+        GroupError::InvalidGroup => v1::GroupError::InvalidGroup,
+        GroupError::UnknownGroup | GroupError::WrongType(_) | GroupError::TooLargeToUpgrade(_) => {
+            v1::GroupError::UnknownGroup
+        }
+        GroupError::MetadataTooLarge | GroupError::TooLarge(_) => v1::GroupError::MetadataTooLarge,
+        GroupError::TimedOut => v1::GroupError::TimedOut,
+        GroupError::NonEmptyGroup => v1::GroupError::NonEmptyGroup,
+        GroupError::SubscribedToTopic => v1::GroupError::SubscribedToTopic,
+        GroupError::InvalidRequest(_) => v1::GroupError::InvalidRequest,
+        GroupError::UnreleasedInstance => v1::GroupError::UnreleasedInstance,
+        GroupError::FencedMemberEpoch => v1::GroupError::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => v1::GroupError::StaleMemberEpoch,
+        GroupError::UnsupportedVersion => v1::GroupError::UnsupportedVersion,
+        GroupError::UnsupportedAssignor => v1::GroupError::UnsupportedAssignor,
+        GroupError::InvalidRegularExpression => v1::GroupError::InvalidRegularExpression,
+        GroupError::UnknownPartition => v1::GroupError::UnknownPartition,
+        GroupError::FencedShareState => v1::GroupError::FencedShareState,
+        GroupError::Transaction(refusal) => match refusal {
+            TransactionRefusal::InvalidProducerEpoch => v1::GroupError::InvalidProducerEpoch,
+            TransactionRefusal::InvalidState => v1::GroupError::InvalidTransactionState,
+            TransactionRefusal::Unconfirmed { .. } => v1::GroupError::TransactionUnconfirmed,
+        },
+    }
+}
+
+/// Rejects names that do not fit into Kafka's record formats.
+fn to_join(request: v1::JoinGroupRequest) -> Result<JoinRequest, GroupError> {
+    let prefix = request
+        .group_instance_id
+        .as_ref()
+        .unwrap_or(&request.client_id);
+    let names = [
+        request.member_id.as_str(),
+        request.group_instance_id.as_deref().unwrap_or_default(),
+        &request.client_id,
+        &request.client_host,
+        &request.protocol_type,
+    ];
+    let protocols = request
+        .protocols
+        .iter()
+        .map(|protocol| protocol.name.as_str());
+    let too_long = |name: &str| name.len() > STRING_MAX_BYTES - MEMBER_ID_SUFFIX_BYTES;
+    if names.into_iter().chain(protocols).any(too_long) {
+        return Err(GroupError::MetadataTooLarge);
+    }
+    Ok(JoinRequest {
+        new_member_id: format!("{prefix}-{}", Uuid::new_v4()),
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        client_id: request.client_id,
+        client_host: request.client_host,
+        session_timeout: Duration::from_millis(request.session_timeout_ms.into()),
+        rebalance_timeout: Duration::from_millis(request.rebalance_timeout_ms.into()),
+        protocol_type: request.protocol_type,
+        protocols: request
+            .protocols
+            .into_iter()
+            .map(|p| (p.name, own(&p.metadata)))
+            .collect(),
+        require_known_member_id: request.require_known_member_id,
+        supports_skip_assignment: request.supports_skip_assignment,
+    })
+}
+
+/// Copies the bytes: a slice would keep the request's whole buffer in memory as long as the group exists.
+fn own(bytes: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(bytes)
+}
+
+fn to_sync(request: v1::SyncGroupRequest) -> SyncRequest {
+    SyncRequest {
+        generation: request.generation,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        protocol_type: request.protocol_type,
+        protocol_name: request.protocol_name,
+        assignments: request
+            .assignments
+            .into_iter()
+            .map(|assignment| (assignment.member_id, own(&assignment.assignment)))
+            .collect(),
+    }
+}
+
+pub(super) fn to_commit(offset: v1::OffsetToCommit) -> OffsetCommit {
+    OffsetCommit {
+        // An id that does not have 16 bytes means that the offset is committed by topic name.
+        topic_id: Uuid::from_slice(&offset.topic_id).unwrap_or_default(),
+        topic: offset.topic,
+        partition: offset.partition,
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: offset.metadata,
+    }
+}
+
+fn from_fetched(fetched: FetchedOffset, require_stable: bool) -> v1::CommittedOffset {
+    let unstable = require_stable && fetched.is_unstable;
+    let (offset, leader_epoch, metadata) = match fetched.value {
+        Some(value) if !unstable => (value.offset, value.leader_epoch, value.metadata),
+        _ => (-1, -1, String::new()),
+    };
+    v1::CommittedOffset {
+        topic: fetched.topic,
+        partition: fetched.partition,
+        offset,
+        leader_epoch,
+        metadata,
+        unstable,
+    }
+}
+
+fn listed((id, group): (&str, &Group)) -> v1::ListedGroup {
+    let (group_type, protocol_type, state) = match group {
+        Group::Classic(group) => (
+            "",
+            group.protocol_type().unwrap_or_default(),
+            group.state().name(),
+        ),
+        Group::Assigned(group) if group.kind == GroupKind::Share => {
+            ("share", "share", group.state())
+        }
+        Group::Assigned(group) => ("consumer", "consumer", group.state()),
+    };
+    v1::ListedGroup {
+        consumer_group: id.to_owned(),
+        protocol_type: protocol_type.to_owned(),
+        state: state.to_owned(),
+        group_type: group_type.to_owned(),
+    }
+}
+
+fn from_classic(
+    consumer_group: String,
+    group: &ClassicGroup<PendingResponse>,
+) -> v1::DescribedGroup {
+    v1::DescribedGroup {
+        consumer_group,
+        error: v1::GroupError::None.into(),
+        state: group.state().name().to_owned(),
+        protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
+        protocol_name: group.protocol_name().unwrap_or_default().to_owned(),
+        members: group.describe(),
+    }
+}

@@ -1,0 +1,162 @@
+//! Changes the voters of the partitions led here to those that the assignment requires.
+//!
+//! Invariant: while replicas are being moved, a leader acts only on an image that shows it as the leader. Leadership
+//! does not wait for a move: any leader can resume the change of its predecessor.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_types::id::{RaftGroupId, ReplicaId};
+use futures::FutureExt;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use super::hand_back::{HAND_OVER_RETRY_MIN, YIELD_TIME};
+use super::{Driver, Group, LeadershipEvent, TaskEvent};
+use crate::leadership::hand_over::{HandOverOutcome, hand_over_to};
+use crate::leadership::membership::{Goal, MembershipError, change_voters};
+use crate::peers::LinkTable;
+use crate::replica::{RaftMembers, Replica};
+
+const CHANGE_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+impl Driver {
+    /// Changes the voters of a group led here if they differ from the assignment. During a move, the leader waits until
+    /// the image shows it as the leader. So it never acts on an image from before a step that a previous leader
+    /// completed.
+    pub(super) fn check_voters(&mut self, id: RaftGroupId) {
+        let Some(group) = self.groups.get_mut(&id) else {
+            return;
+        };
+        let leads = group.leadership.is_leader && group.leadership.ready;
+        let is_known = group.moving.is_none_or(|moving| {
+            moving.leader == Some(self.options.broker_id)
+                && moving.leader_epoch == group.leadership.leader_epoch
+        });
+        let is_busy = group.changing_voters.is_some() || group.handing_back.is_some();
+        if !leads || is_busy || !is_known {
+            self.unsettled.remove(&id);
+            return;
+        }
+        let wanted: BTreeSet<ReplicaId> = group.voters.iter().copied().collect();
+        let Some(members) = RaftMembers::of(&group.replica) else {
+            return;
+        };
+        if members.are(&wanted) {
+            self.unsettled.remove(&id);
+            if let Some(moving) = group.moving {
+                let event = LeadershipEvent::Settled(id, moving.partition_epoch);
+                self.options.led.send(event).ok();
+            }
+            return;
+        }
+        self.unsettled.insert(id);
+        let (leader, image) = (
+            group.replica.replica_id(),
+            self.options.view.borrow().image.clone(),
+        );
+        let goal = Goal::new(leader, &group.voters, &group.replicas, &image);
+        if goal.is_blocked(&members, &self.links) {
+            // Checked again when the links or the image change.
+            return;
+        }
+        if !wanted.contains(&leader) {
+            // This leader will hand over at the end of the change, and must not campaign against its successor.
+            group.yields_until = Some(Instant::now() + CHANGE_RETRY_DELAY + YIELD_TIME);
+        }
+        let abandoned = group.stop_watching.child_token();
+        group.changing_voters = Some(abandoned.clone());
+        let (replica, events, changes) = (
+            group.replica.clone(),
+            self.events.clone(),
+            self.changes.clone(),
+        );
+        let (links, stop) = (self.options.peers.links(), group.stop_watching.clone());
+        let change = async move {
+            let settled = settle_voters(&replica, &goal, links, &changes, &abandoned);
+            let retry_delay = match settled.await {
+                Ok(HandOverOutcome::Done) => Duration::ZERO,
+                Ok(HandOverOutcome::NoneReady) => CHANGE_RETRY_DELAY,
+                Ok(HandOverOutcome::Failed) => {
+                    let outcome = HandOverOutcome::Failed;
+                    events.send(TaskEvent::HandedOver(id, outcome)).ok();
+                    HAND_OVER_RETRY_MIN
+                }
+                Err(error) => {
+                    info!(partition = %replica.log().name(), %error, "partition voters not changed, will retry");
+                    CHANGE_RETRY_DELAY
+                }
+            };
+            let retry = tokio::time::sleep(retry_delay);
+            tokio::select! {
+                () = retry => {}
+                () = abandoned.cancelled() => {}
+            }
+            events.send(TaskEvent::VotersChanged(id)).ok();
+        };
+        self.tasks.spawn(
+            async move {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = change => {}
+                }
+            }
+            .boxed(),
+        );
+    }
+
+    pub(super) fn check_unsettled(&mut self) {
+        for group in std::mem::take(&mut self.unsettled) {
+            self.check_voters(group);
+        }
+    }
+}
+
+/// The voters of the group as far as this replica knows, preferred leader first. A new replica has no membership yet
+/// and uses its assignment.
+pub(super) fn electorate(group: &Group) -> Vec<ReplicaId> {
+    let members = RaftMembers::of(&group.replica);
+    let voting = members
+        .map(|members| members.all_voters())
+        .unwrap_or_default();
+    if voting.is_empty() {
+        return group.replicas.clone();
+    }
+    let assigned = group.replicas.iter().copied();
+    let mut voters: Vec<ReplicaId> = assigned.filter(|id| voting.contains(id)).collect();
+    let others = voting.iter().copied();
+    voters.extend(others.filter(|id| !group.replicas.contains(id)));
+    voters
+}
+
+/// Changes the voters to those of the goal. A leader that is not among them hands over afterwards.
+async fn settle_voters(
+    replica: &Replica,
+    goal: &Goal,
+    links: watch::Receiver<LinkTable>,
+    changes: &Semaphore,
+    abandoned: &CancellationToken,
+) -> Result<HandOverOutcome, MembershipError> {
+    let permit = tokio::select! {
+        permit = changes.acquire() => permit,
+        () = abandoned.cancelled() => return Err(MembershipError::Abandoned),
+    };
+    // The semaphore is never closed.
+    let _permit = permit.ok();
+    let (partition, voters) = (replica.log().name(), goal.voters());
+    info!(%partition, wanted = ?voters, "partition voters change");
+    let step = replica.assigned_step("broker.change_voters");
+    step.text("voters", format_args!("{voters:?}"));
+    step.finish(change_voters(replica, goal, links, abandoned))
+        .await?;
+    if !voters.contains(&replica.replica_id()) && !abandoned.is_cancelled() {
+        info!(
+            %partition,
+            "partition hand-over starts: this replica leaves the group"
+        );
+        return Ok(hand_over_to(replica, voters).await);
+    }
+    Ok(HandOverOutcome::Done)
+}

@@ -1,0 +1,341 @@
+//! Changes a Raft group's voters to match the assignment, after replicas were moved or one was replaced by a new
+//! incarnation, as after the loss of a disk.
+//!
+//! Invariant: a new replica votes only once it has the log, and only in the place of an old one or to complete the
+//! change, so the group is never weaker than it was. A leader never removes itself: it hands over, and its successor
+//! removes it. Safe to repeat at any point.
+
+mod goal;
+#[cfg(test)]
+mod goal_test;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_types::id::ReplicaId;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
+use openraft::{ChangeMembers, RaftMetrics, ServerState};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+pub use self::goal::Goal;
+use self::goal::{Change, Next};
+use crate::peers::LinkTable;
+use crate::replica::raft::config::TypeConfig;
+use crate::replica::{RaftMembers, Replica};
+
+/// A new replica becomes a voter once it has the log as it was one to two rounds ago. This is the last round of section
+/// 4.2.1 of the Raft dissertation, measured in time. The number of missing entries would not show how long the group
+/// has to wait for the replica, since entries differ in size.
+const ROUND: Duration = Duration::from_millis(200);
+/// How long one change of membership may take to be committed.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this long, a change stops waiting for its learners, to make room for the changes of other groups. The learners
+/// continue to catch up meanwhile.
+const TURN: Duration = Duration::from_secs(5);
+
+/// Why a change of voters failed.
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    #[error("raft refused: {0}")]
+    Raft(String),
+    #[error("no majority in time")]
+    TimedOut,
+    #[error("the replica no longer leads")]
+    NotLeader,
+    #[error("a new replica has not reached the log end yet")]
+    Behind,
+    #[error("the broker of a new replica is unreachable")]
+    Unreachable,
+    #[error("interrupted by a new assignment or a hand-over")]
+    Abandoned,
+}
+
+/// Makes the goal's voters those of the group, together with this replica, which leads. New replicas are learners
+/// first. Waits for them for one turn, as long as this replica leads and `abandoned` is not cancelled. If it gives up,
+/// the next change completes or undoes the steps taken so far.
+pub async fn change_voters(
+    replica: &Replica,
+    goal: &Goal,
+    mut links: watch::Receiver<LinkTable>,
+    abandoned: &CancellationToken,
+) -> Result<(), MembershipError> {
+    let turn_ends = Instant::now() + TURN;
+    let mut ends = RecentEnds::new(log_end(replica)?, Instant::now());
+    while !abandoned.is_cancelled() {
+        let raft = replica
+            .leading_raft()
+            .await
+            .ok_or(MembershipError::NotLeader)?;
+        let mut metrics = raft.data_metrics();
+        drop(metrics.borrow_and_update());
+        ends.observe(log_end(replica)?, Instant::now());
+        let members = RaftMembers::of(replica).ok_or(MembershipError::NotLeader)?;
+        let reached = goal.reached(&links.borrow_and_update());
+        let whole = followers_with_entry(replica, ends.older)?;
+        match goal.next(&members, &reached, &whole) {
+            Next::Done => return until_applied(replica).await,
+            Next::Blocked => return Err(MembershipError::Unreachable),
+            Next::Change(change) => {
+                prepare(replica, &change).await;
+                carry_out(replica, &change).await?;
+                ends = RecentEnds::new(log_end(replica)?, Instant::now());
+            }
+            Next::CatchUp => tokio::select! {
+                biased;
+                () = abandoned.cancelled() => {}
+                () = sleep_until(turn_ends) => return Err(MembershipError::Behind),
+                Ok(()) = links.changed() => {}
+                changed = metrics.changed() => changed.map_err(|_| MembershipError::NotLeader)?,
+            },
+        }
+    }
+    Err(MembershipError::Abandoned)
+}
+
+async fn prepare(replica: &Replica, change: &Change) {
+    let partition = replica.log().name();
+    match change {
+        Change::AddLearner(_) => {
+            if let Err(error) = replica.purge_for_new_replica().await {
+                // The new replica then gets the log entry by entry, not as a copy.
+                debug!(%partition, %error, "replica log not purged");
+            }
+        }
+        Change::ReplaceVoters(voters) => {
+            info!(%partition, ?voters, "partition voters change in part: other new replicas are not ready");
+        }
+        Change::Voters(_) | Change::RemoveLearners(_) => {}
+    }
+}
+
+/// Makes one change. After a rest, the leader first has to renew its lease and to commit a blank entry.
+async fn carry_out(replica: &Replica, change: &Change) -> Result<(), MembershipError> {
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    loop {
+        let raft = replica
+            .leading_raft()
+            .await
+            .ok_or(MembershipError::NotLeader)?;
+        let changed = async {
+            match change {
+                Change::AddLearner(learner) => raft.add_learner(*learner, (), false).await,
+                Change::Voters(voters) => raft.change_membership(voters.clone(), false).await,
+                Change::ReplaceVoters(voters) => raft.change_membership(voters.clone(), true).await,
+                Change::RemoveLearners(gone) => {
+                    let removal = ChangeMembers::RemoveNodes(gone.clone());
+                    raft.change_membership(removal, false).await
+                }
+            }
+        };
+        let refused = match timeout_at(deadline, changed).await {
+            Ok(Ok(_)) => {
+                replica.metrics().membership_changes.inc();
+                return Ok(());
+            }
+            Ok(Err(error)) => error,
+            Err(_) => return Err(MembershipError::TimedOut),
+        };
+        match refused {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(forward))
+                if forward.reason == ForwardReason::LeaseExpired =>
+            {
+                let renewed = replica.renew_lease(deadline).await;
+                renewed.map_err(|error| MembershipError::Raft(error.to_string()))?;
+            }
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(first),
+            )) => {
+                let wait = raft.wait(Some(deadline.saturating_duration_since(Instant::now())));
+                let applied = wait.applied_index_at_least(
+                    Some(first.leader_log_id.index),
+                    "the leader's blank entry",
+                );
+                applied.await.map_err(|_| MembershipError::TimedOut)?;
+            }
+            error => return Err(MembershipError::Raft(error.to_string())),
+        }
+    }
+}
+
+/// Waits until the last change is committed and applied here, or this replica no longer leads. An earlier call may have
+/// proposed the change and given up.
+async fn until_applied(replica: &Replica) -> Result<(), MembershipError> {
+    let raft = replica
+        .leading_raft()
+        .await
+        .ok_or(MembershipError::NotLeader)?;
+    let is_applied = |metrics: &RaftMetrics<TypeConfig>| {
+        let changed = metrics.membership_config.log_id().as_ref();
+        let applied = metrics.last_applied.as_ref();
+        metrics.state != ServerState::Leader
+            || applied.map(|log_id| log_id.index) >= changed.map(|log_id| log_id.index)
+    };
+    let wait = raft.wait(Some(CHANGE_TIMEOUT));
+    let applied = wait.metrics(is_applied, "a change of voters").await;
+    applied.map_err(|_| MembershipError::TimedOut)?;
+    Ok(())
+}
+
+/// Where the log ended a moment ago. Must be updated at every change of the log end.
+struct RecentEnds {
+    older: u64,
+    newer: u64,
+    newer_at: Instant,
+    /// The end at the previous update.
+    last: u64,
+}
+
+impl RecentEnds {
+    fn new(end: u64, now: Instant) -> RecentEnds {
+        RecentEnds {
+            older: end,
+            newer: end,
+            newer_at: now,
+            last: end,
+        }
+    }
+
+    /// Updates the ends. Afterwards `older` is the end of one to two rounds ago.
+    fn observe(&mut self, end: u64, now: Instant) {
+        let age = now.saturating_duration_since(self.newer_at);
+        if age >= ROUND {
+            // After a longer gap, use the last end: without an update it has stayed the same since.
+            self.older = match age < ROUND * 2 {
+                true => self.newer,
+                false => self.last,
+            };
+            (self.newer, self.newer_at) = (end, now);
+        }
+        self.last = end;
+    }
+}
+
+fn log_end(replica: &Replica) -> Result<u64, MembershipError> {
+    let progress = replica.progress().ok_or(MembershipError::NotLeader)?;
+    Ok(progress.due_index.unwrap_or(0))
+}
+
+fn followers_with_entry(
+    replica: &Replica,
+    index: u64,
+) -> Result<BTreeSet<ReplicaId>, MembershipError> {
+    let progress = replica.progress().ok_or(MembershipError::NotLeader)?;
+    let followers = progress.followers.iter();
+    let having = followers.filter(|follower| follower.matched >= Some(index));
+    Ok(having.map(|follower| follower.replica).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::id::BrokerId;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::testing::cluster::Cluster;
+    use crate::testing::wait::wait_for;
+
+    /// Otherwise the driver would start the next change at once, again and again.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_change_that_is_not_committed_is_not_done() {
+        let mut cluster = Cluster::start_with_long_lease(3, 2).await;
+        let leader = cluster.replica(0).clone();
+        let learner = ReplicaId {
+            broker_id: BrokerId(9),
+            incarnation: 7,
+        };
+        let raft = leader.raft().unwrap();
+        raft.add_learner(learner, (), false).await.unwrap();
+        drop(raft);
+        let voters = Vec::from_iter(cluster.nodes.iter().map(|node| node.id));
+        let goal = Goal::new(voters[0], &voters, &voters, &Default::default());
+        for follower in &cluster.nodes[1..] {
+            cluster.router.cut(follower.id);
+        }
+        // The first call proposes to remove the learner, and gives up.
+        for _ in 0..2 {
+            let never = CancellationToken::new();
+            let links = watch::channel(LinkTable::default()).1;
+            let change = change_voters(&leader, &goal, links, &never);
+            let changed = timeout(Duration::from_millis(300), change).await;
+            assert!(!matches!(changed, Ok(Ok(()))), "{changed:?}");
+        }
+        cluster.router.heal();
+        cluster.stop_all().await;
+    }
+
+    /// Otherwise an operator might replace the next disk while the group still needs it.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_voter_may_enter_the_isr_only_when_its_change_is_complete() {
+        let mut cluster = Cluster::start(3, 2).await;
+        let leader = cluster.replica(0).clone();
+        let ids: Vec<ReplicaId> = cluster.nodes.iter().map(|node| node.id).collect();
+        // Two new voters need a joint membership, since they alone are a majority.
+        let [old, new] = [1, 3].map(|count| BTreeSet::from_iter(ids[..count].iter().copied()));
+        let raft = leader.raft().unwrap();
+        raft.change_membership(old.clone(), true).await.unwrap();
+        let has_members = async |what, holds: &(dyn Fn(RaftMembers) -> bool + Sync)| {
+            wait_for(what, async || {
+                holds(RaftMembers::of(&leader)?).then_some(())
+            })
+            .await;
+        };
+        has_members("the other replicas are learners", &|members| {
+            members.eligible_for(&[]) == old
+        })
+        .await;
+
+        cluster.router.cut(ids[1]);
+        cluster.router.cut(ids[2]);
+        let is_proposed = |members: RaftMembers| members.all_voters() == new;
+        let change = Change::Voters(new.clone());
+        tokio::select! {
+            changed = carry_out(&leader, &change) => panic!("{changed:?}"),
+            () = has_members("the change is proposed", &is_proposed) => {}
+        }
+        assert_eq!(RaftMembers::of(&leader).unwrap().eligible_for(&[]), old);
+        let with_third = RaftMembers::of(&leader)
+            .unwrap()
+            .eligible_for(&[ids[2].broker_id]);
+        assert_eq!(
+            with_third,
+            [ids[0], ids[2]].into(),
+            "it was in the ISR already"
+        );
+
+        cluster.router.heal();
+        has_members("the joint membership is committed", &|members| {
+            members.is_applied
+        })
+        .await;
+        assert_eq!(RaftMembers::of(&leader).unwrap().eligible_for(&[]), old);
+        carry_out(&leader, &change).await.unwrap();
+        has_members("the change is complete", &|members| {
+            members.eligible_for(&[]) == new
+        })
+        .await;
+        drop(raft);
+        cluster.stop_all().await;
+    }
+
+    #[test]
+    fn a_learner_is_compared_with_a_recent_log_end() {
+        let start = Instant::now();
+        let mut ends = RecentEnds::new(100, start);
+        // A log that grows by 10 entries every 50 ms, observed each time.
+        for look in 1..=20 {
+            let now = start + Duration::from_millis(50).saturating_mul(look);
+            ends.observe(100 + 10 * u64::from(look), now);
+            let end = 100 + 10 * u64::from(look);
+            let age = Duration::from_millis(5 * (end - ends.older));
+            assert!(age < ROUND * 2, "{age:?}");
+            assert!(look <= 4 || age >= ROUND, "{age:?}");
+        }
+        ends.observe(500, start + Duration::from_secs(1));
+        ends.observe(500, start + Duration::from_secs(60));
+        assert_eq!(ends.older, 500, "after a time without updates");
+    }
+}
