@@ -16,7 +16,7 @@ help: ## show this list
 run: ## build, then run a whole cluster on this machine (Ctrl-C stops it)
 	@scripts/system-packages.sh run
 	@test -x $(TARGET)/debug/chronik || echo "The first build takes a while."
-	cargo build -p chronik
+	scripts/build-dev.sh
 	@exec $(TARGET)/debug/chronik dev $(ARGS)
 
 test: ## what every change must pass

@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# Builds the program of `make run` exactly as `make test` does, so that neither compiles it again after the other.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# The wrapper is that of `linted` in stages.sh. The second package has the features of the tests, which cargo turns on
+# only if it is asked for tests or examples. These packages have no examples.
+RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/compile-linted.sh \
+    exec cargo build -p chronik -p chronik-workspace-features --bin chronik --examples
