@@ -44,42 +44,6 @@ const EDGES: &[(&str, &[&str])] = &[
     ("kafka-client", &["security", "service", "tls", "types"]),
     ("tier", &["tls", "types", "service"]),
     (
-        "controller",
-        &[
-            "kafka-client",
-            "client",
-            "oauth",
-            "os",
-            "proto",
-            "rest",
-            "rest-types",
-            "security",
-            "tier",
-            "types",
-            "service",
-            "telemetry",
-        ],
-    ),
-    (
-        "gateway",
-        &[
-            "client",
-            "compression",
-            "oauth",
-            "os",
-            "proto",
-            "rest",
-            "records",
-            "rest-types",
-            "schemas",
-            "security",
-            "tls",
-            "types",
-            "service",
-            "telemetry",
-        ],
-    ),
-    (
         "coordinator",
         &[
             "client",
@@ -87,22 +51,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "records",
             "security",
             "storage",
-            "types",
-            "service",
-            "telemetry",
-        ],
-    ),
-    (
-        "broker",
-        &[
-            "coordinator",
-            "kafka-client",
-            "storage",
-            "client",
-            "os",
-            "proto",
-            "records",
-            "tier",
             "types",
             "service",
             "telemetry",
@@ -126,8 +74,231 @@ const EDGES: &[(&str, &[&str])] = &[
             "types",
         ],
     ),
+    (
+        "controller-metadata",
+        &[
+            "client",
+            "kafka-client",
+            "oauth",
+            "proto",
+            "rest",
+            "rest-types",
+            "security",
+            "service",
+            "telemetry",
+            "tier",
+            "types",
+        ],
+    ),
+    (
+        "controller-core",
+        &[
+            "client",
+            "controller-metadata",
+            "kafka-client",
+            "oauth",
+            "os",
+            "proto",
+            "rest",
+            "rest-types",
+            "security",
+            "service",
+            "telemetry",
+            "types",
+        ],
+    ),
+    (
+        "controller-admin-api",
+        &[
+            "client",
+            "controller-core",
+            "controller-metadata",
+            "oauth",
+            "proto",
+            "rest",
+            "rest-types",
+            "security",
+            "service",
+            "types",
+        ],
+    ),
+    (
+        "controller-mirror",
+        &[
+            "client",
+            "controller-core",
+            "controller-metadata",
+            "kafka-client",
+            "proto",
+            "rest",
+            "rest-types",
+            "security",
+            "service",
+            "telemetry",
+            "types",
+        ],
+    ),
+    (
+        "controller-tier",
+        &[
+            "client",
+            "controller-core",
+            "controller-metadata",
+            "proto",
+            "rest",
+            "rest-types",
+            "security",
+            "telemetry",
+            "tier",
+            "types",
+        ],
+    ),
+    (
+        "controller",
+        &[
+            "client",
+            "controller-admin-api",
+            "controller-core",
+            "controller-metadata",
+            "controller-mirror",
+            "controller-tier",
+            "oauth",
+            "rest",
+            "service",
+            "types",
+        ],
+    ),
+    ("controller-fixtures", &["types"]),
+    (
+        "broker-replication",
+        &[
+            "client",
+            "os",
+            "proto",
+            "records",
+            "service",
+            "storage",
+            "telemetry",
+            "types",
+        ],
+    ),
+    (
+        "broker-core",
+        &[
+            "broker-replication",
+            "client",
+            "coordinator",
+            "proto",
+            "service",
+            "storage",
+            "telemetry",
+            "types",
+        ],
+    ),
+    (
+        "broker-mirror",
+        &[
+            "broker-replication",
+            "client",
+            "kafka-client",
+            "proto",
+            "records",
+            "service",
+            "storage",
+            "telemetry",
+            "types",
+        ],
+    ),
+    (
+        "broker-tier",
+        &[
+            "broker-core",
+            "broker-replication",
+            "client",
+            "proto",
+            "records",
+            "service",
+            "storage",
+            "telemetry",
+            "tier",
+            "types",
+        ],
+    ),
+    (
+        "broker",
+        &[
+            "broker-core",
+            "broker-mirror",
+            "broker-replication",
+            "broker-tier",
+            "client",
+            "coordinator",
+            "kafka-client",
+            "os",
+            "proto",
+            "service",
+            "storage",
+            "telemetry",
+            "tier",
+            "types",
+        ],
+    ),
+    (
+        "broker-testing",
+        &[
+            "broker-replication",
+            "faulty-disk",
+            "proto",
+            "storage",
+            "types",
+        ],
+    ),
+    (
+        "gateway-core",
+        &[
+            "client",
+            "compression",
+            "oauth",
+            "os",
+            "proto",
+            "records",
+            "rest",
+            "rest-types",
+            "security",
+            "service",
+            "telemetry",
+            "tls",
+            "types",
+        ],
+    ),
+    (
+        "gateway-record-api",
+        &[
+            "client",
+            "gateway-core",
+            "proto",
+            "records",
+            "rest",
+            "rest-types",
+            "schemas",
+            "security",
+            "service",
+            "types",
+        ],
+    ),
+    ("gateway", &["gateway-core", "gateway-record-api", "rest"]),
+    ("workspace-features", &[]),
     ("fuzz", &[]),
     ("faulty-disk", &["os"]),
+];
+
+/// The crates of a service that only the service's own crate may import.
+const FEATURES: &[&str] = &[
+    "broker-mirror",
+    "broker-tier",
+    "controller-mirror",
+    "controller-tier",
+    "gateway-record-api",
 ];
 
 const MAY_USE_ANYTHING: &[&str] = &["tests"];
@@ -135,21 +306,44 @@ const MAY_USE_ANYTHING: &[&str] = &["tests"];
 /// Dependencies that only some crates may use.
 const RESERVED: &[(&str, &[&str])] = &[
     ("rustix", &["os"]),
-    ("sqlx", &["controller"]),
-    ("openraft", &["broker", "controller"]),
+    ("sqlx", &["controller-metadata"]),
+    (
+        "openraft",
+        &[
+            "broker-core",
+            "broker-replication",
+            "broker-testing",
+            "controller-metadata",
+        ],
+    ),
     ("aws-sdk-s3", &["tier"]),
     ("object_store", &["tier"]),
     ("rustls", &["tls"]),
     ("jsonwebtoken", &["oauth"]),
-    ("kafka-wire", &["gateway", "kafka-client"]),
-    ("axum", &["controller", "gateway", "rest", "service"]),
+    ("kafka-wire", &["gateway-core", "kafka-client"]),
+    (
+        "axum",
+        &[
+            "controller",
+            "controller-admin-api",
+            "controller-core",
+            "controller-mirror",
+            "controller-tier",
+            "gateway-core",
+            "gateway-record-api",
+            "rest",
+            "service",
+        ],
+    ),
 ];
 
-/// Modules of the broker, lowest first. None imports a later one, not even in its tests.
+const REPLICATION: &str = "broker/replication/src";
+
+/// Modules of the broker's replication, lowest first. None imports a later one, not even in its tests.
 const BROKER_LAYERS: &[&str] = &["replica", "peers", "leadership"];
 
-/// Modules of the broker that import no other.
-const BROKER_BOTTOM: &[&str] = &["config", "metrics"];
+/// Those of its modules that import no other.
+const BROKER_BOTTOM: &[&str] = &["metrics", "timing"];
 
 fn packages() -> Vec<Value> {
     let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
@@ -218,6 +412,27 @@ fn crates_import_only_what_the_table_allows() {
 }
 
 #[test]
+fn no_core_imports_a_feature_even_in_its_tests() {
+    let mut importers = Vec::new();
+    for package in packages() {
+        let name = package["name"].as_str().and_then(short).expect("a name");
+        let all = package["dependencies"].as_array().into_iter().flatten();
+        let imported = all.filter_map(|dependency| short(dependency["name"].as_str()?));
+        let features = imported.filter(|other| FEATURES.contains(other));
+        importers.extend(features.map(|feature| (feature.to_owned(), name.to_owned())));
+    }
+    importers.sort();
+    importers.dedup();
+    let with_service = |feature: &&str| {
+        let (service, _) = feature
+            .split_once('-')
+            .expect("a feature is named after its service");
+        ((*feature).to_owned(), service.to_owned())
+    };
+    assert_eq!(importers, Vec::from_iter(FEATURES.iter().map(with_service)));
+}
+
+#[test]
 fn a_log_filter_can_name_each_crate_that_logs() {
     let mut logging = packages();
     logging.retain(|package| dependencies(package).any(|name| name == "tracing"));
@@ -239,7 +454,7 @@ fn coordinators_and_their_tests_build_without_raft() {
     let mut next = vec!["chronik-coordinator"];
     while let Some(name) = next.pop() {
         assert!(
-            !name.contains("openraft") && name != "chronik-broker",
+            !name.contains("openraft") && !name.starts_with("chronik-broker"),
             "the coordinators depend on {name}"
         );
         if reached.insert(name)
@@ -271,7 +486,7 @@ fn code_of(module: &Path) -> Vec<(PathBuf, String)> {
 #[test]
 fn no_layer_of_the_broker_imports_a_higher_one() {
     for (index, layer) in BROKER_LAYERS.iter().enumerate() {
-        for (path, code) in code_of(&project_root().join("broker/src").join(layer)) {
+        for (path, code) in code_of(&project_root().join(REPLICATION).join(layer)) {
             // Inline tests are a level deeper than their file, so any path through `super` counts.
             let imported = imports::names_in_root(&code, 1);
             for higher in &BROKER_LAYERS[index + 1..] {
@@ -286,8 +501,8 @@ fn no_layer_of_the_broker_imports_a_higher_one() {
 }
 
 #[test]
-fn configuration_and_metrics_of_the_broker_import_nothing_above_them() {
-    let graph = imports::graph(&project_root().join("broker/src"));
+fn timing_and_metrics_of_the_broker_import_nothing_above_them() {
+    let graph = imports::graph(&project_root().join(REPLICATION));
     assert!(graph["peers"].contains("replica"), "{graph:?}");
     for module in BROKER_BOTTOM {
         let imported = &graph[*module];
@@ -316,7 +531,7 @@ fn no_product_is_built_with_sabotage() {
         let name = package["name"].as_str().expect("a package has a name");
         let features = package["features"].as_object().expect("a table");
         for (feature, enables) in features {
-            let by_itself = name == "chronik-broker" && feature == "sabotage";
+            let by_itself = name.starts_with("chronik-broker") && feature == "sabotage";
             assert!(
                 by_itself || !enables.to_string().contains("sabotage"),
                 "{name}: feature {feature} turns sabotage on"

@@ -102,7 +102,7 @@ fn nothing_unfinished_or_switched_off_is_left() {
 fn tests_sleep_only_between_two_checks() {
     // In each crate, the one place that waits for a condition, with a deadline.
     let places = [
-        "broker/src/testing/wait.rs",
+        "broker/testing/src/wait.rs",
         "chronik/src/dev/process_test.rs",
         "controller/tests/service/common.rs",
         "crates/coordinator/src/testing/wait.rs",
@@ -228,10 +228,10 @@ fn files_are_written_durably() {
         // These sync the file before its rename, and the folder after it.
         ("chronik/src/commands/backup.rs", ".persist"),
         ("chronik/src/private_file.rs", ".persist"),
-        ("controller/src/backup.rs", "fs::rename("),
-        ("controller/src/db/damage.rs", "fs::rename("),
-        ("controller/src/db/end.rs", "fs::rename("),
-        ("controller/src/db/journal.rs", "fs::rename("),
+        ("controller/core/src/backup.rs", "fs::rename("),
+        ("controller/metadata/src/db/damage.rs", "fs::rename("),
+        ("controller/metadata/src/db/end.rs", "fs::rename("),
+        ("controller/metadata/src/db/journal.rs", "fs::rename("),
         ("crates/client/src/image_file.rs", "fs::rename("),
         ("crates/tier/src/bucket/folder.rs", "fs::rename("),
         // The storage's tests cut the power around each call.
@@ -319,7 +319,7 @@ fn only_the_os_crate_uses_what_only_linux_has() {
 fn only_the_controllers_db_module_holds_sql() {
     let files = files();
     let findings = with_extension(&files, "rs")
-        .filter(|path| !path.starts_with("controller/src/db") && *path != Path::new(SELF))
+        .filter(|path| !path.starts_with("controller/metadata/src/db") && *path != Path::new(SELF))
         .flat_map(|path| {
             lines_with(
                 path,
@@ -327,7 +327,7 @@ fn only_the_controllers_db_module_holds_sql() {
             )
         })
         .collect();
-    check("SQL outside controller/src/db", findings);
+    check("SQL outside controller/metadata/src/db", findings);
 }
 
 #[test]

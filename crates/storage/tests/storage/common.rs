@@ -247,7 +247,7 @@ pub fn receive_all(storage: &Storage, id: RaftGroupId, export: &Export) -> Insta
     installer
 }
 
-/// Replaces damaged segments by those of a peer, as `broker/src/upkeep/catch_up` does over the network.
+/// Replaces damaged segments by those of a peer, as `broker/core/src/upkeep/catch_up` does over the network.
 /// Returns false if nothing is damaged.
 pub fn rebuild(log: &PartitionLog, peer: &PartitionLog, all: bool) -> Result<bool, StorageError> {
     let Some(upto) = log.rebuild_end(all)? else {
