@@ -59,7 +59,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The same shape, with brokers that have one deliberate bug (`chronik_broker::sabotage`).
+    /// The same shape, with brokers that have one deliberate bug (`chronik_broker_replication::sabotage`).
     #[must_use]
     pub fn sabotaged(mut self, name: &str) -> Self {
         self.broker_binary = Some(bin_dir().join("chronik-broker-sabotaged"));

@@ -54,7 +54,8 @@ impl FetchMemory {
         (free_bytes / PART_MAX).max(READ_MIN_BYTES)
     }
 
-    /// The result may be less than `wanted`, but covers a first batch of this size. The caller must hold no `FetchReservation`.
+    /// The result may be less than `wanted`, but covers a first batch of this size. The caller must hold no
+    /// `FetchReservation`.
     pub async fn reserve(&self, wanted: usize, first_batch_bytes: usize) -> FetchReservation {
         let bytes = wanted
             .clamp(READ_MIN_BYTES, self.allowed_bytes())

@@ -151,8 +151,8 @@ impl Replica {
     pub fn offer_copy(&self) -> BoxFuture<'_, Result<Arc<OfferedCopy>, CopyError>> {
         Box::pin(async move {
             let _one = self.state.copies.making.lock().await;
-            // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could not
-            // continue from its end.
+            // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could
+            // not continue from its end.
             let purged = log_store::purged(self.log());
             let is_usable = |offer: &Arc<OfferedCopy>| Some(offer.last_log_id) >= purged;
             if let Some(offer) = self.state.copies.current().filter(is_usable) {

@@ -1,8 +1,8 @@
 //! What a replica has itself read in its partition's manifest. The Raft log is not enough: disks that were reset to a
 //! snapshot have forgotten later uploads, and the leader may have uploaded to another bucket.
 //!
-//! Invariant: a replica drops only records that both its Raft log and its own bucket list as uploaded. A leader takes no
-//! records while it knows that the bucket has later ones.
+//! Invariant: a replica drops only records that both its Raft log and its own bucket list as uploaded. A leader takes
+//! no records while it knows that the bucket has later ones.
 
 use std::time::Duration;
 

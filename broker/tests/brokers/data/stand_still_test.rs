@@ -12,7 +12,8 @@ const MIB: usize = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
-    // One entry of each partition is more than the memory for waiting records. The leaders do not know of the full disk.
+    // One entry of each partition is more than the memory for waiting records. The leaders do not know of the full
+    // disk.
     let mut cluster = Cluster::start_with_memory(2, 6 * MIB).await;
     let stopped = (0..STOPPED).map(|n| cluster.add_partition(RaftGroupId(100 + n), 2));
     let mut opened = join_all(stopped).await;

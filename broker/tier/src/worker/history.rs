@@ -1,8 +1,8 @@
 //! Checks that a manifest is of the same history as the leader's log. After a reset of the disks to snapshots, it has
 //! uploads that the log has forgotten, and the log may have other records at their offsets.
 //!
-//! Invariant: a leader continues a manifest only if each of its records is listed as uploaded in the Raft log, or equals
-//! the log's. Otherwise nothing in the bucket changes until an operator chooses a history.
+//! Invariant: a leader continues a manifest only if each of its records is listed as uploaded in the Raft log, or
+//! equals the log's. Otherwise nothing in the bucket changes until an operator chooses a history.
 
 use chronik_broker_replication::replica::{AppendError, Replica};
 use chronik_proto::v1;

@@ -40,8 +40,8 @@ impl Replica {
         renewed.unwrap_or(Err(AppendError::TimedOut))
     }
 
-    /// Renews the lease for the records in the queue. Ends when none is left and clients send no more, so that a stalled
-    /// partition keeps rejecting their retries. Fails the records if the leadership ends.
+    /// Renews the lease for the records in the queue. Ends when none is left and clients send no more, so that a
+    /// stalled partition keeps rejecting their retries. Fails the records if the leadership ends.
     pub(in crate::replica) async fn renew_lease_for_records(&self) {
         let renewed = self.renew_lease_while(|| self.queue.take_demand());
         if let Err(error) = renewed.await {

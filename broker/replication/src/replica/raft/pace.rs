@@ -20,7 +20,8 @@ const RENEWALS_MAX: usize = 256;
 /// One per broker.
 #[derive(Debug)]
 pub struct Pace {
-    /// The last round trips and when they ended, oldest first. Their median counts, so one slow election changes nothing.
+    /// The last round trips and when they ended, oldest first. Their median counts, so one slow election changes
+    /// nothing.
     round_trips: Mutex<[Option<(Duration, Instant)>; 3]>,
     renewals: Semaphore,
 }

@@ -1,5 +1,5 @@
-//! Keeps records away from full disks. A leader rejects those for which no majority has space, and a follower holds back
-//! the requests of its leader.
+//! Keeps records away from full disks. A leader rejects those for which no majority has space, and a follower holds
+//! back the requests of its leader.
 //!
 //! Invariant: batches reach Raft only if the disk has space for them, and are then always appended. An instance that
 //! waited for the disk during an append could not even vote.

@@ -1,8 +1,8 @@
 //! Handles a stalled partition: it has a leader but commits nothing for seconds, such as when its followers' disks are
 //! full.
 //!
-//! Invariant: such a partition returns its memory to the pools that other partitions need. Its entries in flight stay in
-//! the `log` pool, if that has room for them. Its clients get a retriable error, as in Apache Kafka when too few
+//! Invariant: such a partition returns its memory to the pools that other partitions need. Its entries in flight stay
+//! in the `log` pool, if that has room for them. Its clients get a retriable error, as in Apache Kafka when too few
 //! replicas are in sync. Without this:
 //!
 //! 1. Requests time out, but their records keep their place in the queue, and their memory.
