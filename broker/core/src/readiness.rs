@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_broker_replication::peers::LinkTable;
 use chronik_client::ClusterView;
 use chronik_service::http::Health;
-use chronik_service::lane::Lane;
+use chronik_service::worker_pool::WorkerPool;
 use chronik_storage::Folder;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -52,13 +52,13 @@ impl Readiness {
 
     async fn run_until_stopped(self, stop: CancellationToken) {
         // Each check passes over all partitions of the cluster.
-        let (view, lane) = (self.view.clone(), Lane::new(1));
+        let (view, pool) = (self.view.clone(), WorkerPool::new(1));
         let own = Arc::new(self);
         let checked = own.clone();
         let checks = Box::pin(async move { checked.wait_until_ready().await });
-        stop.run_until_cancelled(lane.run(|| view.borrow().image.is_large(), checks))
+        stop.run_until_cancelled(pool.run(|| view.borrow().image.is_large(), checks))
             .await;
-        lane.close().await;
+        pool.close().await;
         stop.run_until_cancelled(own.follow_folders()).await;
     }
 

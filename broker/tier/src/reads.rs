@@ -10,7 +10,7 @@ use chronik_broker_replication::replica::{
 };
 use chronik_storage::AbortedTransaction;
 use chronik_tier::TierError;
-use chronik_tier::reader::{Reader, Source};
+use chronik_tier::reader::{Reader, TieredPartition};
 use chronik_types::id::{ProducerId, RaftGroupId};
 use chronik_types::offset::Offset;
 use futures::future::BoxFuture;
@@ -129,8 +129,8 @@ impl TierReader for TierReads {
     }
 }
 
-fn source(log: TieredLog) -> Source {
-    Source {
+fn source(log: TieredLog) -> TieredPartition {
+    TieredPartition {
         place: bucket_place(log.partition),
         log_id: log.log_id,
         end_offset: log.end_offset.0,

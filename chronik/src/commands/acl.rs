@@ -5,7 +5,7 @@ mod rules;
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{Acl, AclChanges, AclExplanation, AclQuery, AclQuestion, Acls, NO_ROLE};
 use chronik_security::acl::{CLUSTER, Operation, ResourceType};
-use chronik_security::principal::Source;
+use chronik_security::principal::IdentitySource;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 
@@ -67,7 +67,7 @@ pub enum AclCommand {
         #[arg(long, value_name = "GROUP")]
         member_of: Vec<String>,
         /// How the client logs in. Default: token with --member-of, else password.
-        #[arg(long, value_name = "WAY", value_parser = Source::LOGINS.map(Source::name))]
+        #[arg(long, value_name = "WAY", value_parser = IdentitySource::LOGINS.map(IdentitySource::name))]
         logs_in_with: Option<String>,
         /// The client's IP address. Without it, only ACLs for all hosts count.
         #[arg(long, value_name = "ADDRESS")]

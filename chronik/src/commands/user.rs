@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use chronik_rest_types::{
     GroupRole, GroupRoles, Identity, NO_ROLE, NewGroupRole, NewUser, User, UserChange, Users,
 };
-use chronik_security::principal::Source;
+use chronik_security::principal::IdentitySource;
 use clap::builder::{NonEmptyStringValueParser, PossibleValue};
 use clap::{ArgGroup, Args, Subcommand};
 use reqwest::Method;
@@ -108,7 +108,7 @@ pub struct UserFlags {
     no_password: bool,
     /// How the user may log in, comma-separated. Its role goes with each of these, and other logins of its name are
     /// refused. Without password in the list, the user has none.
-    #[arg(long, value_name = "WAYS", value_delimiter = ',', value_parser = Source::LOGINS.map(Source::name))]
+    #[arg(long, value_name = "WAYS", value_delimiter = ',', value_parser = IdentitySource::LOGINS.map(IdentitySource::name))]
     logs_in_with: Option<Vec<String>>,
     #[command(flatten)]
     access: Access,
@@ -139,8 +139,8 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
         UserCommand::Create { flags, if_missing } => {
             let path = path(&flags.name);
             let listed = flags.logs_in_with.as_ref();
-            let asks =
-                listed.is_none_or(|all| all.iter().any(|one| one == Source::Password.name()));
+            let asks = listed
+                .is_none_or(|all| all.iter().any(|one| one == IdentitySource::Password.name()));
             let body = NewUser {
                 password: flags.new_password(asks)?,
                 logins: flags.logs_in_with,

@@ -18,7 +18,7 @@ use chronik_security::access::{self, Access, Decision};
 use chronik_security::acl::{ANY_USER, Acl, UnknownName, WILDCARD};
 use chronik_security::acl_filter::{AclFilter, PatternFilter};
 use chronik_security::change::{CHANGES_MAX, Change};
-use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, Principal, Source, host_text};
+use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, IdentitySource, Principal, host_text};
 use chronik_security::user::{Role, check_source};
 use chronik_types::resource_configs::ResourceConfigs;
 
@@ -222,13 +222,13 @@ fn principal_of(question: &AclQuestion) -> Result<Principal, ApiError> {
     })?;
     let groups = Vec::from_iter(question.groups.iter().flat_map(|text| text.lines()));
     let source = match question.source.as_deref() {
-        Some(given) => Source::from_name(given).ok_or_else(|| {
+        Some(given) => IdentitySource::from_name(given).ok_or_else(|| {
             ApiError::invalid_request("source must be one of password, token, certificate")
         })?,
-        None if groups.is_empty() => Source::Password,
-        None => Source::Token,
+        None if groups.is_empty() => IdentitySource::Password,
+        None => IdentitySource::Token,
     };
-    if !groups.is_empty() && (source != Source::Token || groups.len() > GROUPS_MAX) {
+    if !groups.is_empty() && (source != IdentitySource::Token || groups.len() > GROUPS_MAX) {
         return Err(ApiError::invalid_request(format!(
             "only a token has groups, and at most {GROUPS_MAX}"
         )));

@@ -16,7 +16,7 @@ use chronik_types::members::MemberId;
 use crate::api::Api;
 use crate::convert;
 use crate::health::{self, memory};
-use crate::survey::Survey;
+use crate::survey::BrokerReports;
 
 /// Overview of the cluster.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
@@ -86,7 +86,7 @@ pub async fn list_brokers(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Brokers>, ApiError> {
-    let brokers = brokers(&api, &Survey::of_versions(&api.controller).await);
+    let brokers = brokers(&api, &BrokerReports::of_versions(&api.controller).await);
     let page = page_of(&query, brokers, |one| (String::new(), one.broker_id.into()))?;
     Ok(Json(dto::Brokers {
         brokers: page.items,
@@ -102,7 +102,7 @@ pub async fn describe_broker(
     State(api): State<Api>,
     PathOf(broker_id): PathOf<i32>,
 ) -> Result<Json<dto::Broker>, ApiError> {
-    let survey = Survey::of_broker(&api.controller, BrokerId(broker_id)).await;
+    let survey = BrokerReports::of_broker(&api.controller, BrokerId(broker_id)).await;
     let broker = brokers(&api, &survey)
         .into_iter()
         .find(|broker| broker.broker_id == broker_id);
@@ -146,7 +146,7 @@ pub async fn list_gateways(
     }))
 }
 
-fn brokers(api: &Api, survey: &Survey) -> Vec<dto::Broker> {
+fn brokers(api: &Api, survey: &BrokerReports) -> Vec<dto::Broker> {
     let census = api.controller.feed().census();
     census
         .image

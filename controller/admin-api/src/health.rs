@@ -21,7 +21,7 @@ use chronik_types::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
 use futures::future::join_all;
 
 use crate::api::Api;
-use crate::survey::{ANSWER_TIMEOUT, Survey};
+use crate::survey::{ANSWER_TIMEOUT, BrokerReports};
 
 /// Whether the cluster works as it should.
 ///
@@ -33,7 +33,7 @@ use crate::survey::{ANSWER_TIMEOUT, Survey};
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
     let (mut problems, survey, unaccounted, of_features, blocked, memory, reports, keys) = tokio::join!(
         controllers::problems(&api),
-        Survey::take(&api.controller),
+        BrokerReports::take(&api.controller),
         crate::recovery::problems(&api.controller),
         join_all(api.features.iter().map(|feature| feature.health())),
         crate::balancer::warnings(&api),
@@ -108,7 +108,7 @@ fn member_problems(image: &ClusterImage) -> Vec<dto::HealthProblem> {
     problems
 }
 
-fn partition_problems(survey: &Survey) -> Vec<dto::HealthProblem> {
+fn partition_problems(survey: &BrokerReports) -> Vec<dto::HealthProblem> {
     let states = [
         (
             ProblemKind::PartitionsOffline,

@@ -18,7 +18,7 @@ use tonic::{Request, Response};
 
 use crate::api::Api;
 use crate::convert;
-use crate::survey::Survey;
+use crate::survey::BrokerReports;
 
 const TIMEOUT_MS: u32 = 10_000;
 
@@ -32,9 +32,9 @@ pub async fn list_partitions(
     QueryOf(page): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Partitions>, ApiError> {
     let survey = if query.state == Some(dto::PartitionState::Offline) {
-        Survey::take(&api.controller).await
+        BrokerReports::take(&api.controller).await
     } else {
-        Survey::new(api.controller.image(), Vec::new())
+        BrokerReports::new(api.controller.image(), Vec::new())
     };
     let image = &survey.image;
     let topics: Vec<&Topic> = match &query.topic {

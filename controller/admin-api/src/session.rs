@@ -17,7 +17,7 @@ use chronik_rest::{Forwarded, session};
 use chronik_rest_types as dto;
 use chronik_security::change::Change;
 use chronik_security::logout::Session;
-use chronik_security::principal::{Principal, Source};
+use chronik_security::principal::{IdentitySource, Principal};
 use chronik_security::secret::Secret;
 use chronik_security::session::{Token, is_current};
 use chronik_types::cluster_level::ClusterLevel;
@@ -148,7 +148,7 @@ fn cookie(api: &Api, request: &Request) -> HeaderMap {
 fn identity(api: &Api, caller: &Caller, request: &Request) -> Json<dto::Identity> {
     let source = caller.principal.source();
     Json(dto::Identity {
-        source: (source != Source::None).then(|| source.name().to_owned()),
+        source: (source != IdentitySource::None).then(|| source.name().to_owned()),
         groups: caller.principal.groups().map(str::to_owned).collect(),
         name: caller.principal.name().to_owned(),
         role: caller.role.map(|role| role.name().to_owned()),

@@ -31,7 +31,7 @@ pub type Report = v1::DescribeHealthResponse;
 type Answer = Result<Option<Report>, String>;
 
 /// The answers of the brokers that are live in `image`.
-pub struct Survey {
+pub struct BrokerReports {
     pub image: Arc<ClusterImage>,
     pub reports: BTreeMap<BrokerId, Report>,
     /// Brokers that gave no answer, and why.
@@ -40,7 +40,7 @@ pub struct Survey {
     writable: HashSet<RaftGroupId>,
 }
 
-impl Survey {
+impl BrokerReports {
     /// Asks twice if the first answers may only show a change in progress.
     pub fn take(controller: &Controller) -> BoxFuture<'_, Self> {
         Box::pin(async move {

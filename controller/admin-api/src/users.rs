@@ -14,7 +14,7 @@ use chronik_rest_types as dto;
 use chronik_rest_types::{NO_ROLE, PageQuery};
 use chronik_security::change::{Change, RoleChange, UserChange};
 use chronik_security::credential::{Credential, ScramMechanism};
-use chronik_security::principal::Source;
+use chronik_security::principal::IdentitySource;
 use chronik_security::secret::Secret;
 use chronik_security::user::{Role, User, logins};
 use chronik_types::cluster_image::ClusterImage;
@@ -254,9 +254,9 @@ fn parse_role(name: &str) -> Result<Option<Role>, ApiError> {
     Ok(role)
 }
 
-fn parse_logins(names: Option<Vec<String>>) -> Result<Option<BTreeSet<Source>>, ApiError> {
+fn parse_logins(names: Option<Vec<String>>) -> Result<Option<BTreeSet<IdentitySource>>, ApiError> {
     let parse = |name: String| {
-        Source::from_name(&name).ok_or_else(|| {
+        IdentitySource::from_name(&name).ok_or_else(|| {
             ApiError::invalid_request("logins must be some of password, token, certificate")
         })
     };

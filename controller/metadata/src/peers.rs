@@ -37,11 +37,11 @@ struct Directory {
     /// The setting `controllers`.
     listed: BTreeMap<u64, Addresses>,
     feed: OnceLock<ImageFeed>,
-    met: Mutex<BTreeMap<u64, Met>>,
+    met: Mutex<BTreeMap<u64, AnnouncedAddresses>>,
 }
 
 /// Addresses from a greeting.
-struct Met {
+struct AnnouncedAddresses {
     addresses: Addresses,
     /// They count only as long as the image has this.
     instead_of: Option<Addresses>,
@@ -175,7 +175,7 @@ impl Peers {
             }
             met.insert(
                 id.0,
-                Met {
+                AnnouncedAddresses {
                     addresses,
                     instead_of,
                 },

@@ -24,7 +24,7 @@ use tonic::Status;
 use crate::controller::MirrorController;
 use crate::findings::{Findings, Severity};
 use crate::patterns::Filter;
-use crate::source::{Source, unreadable};
+use crate::source::{SourceCluster, unreadable};
 use crate::{member, members};
 
 pub const USERS_MISSING: &str =
@@ -67,7 +67,7 @@ struct ByPrincipal<'a>(BTreeMap<&'a str, Vec<&'a Acl>>);
 /// After an error, a DENY may be missing here.
 pub async fn copy(
     controller: &MirrorController,
-    source: &Source,
+    source: &SourceCluster,
     dry_run: bool,
 ) -> Result<Plan, Status> {
     if !source.mirror.copies_acls {

@@ -19,7 +19,7 @@ use crate::controller::MirrorController;
 use crate::findings::Findings;
 use crate::findings::Severity::{Blocker, Info, Warning};
 use crate::patterns::Filter;
-use crate::source::{Source, is_internal};
+use crate::source::{SourceCluster, is_internal};
 use crate::topics::{self, Plan};
 use crate::{formats, patterns, settings};
 
@@ -55,7 +55,7 @@ pub async fn check(
         ..Mirror::default()
     };
     let (source, image) = (
-        Source::new(controller, settings::checked(controller, mirror)?)?,
+        SourceCluster::new(controller, settings::checked(controller, mirror)?)?,
         controller.image(),
     );
     let metadata = source.followed(&image).await?;
@@ -104,7 +104,7 @@ pub async fn check(
 
 async fn check_topics(
     controller: &MirrorController,
-    source: &Source,
+    source: &SourceCluster,
     metadata: &Metadata,
 ) -> Result<Findings, Status> {
     let (described, image) = (
@@ -150,7 +150,7 @@ async fn check_topics(
     Ok(findings)
 }
 
-async fn check_reserved(source: &Source, findings: &mut Findings) -> Result<(), Status> {
+async fn check_reserved(source: &SourceCluster, findings: &mut Findings) -> Result<(), Status> {
     let all = source.metadata(None).await?;
     let filter = Filter::new(&source.mirror.topics, &source.mirror.exclude_topics);
     for topic in &all.topics {
@@ -242,7 +242,11 @@ fn check_group(group: &Group, findings: &mut Findings) {
 }
 
 /// Returns the number of ACLs.
-async fn check_rights(source: &Source, image: &ClusterImage, findings: &mut Findings) -> usize {
+async fn check_rights(
+    source: &SourceCluster,
+    image: &ClusterImage,
+    findings: &mut Findings,
+) -> usize {
     let client = &source.client;
     let (acls, users, quotas) =
         tokio::join!(client.acls(), client.scram_users(), client.quota_entities());

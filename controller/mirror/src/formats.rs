@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::findings::Findings;
 use crate::findings::Severity::{Blocker, Warning};
-use crate::source::Source;
+use crate::source::SourceCluster;
 
 const TIME_MAX: Duration = Duration::from_secs(15);
 const MEMORY_BYTES: usize = 16 << 20;
@@ -26,7 +26,7 @@ const FIRST_BATCH: FetchLimits = FetchLimits {
 const MAGIC_AT: usize = 16;
 const MAGIC: u8 = 2;
 
-pub async fn check(source: &Source, metadata: &Metadata, findings: &mut Findings) {
+pub async fn check(source: &SourceCluster, metadata: &Metadata, findings: &mut Findings) {
     let starts = source.client.list_offsets(metadata, Position::Start).await;
     let mut by_leader = BTreeMap::<&str, Vec<FetchPosition>>::new();
     for topic in &metadata.topics {

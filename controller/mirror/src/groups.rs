@@ -21,8 +21,8 @@ use crate::controller::MirrorController;
 use crate::findings::Findings;
 use crate::findings::Severity::{self, Blocker, Delay, Warning};
 use crate::member;
-use crate::source::{PARALLEL_MAX, Source};
-use crate::survey::Survey;
+use crate::source::{PARALLEL_MAX, SourceCluster};
+use crate::survey::MirrorReports;
 use crate::syncs::{Seen, SeenOffsets};
 
 /// The local id and the high watermark of each partition that is being copied.
@@ -41,7 +41,7 @@ pub enum Purpose {
 
 struct Copier<'a> {
     controller: &'a MirrorController,
-    source: &'a Source,
+    source: &'a SourceCluster,
     limits: Limits<'a>,
     purpose: Purpose,
 }
@@ -80,9 +80,9 @@ impl Purpose {
 
 pub async fn copy(
     controller: &MirrorController,
-    source: &Source,
+    source: &SourceCluster,
     metadata: &Metadata,
-    survey: &Survey,
+    survey: &MirrorReports,
     purpose: Purpose,
     findings: &mut Findings,
 ) {
@@ -114,7 +114,7 @@ pub async fn copy(
 }
 
 /// Leaves out failed partitions and re-created topics, where the source's offsets may mean other records.
-fn limits<'a>(mirror: &str, metadata: &Metadata, survey: &'a Survey) -> Limits<'a> {
+fn limits<'a>(mirror: &str, metadata: &Metadata, survey: &'a MirrorReports) -> Limits<'a> {
     let mut limits = Limits::new();
     for there in &metadata.topics {
         let found = member(&survey.image, mirror, &there.name);

@@ -16,9 +16,9 @@ use tonic::Status;
 use crate::findings::Findings;
 use crate::findings::Severity::Warning;
 use crate::patterns::Patterns;
-use crate::source::{Ends, Source};
+use crate::source::{Ends, SourceCluster};
 use crate::stop::{POLL, Switch, is_last_stage, keep_judged};
-use crate::survey::Survey;
+use crate::survey::MirrorReports;
 use crate::{Member, find, member, members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ const SHRUNK: &str = "it has lost records that were copied, and may have others 
                       `chronik mirror failback` saves";
 
 /// A topic or a partition whose copy may lack records.
-struct Doubt {
+struct UnconfirmedCopy {
     /// Empty for the whole source.
     topic: String,
     partition: Option<PartitionIndex>,
@@ -59,7 +59,7 @@ pub async fn add_late_records(
             Ok((metadata, ends)) => compare(&switch.survey().await, switch.name, &metadata, &ends),
             Err(status) => all_unknown(status.message()),
         };
-        let is_unknown = |doubt: &Doubt| matches!(doubt.reason, Reason::Unknown(_));
+        let is_unknown = |doubt: &UnconfirmedCopy| matches!(doubt.reason, Reason::Unknown(_));
         if !doubts.iter().any(is_unknown) || Instant::now() >= deadline {
             break;
         }
@@ -105,7 +105,7 @@ fn newest_stage(chosen: &[Member<'_>]) -> Option<u64> {
 /// The source's side of these topics, and of those without a copy for which the switch answers.
 async fn look(switch: &Switch<'_>, names: &[&str]) -> Result<(Metadata, Ends), Status> {
     let image = switch.controller.image();
-    let source = Source::of_running(switch.controller, find(&image, switch.name)?)?;
+    let source = SourceCluster::of_running(switch.controller, find(&image, switch.name)?)?;
     let mut metadata = source.metadata(Some(names)).await?;
     metadata.topics.retain(|topic| !topic.is_missing());
     let mut uncopied = source.followed(&image).await?;
@@ -120,18 +120,23 @@ async fn look(switch: &Switch<'_>, names: &[&str]) -> Result<(Metadata, Ends), S
 }
 
 /// This counts even without a switched topic to compare, because the source may have new topics.
-fn all_unknown(cause: &str) -> Vec<Doubt> {
-    vec![Doubt {
+fn all_unknown(cause: &str) -> Vec<UnconfirmedCopy> {
+    vec![UnconfirmedCopy {
         topic: String::new(),
         partition: None,
         reason: Reason::Unknown(cause.to_owned()),
     }]
 }
 
-fn compare(survey: &Survey, mirror: &str, metadata: &Metadata, ends: &Ends) -> Vec<Doubt> {
+fn compare(
+    survey: &MirrorReports,
+    mirror: &str,
+    metadata: &Metadata,
+    ends: &Ends,
+) -> Vec<UnconfirmedCopy> {
     let mut doubts = Vec::new();
     for there in &metadata.topics {
-        let doubt = |partition, reason| Doubt {
+        let doubt = |partition, reason| UnconfirmedCopy {
             topic: there.name.clone(),
             partition,
             reason,
@@ -150,7 +155,7 @@ fn compare(survey: &Survey, mirror: &str, metadata: &Metadata, ends: &Ends) -> V
 
 /// None: the copy has all that the source has.
 fn compare_partition(
-    survey: &Survey,
+    survey: &MirrorReports,
     mirror: &str,
     there: &TopicMetadata,
     index: PartitionIndex,
@@ -218,7 +223,7 @@ impl Reason {
     }
 }
 
-impl Doubt {
+impl UnconfirmedCopy {
     fn subject(&self) -> String {
         match self.partition {
             Some(index) => format!("{}-{index}", self.topic),

@@ -19,7 +19,7 @@ use chronik_types::mirror::{Mirror, MirrorState};
 use self::acls_test::{acl_sync, check_acls};
 use crate::findings::Findings;
 use crate::source::Ends;
-use crate::survey::Survey;
+use crate::survey::MirrorReports;
 use crate::{acls, members, promote, reverse, stop};
 
 pub(super) const NAME: &str = "east";
@@ -241,7 +241,7 @@ fn obstacles(phase: MirrorPhase, ends: [i64; 2], adjust: fn(&mut MirrorPartition
     };
     adjust(&mut report);
     let (survey, mut findings) = (
-        Survey::new(image.clone(), vec![report]),
+        MirrorReports::new(image.clone(), vec![report]),
         Findings::default(),
     );
     let ends = ends
@@ -291,7 +291,7 @@ fn a_planned_switch_needs_equal_ends_at_rest_and_no_open_transaction() {
 
 #[test]
 fn the_lag_of_a_partition_without_a_leader_is_unknown() {
-    let survey = Survey::new(with_topics(1).image, Vec::new());
+    let survey = MirrorReports::new(with_topics(1).image, Vec::new());
     let progress = survey
         .topics(&members(&survey.image, NAME))
         .remove(0)
@@ -325,7 +325,7 @@ fn a_copy_that_stands_still_shows_no_lag_of_zero() {
             contact_age_ms: Some(contact_age_ms),
             ..Default::default()
         };
-        let topics = Survey::new(image.clone(), vec![report]).topics(&members(&image, NAME));
+        let topics = MirrorReports::new(image.clone(), vec![report]).topics(&members(&image, NAME));
         let one = &topics[0].partitions[0];
         (one.state.clone(), one.lag_offsets, one.reason.is_some())
     };

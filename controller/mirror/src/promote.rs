@@ -21,9 +21,9 @@ use crate::findings::Severity::{Blocker, Delay, Warning};
 use crate::findings::{Findings, SOURCE_UNREADABLE};
 use crate::groups::Purpose;
 use crate::last_look::add_late_records;
-use crate::source::{Ends, Source};
+use crate::source::{Ends, SourceCluster};
 use crate::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer, keep_judged};
-use crate::survey::{Survey, partition_name};
+use crate::survey::{MirrorReports, partition_name};
 use crate::sync::{failure, follow};
 use crate::{Member, find, groups, member};
 
@@ -64,7 +64,7 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
         if is_decided && (mirror.is_stopped || !chosen.is_empty()) {
             return Ok(finish(switch, Findings::default()).await);
         }
-        let source = Source::of_running(switch.controller, mirror)?;
+        let source = SourceCluster::of_running(switch.controller, mirror)?;
         let attempt = timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
             Ok((findings, judged)) if !findings.blocks() && !switch.dry_run => {
@@ -122,7 +122,7 @@ pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Stat
     if mirror.is_stopped {
         return Ok(while_in_use(Findings::default()));
     }
-    let source = Source::of_running(switch.controller, mirror)?;
+    let source = SourceCluster::of_running(switch.controller, mirror)?;
     let attempt = timeout(READINESS_TIMEOUT, prepare(switch, &source, Duration::ZERO)).await;
     let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
         Ok((findings, _)) => findings,
@@ -157,7 +157,7 @@ fn too_slow() -> Status {
 /// The last sync. Without a blocker, the topics of the surveyed image can be stopped.
 async fn prepare(
     switch: &Switch<'_>,
-    source: &Source,
+    source: &SourceCluster,
     rest: Duration,
 ) -> Result<(Findings, Judged), Status> {
     let controller = switch.controller;
@@ -208,7 +208,7 @@ async fn prepare(
     ))
 }
 
-async fn look(switch: &Switch<'_>, source: &Source) -> Result<(Metadata, Ends), Status> {
+async fn look(switch: &Switch<'_>, source: &SourceCluster) -> Result<(Metadata, Ends), Status> {
     let image = switch.controller.image();
     let mut metadata = source.followed(&image).await?;
     keep_judged(&image, switch.name, &switch.chosen, &mut metadata);
@@ -241,7 +241,7 @@ fn shape(metadata: &Metadata) -> Vec<(TopicId, usize)> {
 }
 
 pub(super) fn compare(
-    survey: &Survey,
+    survey: &MirrorReports,
     (topic, record): &Member,
     ends: [&Ends; 2],
     findings: &mut Findings,

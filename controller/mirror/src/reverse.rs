@@ -35,9 +35,9 @@ use crate::findings::Findings;
 use crate::findings::Severity::{Blocker, Delay};
 use crate::patterns::{self, Filter};
 use crate::propose::propose;
-use crate::source::{Ends, Source};
+use crate::source::{Ends, SourceCluster};
 use crate::stop::{POLL, dry_answer, timeout_of};
-use crate::survey::{Survey, partition_name};
+use crate::survey::{MirrorReports, partition_name};
 use crate::topics::{describe, source_configs};
 use crate::{Member, find, members, settings};
 
@@ -49,7 +49,7 @@ const OPEN: (&str, &str) = ("transaction-open", "a transaction is still open");
 
 struct Reversal<'a> {
     controller: &'a MirrorController,
-    source: Source,
+    source: SourceCluster,
     topic_ids: BTreeSet<TopicId>,
     holds_only: bool,
 }
@@ -78,7 +78,7 @@ pub async fn reverse(
     };
     let reversal = Reversal {
         controller,
-        source: Source::new(controller, mirror)?,
+        source: SourceCluster::new(controller, mirror)?,
         topic_ids: request.topic_ids.into_iter().map(TopicId).collect(),
         holds_only: request.hold_only,
     };
@@ -124,7 +124,7 @@ pub async fn reverse(
         }
         sleep(poll.next_delay()).await;
     }
-    let survey = Survey::take(controller, controller.image()).await;
+    let survey = MirrorReports::take(controller, controller.image()).await;
     let topics = survey.topics(&reversal.members(&survey.image));
     Ok(dto::MirrorSwitch {
         outcome: "done".to_owned(),
@@ -287,7 +287,7 @@ impl Reversal<'_> {
     /// Without a blocker, all topics copy now, or are sealed if that is all that was asked for. NOT_FOUND: another
     /// request has released or deleted some.
     async fn try_to_copy(&self) -> Result<Findings, Status> {
-        let survey = Survey::take(self.controller, self.controller.image()).await;
+        let survey = MirrorReports::take(self.controller, self.controller.image()).await;
         let (mut held, mut findings) = (self.members(&survey.image), Findings::default());
         if held.len() != self.topic_ids.len() {
             return Err(Status::not_found(
@@ -370,7 +370,7 @@ fn planned(image: &ClusterImage, step: &MirrorStep) -> Option<dto::MirrorTopic> 
 }
 
 pub(super) fn compare(
-    survey: &Survey,
+    survey: &MirrorReports,
     (topic, record): &Member,
     ends: &Ends,
     findings: &mut Findings,

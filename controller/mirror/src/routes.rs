@@ -23,7 +23,7 @@ use utoipa_axum::routes;
 
 use crate::ask::{Ask, ask};
 use crate::controller::MirrorController;
-use crate::survey::Survey;
+use crate::survey::MirrorReports;
 use crate::{find, members, patterns, status};
 
 /// The routes, by the role that they need.
@@ -87,7 +87,7 @@ async fn list_mirror_topics(
     let mut members = members(&image, &name);
     members.retain(|(topic, _)| patterns::matches(pattern.as_deref().unwrap_or("*"), &topic.name));
     let page = page_of(&page, members, |(topic, _)| (topic.name.to_string(), 0))?;
-    let survey = Survey::take(&controller, image.clone()).await;
+    let survey = MirrorReports::take(&controller, image.clone()).await;
     Ok(Json(dto::MirrorTopics {
         topics: survey.topics(&page.items),
         next_page_token: page.next_page_token,

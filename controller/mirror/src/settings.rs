@@ -17,8 +17,8 @@ use tonic::Status;
 
 use crate::controller::MirrorController;
 use crate::propose::propose;
-use crate::source::Source;
-use crate::survey::Survey;
+use crate::source::SourceCluster;
+use crate::survey::MirrorReports;
 use crate::{find, members, patterns};
 
 /// Each has its own series of metrics.
@@ -71,7 +71,7 @@ pub async fn alter(
     let mut steps = Vec::new();
     if retries {
         let (survey, mut failed) = (
-            Survey::take(controller, image.clone()).await,
+            MirrorReports::take(controller, image.clone()).await,
             members(&image, name),
         );
         failed.retain(|one| {
@@ -223,6 +223,6 @@ fn changed(mirror: Mirror, change: dto::MirrorChange) -> Mirror {
 
 /// Returns the source's cluster id.
 async fn reach(controller: &MirrorController, mirror: &Mirror) -> Result<String, Status> {
-    let source = Source::new(controller, mirror.clone())?;
+    let source = SourceCluster::new(controller, mirror.clone())?;
     Ok(source.metadata(Some(&[])).await?.cluster_id)
 }

@@ -27,12 +27,12 @@ const INTERNAL: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, "__remote_log_
 /// High watermarks, by the source's topic ids.
 pub type Ends = BTreeMap<(TopicId, PartitionIndex), i64>;
 
-pub struct Source {
+pub struct SourceCluster {
     pub mirror: Mirror,
     pub client: Client,
 }
 
-impl Source {
+impl SourceCluster {
     pub fn new(controller: &MirrorController, mirror: Mirror) -> Result<Self, Status> {
         let known = &controller.config().mirror_credentials;
         let client = Client::new(&mirror.source, mirror.credentials.as_deref(), known);

@@ -16,7 +16,7 @@ use crate::controller::MirrorController;
 use crate::findings::blockers;
 use crate::members;
 use crate::stop::GROUP_AHEAD;
-use crate::survey::{FAILED, Survey, progress};
+use crate::survey::{FAILED, MirrorReports, progress};
 use crate::syncs::LastSync;
 
 /// A broker or controller that takes longer is a problem of its own.
@@ -45,7 +45,8 @@ pub async fn describe(
     if mirrors.is_empty() {
         return Vec::new();
     }
-    let (survey, mut syncs) = tokio::join!(Survey::take(controller, image), syncs(controller));
+    let (survey, mut syncs) =
+        tokio::join!(MirrorReports::take(controller, image), syncs(controller));
     let described = mirrors.into_iter().map(|mirror| {
         let topics = survey.topics(&members(&survey.image, &mirror.name));
         let last = syncs.remove(&mirror.name).unwrap_or_default();
@@ -84,13 +85,16 @@ pub async fn health(controller: &MirrorController) -> Health {
         return health;
     }
     let (survey, syncs) = tokio::join!(
-        timeout(ANSWER_TIMEOUT, Survey::take(controller, image.clone())),
+        timeout(
+            ANSWER_TIMEOUT,
+            MirrorReports::take(controller, image.clone())
+        ),
         syncs(controller)
     );
     let survey = survey.unwrap_or_else(|_| {
         let line = "a broker has not answered in time, so the state of the copies is unknown";
         health.incomplete.push(line.to_owned());
-        Survey::new(image, Vec::new())
+        MirrorReports::new(image, Vec::new())
     });
     for (name, last) in syncs {
         let lines = blockers(&last.findings).into_iter();

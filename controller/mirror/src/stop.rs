@@ -25,7 +25,7 @@ use crate::findings::Severity::{Info, Warning};
 use crate::findings::{Findings, Severity, blockers};
 use crate::patterns::{self, Patterns};
 use crate::propose::propose;
-use crate::survey::Survey;
+use crate::survey::MirrorReports;
 use crate::{Member, find, member, members};
 
 pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse` or `failback`, or undo \
@@ -115,11 +115,11 @@ impl<'a> Switch<'a> {
         members
     }
 
-    pub async fn survey(&self) -> Survey {
-        Survey::take(self.controller, self.controller.image()).await
+    pub async fn survey(&self) -> MirrorReports {
+        MirrorReports::take(self.controller, self.controller.image()).await
     }
 
-    pub fn topics(&self, survey: &Survey) -> Vec<dto::MirrorTopic> {
+    pub fn topics(&self, survey: &MirrorReports) -> Vec<dto::MirrorTopic> {
         survey.topics(&self.members(&survey.image))
     }
 
@@ -315,7 +315,7 @@ pub fn answer(mut findings: Findings, topics: Vec<dto::MirrorTopic>) -> dto::Mir
 /// Records which topics take writes in all their partitions.
 pub async fn settle(
     controller: &MirrorController,
-    survey: &Survey,
+    survey: &MirrorReports,
     mirror: &Mirror,
 ) -> Result<(), Status> {
     let mut ended = members(&survey.image, &mirror.name);
@@ -356,7 +356,7 @@ pub async fn catch_up_after_restore(
     if older.is_empty() {
         return Ok(());
     }
-    let survey = Survey::take(controller, image.clone()).await;
+    let survey = MirrorReports::take(controller, image.clone()).await;
     if older
         .iter()
         .flat_map(|(topic, _)| &topic.partitions)

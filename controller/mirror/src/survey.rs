@@ -25,13 +25,13 @@ const SILENCE_MAX_MS: u64 = 30_000;
 const FORGOTTEN: &str = "the controllers' backup lacks a switch of this topic, so nothing is copied: run \
                          `chronik topic recover`";
 
-pub struct Survey {
+pub struct MirrorReports {
     pub image: Arc<ClusterImage>,
     /// By Raft group.
     reports: HashMap<u64, v1::MirrorPartition>,
 }
 
-impl Survey {
+impl MirrorReports {
     pub fn take(controller: &MirrorController, image: Arc<ClusterImage>) -> BoxFuture<'_, Self> {
         Box::pin(async move {
             if image.mirror_topics().next().is_none() {

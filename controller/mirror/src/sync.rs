@@ -19,8 +19,8 @@ use tonic::{Code, Status};
 use crate::controller::MirrorController;
 use crate::findings::{Findings, SOURCE_UNREADABLE, Severity, blockers};
 use crate::groups::Purpose;
-use crate::source::Source;
-use crate::survey::Survey;
+use crate::source::SourceCluster;
+use crate::survey::MirrorReports;
 use crate::syncs::Syncs;
 use crate::unread::FailedReads;
 use crate::{acls, groups, members, stop, topics};
@@ -94,7 +94,10 @@ async fn while_active(controller: &MirrorController, name: String) -> String {
 
 async fn keep_in_sync(controller: &MirrorController, mirror: &Mirror) {
     let interval = Duration::from_millis(controller.config().mirror_sync_interval_ms);
-    let (source, mut refresh_at) = (Source::new(controller, mirror.clone()), Instant::now());
+    let (source, mut refresh_at) = (
+        SourceCluster::new(controller, mirror.clone()),
+        Instant::now(),
+    );
     let mut failed_reads = FailedReads::default();
     loop {
         let still_copied = failed_reads.still_copied(controller, &mirror.name).await;
@@ -135,7 +138,7 @@ async fn keep_in_sync(controller: &MirrorController, mirror: &Mirror) {
 
 async fn sync(
     controller: &MirrorController,
-    source: &Source,
+    source: &SourceCluster,
     purpose: Purpose,
 ) -> Result<Findings, Status> {
     let name = &source.mirror.name;
@@ -144,7 +147,7 @@ async fn sync(
     let mut findings = follow(controller, source, &metadata, false)
         .await
         .map_or_else(|status| failure(&status), |(findings, _)| findings);
-    let survey = Survey::take(controller, controller.image()).await;
+    let survey = MirrorReports::take(controller, controller.image()).await;
     groups::copy(
         controller,
         source,
@@ -169,7 +172,7 @@ async fn sync(
 /// Returns the same as `topics::follow`.
 pub(super) async fn follow(
     controller: &MirrorController,
-    source: &Source,
+    source: &SourceCluster,
     metadata: &Metadata,
     dry_run: bool,
 ) -> Result<(Findings, Arc<ClusterImage>), Status> {
@@ -212,7 +215,7 @@ async fn settle_all(controller: &MirrorController) {
         {
             let (mirrors, survey) = (
                 Vec::from_iter(image.mirrors()),
-                Survey::take(controller, image.clone()).await,
+                MirrorReports::take(controller, image.clone()).await,
             );
             // What fails is tried again in the next round.
             join_all(Vec::from_iter(

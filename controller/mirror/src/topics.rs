@@ -28,7 +28,7 @@ use crate::findings::{Findings, Severity};
 use crate::patterns::matches;
 use crate::propose::outdated;
 use crate::propose::propose;
-use crate::source::{Source, unreadable};
+use crate::source::{SourceCluster, unreadable};
 use crate::{member, members};
 
 const NONE_MATCHES: &str =
@@ -58,7 +58,7 @@ pub struct Plan {
 /// Also returns the image that has the changes, and none of a later sync.
 pub async fn follow(
     controller: &MirrorController,
-    source: &Source,
+    source: &SourceCluster,
     metadata: &Metadata,
     dry_run: bool,
 ) -> Result<(Findings, Arc<ClusterImage>), Status> {
@@ -123,7 +123,7 @@ pub fn add_unmatched(
 }
 
 pub async fn describe(
-    source: &Source,
+    source: &SourceCluster,
     metadata: &Metadata,
     keys: Option<&[&str]>,
 ) -> Result<Described, Status> {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::controller::MirrorController;
 use crate::findings::{Findings, SOURCE_UNREADABLE, Severity};
-use crate::survey::Survey;
+use crate::survey::MirrorReports;
 use crate::{members, topics};
 
 /// A source that shuts down refuses new connections, and may still answer fetches after the first failed read.
@@ -38,7 +38,7 @@ impl FailedReads {
             return BTreeSet::new();
         };
         let elapsed = since.elapsed();
-        let survey = Survey::take(controller, controller.image()).await;
+        let survey = MirrorReports::take(controller, controller.image()).await;
         answered_within(&survey, mirror, elapsed)
     }
 
@@ -75,7 +75,7 @@ impl FailedReads {
     }
 }
 
-fn answered_within(survey: &Survey, mirror: &str, time: Duration) -> BTreeSet<TopicId> {
+fn answered_within(survey: &MirrorReports, mirror: &str, time: Duration) -> BTreeSet<TopicId> {
     let mut copies = members(&survey.image, mirror);
     copies.retain(|(topic, record)| {
         let partitions = topic.partitions.iter();

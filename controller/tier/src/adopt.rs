@@ -18,7 +18,7 @@ use chronik_controller_metadata::error;
 use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1::{self, AdminError as E};
 use chronik_tier::Bucket;
-use chronik_tier::inventory::{PARALLEL_MAX, Survey};
+use chronik_tier::inventory::{PARALLEL_MAX, TopicManifests};
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::Owner;
 use chronik_tier::writer::Writer;
@@ -57,7 +57,7 @@ pub struct Arrival {
     pub topic: SavedTopic,
     /// None: it starts empty.
     pub mount: Option<Mount>,
-    pub survey: Survey,
+    pub survey: TopicManifests,
 }
 
 impl Arrival {
@@ -120,7 +120,7 @@ pub fn keep_all_records(configs: &mut Configs) {
 }
 
 /// Which partitions have no readable manifest, and what to do about it.
-pub fn damage(name: &str, survey: &Survey) -> Option<String> {
+pub fn damage(name: &str, survey: &TopicManifests) -> Option<String> {
     let topic_id = survey.broken.keys().next()?.topic_id;
     let all = survey
         .broken

@@ -1,6 +1,6 @@
 //! Lists the bucket's contents for all clusters, and checks if this cluster's partitions are complete. Read-only.
 
-use chronik_tier::inventory::{self, Checked, PARALLEL_MAX, Survey};
+use chronik_tier::inventory::{self, Checked, PARALLEL_MAX, TopicManifests};
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::Owner;
 use chronik_tier::object::Listed;
@@ -194,7 +194,7 @@ async fn not_restorable(
 }
 
 /// The name of a topic that this cluster does not have, or else its id.
-pub(super) fn name_of(topic_id: TopicId, survey: &Survey, backups: &[Backup]) -> String {
+pub(super) fn name_of(topic_id: TopicId, survey: &TopicManifests, backups: &[Backup]) -> String {
     let saved = || {
         backups
             .iter()

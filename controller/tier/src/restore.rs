@@ -10,7 +10,7 @@ use chronik_controller_metadata::command::Command;
 use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
 use chronik_tier::Bucket;
-use chronik_tier::inventory::{self, Survey};
+use chronik_tier::inventory::{self, TopicManifests};
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::repair::list_segments;
@@ -91,7 +91,7 @@ async fn restore(
     };
     let mut stored: BTreeSet<TopicId> = inventory::topics(bucket).await?.into_iter().collect();
     for topic in &backup.topics {
-        let mut survey = Survey::default();
+        let mut survey = TopicManifests::default();
         if stored.remove(&topic.topic_id) {
             survey = inventory::survey(bucket, topic.topic_id).await?;
         }
@@ -180,7 +180,11 @@ impl Restore<'_> {
     }
 
     /// Sorts a topic of the backup into present, left out and arriving.
-    async fn consider(&mut self, mut topic: SavedTopic, mut survey: Survey) -> Result<(), Refused> {
+    async fn consider(
+        &mut self,
+        mut topic: SavedTopic,
+        mut survey: TopicManifests,
+    ) -> Result<(), Refused> {
         let has_name = self.image.topic_by_name(&topic.name).is_some();
         if topic.is_internal() && (has_name || topic.name != CONSUMER_OFFSETS) {
             return Ok(());
@@ -212,7 +216,7 @@ impl Restore<'_> {
             if !topic.is_internal() {
                 self.warn(&topic.name, "comes back empty: it did not use the tier");
             }
-            survey = Survey::default();
+            survey = TopicManifests::default();
             None
         };
         if self.request.replication_factor != -1 {
@@ -227,7 +231,11 @@ impl Restore<'_> {
     }
 
     /// Whether the topic's records come from the bucket. Its configs may be older than its manifests.
-    fn has_records(&mut self, topic: &mut SavedTopic, survey: &Survey) -> Result<bool, Refused> {
+    fn has_records(
+        &mut self,
+        topic: &mut SavedTopic,
+        survey: &TopicManifests,
+    ) -> Result<bool, Refused> {
         let tier = TierConfig::new(&topic.configs);
         if is_compacted(&self.backup.with_retention(topic).configs) {
             let is_backed_up = self.was_uploaded(topic.topic_id)
@@ -254,7 +262,11 @@ impl Restore<'_> {
     }
 
     /// A third cluster keeps a topic that it has taken, unless it was abandoned before it used the topic.
-    async fn mount_of(&mut self, topic: &SavedTopic, survey: &Survey) -> Result<Mount, Refused> {
+    async fn mount_of(
+        &mut self,
+        topic: &SavedTopic,
+        survey: &TopicManifests,
+    ) -> Result<Mount, Refused> {
         if self.request.read_only || TierConfig::new(&topic.configs).is_read_only() {
             return Ok(Mount::ReadOnly);
         }
@@ -285,7 +297,11 @@ impl Restore<'_> {
         Ok(Mount::TakenOver)
     }
 
-    async fn note_ends(&mut self, topic: &SavedTopic, survey: &Survey) -> Result<(), Refused> {
+    async fn note_ends(
+        &mut self,
+        topic: &SavedTopic,
+        survey: &TopicManifests,
+    ) -> Result<(), Refused> {
         let mut ends = Vec::new();
         for number in 0..topic.partition_count {
             let place = Place {
@@ -308,7 +324,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    fn note_present(&mut self, topic: SavedTopic, survey: &Survey) {
+    fn note_present(&mut self, topic: SavedTopic, survey: &TopicManifests) {
         let own = Owner::of(&self.image);
         if let Some(other) = survey.manifests.values().find(|one| !one.belongs_to(&own))
             && let Some(present) = self

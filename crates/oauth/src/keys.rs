@@ -50,7 +50,7 @@ pub struct KeyStatus {
 }
 
 pub struct Keys {
-    source: Source,
+    source: KeySource,
     /// Notifies only when a key is withdrawn, because every connection with a token waits here.
     current: watch::Sender<Current>,
     last_read: Mutex<Option<Reading>>,
@@ -75,7 +75,7 @@ struct Reading {
     outcome: Option<Result<(), String>>,
 }
 
-enum Source {
+enum KeySource {
     Url {
         client: Client,
         url: Url,
@@ -105,7 +105,7 @@ impl Keys {
                     read_token_file(path).map_err(|error| format!("{error:#}"))?;
                 }
                 (
-                    Source::Url {
+                    KeySource::Url {
                         client,
                         url,
                         token_file,
@@ -119,7 +119,7 @@ impl Keys {
                 if keys.is_empty() {
                     return Err(format!("{place}: {NO_KEYS}"));
                 }
-                (Source::File(path.clone()), keys)
+                (KeySource::File(path.clone()), keys)
             }
             _ => return Err("tokens need either oauth.jwks-url or oauth.jwks-file".to_owned()),
         };
@@ -223,7 +223,7 @@ impl Current {
     }
 }
 
-impl Source {
+impl KeySource {
     async fn read(&self) -> anyhow::Result<Vec<Arc<Key>>> {
         match self {
             Self::File(path) => {

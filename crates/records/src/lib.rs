@@ -20,7 +20,7 @@ use chronik_types::varint::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
 
 pub use self::new_batch::NewBatch;
 pub use self::new_header::NewHeader;
-use self::source::{Slice, Source, Stream};
+use self::source::{RecordReader, Slice, Stream};
 
 /// Largest size of the records of one batch, decompressed.
 pub const DECOMPRESSED_MAX: u64 = 128 << 20;
@@ -121,7 +121,7 @@ fn walk_batch<const IS_STRICT: bool>(
 
 fn walk_source<const IS_STRICT: bool>(
     header: &BatchHeader,
-    source: &mut impl Source,
+    source: &mut impl RecordReader,
     visit: &mut impl FnMut(RecordHead) -> ControlFlow<()>,
 ) -> Result<u64, Unreadable> {
     for _ in 0..header.record_count {
@@ -147,7 +147,7 @@ fn walk_source<const IS_STRICT: bool>(
 #[inline]
 fn record<const IS_STRICT: bool>(
     header: &BatchHeader,
-    source: &mut impl Source,
+    source: &mut impl RecordReader,
 ) -> Result<RecordHead, Unreadable> {
     // The attributes of a record have no meaning yet.
     source.skip(1)?;
@@ -177,7 +177,7 @@ fn record<const IS_STRICT: bool>(
 
 /// Skips bytes that follow their length. Returns false if they are null.
 #[inline]
-fn skip_sized<const IS_STRICT: bool>(source: &mut impl Source) -> Result<bool, Unreadable> {
+fn skip_sized<const IS_STRICT: bool>(source: &mut impl RecordReader) -> Result<bool, Unreadable> {
     match source.varint::<IS_STRICT>(VARINT_BYTES_MAX)? {
         length @ 0.. => source.skip(length.cast_unsigned()).map(|()| true),
         // librdkafka takes only -1 for null.

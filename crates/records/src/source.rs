@@ -10,7 +10,7 @@ use super::{Unreadable, VARLONG_BYTES_MAX, malformed};
 
 const BUFFER_BYTES: usize = 32 << 10;
 
-pub trait Source {
+pub trait RecordReader {
     /// Reads a zigzag varint of at most `bytes_max` bytes.
     fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable>;
     fn skip(&mut self, count: u64) -> Result<(), Unreadable>;
@@ -36,7 +36,7 @@ impl<'a> Slice<'a> {
     }
 }
 
-impl Source for Slice<'_> {
+impl RecordReader for Slice<'_> {
     #[inline]
     fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable> {
         varint::<IS_STRICT>(&mut self.left, bytes_max)
@@ -146,7 +146,7 @@ impl<R: Read> Stream<R> {
     }
 }
 
-impl<R: Read> Source for Stream<R> {
+impl<R: Read> RecordReader for Stream<R> {
     #[inline]
     fn varint<const IS_STRICT: bool>(&mut self, bytes_max: usize) -> Result<i64, Unreadable> {
         while self.end - self.at < VARLONG_BYTES_MAX && self.read_on()? {}

@@ -21,7 +21,7 @@ use crate::acl::Acl;
 use crate::acl_filter::AclFilter;
 use crate::credential::{Credential, ScramMechanism};
 use crate::logout::Session;
-use crate::principal::{Principal, Source};
+use crate::principal::{IdentitySource, Principal};
 use crate::quota::QuotaChange;
 use crate::user::Role;
 use draft::Draft;
@@ -44,7 +44,7 @@ pub struct Actor {
     /// Without `User:`.
     pub user: String,
     #[serde(default)]
-    pub source: Source,
+    pub source: IdentitySource,
     #[serde(default)]
     pub groups: Vec<String>,
     pub host: String,
@@ -94,7 +94,7 @@ pub enum UserChange {
         credentials: Vec<Credential>,
         /// How the user may log in. `None`: a user with a role and a password may use only that.
         #[serde(default)]
-        logins: Option<BTreeSet<Source>>,
+        logins: Option<BTreeSet<IdentitySource>>,
     },
     /// `credentials` replaces all of them; `None` keeps them. So does `logins`.
     Update {
@@ -102,7 +102,7 @@ pub enum UserChange {
         credentials: Option<Vec<Credential>>,
         /// Without `Password`, it removes the credentials.
         #[serde(default)]
-        logins: Option<BTreeSet<Source>>,
+        logins: Option<BTreeSet<IdentitySource>>,
     },
     Delete,
     /// If it replaces a credential, the password has changed, and the other mechanism's credential is removed.
@@ -173,7 +173,7 @@ impl Actor {
     pub fn controller() -> Self {
         Self {
             user: String::new(),
-            source: Source::None,
+            source: IdentitySource::None,
             groups: Vec::new(),
             host: String::new(),
             via: Via::Controller,

@@ -26,7 +26,7 @@ pub struct Principal(Arc<Parts>);
 struct Parts {
     /// With `User:`.
     user: String,
-    source: Source,
+    source: IdentitySource,
     /// With `Group:`.
     groups: BTreeSet<String>,
 }
@@ -35,7 +35,7 @@ struct Parts {
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
-pub enum Source {
+pub enum IdentitySource {
     /// The default, for the messages of releases that name no source.
     #[default]
     Password,
@@ -45,7 +45,7 @@ pub enum Source {
     None,
 }
 
-impl Source {
+impl IdentitySource {
     /// The ways to log in.
     pub const LOGINS: [Self; 3] = [Self::Password, Self::Token, Self::Certificate];
 
@@ -67,7 +67,7 @@ impl Principal {
     /// The names have no `User:` or `Group:`.
     pub fn new(
         name: &str,
-        source: Source,
+        source: IdentitySource,
         groups: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Self {
         let groups = groups
@@ -82,19 +82,19 @@ impl Principal {
 
     /// A user of this cluster that has given its password.
     pub fn user(name: &str) -> Self {
-        Self::new(name, Source::Password, None::<&str>)
+        Self::new(name, IdentitySource::Password, None::<&str>)
     }
 
     pub fn token(name: &str, groups: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        Self::new(name, Source::Token, groups)
+        Self::new(name, IdentitySource::Token, groups)
     }
 
     pub fn certificate(name: &str) -> Self {
-        Self::new(name, Source::Certificate, None::<&str>)
+        Self::new(name, IdentitySource::Certificate, None::<&str>)
     }
 
     pub fn anonymous() -> Self {
-        Self::new(ANONYMOUS, Source::None, None::<&str>)
+        Self::new(ANONYMOUS, IdentitySource::None, None::<&str>)
     }
 
     /// Without `User:`.
@@ -106,7 +106,7 @@ impl Principal {
         &self.0.user
     }
 
-    pub fn source(&self) -> Source {
+    pub fn source(&self) -> IdentitySource {
         self.0.source
     }
 

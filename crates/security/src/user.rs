@@ -8,7 +8,7 @@ use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 use serde::{Deserialize, Serialize};
 
 use crate::credential::{Credential, ScramMechanism};
-use crate::principal::{Principal, Source};
+use crate::principal::{IdentitySource, Principal};
 
 /// The config of both resources of a user that lists how it may log in, separated by commas.
 pub(crate) const LOGINS: &str = "logins";
@@ -130,9 +130,10 @@ impl User {
 pub fn is_user(resources: &ResourceConfigs, principal: &Principal) -> bool {
     let (name, source) = (principal.name(), principal.source());
     match source {
-        Source::Password => true,
-        Source::None => false,
-        Source::Token | Source::Certificate => match listed_logins(resources, name) {
+        IdentitySource::Password => true,
+        IdentitySource::None => false,
+        IdentitySource::Token | IdentitySource::Certificate => match listed_logins(resources, name)
+        {
             Some(mut listed) => listed.any(|one| one == source),
             None => !has_password(resources, name),
         },
@@ -152,12 +153,12 @@ pub fn check_source(resources: &ResourceConfigs, principal: &Principal) -> Resul
 }
 
 /// How the user may log in, if it says so. The list has `Password` exactly if the user has one.
-pub fn logins(resources: &ResourceConfigs, name: &str) -> Option<BTreeSet<Source>> {
+pub fn logins(resources: &ResourceConfigs, name: &str) -> Option<BTreeSet<IdentitySource>> {
     listed_logins(resources, name).map(Iterator::collect)
 }
 
 /// Such as `password,token`.
-pub fn logins_text(logins: &BTreeSet<Source>) -> String {
+pub fn logins_text(logins: &BTreeSet<IdentitySource>) -> String {
     Vec::from_iter(logins.iter().map(|one| one.name())).join(",")
 }
 
@@ -172,10 +173,13 @@ pub(crate) fn has_password(resources: &ResourceConfigs, name: &str) -> bool {
     resources.of(ResourceKind::Credentials).contains_key(name)
 }
 
-fn listed_logins(resources: &ResourceConfigs, name: &str) -> Option<impl Iterator<Item = Source>> {
+fn listed_logins(
+    resources: &ResourceConfigs,
+    name: &str,
+) -> Option<impl Iterator<Item = IdentitySource>> {
     let kinds = [ResourceKind::Role, ResourceKind::Credentials];
     let listed = kinds
         .into_iter()
         .find_map(|kind| resources.get(kind, name).get(LOGINS))?;
-    Some(listed.split(',').filter_map(Source::from_name))
+    Some(listed.split(',').filter_map(IdentitySource::from_name))
 }

@@ -7,7 +7,6 @@ mod exposition;
 pub mod http;
 pub mod http_client;
 pub mod http_guard;
-pub mod lane;
 pub mod login_limit;
 pub mod memory;
 pub mod process;
@@ -15,3 +14,4 @@ pub mod shards;
 pub mod tls;
 #[cfg(test)]
 mod tls_test;
+pub mod worker_pool;

@@ -40,11 +40,11 @@ pub struct LimitedLogins(Family<[(&'static str, &'static str); 1], Counter>);
 
 #[derive(Default)]
 struct Table {
-    by_source: HashMap<Option<IpAddr>, Arc<Source>>,
+    by_source: HashMap<Option<IpAddr>, Arc<LoginQueue>>,
     swept: Option<Instant>,
 }
 
-struct Source {
+struct LoginQueue {
     /// Held by the login that is next.
     turn: tokio::sync::Mutex<()>,
     /// Wakes that login when a check ends.
@@ -61,7 +61,7 @@ struct State {
 /// A login that may be checked now. It has failed if it is only dropped, so that hanging up saves no time.
 #[must_use]
 pub struct Attempt {
-    source: Arc<Source>,
+    source: Arc<LoginQueue>,
     has_failed: bool,
 }
 
@@ -113,7 +113,7 @@ impl LoginLimit {
         })
     }
 
-    fn source(&self, host: &str, now: Instant) -> Arc<Source> {
+    fn source(&self, host: &str, now: Instant) -> Arc<LoginQueue> {
         let own = Some(source_of_host(host));
         let mut table = self.table.lock();
         let Table { by_source, swept } = &mut *table;
@@ -124,7 +124,7 @@ impl LoginLimit {
         }
         let has_room = by_source.len() < ADDRESSES_MAX || by_source.contains_key(&own);
         let new = || {
-            Arc::new(Source {
+            Arc::new(LoginQueue {
                 turn: tokio::sync::Mutex::default(),
                 ended: Notify::new(),
                 state: Mutex::new(State {

@@ -32,13 +32,13 @@ pub struct Checked {
 
 /// A topic's manifests.
 #[derive(Debug, Default)]
-pub struct Survey {
+pub struct TopicManifests {
     pub manifests: BTreeMap<Place, Manifest>,
     /// Partitions whose manifest is damaged, or is missing although there are segments.
     pub broken: BTreeMap<Place, TierError>,
 }
 
-impl Survey {
+impl TopicManifests {
     pub fn first(&self) -> Option<&Manifest> {
         self.manifests.values().next()
     }
@@ -92,12 +92,12 @@ pub async fn partitions(bucket: &Bucket, topic_id: TopicId) -> Result<Vec<Place>
 }
 
 /// An error is one of the bucket.
-pub async fn survey(bucket: &Bucket, topic_id: TopicId) -> Result<Survey> {
+pub async fn survey(bucket: &Bucket, topic_id: TopicId) -> Result<TopicManifests> {
     let read = |place| async move { (place, expected_manifest(bucket, place).await) };
     let mut all = stream::iter(partitions(bucket, topic_id).await?)
         .map(read)
         .buffer_unordered(PARALLEL_MAX);
-    let mut survey = Survey::default();
+    let mut survey = TopicManifests::default();
     while let Some((place, found)) = all.next().await {
         match found {
             Ok(found) => survey
@@ -193,7 +193,11 @@ pub async fn purge(bucket: &Bucket, topic_id: TopicId, owner: impl Into<Owner>) 
 }
 
 /// Deletes all objects of a topic on an operator's request, unless it has changed its owner since the survey.
-pub async fn purge_surveyed(bucket: &Bucket, topic_id: TopicId, survey: &Survey) -> Result<()> {
+pub async fn purge_surveyed(
+    bucket: &Bucket,
+    topic_id: TopicId,
+    survey: &TopicManifests,
+) -> Result<()> {
     for (place, manifest) in &survey.manifests {
         if !Writer::mark_deleted(bucket, *place, manifest.owner()).await? {
             return Err(TierError::Replaced(place.manifest()));

@@ -33,7 +33,7 @@ pub struct Reader {
 
 /// A partition, as its replica knows it.
 #[derive(Debug, Clone, Copy)]
-pub struct Source {
+pub struct TieredPartition {
     pub place: Place,
     pub log_id: u64,
     /// The manifest reaches at least this far.
@@ -99,7 +99,7 @@ impl Reader {
     /// Ready at once if the batches are in memory; downloads go on if the future is dropped.
     pub async fn read(
         self: &Arc<Self>,
-        source: Source,
+        source: TieredPartition,
         from: i64,
         max_bytes: usize,
     ) -> Result<Option<Read>> {
@@ -131,7 +131,7 @@ impl Reader {
     /// The batches from `from` on of the first chunk that has a timestamp at or after this one.
     pub async fn find_time(
         &self,
-        source: Source,
+        source: TieredPartition,
         from: i64,
         timestamp: i64,
     ) -> Result<Option<Vec<Bytes>>> {
@@ -146,7 +146,7 @@ impl Reader {
     }
 
     /// Negative if there is none. It may be that of a record below the start offset.
-    pub async fn max_timestamp(&self, source: Source) -> Result<i64> {
+    pub async fn max_timestamp(&self, source: TieredPartition) -> Result<i64> {
         Ok(self
             .manifest(source)
             .await?
@@ -159,7 +159,7 @@ impl Reader {
     /// An object may be missing because retention has deleted it since the manifest was read.
     async fn find(
         &self,
-        source: Source,
+        source: TieredPartition,
         from: i64,
         timestamp: i64,
     ) -> Result<Option<(Arc<Loaded>, Located)>> {
@@ -185,7 +185,7 @@ impl Reader {
         }
     }
 
-    async fn manifest(&self, source: Source) -> Result<Arc<Manifest>> {
+    async fn manifest(&self, source: TieredPartition) -> Result<Arc<Manifest>> {
         listed(&self.manifests, &source.name(), || {
             download_manifest(self.bucket.clone(), source)
         })
@@ -193,7 +193,7 @@ impl Reader {
     }
 
     /// At most a second old, so that consumers that ask again and again for a missing object cause few requests.
-    async fn newest_manifest(&self, source: Source, after: u64) -> Result<Arc<Manifest>> {
+    async fn newest_manifest(&self, source: TieredPartition, after: u64) -> Result<Arc<Manifest>> {
         let second = std::time::UNIX_EPOCH
             .elapsed()
             .unwrap_or_default()
@@ -208,7 +208,7 @@ impl Reader {
     /// The first chunk that ends above `from` and reaches `timestamp`.
     async fn locate(
         &self,
-        source: Source,
+        source: TieredPartition,
         manifest: &Manifest,
         from: i64,
         timestamp: i64,
@@ -270,7 +270,7 @@ impl Reader {
             .await
     }
 
-    async fn read_ahead(&self, source: Source, mut from: i64) -> Result<()> {
+    async fn read_ahead(&self, source: TieredPartition, mut from: i64) -> Result<()> {
         let (manifest, mut ahead_bytes) = (self.manifest(source).await?, 0);
         for _ in 0..AHEAD_CHUNKS {
             let Some(located) = self.locate(source, &manifest, from, i64::MIN).await? else {
@@ -314,7 +314,7 @@ where
         .inspect(|_| cache.release(key))
 }
 
-async fn download_manifest(bucket: Bucket, source: Source) -> Result<Manifest> {
+async fn download_manifest(bucket: Bucket, source: TieredPartition) -> Result<Manifest> {
     let key = source.place.manifest();
     let why = match read_manifest(&bucket, source.place).await? {
         None => return Err(TierError::Missing(key)),
@@ -332,7 +332,7 @@ async fn download_manifest(bucket: Bucket, source: Source) -> Result<Manifest> {
     Err(TierError::Foreign { key, why })
 }
 
-impl Source {
+impl TieredPartition {
     fn name(&self) -> String {
         format!(
             "{} {} {}",

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
 use crate::manifest::{Chunk, Manifest, Segment, encode};
 use crate::object::PART_BYTES;
-use crate::reader::{Reader, Source};
+use crate::reader::{Reader, TieredPartition};
 use crate::writer::{Batches, Writer};
 use crate::{Bucket, BucketConfig, TierError, inventory};
 
@@ -101,8 +101,8 @@ impl Scene {
         Reader::new(self.bucket.clone(), 64 << 20)
     }
 
-    fn source(&self, end_offset: i64) -> Source {
-        Source {
+    fn source(&self, end_offset: i64) -> TieredPartition {
+        TieredPartition {
             place: self.place,
             log_id: 1,
             end_offset,
@@ -376,7 +376,7 @@ async fn a_read_lists_its_own_aborted_transactions_and_hides_foreign_epochs_and_
     for (foreign_end_offset, epoch) in [(0, 3), (6, -1)] {
         let read = reader
             .read(
-                Source {
+                TieredPartition {
                     foreign_end_offset,
                     ..scene.source(6)
                 },
@@ -391,7 +391,7 @@ async fn a_read_lists_its_own_aborted_transactions_and_hides_foreign_epochs_and_
             epoch
         );
     }
-    let mounted = Source {
+    let mounted = TieredPartition {
         foreign_end_offset: 6,
         ..scene.source(6)
     };

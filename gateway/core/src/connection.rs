@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chronik_security::address::source_of_host;
-use chronik_security::principal::{Principal, Source};
+use chronik_security::principal::{IdentitySource, Principal};
 use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -212,8 +212,10 @@ impl Connection {
         let revoked = OptionFuture::from(self.sasl.as_deref().map(SaslSession::revoked));
         let (services, principal) = (self.services.clone(), self.principal.clone());
         async move {
-            let is_named_elsewhere =
-                matches!(principal.source(), Source::Token | Source::Certificate);
+            let is_named_elsewhere = matches!(
+                principal.source(),
+                IdentitySource::Token | IdentitySource::Certificate
+            );
             let has_age_limit = services.config.security.image_max_age_ms > 0;
             tokio::select! {
                 Some(()) = revoked => End::Revoked,

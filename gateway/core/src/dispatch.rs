@@ -87,7 +87,7 @@ pub fn other(api: Api, context: RequestContext, body: Bytes) -> BoxFuture<'stati
         && context.services.cache.load().image.is_large()
     {
         let (lane, reply) = (
-            context.services.all_topics_lane.clone(),
+            context.services.all_topics_pool.clone(),
             to_handler(api, context, body),
         );
         return async move { lane.run(|| true, reply).await }.boxed();

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use chronik_proto::v1;
 use chronik_security::audit::AuditLog;
 use chronik_security::principal::{Principal, host_text};
-use chronik_service::lane::Lane;
 use chronik_service::login_limit::LoginLimit;
 use chronik_service::shards::Shards;
+use chronik_service::worker_pool::WorkerPool;
 use chronik_telemetry::log_limit::LogLimit;
 use chronik_telemetry::trace::Sampler;
 use chronik_types::cluster_image::Endpoint;
@@ -77,7 +77,7 @@ pub struct Services {
     pub shard_balancer: ShardBalancer,
     pub first_leaders: FirstLeaders,
     /// For the requests of `dispatch::all_topics`. With one thread, only one such answer is built at a time.
-    pub all_topics_lane: Lane,
+    pub all_topics_pool: WorkerPool,
     pub misdirected: Misdirected,
     pub unbound_ports: UnboundPorts,
     pub quotas: Arc<Quotas>,
@@ -259,7 +259,7 @@ impl Services {
             memory,
             shard_balancer: ShardBalancer::new(shards, &metrics),
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
-            all_topics_lane: Lane::new(1),
+            all_topics_pool: WorkerPool::new(1),
             misdirected: Misdirected::default(),
             unbound_ports: UnboundPorts::default(),
             quotas,

@@ -23,7 +23,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::ShareError;
-use super::window::{Acknowledgement, Acquired, Demand, Holder, LogBatch, Window};
+use super::window::{Acknowledgement, Acquired, DeliveryWindow, Demand, Holder, LogBatch};
 
 /// The least that is read at a time. More if the last read suggests that the records wanted need it.
 const READ_MIN_BYTES: usize = 64 * 1024;
@@ -46,7 +46,7 @@ pub struct SharePartition {
 #[derive(Default)]
 struct State {
     /// None until it is loaded.
-    window: Option<Window>,
+    window: Option<DeliveryWindow>,
     sequence: u64,
     /// The sessions that use the share partition, and how each is woken.
     sessions: HashMap<u64, Arc<Notify>>,
@@ -137,7 +137,7 @@ impl SharePartition {
                 return Ok(Delivery::withheld(read_bytes));
             }
             *record_bytes = read_bytes.div_ceil(offset_count.max(1));
-            let acquire = |window: &mut Window| {
+            let acquire = |window: &mut DeliveryWindow| {
                 let acquired =
                     window.acquire((from, &batches), demand, holder, (Instant::now(), rules));
                 let has_skipped = acquired.is_empty() && window.next_available(rules) != Some(from);
@@ -188,7 +188,7 @@ impl SharePartition {
         rules: &ShareRules,
     ) -> Result<(), ShareError> {
         self.check_open()?;
-        let acknowledge = |window: &mut Window| {
+        let acknowledge = |window: &mut DeliveryWindow| {
             window.acknowledge(member, acknowledgements, (Instant::now(), rules))
         };
         // A share partition that is being loaded has no locks.
@@ -230,15 +230,16 @@ impl SharePartition {
 
     /// Releases what the session holds.
     pub(super) fn detach(&self, session: u64, rules: &ShareRules) {
-        let release =
-            |window: &mut Window| window.release_if(rules, |holder, _| holder.session == session);
+        let release = |window: &mut DeliveryWindow| {
+            window.release_if(rules, |holder, _| holder.session == session)
+        };
         self.change(release, |has_changed| *has_changed);
         self.lock().sessions.remove(&session);
         self.work.notify_one();
     }
 
     /// `is_new`: the coordinator does not have this start offset.
-    pub(super) fn loaded(&self, window: Window, is_new: bool) {
+    pub(super) fn loaded(&self, window: DeliveryWindow, is_new: bool) {
         let mut state = self.lock();
         (state.window, state.sequence) = (Some(window), is_new.into());
         state.wake_sessions();
@@ -247,7 +248,7 @@ impl SharePartition {
     /// Releases expired locks. Returns when the next one expires.
     pub(super) fn expire(&self, rules: &ShareRules) -> Option<Instant> {
         let now = Instant::now();
-        let expire = |window: &mut Window| {
+        let expire = |window: &mut DeliveryWindow| {
             (
                 window.release_if(rules, |_, until| until <= now),
                 window.next_expiry(),
@@ -257,7 +258,10 @@ impl SharePartition {
     }
 
     pub(super) fn take_given_up(&self) -> u64 {
-        self.lock().window.as_mut().map_or(0, Window::take_given_up)
+        self.lock()
+            .window
+            .as_mut()
+            .map_or(0, DeliveryWindow::take_given_up)
     }
 
     /// The state, if the coordinator lacks a change.
@@ -287,14 +291,15 @@ impl SharePartition {
 
     fn next_available(&self, replica: &Replica, rules: &ShareRules) -> Option<i64> {
         let log_start = replica.log_start_offset().0;
-        let next = |window: &mut Window| (window.skip_to(log_start), window.next_available(rules));
+        let next =
+            |window: &mut DeliveryWindow| (window.skip_to(log_start), window.next_available(rules));
         self.change(next, |(has_moved, _)| *has_moved)?.1
     }
 
     /// None if the state is not loaded yet.
     fn change<T>(
         &self,
-        change: impl FnOnce(&mut Window) -> T,
+        change: impl FnOnce(&mut DeliveryWindow) -> T,
         has_changed: impl FnOnce(&T) -> bool,
     ) -> Option<T> {
         let mut state = self.lock();

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::ShareError;
 use super::partition::SharePartition;
 use super::store::{Call, ShareKey, ShareStore};
-use super::window::Window;
+use super::window::DeliveryWindow;
 use crate::reconcile::EarlierImages;
 
 /// One per broker.
@@ -165,7 +165,7 @@ impl SharePartitions {
                 None => self.first_offset(key, group_id, partition).await?,
             };
             partition.loaded(
-                Window::new(start, &progress.ranges),
+                DeliveryWindow::new(start, &progress.ranges),
                 progress.start_offset.is_none(),
             );
             Ok(())
@@ -305,7 +305,7 @@ mod tests {
         let (topic_id, partition) = (TopicId(Default::default()), 0.into());
         // It needs no coordinator.
         let loaded = SharePartition::new(cluster.replica(0).leadership().borrow().leader_epoch);
-        loaded.loaded(Window::new(0, &[]), false);
+        loaded.loaded(DeliveryWindow::new(0, &[]), false);
         loaded.set_stored(Ok(u64::MAX));
         let key = ShareKey {
             group: "billing".into(),

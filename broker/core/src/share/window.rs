@@ -45,7 +45,7 @@ struct Run {
 }
 
 #[derive(Debug)]
-pub struct Window {
+pub struct DeliveryWindow {
     /// Everything below it is finished.
     start: i64,
     /// By first offset, from `start` on and without gaps. Later offsets are available, and were never delivered.
@@ -86,10 +86,10 @@ pub enum Acknowledgement {
     Renew,
 }
 
-impl Window {
+impl DeliveryWindow {
     /// Locks are not stored, so all unfinished records are available.
-    pub fn new(start: i64, ranges: &[v1::ShareRange]) -> Window {
-        let mut window = Window {
+    pub fn new(start: i64, ranges: &[v1::ShareRange]) -> DeliveryWindow {
+        let mut window = DeliveryWindow {
             start,
             runs: BTreeMap::new(),
             given_up_count: 0,

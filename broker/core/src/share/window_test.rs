@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::ShareError;
 use super::window::Acknowledgement::{Finish, Release, Renew};
-use super::window::{Acknowledgement, Acquired, Demand, Holder, LogBatch, Window};
+use super::window::{Acknowledgement, Acquired, DeliveryWindow, Demand, Holder, LogBatch};
 
 struct Queue {
-    window: Window,
+    window: DeliveryWindow,
     log: Vec<LogBatch>,
     rules: ShareRules,
     now: Instant,
@@ -35,7 +35,7 @@ impl Queue {
             is_skipped: false,
         };
         Queue {
-            window: Window::new(0, &[]),
+            window: DeliveryWindow::new(0, &[]),
             log: (0..10).map(batch).collect(),
             rules: GroupConfig::default().share_rules(&Default::default()),
             now: Instant::now(),
@@ -89,7 +89,7 @@ impl Queue {
     }
 
     fn reload(&mut self) {
-        self.window = Window::new(self.start(), &self.window.progress().ranges);
+        self.window = DeliveryWindow::new(self.start(), &self.window.progress().ranges);
     }
 }
 

@@ -20,7 +20,7 @@ use tracing::warn;
 
 use super::batches::{Checked, Flaw, Input, MOUNTED, OFFSETS_MAX, broken, is_mounted};
 use super::partition::Led;
-use super::source::Source;
+use super::source::MirrorSource;
 
 /// How often a partition with new records commits its lag, for the next leader.
 const SAVE_INTERVAL_MS: i64 = 10_000;
@@ -28,7 +28,7 @@ const LOG_START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The source's answer to a request that was made for a log with this entry and this end.
 pub struct Answer {
-    pub source: Arc<Source>,
+    pub source: Arc<MirrorSource>,
     pub led: Arc<Led>,
     pub entry: MirrorEntry,
     pub end: Offset,

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::copy::Answer;
 use super::partition::Led;
-use super::source::Source;
+use super::source::MirrorSource;
 
 const LONG_POLL: Duration = Duration::from_millis(500);
 /// Between two fetches without a backlog. Records gather at the source meanwhile, which saves most of the CPU time.
@@ -45,7 +45,7 @@ struct Asked {
 
 /// Runs until it is aborted.
 pub async fn run(
-    source: Arc<Source>,
+    source: Arc<MirrorSource>,
     mut session: FetchSession,
     routes: watch::Receiver<Vec<Route>>,
 ) {
@@ -167,7 +167,7 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
 
 /// Handles the answer for one partition.
 fn take(
-    source: &Arc<Source>,
+    source: &Arc<MirrorSource>,
     asked: Asked,
     fetch_offset: Offset,
     asked_ms: i64,

@@ -27,7 +27,7 @@ use crate::settings::MirrorSettings;
 const METADATA_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What the tasks of one mirror share. It lives while the image has the mirror.
-pub struct Source {
+pub struct MirrorSource {
     pub counters: Counters,
     /// This broker's share of the mirror's rate limit.
     pub throttle: Throttle,
@@ -42,9 +42,9 @@ pub struct Source {
 /// By the id and address of the source's broker. Brokers of Chronik may share an address.
 type ByBroker<T> = HashMap<(Option<i32>, String), T>;
 
-impl Source {
-    pub fn new(settings: MirrorSettings, memory: Pool) -> Source {
-        Source {
+impl MirrorSource {
+    pub fn new(settings: MirrorSettings, memory: Pool) -> MirrorSource {
+        MirrorSource {
             counters: Counters::default(),
             throttle: Throttle::of(None),
             settings,

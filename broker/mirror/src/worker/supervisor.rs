@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::partition::{Assigned, Led};
 use super::reap;
-use super::source::Source;
+use super::source::MirrorSource;
 use super::status::{MirrorStatus, Running};
 use crate::settings::MirrorSettings;
 
@@ -62,7 +62,7 @@ pub struct Supervisor {
 
 struct Started {
     mirror: Mirror,
-    source: Arc<Source>,
+    source: Arc<MirrorSource>,
     task: AbortHandle,
     /// Of all brokers.
     copying_count: u64,
@@ -137,7 +137,10 @@ impl Supervisor {
                         .inspect(|known| known.task.abort())
                         .map(|known| known.source);
                     let source = source.unwrap_or_else(|| {
-                        Arc::new(Source::new(self.settings.clone(), self.memory.clone()))
+                        Arc::new(MirrorSource::new(
+                            self.settings.clone(),
+                            self.memory.clone(),
+                        ))
                     });
                     let client = Client::new(
                         &mirror.source,

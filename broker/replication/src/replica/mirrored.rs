@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::raft::config::{Control, EntryData};
-use super::write::admission::{Admitted, Source};
+use super::write::admission::{Admitted, BatchOrigin};
 use super::write::append::{COORDINATOR_TIMEOUT, internal};
 use super::write::contents::Contents;
 use super::write::queue::Outcome;
@@ -93,24 +93,24 @@ impl Gate {
     /// The answer to an item that must not be appended at `end`.
     pub fn stops(
         &self,
-        source: &Source,
+        source: &BatchOrigin,
         end: Offset,
         producers: &ProducerTable,
         staging: &Staging,
     ) -> Option<Outcome> {
         match (source, &self.refusal) {
-            (Source::Mirror { base_offset, .. }, _) => (!self.is_copy || *base_offset != end)
+            (BatchOrigin::Mirror { base_offset, .. }, _) => (!self.is_copy || *base_offset != end)
                 .then_some(Err(AppendError::NotLeader { leader: None })),
-            (Source::Producer(batch, _), None)
+            (BatchOrigin::Producer(batch, _), None)
                 if self.needs_unique_ids && !batch.producer_id.is_unique() =>
             {
                 Some(Err(AppendError::SharedProducerId(batch.producer_id)))
             }
             (_, None) => None,
             // A batch in flight may open the transaction. The marker waits for it, and comes here again.
-            (Source::Coordinator(marker), _) if staging.knows(marker.producer_id) => None,
+            (BatchOrigin::Coordinator(marker), _) if staging.knows(marker.producer_id) => None,
             // A transaction without records here must be able to end, but must not move the log end.
-            (Source::Coordinator(marker), Some(_)) => {
+            (BatchOrigin::Coordinator(marker), Some(_)) => {
                 let is_open = !self.is_copy
                     && open_in(producers).any(|open| open.producer_id == marker.producer_id);
                 (!is_open).then_some(Ok(Appended {
@@ -194,7 +194,7 @@ impl Replica {
         self.check_majority_has_room()?;
         let admitted = Admitted {
             record_count: next_offset.0 - base_offset.0,
-            source: Source::Mirror {
+            source: BatchOrigin::Mirror {
                 base_offset,
                 record_count,
             },
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn a_copied_batch_has_to_continue_the_log() {
         let is_taken = |entry, offset| {
-            let source = Source::Mirror {
+            let source = BatchOrigin::Mirror {
                 base_offset: Offset(offset),
                 record_count: 1,
             };

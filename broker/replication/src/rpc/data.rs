@@ -230,7 +230,7 @@ impl Data for DataService {
         let gateway = self
             .gateways
             .get(link.unwrap_or_else(Uuid::new_v4), &self.fetch_memory);
-        let source = fetch::Source {
+        let source = fetch::FetchContext {
             replicas: self.replicas.clone(),
             links: self.links.clone(),
             memory: gateway.memory.clone(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chronik_broker_replication::replica::filler;
 use chronik_tier::manifest::Manifest;
-use chronik_tier::reader::{Read, Source};
+use chronik_tier::reader::{Read, TieredPartition};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{self, BatchHeader};
@@ -37,7 +37,7 @@ pub async fn run(pass: &Pass, tier: &Tier, manifest: &Manifest) -> Result<(), Pa
         Offset(manifest.start_offset),
         Offset(manifest.end_offset),
     );
-    let source = Source {
+    let source = TieredPartition {
         place: bucket_place(replica.log_config().place),
         log_id: manifest.log_id,
         end_offset: end.0,

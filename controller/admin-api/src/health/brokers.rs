@@ -9,9 +9,9 @@ use chronik_controller_core::sample::soundness::BrokerFault;
 use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;
 
-use crate::survey::{Report, Survey};
+use crate::survey::{BrokerReports, Report};
 
-pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
+pub fn problems(survey: &BrokerReports) -> Vec<HealthProblem> {
     let (mut full, mut stuck) = (Vec::new(), Vec::new());
     for (broker, report) in &survey.reports {
         for (of, disk) in [("", report.disk), ("WAL of ", report.wal_disk)] {
@@ -69,7 +69,7 @@ pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
         .collect()
 }
 
-pub fn files_set_aside(survey: &Survey) -> Option<HealthProblem> {
+pub fn files_set_aside(survey: &BrokerReports) -> Option<HealthProblem> {
     let holders = survey
         .reports
         .iter()
@@ -79,7 +79,7 @@ pub fn files_set_aside(survey: &Survey) -> Option<HealthProblem> {
     problem(ProblemKind::FilesSetAside, what, &names)
 }
 
-fn unreachable(survey: &Survey) -> Vec<String> {
+fn unreachable(survey: &BrokerReports) -> Vec<String> {
     let brokers = survey.image.brokers.iter();
     brokers
         .filter_map(|(id, broker)| {
@@ -89,7 +89,7 @@ fn unreachable(survey: &Survey) -> Vec<String> {
         .collect()
 }
 
-fn failed_links(survey: &Survey) -> Vec<String> {
+fn failed_links(survey: &BrokerReports) -> Vec<String> {
     let mut links = Vec::new();
     for (broker, report) in &survey.reports {
         let peers = report.unreachable_peers.iter().copied().map(BrokerId);
@@ -103,7 +103,7 @@ fn failed_links(survey: &Survey) -> Vec<String> {
 }
 
 /// Names the replicas in one list of each report, such as "orders-3 on broker 1".
-fn replicas(survey: &Survey, list: fn(&Report) -> &[u64]) -> Vec<String> {
+fn replicas(survey: &BrokerReports, list: fn(&Report) -> &[u64]) -> Vec<String> {
     let mut holders: HashMap<u64, Vec<BrokerId>> = HashMap::new();
     for (broker, report) in &survey.reports {
         for group in list(report) {

@@ -13,7 +13,7 @@ use chronik_types::id::BrokerId;
 use tokio::time::timeout;
 
 use super::ANSWER_TIMEOUT;
-use crate::survey::Survey;
+use crate::survey::BrokerReports;
 
 /// By gateway id.
 pub type Reports = HashMap<String, v1::AddressReport>;
@@ -24,7 +24,7 @@ pub async fn reports(controller: &Controller) -> Reports {
     answer.ok().flatten().unwrap_or_default().addresses
 }
 
-pub fn cut_off(reports: &Reports, survey: &Survey) -> Option<HealthProblem> {
+pub fn cut_off(reports: &Reports, survey: &BrokerReports) -> Option<HealthProblem> {
     let mut names = Vec::new();
     for (gateway, report) in reports {
         let brokers = report.unreachable_brokers.iter().copied().map(BrokerId);
@@ -52,7 +52,7 @@ mod tests {
         let mut image = image(3, &[&[1, 2, 3]]);
         broker_mut(&mut image, 2).fenced = true;
         let answers = vec![(BrokerId(3), Err("refused".to_owned()))];
-        let survey = Survey::new(Arc::new(image), answers);
+        let survey = BrokerReports::new(Arc::new(image), answers);
         let found = |unreachable_brokers: Vec<i32>| {
             let report = v1::AddressReport {
                 unreachable_brokers,

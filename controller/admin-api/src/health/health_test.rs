@@ -16,7 +16,7 @@ fn check(change: impl FnOnce(&mut ClusterImage), expected: &[(ProblemKind, usize
     let mut image = image(3, &[&[1], &[2], &[3]]);
     image.gateways.insert("g".to_owned(), gateway("g", 0));
     change(&mut image);
-    let survey = Survey::new(Arc::new(image), Vec::new());
+    let survey = BrokerReports::new(Arc::new(image), Vec::new());
     let found = [member_problems(&survey.image), partition_problems(&survey)].concat();
     let kinds: Vec<_> = found
         .iter()
@@ -34,7 +34,7 @@ fn check(change: impl FnOnce(&mut ClusterImage), expected: &[(ProblemKind, usize
 fn check_answers(answers: [Result<Option<Report>, String>; 3], expected: &[&str]) {
     let mut image = image(3, &[&[1, 2, 3]]);
     broker_mut(&mut image, 3).rpc_address = "b3:1".to_owned();
-    let survey = Survey::new(Arc::new(image), (1..).map(BrokerId).zip(answers).collect());
+    let survey = BrokerReports::new(Arc::new(image), (1..).map(BrokerId).zip(answers).collect());
     let found = [brokers::problems(&survey), partition_problems(&survey)].concat();
     assert_eq!(
         Vec::from_iter(found.iter().map(|one| &one.detail)),
@@ -192,7 +192,7 @@ fn files_that_recovery_has_set_aside_get_a_warning() {
             ..Report::default()
         }))
     };
-    let survey = Survey::new(
+    let survey = BrokerReports::new(
         Arc::default(),
         vec![(BrokerId(1), report(0)), (BrokerId(2), report(3))],
     );

@@ -15,7 +15,7 @@ use chronik_types::id::BrokerId;
 
 use super::controllers;
 use crate::api::Api;
-use crate::survey::Survey;
+use crate::survey::BrokerReports;
 
 /// Whether a broker may stop now: each of its partitions keeps a majority and `min.insync.replicas` in sync.
 ///
@@ -28,7 +28,10 @@ pub async fn may_broker_stop(
     PathOf(broker_id): PathOf<i32>,
 ) -> Result<Json<MayStop>, ApiError> {
     let id = BrokerId(broker_id);
-    let (quorum, survey) = tokio::join!(controllers::quorum(&api), Survey::take(&api.controller));
+    let (quorum, survey) = tokio::join!(
+        controllers::quorum(&api),
+        BrokerReports::take(&api.controller)
+    );
     let own_id = api.controller.config().controller_id;
     let quorum = quorum.filter(|quorum| quorum.behind.is_empty());
     if quorum.is_none_or(|quorum| controllers::lagging(&quorum).contains(&own_id)) {
@@ -114,7 +117,7 @@ fn without_controller(voters: &[u64], missing: &[u64], id: u64) -> MayStop {
     )
 }
 
-fn without_broker(survey: &Survey, id: BrokerId) -> MayStop {
+fn without_broker(survey: &BrokerReports, id: BrokerId) -> MayStop {
     let replicas = Replicas::new(survey);
     let (mut now, mut always) = (Vec::new(), Vec::new());
     for topic in survey.image.topics.values() {
@@ -152,14 +155,14 @@ fn without_broker(survey: &Survey, id: BrokerId) -> MayStop {
 
 /// A survey's reports, by replica.
 struct Replicas<'a> {
-    survey: &'a Survey,
+    survey: &'a BrokerReports,
     /// By the leader's broker and the Raft group.
     voters: HashMap<(BrokerId, u64), &'a [v1::VoterReach]>,
     faulty: HashSet<(BrokerId, u64)>,
 }
 
 impl<'a> Replicas<'a> {
-    fn new(survey: &'a Survey) -> Self {
+    fn new(survey: &'a BrokerReports) -> Self {
         let (mut voters, mut faulty) = (HashMap::new(), HashSet::new());
         for (id, report) in &survey.reports {
             voters.extend(
@@ -234,7 +237,7 @@ mod tests {
 
     /// For each of three brokers, given the answer of the first.
     fn check(image: ClusterImage, first: Result<Option<Report>, String>, expected: [Summary; 3]) {
-        let survey = Survey::new(Arc::new(image), vec![(BrokerId(1), first)]);
+        let survey = BrokerReports::new(Arc::new(image), vec![(BrokerId(1), first)]);
         assert_eq!(
             [1, 2, 3].map(|id| summary(&without_broker(&survey, BrokerId(id)))),
             expected

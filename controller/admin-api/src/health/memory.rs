@@ -10,7 +10,7 @@ use chronik_rest_types::{HealthProblem, ProblemKind};
 use tokio::time::timeout;
 
 use super::ANSWER_TIMEOUT;
-use crate::survey::Survey;
+use crate::survey::BrokerReports;
 
 /// Only the leading controller gets the gateways' heartbeats. Without its answer there are no findings.
 pub async fn of_gateways(controller: &Controller) -> MemoryFindings {
@@ -24,7 +24,7 @@ pub async fn of_gateways(controller: &Controller) -> MemoryFindings {
         .unwrap_or_default()
 }
 
-pub fn with_brokers(mut findings: MemoryFindings, survey: &Survey) -> MemoryFindings {
+pub fn with_brokers(mut findings: MemoryFindings, survey: &BrokerReports) -> MemoryFindings {
     for (broker, report) in &survey.reports {
         if let Some(memory) = &report.memory {
             findings.add(&format!("broker {broker}"), memory);

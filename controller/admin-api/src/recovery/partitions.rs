@@ -23,7 +23,7 @@ use futures::{StreamExt, stream};
 
 use super::{PLAN_TIMEOUT, conflict, numbers, offsets};
 use crate::api::Api;
-use crate::survey::Survey;
+use crate::survey::BrokerReports;
 
 /// Reads from the remote storage at the same time.
 const PARALLEL_READS_MAX: usize = 16;
@@ -147,7 +147,7 @@ async fn plan_all(
 ) -> Result<(PartitionRecoveries, Vec<PartitionRecovery>), ApiError> {
     let (controller, remote) = (&api.controller, api.remote_storage());
     let behind = OptionFuture::from(remote.map(|remote| remote.partitions_behind()));
-    let (survey, behind) = tokio::join!(Survey::take(controller), behind);
+    let (survey, behind) = tokio::join!(BrokerReports::take(controller), behind);
     let behind = behind.unwrap_or_default();
     let image = survey.image.clone();
     let (mut listed, mut groups, mut reads) = (Vec::new(), Vec::new(), Vec::new());

@@ -2,7 +2,7 @@
 //!
 //! Invariant: work in one pool may wait for a later pool, but never for its own or an earlier one.
 
-use chronik_service::lane::{Lane, Work};
+use chronik_service::worker_pool::{Work, WorkerPool};
 
 use crate::controller::Controller;
 
@@ -23,18 +23,18 @@ pub enum WorkKind {
 }
 
 /// One pool of threads for each kind of work. Owned by the controller.
-pub struct WorkPools([Lane; 3]);
+pub struct WorkPools([WorkerPool; 3]);
 
 impl Default for WorkPools {
     fn default() -> Self {
-        Self(std::array::from_fn(|_| Lane::new(THREAD_COUNT)))
+        Self(std::array::from_fn(|_| WorkerPool::new(THREAD_COUNT)))
     }
 }
 
 impl WorkPools {
     pub async fn close(&self) {
-        for lane in &self.0 {
-            lane.close().await;
+        for pool in &self.0 {
+            pool.close().await;
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use chronik_security::audit::{Event, Outcome};
 use chronik_security::change::{Batch, Change, Results, RoleChange, UserChange, Via};
 use chronik_security::credential::Credential;
-use chronik_security::principal::{Principal, Source};
+use chronik_security::principal::{IdentitySource, Principal};
 use chronik_security::user::{Role, logins_text};
 use tonic::{Code, Status};
 
@@ -119,22 +119,23 @@ fn describe(change: &Change) -> (Kind, &'static str, String, String) {
 }
 
 fn describe_user(change: &UserChange) -> (&'static str, String) {
-    let details = |role, credentials: Option<&[Credential]>, logins: Option<&BTreeSet<Source>>| {
-        let role = match role {
-            RoleChange::Keep => "unchanged",
-            RoleChange::Set(role) => role.map_or("none", Role::name),
+    let details =
+        |role, credentials: Option<&[Credential]>, logins: Option<&BTreeSet<IdentitySource>>| {
+            let role = match role {
+                RoleChange::Keep => "unchanged",
+                RoleChange::Set(role) => role.map_or("none", Role::name),
+            };
+            let password = match credentials {
+                None => "unchanged",
+                Some([]) => "none",
+                Some(_) => "set",
+            };
+            let logins = logins.map(|listed| format!(", logins {}", logins_text(listed)));
+            format!(
+                "role {role}, password {password}{}",
+                logins.unwrap_or_default()
+            )
         };
-        let password = match credentials {
-            None => "unchanged",
-            Some([]) => "none",
-            Some(_) => "set",
-        };
-        let logins = logins.map(|listed| format!(", logins {}", logins_text(listed)));
-        format!(
-            "role {role}, password {password}{}",
-            logins.unwrap_or_default()
-        )
-    };
     match change {
         UserChange::Create {
             role,

@@ -2,7 +2,7 @@
 
 use chronik_security::change::{Actor, Batch, Change, RoleChange, UserChange, Via};
 use chronik_security::credential::{Credential, ScramMechanism};
-use chronik_security::principal::Source;
+use chronik_security::principal::IdentitySource;
 use chronik_types::facts::Fact;
 use v1::security_report::{Certificate, Listener};
 
@@ -153,7 +153,10 @@ fn an_upgraded_cluster_must_say_how_its_users_with_roles_log_in() {
         kinds(&image, Some(secured_report())),
         "/role-by-name undecided-logins"
     );
-    for (name, source) in [("admin", Source::Password), ("tool", Source::Token)] {
+    for (name, source) in [
+        ("admin", IdentitySource::Password),
+        ("tool", IdentitySource::Token),
+    ] {
         let change = UserChange::Update {
             role: RoleChange::Keep,
             credentials: None,

@@ -9,8 +9,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::task::Poll;
 
-use chronik_service::lane::Lane;
 use chronik_service::memory::Pool;
+use chronik_service::worker_pool::WorkerPool;
 use tokio_util::task::TaskTracker;
 
 /// Kafka's default of `group.coordinator.threads`.
@@ -20,8 +20,8 @@ const LOADING_THREADS_MAX: usize = 4;
 /// One for each broker, and clones share it. A thread exists only while there is work for it.
 #[derive(Debug, Clone)]
 pub struct CoordinatorResources {
-    serving: Lane,
-    loading: Lane,
+    serving: WorkerPool,
+    loading: WorkerPool,
     /// What loads have read, until it is replayed.
     pub(super) load_memory: Pool,
 }
@@ -35,11 +35,11 @@ pub(super) struct Place {
 
 impl CoordinatorResources {
     pub fn new(shard_count: usize, load_memory: Pool) -> CoordinatorResources {
-        let lane = |thread_count| Lane::new(u16::try_from(thread_count).unwrap_or(u16::MAX));
+        let pool = |thread_count| WorkerPool::new(u16::try_from(thread_count).unwrap_or(u16::MAX));
         CoordinatorResources {
-            serving: lane(shard_count.max(SERVING_THREADS_MIN)),
+            serving: pool(shard_count.max(SERVING_THREADS_MIN)),
             // Loads follow a failure, when the shards need their cores most.
-            loading: lane(shard_count.div_ceil(2).min(LOADING_THREADS_MAX)),
+            loading: pool(shard_count.div_ceil(2).min(LOADING_THREADS_MAX)),
             load_memory,
         }
     }
@@ -58,8 +58,8 @@ impl CoordinatorResources {
         place: Arc<Place>,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let (lane, task) = (self.serving.clone(), Box::pin(task));
-        tasks.spawn(async move { lane.run(|| place.begin_poll(), task).await });
+        let (pool, task) = (self.serving.clone(), Box::pin(task));
+        tasks.spawn(async move { pool.run(|| place.begin_poll(), task).await });
     }
 
     pub(super) async fn load<T: Send + 'static>(

@@ -118,7 +118,7 @@ fn update(role: Role, credentials: Option<Vec<Credential>>) -> UserChange {
     }
 }
 
-fn list(logins: &[Source]) -> UserChange {
+fn list(logins: &[IdentitySource]) -> UserChange {
     UserChange::Update {
         role: RoleChange::Keep,
         credentials: None,
@@ -442,7 +442,7 @@ fn changes_of_one_quota_add_up_unless_they_are_only_validated() {
 fn a_role_reaches_only_the_logins_that_its_user_lists() {
     let (mut cluster, admin) = (Cluster::finalized(), Ok(Some(Role::Administer)));
     assert!(cluster.role(&token("admin")).is_err());
-    let both = list(&[Source::Password, Source::Token]);
+    let both = list(&[IdentitySource::Password, IdentitySource::Token]);
     assert_eq!(cluster.user(rest("admin"), "admin", both), Ok(true));
     // Another change keeps the list.
     let new_password = update(Role::Administer, Some(vec![key()]));
@@ -451,7 +451,7 @@ fn a_role_reaches_only_the_logins_that_its_user_lists() {
     assert_eq!(cluster.role(&Principal::user("admin")), admin);
     assert!(cluster.role(&Principal::certificate("admin")).is_err());
     for (listed, cause) in [
-        (&[Source::Token][..], Cause::Conflict),
+        (&[IdentitySource::Token][..], Cause::Conflict),
         (&[], Cause::Invalid),
     ] {
         assert_eq!(
@@ -484,7 +484,7 @@ fn users_from_before_the_upgrade_keep_their_role_where_it_was_meant() {
         cluster.user(namesake, "tool", UserChange::Delete),
         Err(Cause::Forbidden)
     );
-    let decide = || list(&[Source::Certificate]);
+    let decide = || list(&[IdentitySource::Certificate]);
     assert_eq!(
         cluster.user(rest("admin"), "tool", decide()),
         Err(Cause::LevelTooLow)
@@ -566,7 +566,7 @@ fn a_deleted_password_ends_for_both_mechanisms_if_it_was_set_for_both() {
     cluster.user(rest("admin"), "tool", both).unwrap();
     // A change that keeps the password does not forget how it was set.
     cluster
-        .user(rest("admin"), "tool", list(&[Source::Password]))
+        .user(rest("admin"), "tool", list(&[IdentitySource::Password]))
         .unwrap();
     let remove = || UserChange::RemoveCredential(ScramMechanism::Sha512);
     cluster.user(kafka("admin"), "tool", remove()).unwrap();

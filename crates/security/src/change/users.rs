@@ -11,7 +11,7 @@ use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 
 use super::{Actor, Cause, Done, Draft, Refusal, RoleChange, UserChange, Via};
 use crate::acl::WILDCARD;
-use crate::principal::{ANONYMOUS, GROUP_BYTES_MAX, Principal, Source};
+use crate::principal::{ANONYMOUS, GROUP_BYTES_MAX, IdentitySource, Principal};
 use crate::user::{
     LOGINS, ONE_PASSWORD, Role, User, has_one_password, has_password, is_user, logins, logins_text,
 };
@@ -245,10 +245,10 @@ pub fn change(
 
 /// The logins that `user` lists after the change.
 fn new_logins(
-    old: Option<BTreeSet<Source>>,
+    old: Option<BTreeSet<IdentitySource>>,
     user: &User,
     change: &UserChange,
-) -> Result<Option<BTreeSet<Source>>, Refusal> {
+) -> Result<Option<BTreeSet<IdentitySource>>, Refusal> {
     let has_password = !user.credentials.is_empty();
     match change {
         UserChange::Create {
@@ -259,7 +259,7 @@ fn new_logins(
             logins: Some(given),
             ..
         } => {
-            if given.is_empty() || given.contains(&Source::Password) != has_password {
+            if given.is_empty() || given.contains(&IdentitySource::Password) != has_password {
                 return Err(Cause::Invalid.because(
                     "a user needs a way to log in, and lists 'password' exactly if it has a password",
                 ));
@@ -267,12 +267,12 @@ fn new_logins(
             Ok(Some(given.clone()))
         }
         UserChange::Create { .. } | UserChange::FirstAdministrator { .. } => {
-            Ok((has_password && user.role.is_some()).then(|| [Source::Password].into()))
+            Ok((has_password && user.role.is_some()).then(|| [IdentitySource::Password].into()))
         }
         _ => {
             let kept = old.map(|mut listed| {
-                listed.remove(&Source::Password);
-                listed.extend(has_password.then_some(Source::Password));
+                listed.remove(&IdentitySource::Password);
+                listed.extend(has_password.then_some(IdentitySource::Password));
                 listed
             });
             Ok(kept.filter(|listed| !listed.is_empty()))
@@ -306,7 +306,7 @@ fn changed(mut user: User, is_one_password: bool, change: &UserChange) -> Result
             if let RoleChange::Set(role) = role {
                 user.role = role;
             }
-            if logins.is_some_and(|listed| !listed.contains(&Source::Password)) {
+            if logins.is_some_and(|listed| !listed.contains(&IdentitySource::Password)) {
                 user.credentials.clear();
             }
             user.credentials = credentials.unwrap_or(user.credentials);

@@ -59,7 +59,7 @@ struct Key {
 }
 
 /// Reads the keys of the cleanable segments.
-struct Survey<'a, 's> {
+struct KeyScan<'a, 's> {
     job: &'a Job<'a>,
     segments: &'s [Segment],
     cleaned: Offset,
@@ -80,7 +80,7 @@ impl<'a> Learned<'a> {
         memory_bytes: usize,
     ) -> Result<Self, Halt> {
         let dirty = &segments[segments.partition_point(|segment| segment.next_offset <= cleaned)..];
-        let mut survey = Survey {
+        let mut survey = KeyScan {
             job,
             segments,
             cleaned,
@@ -138,7 +138,7 @@ impl<'a> Learned<'a> {
     }
 }
 
-impl<'a> Survey<'a, '_> {
+impl<'a> KeyScan<'a, '_> {
     /// Returns the keys if they fit into memory, and fills `places` otherwise. If the disk cannot hold all keys either,
     /// the log is read in rounds, each for a range of hashes.
     fn run(&mut self) -> Result<Option<std::vec::IntoIter<Key>>, Halt> {

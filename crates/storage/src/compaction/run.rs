@@ -23,7 +23,7 @@ use crate::partition_log::state::Obstacle;
 use crate::partition_log::{Log, Origin, PartitionLog, Replacement};
 use crate::segment::Segment;
 use crate::segment::verify::Pace;
-use crate::transfer::Beside;
+use crate::transfer::UnfinishedFiles;
 
 /// What to compact, and how.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ impl PartitionLog {
             (state.is_compaction_outdated, state.compaction_obstacle) = (false, None);
         }
         let _turn = Turn(log);
-        let _beside = Beside::begin(&log.core)?;
+        let _beside = UnfinishedFiles::begin(&log.core)?;
         log.core.announce_files()?;
         let mut run = Run {
             log,

@@ -15,7 +15,7 @@ use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 use parking_lot::Mutex;
 
-use super::unfinished::{self, Beside};
+use super::unfinished::{self, UnfinishedFiles};
 use crate::checkpoint::GroupCheckpoint;
 use crate::entry::{Purged, ReplicaState};
 use crate::error::StorageError;
@@ -47,7 +47,7 @@ pub struct Installer {
     is_described: bool,
     is_committed: bool,
     /// `None` for a copy that an earlier process left: it counts until its description is removed.
-    _beside: Option<Beside>,
+    _beside: Option<UnfinishedFiles>,
 }
 
 /// One segment that is being received.
@@ -81,7 +81,7 @@ impl Installer {
 
     /// The manifest must have been checked.
     pub(super) fn new(log: Arc<Log>, manifest: LogManifest) -> Result<Installer, StorageError> {
-        let beside = Beside::begin(&log.core)?;
+        let beside = UnfinishedFiles::begin(&log.core)?;
         log.core.announce_files()?;
         let generation = log.take_generation()?;
         let dir = dir_of(log.core.files.partitions(), log.group);
@@ -97,7 +97,7 @@ impl Installer {
         Ok(Installer::of(log, begun, Some(beside)))
     }
 
-    fn of(log: Arc<Log>, begun: BegunCopy, beside: Option<Beside>) -> Installer {
+    fn of(log: Arc<Log>, begun: BegunCopy, beside: Option<UnfinishedFiles>) -> Installer {
         let part = |received| Part {
             received,
             ..Part::default()

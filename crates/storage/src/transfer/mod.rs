@@ -12,4 +12,4 @@ mod unfinished;
 pub use export::Export;
 pub use install::Installer;
 pub use rebuild::Rebuild;
-pub use unfinished::{Beside, find_left, forget_left, is_description};
+pub use unfinished::{UnfinishedFiles, find_left, forget_left, is_description};

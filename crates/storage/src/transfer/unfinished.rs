@@ -36,16 +36,16 @@ const NEW_SUFFIX: &str = "-new";
 
 /// Exists while files are written that no log refers to yet. The process may end before it removes them,
 /// so the next start looks for them if the storage is closed meanwhile.
-pub struct Beside(Arc<Core>);
+pub struct UnfinishedFiles(Arc<Core>);
 
-impl Beside {
-    pub fn begin(core: &Arc<Core>) -> Result<Beside, StorageError> {
+impl UnfinishedFiles {
+    pub fn begin(core: &Arc<Core>) -> Result<UnfinishedFiles, StorageError> {
         begin(core)?;
-        Ok(Beside(core.clone()))
+        Ok(UnfinishedFiles(core.clone()))
     }
 }
 
-impl Drop for Beside {
+impl Drop for UnfinishedFiles {
     fn drop(&mut self) {
         self.0.unfinished.remove_one();
     }

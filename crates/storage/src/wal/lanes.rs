@@ -19,7 +19,7 @@ use super::queue::Item;
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lane {
+pub enum WalLane {
     Prewrite,
     Commit,
 }
@@ -33,23 +33,23 @@ pub struct Lanes {
 
 impl Lanes {
     /// Returns the lane if it was empty, because its thread may sleep then.
-    pub fn push(&mut self, item: Item) -> Option<Lane> {
+    pub fn push(&mut self, item: Item) -> Option<WalLane> {
         match item.prewrite.is_some() || self.detoured.contains_key(&item.record.group()) {
             true => self.detour(item),
-            false => self.push_to(Lane::Commit, item),
+            false => self.push_to(WalLane::Commit, item),
         }
     }
 
     /// Like `push`, for a record that follows those of all logs.
-    pub fn push_last(&mut self, item: Item) -> Option<Lane> {
+    pub fn push_last(&mut self, item: Item) -> Option<WalLane> {
         match self.detoured.is_empty() {
-            true => self.push_to(Lane::Commit, item),
+            true => self.push_to(WalLane::Commit, item),
             false => self.detour(item),
         }
     }
 
     /// Takes the next records of a lane, in order. Those of the prewrite lane must come back through `prewritten`.
-    pub fn take(&mut self, lane: Lane) -> Vec<Item> {
+    pub fn take(&mut self, lane: WalLane) -> Vec<Item> {
         let items = &mut self.items[lane as usize];
         let mut group = Vec::new();
         let mut size = 0;
@@ -75,24 +75,24 @@ impl Lanes {
             if *count.get() == 0 {
                 count.remove();
             }
-            self.push_to(Lane::Commit, item);
+            self.push_to(WalLane::Commit, item);
         }
     }
 
-    pub fn has_work(&self, lane: Lane) -> bool {
+    pub fn has_work(&self, lane: WalLane) -> bool {
         !self.items[lane as usize].is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.detoured.is_empty() && !self.has_work(Lane::Commit)
+        self.detoured.is_empty() && !self.has_work(WalLane::Commit)
     }
 
-    fn detour(&mut self, item: Item) -> Option<Lane> {
+    fn detour(&mut self, item: Item) -> Option<WalLane> {
         *self.detoured.entry(item.record.group()).or_default() += 1;
-        self.push_to(Lane::Prewrite, item)
+        self.push_to(WalLane::Prewrite, item)
     }
 
-    fn push_to(&mut self, lane: Lane, item: Item) -> Option<Lane> {
+    fn push_to(&mut self, lane: WalLane, item: Item) -> Option<WalLane> {
         let items = &mut self.items[lane as usize];
         items.push_back(item);
         (items.len() == 1).then_some(lane)

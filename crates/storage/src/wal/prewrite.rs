@@ -14,7 +14,7 @@ use std::time::Instant;
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 
-use super::lanes::Lane;
+use super::lanes::WalLane;
 use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
 use super::sync_cost::SyncCost;
@@ -101,7 +101,7 @@ impl Prewriter {
         // Like the WAL thread, it mostly waits for the disk, and appends wait for it.
         set_priority(Priority::First);
         loop {
-            let group = queue.take_group(Lane::Prewrite);
+            let group = queue.take_group(WalLane::Prewrite);
             if group.is_empty() {
                 return;
             }
@@ -112,7 +112,7 @@ impl Prewriter {
     /// One round of `run` without waiting.
     #[cfg(feature = "testing")]
     pub fn step(self: &Arc<Self>, queue: &WalQueue) {
-        self.pass_on(queue.try_take_group(Lane::Prewrite), queue);
+        self.pass_on(queue.try_take_group(WalLane::Prewrite), queue);
     }
 
     /// After a failure, the storage is poisoned: the WAL thread then writes no reference, and reports the error.

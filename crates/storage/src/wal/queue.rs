@@ -10,7 +10,7 @@ use std::time::Duration;
 use chronik_types::cluster_level::RecordedLevel;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::lanes::{Lane, Lanes};
+use super::lanes::{Lanes, WalLane};
 use super::prewrite::Prewrite;
 use super::record::Record;
 use crate::error::StorageError;
@@ -176,19 +176,19 @@ impl WalQueue {
             item.record.check(self.level.get());
         }
         let mut state = self.state.lock();
-        state.writing[Lane::Prewrite as usize] = None;
+        state.writing[WalLane::Prewrite as usize] = None;
         if state.is_abandoned {
             return;
         }
         state.bytes += size_bytes(&group);
         state.lanes.prewritten(group);
         drop(state);
-        self.wake(Some(Lane::Commit));
+        self.wake(Some(WalLane::Commit));
     }
 
     /// The last group commit has ended, successfully or not.
     pub fn commit_ended(&self) {
-        self.state.lock().writing[Lane::Commit as usize] = None;
+        self.state.lock().writing[WalLane::Commit as usize] = None;
     }
 
     pub fn set_waits_for_room(&self, waits: bool) {
@@ -216,7 +216,7 @@ impl WalQueue {
         if state.is_closed {
             return false;
         }
-        self.work[Lane::Commit as usize].wait_for(&mut state, time);
+        self.work[WalLane::Commit as usize].wait_for(&mut state, time);
         !state.is_closed
     }
 
@@ -242,7 +242,7 @@ impl WalQueue {
     }
 
     /// Waits for records in a lane, and takes the next ones. Returns nothing once the queue is finished and empty.
-    pub fn take_group(&self, lane: Lane) -> Vec<Item> {
+    pub fn take_group(&self, lane: WalLane) -> Vec<Item> {
         let mut state = self.state.lock();
         while !state.lanes.has_work(lane) {
             // A record that is reserved, or in the other lane, must still be written.
@@ -256,7 +256,7 @@ impl WalQueue {
 
     /// Like `take_group`, but returns nothing instead of waiting.
     #[cfg(feature = "testing")]
-    pub fn try_take_group(&self, lane: Lane) -> Vec<Item> {
+    pub fn try_take_group(&self, lane: WalLane) -> Vec<Item> {
         self.state.lock().take(lane)
     }
 
@@ -265,7 +265,7 @@ impl WalQueue {
         self.state.lock().lanes.is_empty()
     }
 
-    fn wake(&self, lane: Option<Lane>) {
+    fn wake(&self, lane: Option<WalLane>) {
         if let Some(lane) = lane {
             self.work[lane as usize].notify_one();
         }
@@ -279,10 +279,10 @@ impl WalQueue {
 }
 
 impl State {
-    fn take(&mut self, lane: Lane) -> Vec<Item> {
+    fn take(&mut self, lane: WalLane) -> Vec<Item> {
         let group = self.lanes.take(lane);
         self.bytes -= size_bytes(&group);
-        if lane == Lane::Commit {
+        if lane == WalLane::Commit {
             self.records -= group.len();
         }
         assert!(
@@ -374,7 +374,7 @@ mod tests {
 
     /// Returns the log of each record, and whether it is large.
     fn commit(queue: &WalQueue) -> Vec<(u64, bool)> {
-        let group = queue.try_take_group(Lane::Commit);
+        let group = queue.try_take_group(WalLane::Commit);
         queue.commit_ended();
         let describe = |item: &Item| (item.record.group().0, item.prewrite.is_some());
         group.iter().map(describe).collect()
@@ -386,7 +386,7 @@ mod tests {
         push(&queue, 1, false);
         push(&queue, 1, true);
         push(&queue, 2, false);
-        let under_way = queue.try_take_group(Lane::Prewrite);
+        let under_way = queue.try_take_group(WalLane::Prewrite);
         push(&queue, 1, false);
         queue.push_unbounded(Item {
             record: Record::delete(RaftGroupId(3)),
@@ -400,7 +400,7 @@ mod tests {
 
         queue.prewrite_ended(under_way);
         assert_eq!(commit(&queue), [(1, true)]);
-        queue.prewrite_ended(queue.try_take_group(Lane::Prewrite));
+        queue.prewrite_ended(queue.try_take_group(WalLane::Prewrite));
         push(&queue, 1, false);
         assert_eq!(
             commit(&queue),
@@ -415,7 +415,7 @@ mod tests {
     fn commits_beside_a_hanging_prewrite_are_no_progress() {
         let queue = WalQueue::new(Arc::default(), RecordedLevel::default());
         push(&queue, 1, true);
-        let hanging = queue.try_take_group(Lane::Prewrite);
+        let hanging = queue.try_take_group(WalLane::Prewrite);
         let before = queue.progress();
         push(&queue, 2, false);
         assert_eq!(commit(&queue), [(2, false)]);

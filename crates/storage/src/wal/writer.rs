@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::files::{WalFile, WalFiles, path_of};
 use super::frame::{FrameHeader, HEADER_SIZE};
-use super::lanes::Lane;
+use super::lanes::WalLane;
 use super::prewrite::Prewrite;
 use super::queue::{Abandon, Item, WalQueue, Written};
 use crate::counters::WalObserver;
@@ -117,7 +117,7 @@ impl WalWriter {
         }
         self.waits_for_room = true;
         loop {
-            let group = self.queue.take_group(Lane::Commit);
+            let group = self.queue.take_group(WalLane::Commit);
             if group.is_empty() {
                 return;
             }
@@ -129,10 +129,10 @@ impl WalWriter {
     #[cfg(feature = "testing")]
     pub fn step(&mut self, prewriter: &Arc<super::Prewriter>) -> bool {
         // Taken first, so that these records overtake the prewrites, as they do with threads.
-        let mut group = self.queue.try_take_group(Lane::Commit);
+        let mut group = self.queue.try_take_group(WalLane::Commit);
         prewriter.step(&self.queue);
         if group.is_empty() {
-            group = self.queue.try_take_group(Lane::Commit);
+            group = self.queue.try_take_group(WalLane::Commit);
         }
         let has_work = !group.is_empty();
         if has_work {

@@ -19,7 +19,7 @@ use chronik_rest::error::{ApiError, limited_body};
 use chronik_rest::session::OFFER_PATH;
 use chronik_rest::{BODY_BYTES_MAX, Caller, openapi, peer, session};
 use chronik_rest_types::{Identity, SignOnOffer};
-use chronik_security::principal::Source;
+use chronik_security::principal::IdentitySource;
 use chronik_types::cluster_level::ClusterLevel;
 use futures::TryStreamExt as _;
 use serde_json::Value;
@@ -151,7 +151,7 @@ async fn identify(forwarder: &Forwarder, request: Request, caller: Caller) -> Re
     Json(Identity {
         name: caller.principal.name().to_owned(),
         role: caller.role.map(|role| role.name().to_owned()),
-        source: (source != Source::None).then(|| source.name().to_owned()),
+        source: (source != IdentitySource::None).then(|| source.name().to_owned()),
         groups: caller.principal.groups().map(str::to_owned).collect(),
         login_required: forwarder.services.config.requires_rest_login(),
         serves_records: true,

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
-use super::source::{Description, Source, SourceError};
+use super::source::{CatchUpSource, Description, SourceError};
 use super::unfinished::{StillBusy, Unfinished};
 
 /// Segments of one copy that are fetched at the same time.
@@ -58,9 +58,9 @@ impl Shared {
         &self,
         replica: &Replica,
         broker: BrokerId,
-    ) -> Result<Source, SourceError> {
+    ) -> Result<CatchUpSource, SourceError> {
         let image = self.view.borrow().image.clone();
-        Source::new(broker, replica.group_id(), &image, &self.cluster)
+        CatchUpSource::new(broker, replica.group_id(), &image, &self.cluster)
     }
 }
 
@@ -72,7 +72,7 @@ pub enum FetchError {
     #[error("no other replica in sync")]
     NoPeer,
     #[error(transparent)]
-    Source(#[from] SourceError),
+    CatchUpSource(#[from] SourceError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -88,7 +88,7 @@ impl FetchError {
     pub(super) fn is_unfit(&self) -> bool {
         match self {
             FetchError::Storage(error) => matches!(error, StorageError::NotRebuilt { .. }),
-            FetchError::Source(SourceError::Status { status, .. }) => {
+            FetchError::CatchUpSource(SourceError::Status { status, .. }) => {
                 status.code() == tonic::Code::OutOfRange
             }
             _ => false,
@@ -113,7 +113,7 @@ pub async fn run(shared: Arc<Shared>, behind: LogCopyRequest) -> Result<bool, Fe
 pub(super) async fn replace_log(
     shared: &Arc<Shared>,
     replica: &Arc<Replica>,
-    (origin, description): (Source, Description),
+    (origin, description): (CatchUpSource, Description),
     term: u64,
 ) -> Result<bool, FetchError> {
     if !replica.needs_copy(&description.last_log_id) {
@@ -165,7 +165,7 @@ pub(super) async fn replace_log(
     drop(listed);
     if let Err(error) = fetched {
         // Resume this copy only if a source failed, not if the disk or the received data did.
-        if matches!(error, FetchError::Source(_)) {
+        if matches!(error, FetchError::CatchUpSource(_)) {
             let installer = copy.installer.clone();
             shared.unfinished.put(group, installer, Instant::now());
         }
@@ -216,13 +216,17 @@ pub(super) struct Copy {
     shared: Arc<Shared>,
     installer: Arc<Installer>,
     own: Option<Arc<Export>>,
-    origin: Source,
-    others: Vec<Source>,
+    origin: CatchUpSource,
+    others: Vec<CatchUpSource>,
 }
 
 impl Copy {
     /// A copy that fetches everything from one replica.
-    pub(super) fn of_files(shared: Arc<Shared>, installer: Installer, source: Source) -> Arc<Copy> {
+    pub(super) fn of_files(
+        shared: Arc<Shared>,
+        installer: Installer,
+        source: CatchUpSource,
+    ) -> Arc<Copy> {
         Arc::new(Copy {
             shared,
             installer: Arc::new(installer),
@@ -291,7 +295,7 @@ impl Copy {
     }
 
     /// Spreads the segments over the sources. A retry always asks the origin, which certainly has the segment.
-    fn source(&self, segment: usize, attempt: u32) -> &Source {
+    fn source(&self, segment: usize, attempt: u32) -> &CatchUpSource {
         let count = self.others.len() + 1;
         match segment % count {
             turn if attempt == 0 && turn > 0 => &self.others[turn - 1],
@@ -328,7 +332,7 @@ impl Copy {
     /// Fetches the segment's files: only the missing rest if `go_on` is set, else all bytes.
     async fn fetch_from(
         &self,
-        source: &Source,
+        source: &CatchUpSource,
         segment: usize,
         go_on: bool,
     ) -> Result<(), FetchError> {

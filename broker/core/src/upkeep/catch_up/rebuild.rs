@@ -20,10 +20,10 @@ use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tracing::{debug, info};
 
 use super::fetch::{Copy, FetchError, Shared, blocking, replace_log};
-use super::source::{Description, Source};
+use super::source::{CatchUpSource, Description};
 
 /// A peer and the description of its log.
-type Peer = (Source, Description);
+type Peer = (CatchUpSource, Description);
 
 /// Rebuilds the known damage of the group's log. `Ok(false)` means that nothing is damaged.
 pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchError> {
@@ -210,7 +210,7 @@ async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOverOutcome {
 async fn from_peer(
     shared: &Arc<Shared>,
     replica: &Replica,
-    source: Source,
+    source: CatchUpSource,
     description: Description,
 ) -> Result<bool, FetchError> {
     let began = Instant::now();

@@ -56,7 +56,7 @@ pub struct Description {
 
 /// One replica to copy from. Has its own connection, so that bulk data never delays Raft messages.
 #[derive(Clone)]
-pub struct Source {
+pub struct CatchUpSource {
     pub broker: BrokerId,
     group: RaftGroupId,
     client: SegmentsClient<TracedChannel>,
@@ -64,14 +64,14 @@ pub struct Source {
     rebuild: Option<v1::RebuildFor>,
 }
 
-impl Source {
+impl CatchUpSource {
     /// Connects at the first request.
     pub fn new(
         broker: BrokerId,
         group: RaftGroupId,
         image: &ClusterImage,
         cluster: &OwnCluster,
-    ) -> Result<Source, SourceError> {
+    ) -> Result<CatchUpSource, SourceError> {
         let known = image
             .brokers
             .get(&broker)
@@ -79,7 +79,7 @@ impl Source {
         let channel = rpc::channel(&known.rpc_address, ServiceRole::Broker, cluster);
         let client =
             rpc::segments(channel.map_err(|source| SourceError::Connect { broker, source })?);
-        Ok(Source {
+        Ok(CatchUpSource {
             broker,
             group,
             client,
@@ -88,9 +88,9 @@ impl Source {
     }
 
     /// The same source for a rebuild, which needs files but not the replica's state.
-    pub fn rebuilding(self, rebuild: v1::RebuildFor) -> Source {
+    pub fn rebuilding(self, rebuild: v1::RebuildFor) -> CatchUpSource {
         let rebuild = Some(rebuild);
-        Source { rebuild, ..self }
+        CatchUpSource { rebuild, ..self }
     }
 
     pub fn group(&self) -> RaftGroupId {
@@ -182,7 +182,7 @@ impl Source {
 
 /// The stream of one file.
 pub struct Chunks {
-    source: Source,
+    source: CatchUpSource,
     stream: Streaming<v1::CopyChunk>,
     position: u64,
 }

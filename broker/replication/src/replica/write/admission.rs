@@ -12,7 +12,7 @@ use crate::replica::error::AppendError;
 
 /// What an accepted batch changes in the producer state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum BatchOrigin {
     /// Nothing: its producer is not idempotent.
     Unknown,
     Producer(Sequence, Option<Confirmation>),
@@ -29,7 +29,7 @@ pub enum Source {
 pub struct Admitted {
     /// The offsets that it takes.
     pub record_count: i64,
-    pub source: Source,
+    pub source: BatchOrigin,
     pub contents: Contents,
 }
 
@@ -39,8 +39,8 @@ impl Admitted {
         confirmation: Option<Confirmation>,
         contents: Contents,
     ) -> Admitted {
-        let source = Sequence::of(header).map_or(Source::Unknown, |sequence| {
-            Source::Producer(sequence, confirmation)
+        let source = Sequence::of(header).map_or(BatchOrigin::Unknown, |sequence| {
+            BatchOrigin::Producer(sequence, confirmation)
         });
         Admitted {
             record_count: header.record_count.into(),
@@ -52,7 +52,7 @@ impl Admitted {
     pub fn marker(marker: Marker, timestamp_ms: i64) -> Admitted {
         Admitted {
             record_count: 1,
-            source: Source::Coordinator(marker),
+            source: BatchOrigin::Coordinator(marker),
             contents: Contents::of_marker(timestamp_ms),
         }
     }

@@ -13,7 +13,7 @@ use chronik_types::record_batch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::admission::Source;
+use super::admission::BatchOrigin;
 use super::queue::{Acks, Queued};
 use crate::replica::error::AppendError;
 
@@ -93,9 +93,9 @@ impl InFlight {
     pub fn release(&self, staging: &mut Staging) {
         for queued in &self.lock().items {
             match &queued.admitted.source {
-                Source::Producer(batch, _) => staging.release(batch.producer_id),
-                Source::Coordinator(marker) => staging.release(marker.producer_id),
-                Source::Unknown | Source::Mirror { .. } => {}
+                BatchOrigin::Producer(batch, _) => staging.release(batch.producer_id),
+                BatchOrigin::Coordinator(marker) => staging.release(marker.producer_id),
+                BatchOrigin::Unknown | BatchOrigin::Mirror { .. } => {}
             }
         }
     }
@@ -154,7 +154,7 @@ impl Pending {
         let bytes = build(&mut state.items);
         for queued in &mut state.items {
             // A mirror's records carry their share of its pool, which is kept until the commit.
-            if !matches!(queued.admitted.source, Source::Mirror { .. }) {
+            if !matches!(queued.admitted.source, BatchOrigin::Mirror { .. }) {
                 queued.item.records = Bytes::new();
             }
         }
@@ -201,7 +201,7 @@ fn build(items: &mut [Queued]) -> BytesMut {
 
 fn stamp_time(queued: &Queued, batch: &mut [u8]) {
     match queued.log_append_time_ms {
-        _ if matches!(queued.admitted.source, Source::Mirror { .. }) => {}
+        _ if matches!(queued.admitted.source, BatchOrigin::Mirror { .. }) => {}
         Some(time) => record_batch::stamp_log_append_time(batch, time),
         None => record_batch::stamp_create_time(batch, queued.admitted.contents.max_timestamp()),
     }

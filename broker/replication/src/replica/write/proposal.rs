@@ -15,7 +15,7 @@ use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::time::Instant;
 
-use super::admission::Source;
+use super::admission::BatchOrigin;
 use super::answers;
 use super::in_flight::{InFlight, Pending};
 use super::queue::Queued;
@@ -67,9 +67,9 @@ impl<'a> Proposal<'a> {
             queued.span = None;
             size_bytes += queued.item.records.len() + ITEM_OVERHEAD_BYTES;
             records += match queued.admitted.source {
-                Source::Coordinator(_) => continue,
-                Source::Mirror { record_count, .. } => record_count,
-                Source::Unknown | Source::Producer(..) => {
+                BatchOrigin::Coordinator(_) => continue,
+                BatchOrigin::Mirror { record_count, .. } => record_count,
+                BatchOrigin::Unknown | BatchOrigin::Producer(..) => {
                     queued.admitted.record_count.unsigned_abs()
                 }
             };

@@ -20,7 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::admission::{Admitted, Source};
+use super::admission::{Admitted, BatchOrigin};
 use super::refusals::Refusals;
 use crate::replica::error::AppendError;
 
@@ -108,7 +108,7 @@ pub struct Queued {
 impl Queued {
     pub fn answer(&mut self, outcome: Outcome) {
         if let Some(answer) = self.answer.take() {
-            if let (Err(error), Source::Producer(batch, _)) = (&outcome, &self.admitted.source)
+            if let (Err(error), BatchOrigin::Producer(batch, _)) = (&outcome, &self.admitted.source)
                 && error.is_retried()
             {
                 self.refusals.note(batch, Instant::now());
@@ -127,7 +127,7 @@ impl Queued {
         self.item.memory.is_some()
             || matches!(
                 self.admitted.source,
-                Source::Coordinator(_) | Source::Mirror { .. }
+                BatchOrigin::Coordinator(_) | BatchOrigin::Mirror { .. }
             )
     }
 

@@ -10,7 +10,7 @@ use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
 
-use super::admission::Source;
+use super::admission::BatchOrigin;
 use super::answers::{answer_duplicate, refuse};
 use super::queue::{Acks, Queued};
 use crate::replica::Replica;
@@ -89,10 +89,10 @@ fn stage(
     replica: &Replica,
     producers: &ProducerTable,
     staging: &mut Staging,
-    source: &Source,
+    source: &BatchOrigin,
 ) -> Result<StagedVerdict, ProducerError> {
     match source {
-        Source::Producer(batch, confirmation) => {
+        BatchOrigin::Producer(batch, confirmation) => {
             let is_known = producers.knows(batch.producer_id);
             if !is_known && !staging.knows(batch.producer_id) {
                 // A coordinator's batch has a request that waits for it, and no producer that repeats it.
@@ -108,7 +108,7 @@ fn stage(
             }
             Ok(verdict)
         }
-        Source::Coordinator(marker) => staging.check_marker(producers, marker),
-        Source::Unknown | Source::Mirror { .. } => Ok(StagedVerdict::Append),
+        BatchOrigin::Coordinator(marker) => staging.check_marker(producers, marker),
+        BatchOrigin::Unknown | BatchOrigin::Mirror { .. } => Ok(StagedVerdict::Append),
     }
 }

@@ -45,7 +45,7 @@ pub const MAX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One gateway's fetch stream.
 pub struct FetchStream {
-    source: Source,
+    source: FetchContext,
     sessions: Sessions,
     running: HashMap<u64, Arc<Signal>>,
     shares: Box<dyn ShareFetchStream>,
@@ -53,7 +53,7 @@ pub struct FetchStream {
 
 /// What a fetch reads from.
 #[derive(Clone)]
-pub struct Source {
+pub struct FetchContext {
     pub replicas: Replicas,
     /// State of the links to other brokers.
     pub links: watch::Receiver<LinkTable>,
@@ -61,7 +61,7 @@ pub struct Source {
     pub readers: DiskReaders,
 }
 
-impl Source {
+impl FetchContext {
     /// Whether this replica follows a leader that it is connected to. Without the connection, it would present an old
     /// end of the log as the newest.
     fn can_read_as_follower(&self, replica: &Replica) -> bool {
@@ -79,7 +79,7 @@ struct Signal {
 
 impl FetchStream {
     pub fn new(
-        source: Source,
+        source: FetchContext,
         sessions: Sessions,
         shares: Box<dyn ShareFetchStream>,
     ) -> FetchStream {
@@ -145,7 +145,7 @@ impl StreamSession for FetchStream {
 
 /// Answers one fetch.
 async fn fetch(
-    source: Source,
+    source: FetchContext,
     request_id: u64,
     mut start: v1::FetchStart,
     mut session: Option<Session>,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use chronik_proto::v1;
 use chronik_security::access::Caller;
 use chronik_security::acl::{Operation, ResourceType};
-use chronik_security::principal::{Principal, Source};
+use chronik_security::principal::{IdentitySource, Principal};
 use chronik_types::id::TopicId;
 use chronik_types::re2::{self, Alphabet};
 use chronik_types::shared_map::SharedMap;
@@ -276,9 +276,9 @@ fn describable(
     };
     // Only the gateway has the credentials that decide whether the user's role applies.
     let source = if caller.is_namesake {
-        Source::None
+        IdentitySource::None
     } else {
-        Source::Password
+        IdentitySource::Password
     };
     let caller = Caller {
         principal: &Principal::new(&caller.user, source, &caller.groups),

@@ -18,7 +18,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 
-use super::{MAX_BYTES_MAX, Source, epoch_end};
+use super::{FetchContext, MAX_BYTES_MAX, epoch_end};
 use crate::memory::fetch::{FetchReservation, READ_MIN_BYTES};
 use crate::replica::{Isolation, ReadError, ReadRequest, ReadResult, Replica};
 use crate::rpc::data::aborted::without_aborted;
@@ -28,7 +28,7 @@ use crate::rpc::error::{WireError, leader};
 type Downloads = FuturesUnordered<BoxFuture<'static, ()>>;
 
 pub struct Attempt<'a> {
-    source: &'a Source,
+    source: &'a FetchContext,
     start: &'a v1::FetchStart,
     partitions: Vec<v1::PartitionFetchResult>,
     /// Shared out so far.
@@ -64,7 +64,7 @@ struct Part {
 }
 
 impl<'a> Attempt<'a> {
-    pub fn new(source: &'a Source, start: &'a v1::FetchStart) -> Self {
+    pub fn new(source: &'a FetchContext, start: &'a v1::FetchStart) -> Self {
         Attempt {
             source,
             start,

@@ -13,15 +13,15 @@ pub type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A bounded number of threads, which futures get in turn. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Lane(Pool);
+pub struct WorkerPool(Pool);
 
-impl Lane {
+impl WorkerPool {
     pub fn new(thread_count: u16) -> Self {
         Self(Pool::new(thread_count))
     }
 
-    /// Polls `work` in this lane whenever `is_heavy`, and otherwise on the caller's thread. `work` must not use the
-    /// same lane itself: it would be given a turn that it needs another turn to take.
+    /// Polls `work` in this pool whenever `is_heavy`, and otherwise on the caller's thread. `work` must not use the
+    /// same pool itself: it would be given a turn that it needs another turn to take.
     pub async fn run<T: Send + 'static>(&self, is_heavy: impl Fn() -> bool, work: Work<T>) -> T {
         let traced = within(current(), work.in_current_span());
         self.0.drive(is_heavy, traced).await
@@ -48,34 +48,37 @@ mod tests {
                 tokio::task::yield_now().await;
                 thread::current().id()
             });
-            let ran_on = Lane::new(1).run(|| is_heavy, work).await;
+            let ran_on = WorkerPool::new(1).run(|| is_heavy, work).await;
             assert_eq!(ran_on != thread::current().id(), is_heavy);
         }
     }
 
     #[tokio::test]
     async fn work_that_waits_takes_no_thread() {
-        let (lane, (sender, receiver)) = (Lane::new(1), oneshot::channel());
-        let sends = lane.run(|| true, Box::pin(async { sender.send(7) }));
+        let (pool, (sender, receiver)) = (WorkerPool::new(1), oneshot::channel());
+        let sends = pool.run(|| true, Box::pin(async { sender.send(7) }));
         assert_eq!(
-            tokio::join!(lane.run(|| true, Box::pin(receiver)), sends),
+            tokio::join!(pool.run(|| true, Box::pin(receiver)), sends),
             (Ok(7), Ok(()))
         );
     }
 
     #[tokio::test]
     async fn work_ends_with_its_caller() {
-        let (lane, (started, has_started), (held, ended)) =
-            (Lane::new(1), oneshot::channel(), oneshot::channel::<()>());
+        let (pool, (started, has_started), (held, ended)) = (
+            WorkerPool::new(1),
+            oneshot::channel(),
+            oneshot::channel::<()>(),
+        );
         let work = Box::pin(async {
             let _held = (held, started.send(()));
             std::future::pending::<()>().await;
         });
         tokio::select! {
-            () = lane.run(|| true, work) => {}
+            () = pool.run(|| true, work) => {}
             _ = has_started => {}
         }
-        lane.close().await;
+        pool.close().await;
         assert!(ended.await.is_err());
     }
 }
