@@ -82,7 +82,7 @@ linted() {
     local log status
     log=$(mktemp)
     {
-        RUSTC_WORKSPACE_WRAPPER=$root/scripts/compile-linted.sh \
+        RUSTC_WORKSPACE_WRAPPER=$root/scripts/compile-linted.sh CARGO_TERM_QUIET=false \
             timeout -k 30 "$1" cargo "$2" --locked --workspace --color never "${@:3}" 2>&1 >&3 3>&- | tee "$log" >&2
         status=${PIPESTATUS[0]}
     } 3>&1

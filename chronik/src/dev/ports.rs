@@ -115,16 +115,17 @@ fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
 
 #[cfg(test)]
 impl Ports {
-    /// For tests, which run in parallel in one process: each picks its ports from a separate range.
+    /// For tests, which run in parallel, as threads or as processes: each picks its ports from a separate range.
     pub fn apart() -> Self {
         use std::sync::atomic::{AtomicU16, Ordering};
-        const REGION: u16 = 200;
+        // A prime number, so that the ranges of many process ids differ.
+        const REGION: u64 = 199;
         static REGIONS: AtomicU16 = AtomicU16::new(0);
         let region = REGIONS.fetch_add(1, Ordering::Relaxed);
-        let start = (std::process::id() % 10_000) as u16 + region * REGION;
+        let start = (u64::from(std::process::id()) + u64::from(region)) * REGION;
         Self {
             held: Vec::new(),
-            next: Some(start % PORT_COUNT),
+            next: Some((start % u64::from(PORT_COUNT)) as u16),
         }
     }
 }

@@ -63,6 +63,9 @@ mod tests {
 
     use super::*;
 
+    #[global_allocator]
+    static ALLOCATOR: chronik_fuzz::Counted = chronik_fuzz::Counted;
+
     const ASSIGNMENT: &[u8] = b"\0\x03\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\x07\0\0\0\x02";
 
     #[test]
