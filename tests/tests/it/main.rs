@@ -9,6 +9,7 @@ mod addresses;
 mod admin;
 mod api_versions;
 mod cli;
+mod client_logins;
 mod client_metrics;
 mod clients;
 mod configs;

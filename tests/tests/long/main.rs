@@ -1,5 +1,5 @@
 //! Tests that only `make test-all` runs: a real Jaeger, a live Apache Kafka, containers, applications through kills,
-//! crash loops and restores of the tier, and long measurements.
+//! crash loops and repairs of the tier, and long measurements.
 
 mod addresses;
 mod applications;
@@ -8,7 +8,6 @@ mod benchmark;
 mod broken_build;
 mod bucket;
 mod catch_up;
-mod client_logins;
 mod cloned_broker;
 mod combined;
 mod compaction;

@@ -118,7 +118,7 @@ async fn start_and_stop(folder: &Path, snapshot: Option<StateDump>) -> Option<St
 
 #[test]
 fn each_file_is_a_migration() {
-    let mut files: Vec<_> = std::fs::read_dir("../migrations")
+    let mut files: Vec<_> = std::fs::read_dir("../../migrations")
         .unwrap()
         .map(|file| file.unwrap().file_name().into_string().unwrap())
         .collect();

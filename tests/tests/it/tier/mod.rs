@@ -8,6 +8,7 @@ mod metrics;
 mod reading;
 mod recovery;
 mod resets;
+mod restores;
 mod retention;
 mod servers;
 mod turning_off;

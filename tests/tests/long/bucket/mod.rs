@@ -1,4 +1,4 @@
-//! The slowest tests of the tier: crash loops, repairs and restores. `it/tier` has the others. `make test-buckets` runs
+//! The slowest tests of the tier: crash loops, repairs and recovery. `it/tier` has the others. `make test-buckets` runs
 //! them against emulators of Google Cloud Storage and Azure Blob Storage.
 
 mod compacted;
@@ -6,7 +6,6 @@ mod crashes;
 mod manifests;
 mod offsets;
 mod recovery;
-mod restores;
 mod runbooks;
 mod uploads;
 

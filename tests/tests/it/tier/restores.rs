@@ -1,5 +1,6 @@
 //! The runbooks of docs/recover.md for bad manifests, and for a topic that moves to another cluster.
 
+use chronik_tests::kcat::Kcat;
 use chronik_tests::s3::relay::error;
 use chronik_tests::tiered::runbooks::{
     copy, kill_services, production, refuse_writes, small, start_empty, wait_for_backup,
