@@ -163,6 +163,11 @@ fn orphans_fill_several_pages(tiered: &Tiered) {
 #[test]
 fn a_heartbeat_that_comes_late_is_not_reported_as_a_wrong_bucket() {
     let tiered = Tiered::start("tier-late-heartbeat", &[AT_ONCE]);
+    // The relay delays the heartbeat, so the test does not depend on how soon the server takes its first write.
+    tiered.cluster.rest().create_topic("plain", 1, 1, json!({}));
+    wait_for("the heartbeat", DEADLINE, || {
+        holds(!tiered.s3.keys("heartbeats/").is_empty(), "there is none")
+    });
     let reads = Arc::new(AtomicUsize::new(0));
     let counted = reads.clone();
     tiered.relay.set(move |request| {
