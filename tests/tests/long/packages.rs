@@ -110,7 +110,7 @@ fn the_debian_package_is_installed_upgraded_and_removed_and_keeps_the_data() {
 
 /// Does what a new user does: runs the README's commands for the package and a record, unchanged, in two terminals.
 #[test]
-fn the_readme_leads_to_the_first_record_within_a_minute() {
+fn the_readme_leads_to_the_first_record() {
     let package = package("deb");
     let readme = std::fs::read_to_string(project_root().join("README.md"));
     let readme = readme.expect("the README is readable");
