@@ -25,7 +25,9 @@ use chronik_tier::writer::Writer;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::Configs;
-use chronik_types::topic_config::tier::{MOUNT, Mount, TierConfig};
+use chronik_types::topic_config::tier::{
+    MOUNT, Mount, ORIGIN_CONFIGS, TAKE_OVER_COUNT, TierConfig,
+};
 use chronik_types::topic_config::{
     LOCAL_RETENTION_MS, REMOTE_LOG_COPY_DISABLE, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
     RETENTION_MS,
@@ -162,7 +164,7 @@ pub fn plan(
                 .configs
                 .clone()
                 .into_iter()
-                .filter(|(name, _)| name != MOUNT)
+                .filter(|(name, _)| !ORIGIN_CONFIGS.contains(&name.as_str()))
                 .collect(),
             assignments: Vec::new(),
         });
@@ -179,11 +181,12 @@ pub fn plan(
     Ok(plans)
 }
 
-/// Afterwards the surveys have the manifests as they were taken.
+/// Afterwards the surveys have the manifests as they were taken, and the plans their counts of take-overs.
 pub async fn take_over(
     controller: &TierController,
     bucket: &Bucket,
     arrivals: &mut [Arrival],
+    plans: &mut [TopicPlan],
 ) -> Result<(), Failure> {
     let (image, mut places) = (controller.image(), Vec::new());
     for (index, arrival) in arrivals.iter().enumerate() {
@@ -214,6 +217,11 @@ pub async fn take_over(
         .try_collect()
         .await?;
     for (index, place, manifest) in taken {
+        if let Some(count) = manifest.take_over_count
+            && let Some(plan) = (plans.iter_mut()).find(|plan| plan.topic_id == place.topic_id)
+        {
+            (plan.configs).insert(TAKE_OVER_COUNT.to_owned(), count.to_string());
+        }
         arrivals[index].survey.manifests.insert(place, manifest);
     }
     Ok(())

@@ -56,7 +56,7 @@ async fn mount(
         }
     }
     let (mut arrivals, backup) = ([arrival], backup.unwrap_or_default());
-    let plans = adopt::plan(controller, &controller.image(), &arrivals)?;
+    let mut plans = adopt::plan(controller, &controller.image(), &arrivals)?;
     let saved = if request.take_over {
         &backup.groups
     } else {
@@ -69,7 +69,7 @@ async fn mount(
         Vec::new()
     };
     if !request.dry_run {
-        adopt::take_over(controller, bucket, &mut arrivals).await?;
+        adopt::take_over(controller, bucket, &mut arrivals, &mut plans).await?;
         adopt::create(controller, offsets_topic).await?;
         // A group of the same name may be at work here.
         let failures =

@@ -114,7 +114,7 @@ impl Restore<'_> {
         backup.rights.check_level(&self.image)?;
         let planned = defaults::with_defaults(&self.image, backup)?;
         let plans = adopt::plan(controller, &planned, &self.arrivals)?.into_iter();
-        let (offsets_topic, plans): (Vec<_>, Vec<_>) =
+        let (offsets_topic, mut plans): (Vec<_>, Vec<_>) =
             plans.partition(|plan| plan.name == CONSUMER_OFFSETS);
         self.arrivals.retain(|one| !one.topic.is_internal());
         let takes_over = !self.request.read_only && !plans.is_empty();
@@ -137,7 +137,7 @@ impl Restore<'_> {
                 .extend(restored.map_err(Failure::Status)?);
         }
         if !self.request.dry_run {
-            adopt::take_over(controller, bucket, &mut self.arrivals).await?;
+            adopt::take_over(controller, bucket, &mut self.arrivals, &mut plans).await?;
             if takes_over {
                 rewind::save_choice(
                     bucket,

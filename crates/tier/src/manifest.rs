@@ -56,6 +56,9 @@ pub struct Manifest {
     /// Names of other objects that were replaced or given up, and may not be deleted yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<String>,
+    /// How often a cluster has taken the partition over. It is counted only for the schema registry's topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub take_over_count: Option<u32>,
 }
 
 /// A cluster that writes to the bucket.
@@ -232,9 +235,10 @@ impl Segment {
 
 impl Gated for Manifest {
     fn needed_level(&self) -> ClusterLevel {
-        let own = match self.is_compacted {
-            true => ClusterLevel::V0_2,
-            false => ClusterLevel::V0_1,
+        let own = match (self.take_over_count, self.is_compacted) {
+            (Some(_), _) => ClusterLevel::V0_4,
+            (None, true) => ClusterLevel::V0_2,
+            (None, false) => ClusterLevel::V0_1,
         };
         self.parts().map(Gated::needed_level).fold(own, Ord::max)
     }

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::id::{RaftGroupId, TopicId};
+use chronik_types::id::RaftGroupId;
 use chronik_types::topic_config::SCHEMAS_TOPIC;
-use chronik_types::topic_config::tier::MOUNT;
+use chronik_types::topic_config::tier::{MOUNT, TAKE_OVER_COUNT};
 use serde::{Deserialize, Serialize};
 
 /// Records have four bytes for an id, and clients read them as signed.
@@ -31,18 +31,30 @@ pub struct Ledger {
     pub written_ms: i64,
 }
 
-/// The name of the history that the topic is in, according to the cluster image.
+/// The history that the topic is in, according to the cluster image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct History(pub String);
+#[serde(rename_all = "camelCase")]
+pub struct History {
+    pub name: String,
+    /// How many clusters have taken the topic over from the bucket. The bucket counts a take-over before its cluster
+    /// has the topic, so this includes histories of which the log has no trace.
+    pub take_over_count: u32,
+}
 
 impl History {
-    pub fn of(image: &ClusterImage, topic: TopicId, group: RaftGroupId) -> Self {
+    pub fn of(image: &ClusterImage, topic: &Topic, group: RaftGroupId) -> Self {
+        let count = topic.configs.get(TAKE_OVER_COUNT);
+        let topic = topic.topic_id;
         let recovery = image.recovery(group).map_or(0, |one| one.leader_epoch.0);
         let mirror = image.mirror_topic(topic).map_or(0, |one| one.epoch);
         let (cluster, restore) = (image.founding_id().unwrap_or_default(), image.restored_at());
-        Self(format!(
-            "cluster {cluster}, topic {topic}, group {group}, restore {restore}, recovery {recovery}, mirror {mirror}"
-        ))
+        Self {
+            name: format!(
+                "cluster {cluster}, topic {topic}, group {group}, restore {restore}, recovery {recovery}, \
+                 mirror {mirror}"
+            ),
+            take_over_count: count.and_then(|count| count.parse().ok()).unwrap_or(0),
+        }
     }
 }
 
@@ -60,9 +72,19 @@ pub fn may_have_lost_ids(image: &ClusterImage) -> bool {
         || (image.topics.values()).any(|topic| topic.configs.contains_key(MOUNT))
 }
 
-/// The id above which a new history begins. The ledger's age keeps two restores of the same backup apart.
-pub fn start_of_history(highest_id: u32, ledger: Option<&Ledger>, now_ms: i64) -> u32 {
+/// The id above which `history` begins. It leaves a gap for the ledger's history, and one for each restore since.
+///
+/// The ledger's age also separates histories that nothing counts, such as a failover beside a recovery of its source.
+pub fn start_of_history(
+    highest_id: u32,
+    ledger: Option<&Ledger>,
+    history: &History,
+    now_ms: i64,
+) -> u32 {
     let written_ms = ledger.map_or(FIRST_MS, |ledger| ledger.written_ms);
     let age_seconds = (now_ms.saturating_sub(written_ms) / 1000).clamp(0, ID_MAX.into()) as u32;
-    highest_id.saturating_add(GAP).saturating_add(age_seconds)
+    let known = ledger.map_or(0, |ledger| ledger.history.take_over_count);
+    // A mirror's copy has the ledger of another topic, whose count may be higher.
+    let gaps = history.take_over_count.saturating_sub(known).max(1);
+    (highest_id.saturating_add(GAP.saturating_mul(gaps))).saturating_add(age_seconds)
 }

@@ -35,7 +35,7 @@ impl Registry {
     fn new() -> Self {
         Self {
             log: Log::new(),
-            history: History("first".to_owned()),
+            history: History::default(),
             may_have_lost_ids: false,
             now_ms: NOW_MS,
         }
@@ -228,16 +228,23 @@ fn a_deleted_id_is_never_given_to_another_schema() {
 fn a_new_history_skips_the_ids_that_it_may_have_lost() {
     let mut backup = Registry::new();
     backup.register("a", r#""int""#).unwrap();
-    let restored = |name: &str, seconds_later: i64| {
+    let restored = |take_over_count: u32, seconds_later: i64| {
         let mut registry = backup.clone();
-        registry.history.0 = name.to_owned();
+        registry.history = History {
+            name: "another".to_owned(),
+            take_over_count,
+        };
         registry.now_ms += 1000 * seconds_later;
         assert_eq!(registry.register("again", r#""int""#), Ok((1, 1)));
         registry.now_ms += 60_000;
         [r#""long""#, r#""bytes""#].map(|text| registry.register(text, text).unwrap().0)
     };
-    assert_eq!(restored("second", 0), [100_002, 100_003]);
-    assert_eq!(restored("third", 600), [100_602, 100_603]);
+    assert_eq!(restored(0, 0), [100_002, 100_003]);
+    assert_eq!(restored(0, 600), [100_602, 100_603]);
+    // Restores of one backup stay apart even if the clock stands still or goes back.
+    assert_eq!(restored(1, 0), [100_002, 100_003]);
+    assert_eq!(restored(2, 0), [200_002, 200_003]);
+    assert_eq!(restored(3, -600), [300_002, 300_003]);
 
     let mut empty = Registry::new();
     empty.may_have_lost_ids = true;

@@ -3,6 +3,9 @@
 //! Invariant: no manifest is started over segments that nothing accounts for. The first manifest is written before the
 //! first segment, so segments without one mean that it was lost, or that release 0.1 wrote them.
 
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::topic_config::SCHEMAS_TOPIC;
+
 use super::{Writer, read_manifest};
 use crate::bucket::{Condition, Result};
 use crate::layout::{Place, SEGMENT, has_tag, offset_in};
@@ -89,11 +92,16 @@ impl Writer {
         topic: &str,
     ) -> Result<Manifest> {
         let owner = owner.into();
-        let taken = |found| Manifest {
+        let is_counted = topic == SCHEMAS_TOPIC && bucket.level() >= ClusterLevel::V0_4;
+        let taken = |found: Manifest| Manifest {
             cluster_id: owner.cluster_id.clone(),
             founding_id: owner.founding_id.clone(),
             topic: topic.to_owned(),
             leader_epoch: 0,
+            take_over_count: match is_counted {
+                true => Some(found.take_over_count.unwrap_or(0).saturating_add(1)),
+                false => found.take_over_count,
+            },
             ..found
         };
         for _ in 0..TAKE_OVER_ATTEMPTS {

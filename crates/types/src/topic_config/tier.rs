@@ -12,6 +12,10 @@ use crate::cluster_level::ClusterLevel;
 
 /// Stored with the configs of a topic that came from the bucket. It is no known config, so no request can set it.
 pub const MOUNT: &str = "chronik.mount";
+/// Stored in the same way for the schema registry's topic: the `take_over_count` of its manifest.
+pub const TAKE_OVER_COUNT: &str = "chronik.take-over-count";
+/// The stored configs that describe a topic's origin. They outlast every change, and no other topic inherits them.
+pub const ORIGIN_CONFIGS: [&str; 2] = [MOUNT, TAKE_OVER_COUNT];
 /// A local retention that is the same as the whole one.
 pub const AS_THE_WHOLE: i64 = -2;
 

@@ -221,7 +221,12 @@ fn last_id(basis: &Basis<'_>) -> u32 {
     };
     match continues {
         true => state.highest_id,
-        false => start_of_history(state.highest_id, state.ledger.as_ref(), basis.now_ms),
+        false => start_of_history(
+            state.highest_id,
+            state.ledger.as_ref(),
+            basis.history,
+            basis.now_ms,
+        ),
     }
 }
 

@@ -43,7 +43,7 @@ impl SchemasTopic {
         let topic = image.topic_by_name(SCHEMAS_TOPIC)?;
         let partition = topic.partition(0.into())?.clone();
         Some(Self {
-            history: History::of(image, topic.topic_id, partition.raft_group_id),
+            history: History::of(image, topic, partition.raft_group_id),
             partition,
             partition_count: topic.partitions.len(),
             refusal: refusal(image, topic),
