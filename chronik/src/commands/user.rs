@@ -60,6 +60,16 @@ pub enum UserCommand {
         #[command(flatten)]
         consent: Consent,
     },
+    /// End all sessions of a name in the console, and refuse its older tokens everywhere.
+    ///
+    /// The person can sign on again, so disable the account at the identity provider first. A password stays valid.
+    Logout {
+        #[command(flatten)]
+        access: Access,
+        /// The name, as `user whoami` and the audit log show it. It need not be a stored user.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+    },
     /// List the groups that have a role. Tokens name the groups of their users.
     GroupRoles {
         #[command(flatten)]
@@ -196,6 +206,7 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
             }
             Ok(())
         }
+        UserCommand::Logout { access, name } => log_out(&access, &name).await,
         UserCommand::GroupRoles { reading } => {
             read(&reading, GROUP_ROLES, |all: &GroupRoles| {
                 table(GROUP_COLUMNS, &all.groups)
@@ -209,6 +220,21 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
         } => set_group_role(&access, &group, role).await,
         UserCommand::Whoami { reading } => read(&reading, "/v1/whoami", render_identity).await,
     }
+}
+
+async fn log_out(access: &Access, name: &str) -> anyhow::Result<()> {
+    let sessions = format!("{}/sessions", path(name));
+    let response = client(access)?
+        .request::<()>(Method::DELETE, &sessions)
+        .await;
+    response.context("cannot log the user out")?;
+    if access.output == OutputFormat::Table {
+        output::print_line(&format!(
+            "the sessions and tokens that '{}' has now are no longer accepted; new logins still work",
+            cell(&name)
+        ))?;
+    }
+    Ok(())
 }
 
 async fn set_group_role(access: &Access, group: &str, role: String) -> anyhow::Result<()> {

@@ -62,6 +62,23 @@ function EditUser({ user }: { user?: Api["User"] }) {
   );
 }
 
+function LogOutUser() {
+  const action = async (values: Values) => {
+    const name = values("name");
+    await call("DELETE /v1/users/{name}/sessions", { path: { name } });
+    return `Logged out ${name}.`;
+  };
+  return (
+    <FormDialog title="End a user's sessions" submit="End sessions" action={action}>
+      <p>
+        All sessions of this name end, and its present tokens are refused. New logins still work, so disable the account
+        at the identity provider first.
+      </p>
+      <Field label="Name" name="name" hint="As tokens name it. It need not be a stored user." required />
+    </FormDialog>
+  );
+}
+
 function buttons(user: Api["User"]) {
   const { name } = user;
   return (
@@ -157,6 +174,9 @@ export function Users() {
   return (
     <>
       <Heading title="Users">
+        <Opens label="End a user's sessions">
+          <LogOutUser />
+        </Opens>
         <Opens label="Give a group a role">
           <EditGroup />
         </Opens>

@@ -160,10 +160,11 @@ impl Guard {
             let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             // An outage of the provider is no failed login.
             let exchanged = self.exchange_code(request).await;
-            attempt.set_failed(!exchanged.as_ref().is_err_and(|error| error.0.status >= 500));
+            attempt.set_failed(exchanged.as_ref().is_err_and(|error| error.0.status < 500));
+            drop(attempt);
             let token = exchanged.map_err(Refusal::Code)?;
             let checked = Token::SignOn(&token, sessions)
-                .authenticate(attempt, image, caller)
+                .authenticate(&self.logins, image, caller)
                 .await;
             checked.map_err(Refusal::Token)?;
             request.extensions_mut().insert(NewToken(token));
@@ -174,9 +175,8 @@ impl Guard {
             if !self.has_administrator() {
                 return Err(Refusal::NoUsers);
             }
-            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             let checked = Token::SignOn(&token, sessions)
-                .authenticate(attempt, image, caller)
+                .authenticate(&self.logins, image, caller)
                 .await;
             return checked.map_err(|error| match error {
                 TokenError::Invalid(_) => Refusal::Login(LoginError::SessionEnded),
@@ -188,9 +188,8 @@ impl Guard {
             if !self.has_administrator() {
                 return Err(Refusal::NoUsers);
             }
-            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             let token = Token::Bearer(&token, self.controller.provider());
-            let checked = token.authenticate(attempt, image, caller).await;
+            let checked = token.authenticate(&self.logins, image, caller).await;
             return checked.map_err(Refusal::Token);
         }
         let login = if need == Need::Password {

@@ -164,6 +164,7 @@ fn administer() -> OpenApiRouter<Api> {
             users::alter_user,
             users::delete_user
         ))
+        .routes(routes!(users::log_out_user))
         .routes(routes!(users::list_group_roles))
         .routes(routes!(users::set_group_role, users::delete_group_role))
         .routes(routes!(acls::list_acls, acls::add_acls))

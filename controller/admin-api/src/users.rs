@@ -17,6 +17,7 @@ use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::principal::IdentitySource;
 use chronik_security::secret::Secret;
 use chronik_security::user::{Role, User, logins};
+use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
 
 use crate::api::Api;
@@ -113,6 +114,21 @@ pub async fn delete_user(
 ) -> Result<StatusCode, ApiError> {
     let change = UserChange::Delete;
     api.change_security(&caller, vec![Change::User { name, change }])
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Ends all sessions of a name in the console, and refuses its older tokens everywhere. It need not be a stored user.
+#[utoipa::path(delete, path = "/v1/users/{name}/sessions", tag = "security",
+    params(("name" = String, Path, description = "User name, as its tokens or its password have it")),
+    responses((status = 204)))]
+pub async fn log_out_user(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+) -> Result<StatusCode, ApiError> {
+    let at = now_ms().unsigned_abs() / 1000;
+    api.change_security(&caller, vec![Change::LogoutUser { name, at }])
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -153,6 +153,7 @@ settings! {
     }
     named_tables {
         mirror_credentials: Credentials;
+        provider: OauthConfig;
     }
 }
 

@@ -2,7 +2,9 @@
 //!
 //! Invariant: groups that cannot be read refuse the token. Left out, they would escape their DENY rules.
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
 use chronik_security::principal::{ANONYMOUS, GROUP_BYTES_MAX, GROUPS_MAX, Principal};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{OauthConfig, SESSION_NONCE};
@@ -84,7 +86,19 @@ pub(crate) fn principal(config: &OauthConfig, claims: &Value) -> Result<Principa
         Some(claim) => groups(claims, claim)?,
         None => Vec::new(),
     };
-    Ok(Principal::token(name, names))
+    let prefix = config.name_prefix.as_deref().unwrap_or_default();
+    let groups = names.into_iter().map(|group| [prefix, group].concat());
+    Ok(Principal::token(&[prefix, name].concat(), groups))
+}
+
+/// The claim `iss` of a token that nothing has verified.
+pub(crate) fn stated_issuer(token: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Stated {
+        iss: String,
+    }
+    let payload = BASE64.decode(token.split('.').nth(1)?).ok()?;
+    Some(serde_json::from_slice::<Stated>(&payload).ok()?.iss)
 }
 
 /// Other providers give `scp` to applications too. Only Entra's tokens have `tid`.

@@ -1,11 +1,12 @@
-//! The table `[oauth]`, which is the same on gateways and controllers.
+//! The table `[oauth]`, and the tables `[provider.NAME]` of further identity providers. They are the same on gateways
+//! and controllers.
 
 use std::path::PathBuf;
 
 use chronik_service::settings;
 
 settings! {
-    /// The identity provider whose tokens log in, by OAUTHBEARER and on REST ports.
+    /// An identity provider whose tokens log in, by OAUTHBEARER and on REST ports.
     pub struct OauthConfig {
         /// URL of the provider's public keys. It must be https, except on loopback.
         jwks_url: Option<String> = None;
@@ -25,6 +26,9 @@ settings! {
         fallback_subject_claim: Option<String> = None;
         /// The claim that lists the user's groups. Not set: tokens give no groups.
         groups_claim: Option<String> = None;
+        /// Put before the names of this provider's users and groups. Not set: `NAME:` in `[provider.NAME]`, and
+        /// nothing in `[oauth]`.
+        name_prefix: Option<String> = None;
         /// The type that a token must state, such as `at+jwt`: in its header, or in the claim `typ` or `token_use`.
         /// Commas separate several. `*` is any access token, so `id,*` accepts ID tokens too.
         required_type: Option<String> = None;

@@ -1,4 +1,4 @@
-//! Checks the signed JSON web tokens of an identity provider, for SASL and for the REST ports.
+//! Checks the signed JSON web tokens of identity providers, for SASL and for the REST ports.
 //!
 //! Invariant: signature, issuer, audience and expiry are always checked, and no outcome is remembered. No error quotes
 //! a part of an access token.
@@ -6,9 +6,11 @@
 mod claims;
 mod config;
 mod id_token;
+mod issuer;
 mod keys;
 mod signature;
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +20,7 @@ use chronik_security::principal::Principal;
 use chronik_security::secret::Secret;
 use chronik_service::config::ConfigError;
 use chronik_telemetry::metrics::on_scrape;
+use futures::future::join_all;
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{TokenData, Validation, decode, decode_header};
 use prometheus_client::registry::Registry;
@@ -26,7 +29,8 @@ use tokio::sync::Semaphore;
 
 pub use config::OauthConfig;
 pub use id_token::{ExpectedIdToken, IdToken, IdTokenError};
-use keys::{Key, Keys};
+use issuer::Issuer;
+use keys::Key;
 pub use keys::{KeyPrint, KeyStatus, http_client};
 
 /// Begins the nonce of single sign-on. Such a token is no bearer token, or it would outlast its session's logout.
@@ -38,11 +42,11 @@ const CLOCK_SKEW_SECONDS: u64 = 30;
 const CHECKS_MAX: usize = 2;
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// One per process. Its clones share the keys.
+/// The identity providers of a cluster. One per process, whose clones share the keys.
 #[derive(Clone)]
 pub struct Provider {
-    config: Arc<OauthConfig>,
-    keys: Arc<Keys>,
+    /// The first is that of `[oauth]`, which also serves single sign-on.
+    issuers: Arc<[Issuer]>,
     checks: Arc<Semaphore>,
     took_possible_id_token: Arc<AtomicBool>,
 }
@@ -53,6 +57,8 @@ pub struct Checked {
     pub identity: Principal,
     /// In milliseconds since 1970.
     pub expires_ms: i64,
+    /// In seconds since 1970, if the token says so.
+    pub issued_at: Option<u64>,
     /// The key that signed it.
     pub key: KeyPrint,
 }
@@ -68,16 +74,19 @@ pub enum TokenError {
 }
 
 impl Provider {
-    /// `None` without the table. Files must be valid now, but the provider need not be reachable.
-    pub fn open(config: &OauthConfig) -> Result<Option<Self>, ConfigError> {
-        if !config.is_set() {
+    /// `None` without the tables. Files must be valid now, but no provider need be reachable.
+    pub fn open(
+        config: &OauthConfig,
+        others: &BTreeMap<String, OauthConfig>,
+    ) -> Result<Option<Self>, ConfigError> {
+        if !config.is_set() && others.is_empty() {
             return Ok(None);
         }
-        config.check_values().map_err(ConfigError::Invalid)?;
         signature::install();
         Ok(Some(Self {
-            config: Arc::new(config.clone()),
-            keys: Arc::new(Keys::new(config).map_err(ConfigError::Invalid)?),
+            issuers: Issuer::open_all(config, others)
+                .map_err(ConfigError::Invalid)?
+                .into(),
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             took_possible_id_token: Arc::default(),
         }))
@@ -85,25 +94,29 @@ impl Provider {
 
     /// Checks an access token.
     pub async fn check(&self, token: &str) -> Result<Checked, TokenError> {
+        let issuer = self.stated_issuer(token).unwrap_or(self.main());
         let mut rules = Validation {
             leeway: CLOCK_SKEW_SECONDS,
             validate_nbf: true,
             ..Validation::default()
         };
-        rules.set_issuer(&[&self.config.issuer]);
-        rules.set_audience(&[&self.config.audience]);
+        rules.set_issuer(&[&issuer.config.issuer]);
+        rules.set_audience(&[&issuer.config.audience]);
         rules.set_required_spec_claims(&["exp", "iss", "aud"]);
-        let (token, key) = self.verify(token, rules).await?;
+        let (token, key) = self.verify(issuer, token, rules).await?;
         let header_type = token.header.typ.as_deref();
-        let may_be_id_token = claims::check_purpose(&self.config, header_type, &token.claims)
+        let may_be_id_token = claims::check_purpose(&issuer.config, header_type, &token.claims)
             .map_err(TokenError::Invalid)?;
-        let identity = self.identity(&token.claims)?;
+        let identity = issuer
+            .identity(&token.claims)
+            .map_err(TokenError::Invalid)?;
         if may_be_id_token {
             self.took_possible_id_token.store(true, Ordering::Relaxed);
         }
         Ok(Checked {
             identity,
             expires_ms: (token.claims["exp"].as_f64().unwrap_or_default() * 1000.0) as i64,
+            issued_at: token.claims["iat"].as_f64().map(|seconds| seconds as u64),
             key,
         })
     }
@@ -113,39 +126,72 @@ impl Provider {
         self.took_possible_id_token.load(Ordering::Relaxed)
     }
 
-    /// The user and groups of claims that the caller has verified.
+    /// The user and groups of claims from `[oauth]`'s provider, which the caller has verified.
     pub fn identity(&self, claims: &Value) -> Result<Principal, TokenError> {
-        claims::principal(&self.config, claims).map_err(TokenError::Invalid)
+        self.main().identity(claims).map_err(TokenError::Invalid)
     }
 
-    /// The key that signed a token of any kind. This checks none of its claims.
-    pub async fn signing_key(&self, token: &str) -> Result<KeyPrint, TokenError> {
+    /// Checks that `[oauth]`'s provider has signed a token of any kind. This checks none of its claims.
+    pub async fn check_signature(&self, token: &str) -> Result<(), TokenError> {
+        self.signed_claims(self.main(), token).await.map(drop)
+    }
+
+    /// The user and groups that a token of any audience names. `None` if no trusted provider has signed it, or if it
+    /// names no user.
+    pub async fn stated_identity(&self, token: &str) -> Result<Option<Principal>, TokenError> {
+        let Some(issuer) = self.stated_issuer(token) else {
+            return Ok(None);
+        };
+        match self.signed_claims(issuer, token).await {
+            Ok(claims) => Ok(issuer.identity(&claims).ok()),
+            Err(TokenError::Invalid(_)) => Ok(None),
+            Err(unavailable) => Err(unavailable),
+        }
+    }
+
+    /// Completes when a key that this process has used is no longer published.
+    pub async fn until_withdrawn(&self, key: &KeyPrint) {
+        let all = self.issuers.iter();
+        join_all(all.map(|issuer| issuer.keys.until_withdrawn(key))).await;
+    }
+
+    /// Keeps the keys up to date. Never returns.
+    pub async fn refresh_keys(&self) {
+        let all = self.issuers.iter();
+        join_all(all.map(|issuer| issuer.keys.refresh_regularly())).await;
+    }
+
+    /// The status of the provider whose keys are in the worst state.
+    pub fn status(&self) -> KeyStatus {
+        let all = self.issuers.iter().map(Issuer::status);
+        let worst = all.max_by_key(|one| (!one.has_keys, one.failure.is_some(), one.age));
+        worst.expect("there is at least one provider")
+    }
+
+    fn main(&self) -> &Issuer {
+        &self.issuers[0]
+    }
+
+    /// A token only chooses among the settings. Its signature and issuer are then checked against them.
+    fn stated_issuer(&self, token: &str) -> Option<&Issuer> {
+        let stated = claims::stated_issuer(token)?;
+        self.issuers.iter().find(|one| one.config.issuer == stated)
+    }
+
+    async fn signed_claims(&self, issuer: &Issuer, token: &str) -> Result<Value, TokenError> {
         let rules = Validation {
             required_spec_claims: Default::default(),
             validate_exp: false,
             validate_aud: false,
             ..Validation::default()
         };
-        Ok(self.verify(token, rules).await?.1)
-    }
-
-    /// Completes when a key that this process has used is no longer published.
-    pub async fn until_withdrawn(&self, key: &KeyPrint) {
-        self.keys.until_withdrawn(key).await;
-    }
-
-    /// Keeps the keys up to date. Never returns.
-    pub async fn refresh_keys(&self) {
-        self.keys.refresh_regularly().await;
-    }
-
-    pub fn status(&self) -> KeyStatus {
-        self.keys.status()
+        Ok(self.verify(issuer, token, rules).await?.0.claims)
     }
 
     /// Reads the keys again before it refuses for lack of one: the provider may just have added it.
     async fn verify(
         &self,
+        issuer: &Issuer,
         token: &str,
         mut rules: Validation,
     ) -> Result<(TokenData<Value>, KeyPrint), TokenError> {
@@ -157,9 +203,13 @@ impl Provider {
         let mut refusal = "the identity provider has no key with the token's id and algorithm";
         for is_second_try in [false, true] {
             if is_second_try {
-                self.keys.refresh().await.map_err(TokenError::Unavailable)?;
+                issuer
+                    .keys
+                    .refresh()
+                    .await
+                    .map_err(TokenError::Unavailable)?;
             }
-            let keys = self.keys.fitting(key_id.as_deref(), algorithm);
+            let keys = issuer.keys.fitting(key_id.as_deref(), algorithm);
             if keys.is_empty() {
                 continue;
             }
@@ -180,11 +230,6 @@ impl Provider {
         }
         Err(invalid(refusal))
     }
-}
-
-/// Checks the settings and reads their files. A table without any setting is valid.
-pub fn validate_config(config: &OauthConfig) -> Result<(), ConfigError> {
-    Provider::open(config).map(drop)
 }
 
 /// Adds the age of the keys to the metrics of a gateway or controller.

@@ -30,10 +30,13 @@ fn with_file(
 ) -> Result<Provider, String> {
     std::fs::write(path, content).unwrap();
     let jwks_file = Some(path.to_owned());
-    Provider::open(&OauthConfig {
-        jwks_file,
-        ..config
-    })
+    Provider::open(
+        &OauthConfig {
+            jwks_file,
+            ..config
+        },
+        &BTreeMap::new(),
+    )
     .map(Option::unwrap)
     .map_err(|error| error.to_string())
 }
@@ -285,10 +288,13 @@ async fn keys_outlast_a_failure_of_the_provider_but_not_an_empty_key_set() {
         key_set(&[]),
     ];
     let jwks_url = serve(answers.map(|body| ("", body)).into()).await;
-    let provider = Provider::open(&OauthConfig {
-        jwks_url,
-        ..config()
-    })
+    let provider = Provider::open(
+        &OauthConfig {
+            jwks_url,
+            ..config()
+        },
+        &BTreeMap::new(),
+    )
     .unwrap()
     .unwrap();
     let state = || {
@@ -299,16 +305,18 @@ async fn keys_outlast_a_failure_of_the_provider_but_not_an_empty_key_set() {
     };
     let key = provider.check(&old_token).await.unwrap().key;
     assert_eq!(
-        provider.signing_key(&old.token(json!({"exp": 1}))).await,
-        Ok(key.clone())
+        provider
+            .check_signature(&old.token(json!({"exp": 1})))
+            .await,
+        Ok(())
     );
     assert_eq!(state(), (true, false));
 
     expect(&provider, &new_token, "retry").await;
     expect(&provider, &old_token, USER).await;
     assert_eq!(
-        (state(), provider.signing_key(&old_token).await),
-        ((true, true), Ok(key.clone()))
+        (state(), provider.check_signature(&old_token).await),
+        ((true, true), Ok(()))
     );
 
     let withdrawn = timeout(Duration::from_secs(60), provider.until_withdrawn(&key));
@@ -337,7 +345,7 @@ async fn the_token_for_the_keys_is_read_again() {
         jwks_token_file: Some(file.path().to_owned()),
         ..config()
     };
-    let provider = Provider::open(&config).unwrap().unwrap();
+    let provider = Provider::open(&config, &BTreeMap::new()).unwrap().unwrap();
     expect(&provider, &signer.token(Value::Null), "answers 403").await;
     std::fs::write(file.path(), "new\n").unwrap();
     expect(&provider, &signer.token(Value::Null), USER).await;
@@ -351,10 +359,16 @@ fn settings_that_would_not_verify_tokens_are_refused() {
         let mut config = config();
         config.jwks_url = Some("http://127.0.0.1:1".to_owned());
         change(&mut config);
-        validate_config(&config).err().map(|why| why.to_string())
+        Provider::open(&config, &BTreeMap::new())
+            .err()
+            .map(|why| why.to_string())
     };
     let with_keys = |content: &[u8]| with_file(file.path(), content, config()).err();
-    validate_config(&OauthConfig::default()).unwrap();
+    assert!(
+        Provider::open(&OauthConfig::default(), &BTreeMap::new())
+            .unwrap()
+            .is_none()
+    );
     for (error, expected) in [
         (with(|config| config.issuer.clear()), "oauth.issuer"),
         (with(|config| config.jwks_url = None), "oauth.jwks-url"),
@@ -425,4 +439,61 @@ fn fuzzed_tokens_do_not_log_in() {
         let token = String::from_utf8_lossy(&damaged(random, forged.as_bytes())).into_owned();
         assert!(runtime.block_on(provider.check(&token)).is_err());
     });
+}
+
+#[tokio::test]
+async fn each_provider_vouches_only_for_its_own_tokens_and_names() {
+    let (people, pods) = (Signer::new("one", 1), Signer::new("one", 2));
+    let files = [&people, &pods].map(|signer| {
+        let file = NamedTempFile::new().unwrap();
+        publish(file.path(), &[signer]);
+        file
+    });
+    let table = |index: usize, issuer: &str, prefix: Option<&str>| OauthConfig {
+        jwks_file: Some(files[index].path().to_owned()),
+        issuer: issuer.to_owned(),
+        groups_claim: Some("groups".to_owned()),
+        name_prefix: prefix.map(str::to_owned),
+        ..config()
+    };
+    let open = |other| {
+        Provider::open(
+            &table(0, ISSUER, None),
+            &[("pods".to_owned(), other)].into(),
+        )
+    };
+    let provider = open(table(1, "k8s", None)).unwrap().unwrap();
+    let of_pod = json!({"iss": "k8s", "groups": ["shop"]});
+    for (token, expected) in [
+        (
+            people.token(json!({"groups": ["shop"]})),
+            "User:billing [shop]",
+        ),
+        (pods.token(of_pod.clone()), "User:pods:billing [pods:shop]"),
+        (people.token(of_pod.clone()), "signature is wrong"),
+        (pods.token(Value::Null), "signature is wrong"),
+        (people.token(json!({"iss": "third"})), "another issuer"),
+        (
+            people.token(json!({"sub": "pods:billing"})),
+            "prefix of another",
+        ),
+        (
+            people.token(json!({"groups": ["pods:shop"]})),
+            "prefix of another",
+        ),
+    ] {
+        expect(&provider, &token, expected).await;
+    }
+    let sharing = open(table(1, "k8s", Some(""))).unwrap().unwrap();
+    expect(&sharing, &pods.token(of_pod), "User:billing [shop]").await;
+    for (wrong, cause) in [
+        (
+            table(1, ISSUER, None),
+            "[provider.pods] has the same issuer as [oauth]",
+        ),
+        (table(1, "", None), "provider.pods.issuer"),
+    ] {
+        let refused = open(wrong).map(drop).unwrap_err().to_string();
+        assert!(refused.contains(cause), "{refused}");
+    }
 }

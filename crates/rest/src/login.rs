@@ -110,7 +110,7 @@ impl Logins {
         }
     }
 
-    /// Waits for the turn of the caller's address. Every check of a password, token or code comes after it.
+    /// Waits for the turn of the caller's address. Every check of a password or code comes after it.
     pub async fn begin(&self, caller: &Caller) -> Result<Attempt, LoginError> {
         let attempt = self.failures.begin(&caller.host, PER_ADDRESS_MAX);
         attempt.await.ok_or(LoginError::Busy)

@@ -64,7 +64,7 @@ impl SignOn {
     /// The user and the session of a cookie. This does not look for a logout.
     pub async fn check(&self, token: &Secret) -> Result<(Principal, Session), TokenError> {
         let (secret, id_token) = token.expose().split_once(SEPARATOR).unwrap_or_default();
-        self.provider.signing_key(id_token).await?;
+        self.provider.check_signature(id_token).await?;
         let nonce = nonce_of(secret);
         let (id_token, began) = self
             .check_claims(id_token, &nonce)
@@ -132,7 +132,7 @@ mod tests {
             groups_claim: Some("groups".to_owned()),
             ..OauthConfig::default()
         };
-        let provider = Provider::open(&config).unwrap();
+        let provider = Provider::open(&config, &Default::default()).unwrap();
         let sign_on = SignOn::new(provider.as_ref(), &config, Some("console"));
         sign_on.unwrap().unwrap()
     }

@@ -1,16 +1,18 @@
 //! Checks the identity provider's tokens for the guards of both REST ports.
 //!
-//! Invariant: a refused token counts as a failed login of its address. An outage of the provider does not.
+//! Invariant: a refused token counts as a failed login of its address, and waits for its turn. A valid one is no guess,
+//! so it never waits for the failures of others. An outage of the provider is no failure.
 
 use std::sync::Arc;
 
 use chronik_oauth::{Provider, TokenError};
+use chronik_security::logout::check_token;
 use chronik_security::secret::Secret;
 use chronik_security::user::{Role, check_source};
-use chronik_service::login_limit::Attempt;
 use chronik_types::cluster_image::ClusterImage;
 
 use crate::Caller;
+use crate::login::Logins;
 use crate::sign_on::SignOn;
 
 /// A token, and what checks its kind if this service has the settings for that.
@@ -23,12 +25,14 @@ impl Token<'_> {
     /// Fills in `caller` as far as it becomes known. It calls `image` after the check, which may wait for keys.
     pub async fn authenticate(
         self,
-        mut attempt: Attempt,
+        logins: &Logins,
         image: impl FnOnce() -> Arc<ClusterImage>,
         caller: &mut Caller,
     ) -> Result<(), TokenError> {
         let checked = self.check(image, caller).await;
-        attempt.set_failed(matches!(checked, Err(TokenError::Invalid(_))));
+        if matches!(checked, Err(TokenError::Invalid(_))) {
+            drop(logins.begin(caller).await);
+        }
         checked
     }
 
@@ -38,13 +42,14 @@ impl Token<'_> {
         caller: &mut Caller,
     ) -> Result<(), TokenError> {
         let invalid = |why: &str| Err(TokenError::Invalid(why.to_owned()));
-        let (principal, session) = match self {
+        let (principal, issued_at, session) = match self {
             Self::Bearer(token, Some(provider)) => {
-                (provider.check(token.expose()).await?.identity, None)
+                let checked = provider.check(token.expose()).await?;
+                (checked.identity, checked.issued_at, None)
             }
             Self::SignOn(token, Some(sign_on)) => {
                 let (principal, session) = sign_on.check(token).await?;
-                (principal, Some(session))
+                (principal, Some(session.began()), Some(session))
             }
             Self::Bearer(_, None) => {
                 return invalid("tokens need the table [oauth] on all controllers and gateways");
@@ -60,6 +65,8 @@ impl Token<'_> {
         if session.is_some_and(|session| session.has_ended(&image.resource_configs)) {
             return invalid("the session has ended; log in again");
         }
+        check_token(&image.resource_configs, caller.principal.name(), issued_at)
+            .map_err(|why| TokenError::Invalid(why.to_string()))?;
         check_source(&image.resource_configs, &caller.principal)
             .map_err(|why| TokenError::Invalid(why.to_string()))?;
         caller.role = Role::of_principal(&image.resource_configs, &caller.principal);

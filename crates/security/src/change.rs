@@ -74,6 +74,11 @@ pub enum Change {
     Quota(QuotaChange),
     /// Ends a session of the actor. The controller that asks has checked its cookie.
     Logout(Session),
+    /// Ends all sessions and tokens of a user that began up to `at`, in seconds since 1970.
+    LogoutUser {
+        name: String,
+        at: u64,
+    },
     /// Adds or removes an ACL as a mirror's own. An equal ACL from elsewhere stays as it is.
     MirrorAcl {
         mirror: String,
@@ -189,7 +194,7 @@ impl Actor {
 impl Change {
     /// Also for the controller that forwards a change: a leader of 0.2 would ignore the parts that it does not know.
     pub fn check_level(&self, image: &ClusterImage) -> Result<(), Refusal> {
-        let feature = match self {
+        let (level, feature) = match self {
             Self::User {
                 change:
                     UserChange::Create {
@@ -199,12 +204,13 @@ impl Change {
                         logins: Some(_), ..
                     },
                 ..
-            } => "listing a user's logins",
-            Self::GroupRole { .. } => "a role for a group",
-            Self::Logout(_) => "ending a session",
+            } => (ClusterLevel::V0_3, "listing a user's logins"),
+            Self::GroupRole { .. } => (ClusterLevel::V0_3, "a role for a group"),
+            Self::Logout(_) => (ClusterLevel::V0_3, "ending a session"),
+            Self::LogoutUser { .. } => (ClusterLevel::V0_4, "logging a user out"),
             _ => return Ok(()),
         };
-        let allowed = image.require_level(ClusterLevel::V0_3, feature);
+        let allowed = image.require_level(level, feature);
         allowed.map_err(|too_low| Cause::LevelTooLow.because(too_low))
     }
 }
@@ -283,6 +289,9 @@ impl Batch {
                     is_wanted,
                 } => acls::copy(&mut draft, image, mirror, acl, *is_wanted),
                 Change::Logout(session) => logouts::add(&mut draft, &self.actor.via, session),
+                Change::LogoutUser { name, at } => {
+                    logouts::add_user(&mut draft, &self.actor.via, name, *at)
+                }
                 Change::Quota(quota) => match quota.apply(draft.resources()) {
                     Ok(resource) => draft.store("quotas", [resource]),
                     Err(invalid) => Err(Cause::Invalid.because(invalid)),

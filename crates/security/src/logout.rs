@@ -1,4 +1,5 @@
-//! The sessions that have ended by a logout, as the image stores them.
+//! The sessions that have ended by a logout, and the users that an administrator has logged out, as the image stores
+//! them.
 //!
 //! Invariant: the list is bounded, and no session that has ended becomes valid again. What is dropped from the list
 //! raises a mark, and all sessions that began up to that mark have ended. No clock takes part in this.
@@ -14,6 +15,17 @@ const SESSIONS_PER_USER_MAX: usize = 8;
 const USERS_MAX: usize = 4096;
 /// In the place of a session's id: the mark. In the place of a user: all users.
 const ALL: &str = "*";
+/// In the place of a user's source: the mark of an administrator. It also refuses access tokens, and is never dropped.
+const EVERY_SOURCE: &str = "every:";
+
+/// An administrator has logged the user out since the token was issued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LoggedOut {
+    #[error("an administrator has logged the user out since this token was issued; get a new one")]
+    OlderToken,
+    #[error("an administrator has logged the user out, so its tokens need the claim 'iat'")]
+    UndatedToken,
+}
 
 /// Identifies the session of a browser, and all copies of its cookie.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,10 +50,10 @@ impl Session {
 
     pub fn has_ended(&self, resources: &ResourceConfigs) -> bool {
         let lists = [self.user.as_str(), ALL].map(|user| resources.get(KIND, user));
-        lists.into_iter().any(|list| {
-            let mark = list.get(ALL).map(|mark| seconds(mark));
-            list.contains_key(&self.id) || mark >= Some(self.began)
-        })
+        let (_, name) = self.user.split_once(':').unwrap_or_default();
+        check_token(resources, name, Some(self.began)).is_err()
+            || (lists.into_iter())
+                .any(|list| list.contains_key(&self.id) || mark(list) >= Some(self.began))
     }
 
     /// What to store, so that this session has ended.
@@ -52,7 +64,8 @@ impl Session {
         let mut own = resources.resource(KIND, self.user.clone());
         let mut changed = Vec::new();
         if own.configs.is_empty() && resources.of(KIND).len() > USERS_MAX {
-            let users = resources.of(KIND).iter().filter(|(user, _)| *user != ALL);
+            let users = resources.of(KIND).iter();
+            let users = users.filter(|(user, _)| *user != ALL && !user.starts_with(EVERY_SOURCE));
             let latest =
                 users.map(|(user, list)| (list.values().map(|at| seconds(at)).max(), user));
             if let Some((Some(began), user)) = latest.min() {
@@ -75,8 +88,35 @@ impl Session {
     }
 }
 
+/// Refuses a token of the user `name` unless it was issued after the user was last logged out.
+pub fn check_token(
+    resources: &ResourceConfigs,
+    name: &str,
+    issued_at: Option<u64>,
+) -> Result<(), LoggedOut> {
+    match (
+        mark(resources.get(KIND, &[EVERY_SOURCE, name].concat())),
+        issued_at,
+    ) {
+        (Some(_), None) => Err(LoggedOut::UndatedToken),
+        (Some(mark), Some(issued_at)) if issued_at <= mark => Err(LoggedOut::OlderToken),
+        _ => Ok(()),
+    }
+}
+
+/// What to store, so that all sessions and tokens of the user have ended that began up to `at`.
+pub(crate) fn end_all(resources: &ResourceConfigs, name: &str, at: u64) -> Resource {
+    let mut own = resources.resource(KIND, [EVERY_SOURCE, name].concat());
+    raise_mark(&mut own.configs, at);
+    own
+}
+
+fn mark(list: &Configs) -> Option<u64> {
+    list.get(ALL).map(|mark| seconds(mark))
+}
+
 fn raise_mark(list: &mut Configs, began: u64) {
-    let before = list.get(ALL).map_or(0, |mark| seconds(mark));
+    let before = mark(list).unwrap_or(0);
     list.insert(ALL.to_owned(), began.max(before).to_string());
 }
 
@@ -139,6 +179,31 @@ mod tests {
         assert!(resources.of(KIND).len() <= USERS_MAX + 2);
         assert!(ended.iter().all(|one| one.has_ended(&resources)));
         assert!(!session("another", 11).has_ended(&resources));
+    }
+
+    #[test]
+    fn an_administrator_ends_all_older_sessions_and_tokens_of_one_name_for_good() {
+        let mut resources = ResourceConfigs::default();
+        resources.set(end_all(&resources, "a:na", 50_000));
+        resources.set(end_all(&resources, "a:na", 10));
+        for number in 1..=USERS_MAX as u64 + 10 {
+            end(
+                &mut resources,
+                &session(&format!("u{number}"), 60_000 + number),
+            );
+        }
+        for (name, issued_at, expected) in [
+            ("a:na", Some(50_000), Err(LoggedOut::OlderToken)),
+            ("a:na", None, Err(LoggedOut::UndatedToken)),
+            ("a:na", Some(50_001), Ok(())),
+            ("u1", None, Ok(())),
+        ] {
+            assert_eq!(check_token(&resources, name, issued_at), expected);
+        }
+        resources.set(end_all(&resources, "a:na", 90_000));
+        let of_provider = Session::new(&Principal::token("a:na", ["a"]), "id".to_owned(), 90_000);
+        assert!(session("a:na", 90_000).has_ended(&resources) && of_provider.has_ended(&resources));
+        assert!(!session("a:na", 90_001).has_ended(&resources));
     }
 
     #[test]

@@ -93,6 +93,7 @@ settings! {
     }
     named_tables {
         listener: ListenerConfig;
+        provider: OauthConfig;
     }
 }
 

@@ -86,7 +86,7 @@ impl MetadataCache {
         self.changed.subscribe()
     }
 
-    /// Notifies only of images in which roles or credentials may differ.
+    /// Notifies only of images in which roles, credentials or logouts may differ.
     pub fn subscribe_to_users(&self) -> watch::Receiver<()> {
         self.users_changed.subscribe()
     }
@@ -118,7 +118,13 @@ impl MetadataCache {
                 .resource_configs
                 .has_same(kind, &image.resource_configs)
         };
-        let has_same_users = is_same(ResourceKind::Role) && is_same(ResourceKind::Credentials);
+        let has_same_users = [
+            ResourceKind::Role,
+            ResourceKind::Credentials,
+            ResourceKind::Logouts,
+        ]
+        .into_iter()
+        .all(is_same);
         let revision = image.revision;
         self.current.store(Arc::new(Snapshot {
             quotas: before.updated_quotas(&image),

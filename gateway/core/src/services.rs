@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use chronik_oauth::Provider;
 use chronik_proto::v1;
 use chronik_security::audit::AuditLog;
 use chronik_security::principal::{Principal, host_text};
@@ -250,7 +251,7 @@ impl Services {
             acl_mode: config.acl_mode(),
             trail: AuditTrail::default(),
             admission: Admission::new(&config.security),
-            authenticator: Authenticator::new(&config.oauth)?,
+            authenticator: Authenticator::new(Provider::open(&config.oauth, &config.provider)?),
             login_limit: LoginLimit::new(metrics.listeners.limited_logins.clone()),
             audit: AuditLog::open(config.security.audit_log.as_deref())?,
             config,

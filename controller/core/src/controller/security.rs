@@ -56,7 +56,7 @@ pub struct SecurityState {
 impl SecurityState {
     pub fn open(config: &Config) -> anyhow::Result<Self> {
         let settings = &config.security;
-        let provider = Provider::open(&config.oauth)?;
+        let provider = Provider::open(&config.oauth, &config.provider)?;
         let sign_on = Flow::open(&config.sso, provider.as_ref(), &config.oauth);
         Ok(Self {
             audit: AuditLog::open(settings.audit_log.as_deref())?,

@@ -109,6 +109,9 @@ fn describe(change: &Change) -> (Kind, &'static str, String, String) {
             )
         }
         Change::Logout(_) => (Kind::Session, "end-session", String::new(), String::new()),
+        Change::LogoutUser { name, .. } => {
+            (Kind::Session, "log-out-user", name.clone(), String::new())
+        }
         Change::Quota(quota) => (
             Kind::Quota,
             "change-quota",

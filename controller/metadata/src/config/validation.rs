@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use chronik_client::names;
+use chronik_oauth::Provider;
+use chronik_rest::sign_on::Flow;
 use chronik_service::config::address::{self, Address};
 use chronik_service::config::{ConfigError, TelemetryConfig, check_limits};
 use chronik_service::memory::{Budget, MIB, Needs};
@@ -36,8 +38,9 @@ impl Config {
             self.raft.validate(),
             self.balancer.validate(),
             self.security.validate(),
-            chronik_oauth::validate_config(&self.oauth)
-                .and_then(|()| self.sso.validate(&self.oauth))
+            Provider::open(&self.oauth, &self.provider)
+                .and_then(|provider| Flow::open(&self.sso, provider.as_ref(), &self.oauth))
+                .map(drop)
                 .map_err(text),
             chronik_kafka_client::check_credentials(&self.mirror_credentials).map_err(text),
             chronik_rest::console::check_folder(self.console_dir.as_deref()).map_err(text),

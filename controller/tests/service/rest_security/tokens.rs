@@ -3,6 +3,7 @@
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_fuzz::tokens::{AUDIENCE, ISSUER, Signer, publish};
 use chronik_security::credential::ScramMechanism;
+use futures::{FutureExt as _, StreamExt as _};
 
 use super::*;
 
@@ -111,4 +112,32 @@ async fn an_outage_of_the_provider_is_no_failed_sign_on() {
     let metrics = secured.as_user("admin", "GET /metrics").await.text;
     let none_delayed = "limited_logins_total{outcome=\"delayed\"} 0\n";
     assert!(metrics.contains(none_delayed), "{metrics}");
+}
+
+#[tokio::test]
+async fn a_name_without_a_stored_user_is_logged_out() {
+    let secured = Secured::launch(1, 1, with_keys).await.ready().await;
+    let token = |iat: u64| Signer::new("one", 1).token(json!({"iat": iat}));
+    (secured.with_token(&token(1), "GET /v1/whoami", 200, "billing")).await;
+    let reply = (secured.as_user("admin", "DELETE /v1/users/billing/sessions")).await;
+    assert_eq!(reply.status, 204, "{reply:?}");
+    (secured.with_token(&token(1), "GET /v1/whoami", 401, "logged the user out")).await;
+    (secured.with_token(&token(1 << 40), "GET /v1/whoami", 200, "billing")).await;
+    secured.audited(&["log-out-user", "billing"]).await;
+}
+
+#[tokio::test]
+async fn a_valid_token_does_not_wait_for_the_failures_of_its_address() {
+    let secured = Secured::launch(1, 1, with_keys).await.ready().await;
+    let [expired, valid] =
+        [json!({"exp": 1}), Value::Null].map(|one| Signer::new("one", 1).token(one));
+    let failing = (0..100).map(|_| secured.with_token(&expired, "GET /v1/whoami", 401, "expired"));
+    let mut failing = futures::stream::FuturesUnordered::from_iter(failing);
+    // Beyond the burst, ten failures pass in a second, in the order of their arrival.
+    for _ in 0..34 {
+        failing.next().await;
+    }
+    secured.with_token(&valid, "GET /v1/whoami", 200, "").await;
+    while let Some(Some(())) = failing.next().now_or_never() {}
+    assert!(!failing.is_empty());
 }

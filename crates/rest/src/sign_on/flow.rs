@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use chronik_oauth::{IdToken, OauthConfig, Provider, http_client};
 use chronik_rest_types::SignOnCode;
+use chronik_security::principal::Principal;
 use chronik_security::secret::Secret;
 use chronik_service::config::ConfigError;
 use chronik_service::settings;
@@ -19,7 +20,7 @@ use oauth2::url::Url;
 use oauth2::{
     AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
     EndpointSet, ExtraTokenFields, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl,
-    RequestTokenError, Scope, StandardRevocableToken, StandardTokenResponse,
+    RequestTokenError, Scope, StandardRevocableToken, StandardTokenResponse, TokenResponse as _,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore};
@@ -85,10 +86,6 @@ struct IdTokenField {
 impl ExtraTokenFields for IdTokenField {}
 
 impl SsoConfig {
-    pub fn validate(&self, oauth: &OauthConfig) -> Result<(), ConfigError> {
-        Flow::open(self, Provider::open(oauth)?.as_ref(), oauth).map(drop)
-    }
-
     fn client_secret(&self) -> Result<Option<Secret>, String> {
         let read = |path: &PathBuf| {
             Secret::from_file(path)
@@ -204,7 +201,9 @@ impl Flow {
         };
         let id_token = tokens.extra_fields().id_token.as_deref();
         let id_token = id_token.ok_or_else(|| failed("it sends no ID token"))?;
-        IdToken::parse(id_token).map_err(|_| failed(INVALID_RESPONSE))?;
+        let parsed = IdToken::parse(id_token).map_err(|_| failed(INVALID_RESPONSE))?;
+        self.compare(&parsed, tokens.access_token().secret())
+            .await?;
         let token = format!("{}{SEPARATOR}{id_token}", secret.expose());
         if token.len() > TOKEN_BYTES_MAX {
             return Err(ApiError::unauthenticated(format!(
@@ -212,6 +211,45 @@ impl Flow {
             )));
         }
         Ok(Secret::new(token))
+    }
+
+    /// Refuses a sign-on whose person has another name or other groups with the access token of the same response.
+    /// One of the two would escape the other's DENY rules.
+    async fn compare(&self, id_token: &IdToken, access_token: &str) -> Result<(), ApiError> {
+        let provider = &self.sessions.provider;
+        let Some(other) = provider.stated_identity(access_token).await? else {
+            return Ok(());
+        };
+        let own = provider.identity(id_token.claims())?;
+        // A token for another audience need not have the groups that one for this cluster has.
+        let logs_in = provider.check(access_token).await.is_ok();
+        let only_in = |one: &Principal, another: &Principal| {
+            let mut groups = one.groups();
+            groups
+                .find(|group| another.groups().all(|known| known != *group))
+                .map(str::to_owned)
+        };
+        let (difference, setting) = if own.name() != other.name() {
+            let (own, other) = (own.name(), other.name());
+            let names =
+                format!("the ID token names the user '{own}', but the access token '{other}'");
+            (names, "subject-claim")
+        } else if let Some(group) = only_in(&other, &own) {
+            (
+                format!("only the access token has the group '{group}'"),
+                "groups-claim",
+            )
+        } else if let Some(group) = only_in(&own, &other).filter(|_| logs_in) {
+            (
+                format!("only the ID token has the group '{group}'"),
+                "groups-claim",
+            )
+        } else {
+            return Ok(());
+        };
+        let why = format!("{difference}; the provider must put the same oauth.{setting} into both");
+        report(&why);
+        Err(ApiError::unauthenticated(why))
     }
 
     async fn client(&self, console_url: &str, secret: Option<Secret>) -> Result<Client, ApiError> {
@@ -306,6 +344,7 @@ mod tests {
             jwks_file: Some(keys),
             issuer: provider.issuer.clone(),
             audience: "chronik".to_owned(),
+            groups_claim: Some("groups".to_owned()),
             ..OauthConfig::default()
         };
         let config = SsoConfig {
@@ -313,7 +352,13 @@ mod tests {
             console_urls: vec![CONSOLE.to_owned()],
             ..SsoConfig::default()
         };
-        let flow = Flow::open(&config, Provider::open(&oauth).unwrap().as_ref(), &oauth);
+        let flow = Flow::open(
+            &config,
+            Provider::open(&oauth, &Default::default())
+                .unwrap()
+                .as_ref(),
+            &oauth,
+        );
         (flow.unwrap().unwrap(), folder)
     }
 
@@ -362,6 +407,47 @@ mod tests {
                 outcome.ok().as_ref().map(Secret::expose),
                 session.as_deref()
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn both_tokens_of_a_sign_on_must_name_the_same_person() {
+        let provider = TestProvider::start().await;
+        let (flow, _folder) = flow(&provider);
+        let token = |mut claims: serde_json::Value| {
+            claims["iss"] = json!(provider.issuer);
+            Signer::new("one", 1).token(claims)
+        };
+        let id_token = token(json!({"iat": 1, "groups": ["a"]}));
+        for (claims, refusal) in [
+            (json!({"groups": ["a"]}), None),
+            (json!({"aud": "account"}), None),
+            (
+                json!({"sub": "ana", "groups": ["a"]}),
+                Some("'billing', but the access token 'ana'"),
+            ),
+            (
+                json!({"groups": ["a", "b"]}),
+                Some("only the access token has the group 'b'"),
+            ),
+            (
+                json!({"aud": "account", "groups": ["b"]}),
+                Some("only the access token"),
+            ),
+            (json!({}), Some("only the ID token has the group 'a'")),
+        ] {
+            let tokens = json!({"access_token": token(claims), "token_type": "Bearer", "id_token": id_token});
+            provider.serve("/token", 200, "application/json", &tokens);
+            let code = SignOnCode {
+                code: "code".to_owned(),
+                state: derive("secret", "state"),
+                console_url: CONSOLE.to_owned(),
+            };
+            let outcome = flow.finish(Some(Secret::new("secret")), code).await;
+            match (outcome.err().map(|error| error.0.detail), refusal) {
+                (Some(detail), Some(cause)) => assert!(detail.contains(cause), "{detail}"),
+                (detail, cause) => assert_eq!(detail.as_deref(), cause),
+            }
         }
     }
 }

@@ -4,6 +4,8 @@
 //! are reported as warnings, not as errors.
 
 use chronik_client::names;
+use chronik_oauth::Provider;
+use chronik_rest::sign_on::SignOn;
 use chronik_service::config::address::{self, Address};
 use chronik_service::config::{ConfigError, TelemetryConfig, check_limits};
 use chronik_service::memory::Budget;
@@ -107,8 +109,14 @@ impl Config {
         if self.security.rest_tokens && !self.oauth.is_set() {
             return Err("security.rest-tokens needs the table [oauth]".to_owned());
         }
-        chronik_oauth::validate_config(&self.oauth)
-            .and_then(|()| self.sso.validate(&self.oauth))
+        Provider::open(&self.oauth, &self.provider)
+            .and_then(|provider| {
+                SignOn::new(
+                    provider.as_ref(),
+                    &self.oauth,
+                    self.sso.client_id.as_deref(),
+                )
+            })
             .map_err(|error| error.to_string())?;
         self.validate_acl_mode(&addresses)
     }

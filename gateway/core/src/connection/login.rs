@@ -309,14 +309,20 @@ impl SaslSession {
 
     /// Returns the token for the client, and the session's lifetime in milliseconds, or 0.
     async fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, i64), Failure> {
+        let (limit, host) = (&self.services.login_limit, &self.origin.client_host);
         // The limits on connections bound how many wait.
-        let attempt = self
-            .services
-            .login_limit
-            .begin(&self.origin.client_host, usize::MAX);
-        let mut attempt = attempt.await.expect("no count is above the limit");
-        // A connection that is evicted during the check learns nothing. In a storm, that happens to right logins.
-        attempt.set_failed(false);
+        let turn = async || {
+            let attempt = limit.begin(host, usize::MAX).await;
+            let mut attempt = attempt.expect("no count is above the limit");
+            // A connection that is evicted during the check learns nothing. In a storm, that happens to right logins.
+            attempt.set_failed(false);
+            attempt
+        };
+        // A valid token is no guess, so only a refused one waits for the failures of others.
+        let attempt = match self.mechanism {
+            Some(Mechanism::OauthBearer) => None,
+            _ => Some(turn().await),
+        };
         let image = self.services.cache.load().image.clone();
         let exchange = self
             .exchange
@@ -325,11 +331,15 @@ impl SaslSession {
         let step = exchange
             .step(&self.services.authenticator, &image, token)
             .await;
-        attempt.set_failed(
+        match (
+            attempt,
             step.as_ref()
                 .is_err_and(|failure| failure.message.is_some()),
-        );
-        drop(attempt);
+        ) {
+            (Some(mut attempt), has_failed) => attempt.set_failed(has_failed),
+            (None, true) => turn().await.set_failed(true),
+            (None, false) => {}
+        }
         let failure = match step {
             Ok(Step::Challenge(token)) => return Ok((token, 0)),
             Ok(Step::Done(login, _))

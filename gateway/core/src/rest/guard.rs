@@ -108,13 +108,11 @@ impl Guard {
                     "this gateway takes bearer tokens only with security.rest-tokens",
                 ));
             }
-            let attempt = self.logins.begin(caller).await?;
             let token = Token::Bearer(&token, authenticator.provider());
-            token.authenticate(attempt, image, caller).await?;
+            token.authenticate(&self.logins, image, caller).await?;
         } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {
-            let attempt = self.logins.begin(caller).await?;
             let token = Token::SignOn(&token, self.sign_on.as_ref());
-            token.authenticate(attempt, image, caller).await?;
+            token.authenticate(&self.logins, image, caller).await?;
         } else if config.requires_rest_login() {
             let login = Login::of(headers, &cache.load().image.cluster_id)?;
             if cache

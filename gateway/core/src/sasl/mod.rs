@@ -8,12 +8,12 @@ mod scram;
 
 use std::sync::Arc;
 
-use chronik_oauth::{KeyPrint, OauthConfig, Provider};
+use chronik_oauth::{KeyPrint, Provider};
 use chronik_security::credential::{Credential, ScramMechanism};
+use chronik_security::logout::check_token;
 use chronik_security::principal::Principal;
 use chronik_security::secret::random;
 use chronik_security::user::User;
-use chronik_service::config::ConfigError;
 use chronik_types::cluster_image::ClusterImage;
 use tokio::sync::Semaphore;
 
@@ -56,6 +56,8 @@ pub struct Login {
     pub principal: Principal,
     /// When its token expires, in milliseconds since 1970.
     pub expires_ms: Option<i64>,
+    /// When its token was issued, in seconds since 1970.
+    issued_at: Option<u64>,
     /// The key that signed its token.
     pub key: Option<KeyPrint>,
     /// What its password was checked against.
@@ -96,12 +98,12 @@ impl Mechanism {
 }
 
 impl Authenticator {
-    pub fn new(oauth: &OauthConfig) -> Result<Self, ConfigError> {
-        Ok(Self {
-            provider: Provider::open(oauth)?,
+    pub fn new(provider: Option<Provider>) -> Self {
+        Self {
+            provider,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             decoy_seed: random(),
-        })
+        }
     }
 
     /// `None` without the table `[oauth]`.
@@ -186,7 +188,7 @@ impl Exchange {
             State::AwaitsProof(challenge) => {
                 challenge.finish(shared, image, password_message(token)?)
             }
-            State::New(Mechanism::OauthBearer) => oauth::log_in(shared, token).await,
+            State::New(Mechanism::OauthBearer) => oauth::log_in(shared, image, token).await,
         }
     }
 }
@@ -196,19 +198,22 @@ impl Login {
         Self {
             principal: Principal::user(name),
             expires_ms: None,
+            issued_at: None,
             key: None,
             credential: Some(credential),
         }
     }
 
-    /// Whether its password was deleted. As in Kafka, a new password ends no connection, unless the user has a role:
-    /// the old password must not lead to rights that were given with the new one.
+    /// Whether its password was deleted, or its token's user was logged out. As in Kafka, a new password ends no
+    /// connection, unless the user has a role: the old password must not lead to rights that were given with the new one.
     pub fn is_revoked(&self, image: &ClusterImage) -> bool {
-        self.credential.as_ref().is_some_and(|used| {
-            User::find(&image.resource_configs, self.principal.name()).is_none_or(|user| {
-                user.credential(used.mechanism)
-                    .is_none_or(|now| now != used && user.role.is_some())
-            })
+        let (resources, name) = (&image.resource_configs, self.principal.name());
+        let Some(used) = &self.credential else {
+            return check_token(resources, name, self.issued_at).is_err();
+        };
+        User::find(resources, name).is_none_or(|user| {
+            user.credential(used.mechanism)
+                .is_none_or(|now| now != used && user.role.is_some())
         })
     }
 }

@@ -4,10 +4,16 @@
 //! response for a login.
 
 use chronik_oauth::TokenError;
+use chronik_security::logout::check_token;
+use chronik_types::cluster_image::ClusterImage;
 
 use super::{Authenticator, Failure, Login, Step, check_authorization_id, split_header};
 
-pub async fn log_in(shared: &Authenticator, message: &[u8]) -> Result<Step, Failure> {
+pub async fn log_in(
+    shared: &Authenticator,
+    image: &ClusterImage,
+    message: &[u8],
+) -> Result<Step, Failure> {
     let provider = shared
         .provider()
         .ok_or_else(|| Failure::new("OAUTHBEARER is not configured"))?;
@@ -18,9 +24,16 @@ pub async fn log_in(shared: &Authenticator, message: &[u8]) -> Result<Step, Fail
         TokenError::Unavailable(why) => Failure::temporary(why),
     })?;
     check_authorization_id(&id, checked.identity.name())?;
+    check_token(
+        &image.resource_configs,
+        checked.identity.name(),
+        checked.issued_at,
+    )
+    .map_err(|why| Failure::new(why.to_string()))?;
     let login = Login {
         principal: checked.identity,
         expires_ms: Some(checked.expires_ms),
+        issued_at: checked.issued_at,
         key: Some(checked.key),
         credential: None,
     };
@@ -43,7 +56,7 @@ fn parse(message: &[u8]) -> Option<(String, &str)> {
 mod tests {
     use chronik_fuzz::tokens::{AUDIENCE, ISSUER, Signer, publish};
     use chronik_fuzz::{damaged, each};
-    use chronik_oauth::OauthConfig;
+    use chronik_oauth::{OauthConfig, Provider};
     use serde_json::json;
 
     use crate::sasl::{Authenticator, Exchange, Mechanism};
@@ -67,7 +80,7 @@ mod tests {
             .unwrap();
         let image = chronik_types::cluster_image::ClusterImage::default();
         each(300, |random| {
-            let shared = Authenticator::new(&config).unwrap();
+            let shared = Authenticator::new(Provider::open(&config, &Default::default()).unwrap());
             let (mut exchange, bytes) = (
                 Exchange::new(Mechanism::OauthBearer),
                 damaged(random, forged.as_bytes()),

@@ -35,7 +35,7 @@ impl Server {
             .unwrap();
         Self {
             runtime,
-            shared: Authenticator::new(&OauthConfig::default()).unwrap(),
+            shared: Authenticator::new(None),
             image,
         }
     }

@@ -167,3 +167,33 @@ async fn a_re_authentication_with_other_groups_closes_the_connection_without_an_
     let mut client = cluster.with_token("", &token(&["a"]), 0).await;
     assert!(is_served(&mut client).await);
 }
+
+#[tokio::test]
+async fn logging_a_user_out_ends_its_connections_and_refuses_its_older_tokens() {
+    use chronik_security::change::{Actor, Batch, Change, Via};
+    use chronik_types::cluster_level::ClusterLevel;
+
+    let signer = Signer::new("one", 1);
+    let (cluster, _keys) = Cluster::with_tokens(&[&signer]).await;
+    let [old, new] = [100, 101].map(|iat| signer.token(json!({"iat": iat})));
+    let mut idle = cluster.with_token("", &old, 0).await;
+    let mut other = (cluster.with_token("", &signer.token(json!({"sub": "other"})), 0)).await;
+    let actor = Actor {
+        via: Via::Rest,
+        ..Actor::controller()
+    };
+    let (name, at) = ("billing".to_owned(), 100);
+    let batch = Batch::new(actor, vec![Change::LogoutUser { name, at }]);
+    cluster.controller.change_image(|image| {
+        image.set_fact(chronik_types::facts::Fact::Level(ClusterLevel::V0_4));
+        for resource in batch.plan(image).resources {
+            image.resource_configs.set(resource);
+        }
+    });
+    assert_eq!(idle.frame().await, None);
+    cluster.with_token("", &old, FAILED).await;
+    assert_eq!(cluster.rest_status(&old).await, 401);
+    cluster.with_token("", &new, 0).await;
+    assert_eq!(cluster.rest_status(&new).await, 404);
+    assert!(is_served(&mut other).await);
+}
