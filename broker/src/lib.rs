@@ -2,7 +2,7 @@
 //! all partitions between brokers, hosts the coordinators of groups and transactions, and serves share groups.
 //!
 //! This crate reads the configuration and puts the parts together: the core (`replication/` and `core/`) and the
-//! features (`mirror/` and `tier/`), which only this crate names. Services never import each other: brokers, gateways
+//! features (such as `mirror/` and `tier/`), which only this crate names. Services never import each other: brokers, gateways
 //! and controllers communicate only through the contracts in `chronik_proto`.
 
 pub mod config;
@@ -25,6 +25,7 @@ pub fn metric_examples() -> prometheus_client::registry::Registry {
     DiskReaders::default().register(&mut registry);
     disks::register_examples(&mut registry);
     chronik_broker_tier::register_metric_examples(&mut registry);
+    chronik_broker_dead_letters::DeadLetterMetrics::register(&mut registry);
     chronik_broker_mirror::register_metric_examples(&mut registry);
     registry
 }

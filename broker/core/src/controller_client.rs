@@ -211,6 +211,33 @@ impl ControllerClient {
         Ok(response.results)
     }
 
+    /// Also succeeds if the topic exists, or has no leader yet. The error is the cause in words.
+    pub fn create_topic(&self, topic: v1::NewTopic) -> BoxFuture<'_, Result<(), String>> {
+        use v1::AdminError as E;
+        let request = v1::CreateTopicsRequest {
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let create = |channel| async move { rpc::admin(channel).create_topics(request).await };
+        Box::pin(async move {
+            let response = self
+                .client
+                .controllers()
+                .ask_once(CALL_TIMEOUT, create)
+                .await;
+            let response = response.map_err(|status| status.message().to_owned())?;
+            let created = response
+                .into_inner()
+                .topics
+                .pop()
+                .ok_or("the response names no topic")?;
+            match E::try_from(created.error) {
+                Ok(E::None | E::TopicAlreadyExists | E::TimedOut) => Ok(()),
+                _ => Err(created.error_message),
+            }
+        })
+    }
+
     /// Reports that this broker is shutting down. Returns `false` if no controller accepts the report within `limit`.
     pub fn report_shutting_down(&self, limit: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async move { self.session.leave(limit).await })

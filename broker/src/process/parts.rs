@@ -26,6 +26,7 @@ use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
 use chronik_broker_core::upkeep::log_life::{
     COMPACTIONS_MAX, CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
 };
+use chronik_broker_dead_letters::{DeadLetterMetrics, DeadLetterProducer};
 use chronik_broker_mirror::{MirrorOptions, Mirrors};
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::disk::file_system::FileSystems;
@@ -283,6 +284,12 @@ impl Parts {
             metrics.share_records_given_up.clone(),
             stop.child_token(),
         );
+        let dead_letter_metrics = DeadLetterMetrics::register(&mut registry);
+        shares.set_dead_letter_writer(Box::new(DeadLetterProducer::new(
+            image.clone(),
+            client.clone(),
+            dead_letter_metrics,
+        )));
         let transactions = Arc::new(Transactions::new(
             config.transactions.clone(),
             image.clone(),
@@ -380,6 +387,7 @@ impl Parts {
     }
 
     fn health_service(&self) -> HealthService {
+        let shares = self.shares.clone();
         HealthService {
             broker_id: self.broker_id,
             incarnation: self.incarnation,
@@ -388,6 +396,7 @@ impl Parts {
             view: self.client.view(),
             links: self.peers.links(),
             memory: self.meter.clone(),
+            features: vec![Arc::new(move || shares.findings())],
         }
     }
 

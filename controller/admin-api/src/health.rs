@@ -64,6 +64,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     }));
     warnings.extend(of_features.warnings);
     warnings.extend(brokers::files_set_aside(&survey));
+    warnings.extend(brokers::retention_holds_near_limit(&survey));
     warnings.extend(blocked);
     warnings.extend(memory::over_budget(&memory));
     warnings.extend(oauth_keys::outdated(&keys));

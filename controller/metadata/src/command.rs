@@ -363,6 +363,10 @@ pub enum TopicRefusal {
     BrokersWithoutTransactions,
     /// The topic belongs to the built-in schema registry, so it cannot be deleted.
     HoldsSchemas,
+    /// The topic's config protects it from deletion.
+    Protected,
+    /// The cluster's config protects all topics from deletion.
+    DeletionDisabled,
     /// Another command changed the topic first: read it again and retry.
     Changed,
 }

@@ -41,8 +41,16 @@ impl From<TopicRefusal> for Refused {
                 E::InvalidTopicName,
                 "some brokers do not support transactions; upgrade them, or unregister those that are gone",
             ),
+            TopicRefusal::Protected => Self::new(
+                E::DeletionDisabled,
+                "the topic is protected from deletion: to delete it, first unset its config delete.protection.enable",
+            ),
+            TopicRefusal::DeletionDisabled => Self::new(
+                E::DeletionDisabled,
+                "no topic can be deleted while the config delete.topic.enable of all brokers is false",
+            ),
             TopicRefusal::HoldsSchemas => Self::new(
-                E::InvalidRequest,
+                E::DeletionDisabled,
                 "the topic holds the registry's schemas, without which records cannot be decoded: to delete it, \
                  first unset its config schema.registry.store",
             ),

@@ -84,4 +84,7 @@ pub enum ProblemKind {
     OauthKeysMissing,
     OauthKeysOutdated,
     OauthKeysUnknown,
+    DeadLettersFailing,
+    RetentionHoldsNearLimit,
+    RetentionHoldsExceeded,
 }

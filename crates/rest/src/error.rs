@@ -125,6 +125,7 @@ impl ApiError {
             E::InvalidReplicaAssignment => {
                 invalid("invalid-replica-assignment", "Invalid replica assignment")
             }
+            E::DeletionDisabled => conflict("topic-protected", "Topic protected from deletion"),
             E::InvalidConfig => invalid("invalid-config", "Invalid config"),
             E::InvalidRequest => return Some(Self::invalid_request(detail)),
             E::BucketFailed => return Some(Self::bucket_failed(detail)),

@@ -1,6 +1,6 @@
 //! Broker configs that Kafka's tools can change while the cluster runs (KIP-226): the defaults of topic configs, the
-//! expiration of producers, throttles, limits on connections, and a few that have no effect here. They are set for one
-//! broker or for all.
+//! expiration of producers, throttles, limits on connections, the guards of deletions and dead letters, and a few that
+//! have no effect here. They are set for one broker or for all.
 //!
 //! Invariant: a topic's value overrides the broker's, which overrides the cluster-wide default.
 
@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::num::NonZeroU64;
 
 use crate::cluster_image::{ClusterImage, Topic};
+use crate::cluster_level::{ClusterLevel, LevelTooLow};
 use crate::connection_limits::{
     MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP,
     MAX_CONNECTIONS_PER_IP_OVERRIDES,
@@ -15,19 +16,56 @@ use crate::connection_limits::{
 use crate::id::BrokerId;
 use crate::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs, ResourceKind};
 use crate::topic_config::{
-    self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidConfig, TOPIC_CONFIGS,
+    self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidConfig, NEW_IN_0_4, TOPIC_CONFIGS,
 };
 
 pub const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
+pub const DEAD_LETTER_AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+pub const DELETE_TOPIC_ENABLE: &str = "delete.topic.enable";
 pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 pub const LEADER_THROTTLED_RATE: &str = "leader.replication.throttled.rate";
 pub const PRODUCER_ID_EXPIRATION_MS: &str = "producer.id.expiration.ms";
 const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
+/// The configs that have one value in the whole cluster, beside the limits on connections.
+pub const CLUSTER_WIDE: [&str; 3] = [
+    DEAD_LETTER_AUTO_CREATE,
+    DEAD_LETTER_PREFIX,
+    DELETE_TOPIC_ENABLE,
+];
+
 const INT_MAX: &str = "2147483647";
 
 /// Broker configs that have an effect, and are not defaults of topic configs, sorted by name.
 pub const WITH_EFFECT: &[ConfigKey] = &[
+    ConfigKey {
+        kind: ConfigKind::Boolean,
+        ..int(
+            DELETE_TOPIC_ENABLE,
+            0,
+            "true",
+            "Whether topics can be deleted",
+        )
+    },
+    ConfigKey {
+        kind: ConfigKind::Boolean,
+        ..int(
+            DEAD_LETTER_AUTO_CREATE,
+            0,
+            "false",
+            "Whether a share group's first dead letter creates the topic for it",
+        )
+    },
+    ConfigKey {
+        kind: ConfigKind::Text,
+        ..int(
+            DEAD_LETTER_PREFIX,
+            0,
+            "dlq.",
+            "What the name of a topic for dead letters must begin with",
+        )
+    },
     rate(
         FOLLOWER_THROTTLED_RATE,
         "Bytes per second that a broker receives in copies of segment files",
@@ -142,10 +180,23 @@ pub const WITHOUT_EFFECT: &[ConfigKey] = &[
     },
 ];
 
-/// The config with this name, if only releases from 0.3 on know it. It needs their cluster level.
+/// The config with this name, if it came with release 0.3.
 pub fn new_in_0_3(name: &str) -> Option<&'static str> {
     let names = WITH_EFFECT.iter().map(|key| key.name);
-    names.chain([LOG_DIRS_RATE]).find(|new| *new == name)
+    let mut names = names
+        .filter(|name| !CLUSTER_WIDE.contains(name))
+        .chain([LOG_DIRS_RATE]);
+    names.find(|new| *new == name)
+}
+
+/// Refuses a config that a member of an earlier release would ignore, until the upgrade is finalized.
+pub fn check_level(image: &ClusterImage, name: &str) -> Result<(), LevelTooLow> {
+    match keys().find(|(known, _)| *known == name) {
+        Some((name, key)) if CLUSTER_WIDE.contains(&name) || NEW_IN_0_4.contains(&key.name) => {
+            image.require_level(ClusterLevel::V0_4, name)
+        }
+        _ => new_in_0_3(name).map_or(Ok(()), |name| image.require_level(ClusterLevel::V0_3, name)),
+    }
 }
 
 /// Why a broker config was refused.
@@ -202,6 +253,14 @@ pub fn effective<'a>(configs: &'a Configs, name: &str) -> &'a str {
 }
 
 impl ClusterImage {
+    /// The value of one of `CLUSTER_WIDE`.
+    pub fn cluster_config(&self, name: &str) -> &str {
+        effective(
+            self.resource_configs.get(ResourceKind::Broker, ALL_BROKERS),
+            name,
+        )
+    }
+
     /// A topic's configs with the defaults that are set for a broker, or only with those for all brokers. Internal
     /// topics take no defaults.
     pub fn configs_of<'a>(&self, topic: &'a Topic, broker: Option<BrokerId>) -> Cow<'a, Configs> {

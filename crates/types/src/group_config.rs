@@ -1,4 +1,5 @@
-//! Configs that a single group can have, with the names, defaults and ranges of Apache Kafka 4.3.
+//! Configs that a single group can have, with the names, defaults and ranges of Apache Kafka 4.4, and three of our
+//! own for delays.
 //!
 //! Invariant: a value that `canonical` accepts can be read by the other functions.
 
@@ -7,18 +8,26 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-use crate::resource_configs::Configs;
+use crate::cluster_image::ClusterImage;
+use crate::cluster_level::{ClusterLevel, LevelTooLow};
+use crate::resource_configs::{Configs, words};
+use crate::topic_name;
 
 pub const CONSUMER_ASSIGNMENT_INTERVAL_MS: &str = "consumer.assignment.interval.ms";
 pub const CONSUMER_HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
 pub const CONSUMER_SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
+pub const DEAD_LETTER_COPY_RECORD: &str = "errors.deadletterqueue.copy.record.enable";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const SHARE_ASSIGNMENT_INTERVAL_MS: &str = "share.assignment.interval.ms";
 pub const SHARE_AUTO_OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const SHARE_DELIVERY_COUNT_LIMIT: &str = "share.delivery.count.limit";
+pub const SHARE_DELIVERY_DELAY_MS: &str = "share.delivery.delay.ms";
 pub const SHARE_HEARTBEAT_INTERVAL_MS: &str = "share.heartbeat.interval.ms";
 pub const SHARE_ISOLATION_LEVEL: &str = "share.isolation.level";
 pub const SHARE_MAX_RECORD_LOCKS: &str = "share.partition.max.record.locks";
 pub const SHARE_RECORD_LOCK_DURATION_MS: &str = "share.record.lock.duration.ms";
+pub const SHARE_REDELIVERY_BACKOFF_MAX_MS: &str = "share.redelivery.backoff.max.ms";
+pub const SHARE_REDELIVERY_BACKOFF_MS: &str = "share.redelivery.backoff.ms";
 pub const SHARE_RENEW_ACKNOWLEDGE_ENABLE: &str = "share.renew.acknowledge.enable";
 pub const SHARE_SESSION_TIMEOUT_MS: &str = "share.session.timeout.ms";
 
@@ -34,10 +43,22 @@ const HOUR_MS: u32 = 3_600_000;
 #[derive(Debug)]
 pub struct GroupConfigKey {
     pub name: &'static str,
-    /// Brokers have a setting for the default of each number that has an effect.
+    /// Brokers have a setting for the default of each of Kafka's numbers that has an effect.
     pub default: &'static str,
     pub kind: Kind,
+    pub origin: ConfigOrigin,
     pub documentation: &'static str,
+}
+
+/// Where a config comes from. All but the first need cluster level 4.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConfigOrigin {
+    Kafka4_3,
+    Kafka4_4,
+    /// Kafka 4.4 accepts it, but describes it only where it is set.
+    KafkaInternal,
+    /// Kafka's clients see it only where it is set.
+    Chronik,
 }
 
 #[derive(Debug)]
@@ -47,6 +68,11 @@ pub enum Kind {
     Boolean,
     OneOf(&'static [&'static str]),
     OffsetReset,
+    /// The name of a topic that is not internal, or nothing.
+    TopicName,
+    Text,
+    /// Comma-separated words.
+    List,
 }
 
 /// Which ranges apply to numbers.
@@ -68,11 +94,17 @@ pub enum OffsetReset {
 const ASSIGNMENT: Kind = Kind::Number(0..=15_000, ASSIGNMENT_INTERVALS_MS);
 const HEARTBEAT: Kind = Kind::Number(5_000..=15_000, HEARTBEAT_INTERVALS_MS);
 const SESSION: Kind = Kind::Number(45_000..=60_000, SESSION_TIMEOUTS_MS);
+const ANY_NUMBER: Kind = Kind::Number(0..=i32::MAX as u32, 0..=i32::MAX as u32);
+const OFFLOAD: &str = "No effect: long work always leaves the broker's shard";
 const STREAMS: &str = "No effect: there are no streams groups";
 
 macro_rules! keys {
-    ($($name:expr, $default:literal, $kind:expr, $documentation:expr;)*) => {
-        &[$(GroupConfigKey { name: $name, default: $default, kind: $kind, documentation: $documentation }),*]
+    (@origin) => { ConfigOrigin::Kafka4_3 };
+    (@origin $origin:ident) => { ConfigOrigin::$origin };
+    ($($name:expr, $default:literal, $kind:expr, $documentation:expr $(, $origin:ident)?;)*) => {
+        &[$(GroupConfigKey {
+            name: $name, default: $default, kind: $kind, origin: keys!(@origin $($origin)?), documentation: $documentation
+        }),*]
     };
 }
 
@@ -80,14 +112,21 @@ macro_rules! keys {
 pub const GROUP_CONFIGS: &[GroupConfigKey] = keys! {
     CONSUMER_ASSIGNMENT_INTERVAL_MS, "1000", ASSIGNMENT,
         "Least time between two computations of a consumer group's assignment";
+    "consumer.assignor.offload.enable", "true", Kind::Boolean, OFFLOAD, KafkaInternal;
     CONSUMER_HEARTBEAT_INTERVAL_MS, "5000", HEARTBEAT, "Time between two heartbeats of a consumer group's member";
     CONSUMER_SESSION_TIMEOUT_MS, "45000", SESSION, "A consumer group removes a member that is silent for this long";
+    DEAD_LETTER_COPY_RECORD, "false", Kind::Boolean,
+        "Whether a dead letter has the key and the value of its record", Kafka4_4;
+    DEAD_LETTER_TOPIC, "", Kind::TopicName,
+        "The topic that gets a letter for each record that a share group rejects or gives up", Kafka4_4;
     SHARE_ASSIGNMENT_INTERVAL_MS, "1000", ASSIGNMENT,
         "Least time between two computations of a share group's assignment";
+    "share.assignor.offload.enable", "true", Kind::Boolean, OFFLOAD, KafkaInternal;
     SHARE_AUTO_OFFSET_RESET, "latest", Kind::OffsetReset,
         "Where a share group begins to read a partition: latest, earliest, or by_duration:PnDTnHnMnS";
     SHARE_DELIVERY_COUNT_LIMIT, "5", Kind::Number(2..=10, DELIVERY_COUNT_LIMITS),
         "A record is given up after so many deliveries";
+    SHARE_DELIVERY_DELAY_MS, "0", ANY_NUMBER, "A share group gets a record only once it is this old", Chronik;
     SHARE_HEARTBEAT_INTERVAL_MS, "5000", HEARTBEAT, "Time between two heartbeats of a share group's member";
     SHARE_ISOLATION_LEVEL, "read_uncommitted", Kind::OneOf(&["read_committed", "read_uncommitted"]),
         "Whether a share group gets records of open and aborted transactions";
@@ -95,13 +134,22 @@ pub const GROUP_CONFIGS: &[GroupConfigKey] = keys! {
         "How many offsets a share group may be ahead of a partition's oldest unfinished record";
     SHARE_RECORD_LOCK_DURATION_MS, "30000", Kind::Number(15_000..=60_000, LOCK_DURATIONS_MS),
         "A record that is not acknowledged within this time is delivered again";
+    SHARE_REDELIVERY_BACKOFF_MAX_MS, "300000", ANY_NUMBER, "The pause before a redelivery grows up to this", Chronik;
+    SHARE_REDELIVERY_BACKOFF_MS, "0", ANY_NUMBER,
+        "Pause before the second delivery of a record. It doubles with each further one", Chronik;
     SHARE_RENEW_ACKNOWLEDGE_ENABLE, "true", Kind::Boolean, "Whether members may renew the locks of their records";
     SHARE_SESSION_TIMEOUT_MS, "45000", SESSION, "A share group removes a member that is silent for this long";
+    "streams.acceptable.recovery.lag", "10000", ANY_NUMBER, STREAMS, KafkaInternal;
     "streams.assignment.interval.ms", "1000", ASSIGNMENT, STREAMS;
+    "streams.assignor.name", "", Kind::Text, STREAMS, Kafka4_4;
+    "streams.assignor.offload.enable", "true", Kind::Boolean, STREAMS, KafkaInternal;
     "streams.heartbeat.interval.ms", "5000", HEARTBEAT, STREAMS;
-    "streams.initial.rebalance.delay.ms", "3000", Kind::Number(0..=i32::MAX as u32, 0..=i32::MAX as u32), STREAMS;
+    "streams.initial.rebalance.delay.ms", "3000", ANY_NUMBER, STREAMS;
     "streams.num.standby.replicas", "0", Kind::Number(0..=2, 0..=100), STREAMS;
+    "streams.num.warmup.replicas", "2", Kind::Number(0..=20, 0..=100), STREAMS, KafkaInternal;
+    "streams.rack.aware.assignment.tags", "", Kind::List, STREAMS, Kafka4_4;
     "streams.session.timeout.ms", "45000", SESSION, STREAMS;
+    "streams.task.offset.interval.ms", "60000", ANY_NUMBER, STREAMS, KafkaInternal;
 };
 
 /// Why a group config was refused.
@@ -131,6 +179,8 @@ pub enum InvalidGroupConfig {
     },
     #[error("{name} must be latest, earliest, or by_duration: with a time such as P1DT12H")]
     NotAnOffsetReset { name: &'static str },
+    #[error("{name} must be a valid name of a topic, and must not begin with '__'")]
+    NotATopicName { name: &'static str },
     #[error(
         "{group_type}.session.timeout.ms must be greater than {group_type}.heartbeat.interval.ms"
     )]
@@ -140,10 +190,18 @@ pub enum InvalidGroupConfig {
 impl GroupConfigKey {
     /// Kafka's name of the broker config that holds the default.
     pub fn broker_name(&self) -> String {
-        match self.kind {
-            Kind::Number(..) => format!("group.{}", self.name),
+        match (&self.kind, self.origin) {
+            (_, ConfigOrigin::Chronik) => self.name.to_owned(),
+            (Kind::Number(..) | Kind::List, _) | (_, ConfigOrigin::KafkaInternal) => {
+                format!("group.{}", self.name)
+            }
             _ => self.name.to_owned(),
         }
+    }
+
+    /// Whether DescribeConfigs lists it for a group that has not set it.
+    pub fn is_always_described(&self) -> bool {
+        matches!(self.origin, ConfigOrigin::Kafka4_3 | ConfigOrigin::Kafka4_4)
     }
 }
 
@@ -178,7 +236,22 @@ pub fn canonical(name: &str, value: &str, ranges: Ranges) -> Result<String, Inva
         Kind::OneOf(words) => Err(not_one_of(words)),
         Kind::OffsetReset if parse_offset_reset(value).is_some() => Ok(value.to_owned()),
         Kind::OffsetReset => Err(InvalidGroupConfig::NotAnOffsetReset { name }),
+        Kind::TopicName
+            if value.starts_with("__")
+                || !value.is_empty() && topic_name::check(value).is_err() =>
+        {
+            Err(InvalidGroupConfig::NotATopicName { name })
+        }
+        Kind::TopicName | Kind::Text => Ok(value.to_owned()),
+        Kind::List => Ok(words(value).join(",")),
     }
+}
+
+/// Refuses the configs that a broker of an earlier release would ignore, until the upgrade is finalized.
+pub fn check_level(image: &ClusterImage, configs: &Configs) -> Result<(), LevelTooLow> {
+    let keys = configs.keys().filter_map(|name| key(name));
+    let mut new = keys.filter(|key| key.origin != ConfigOrigin::Kafka4_3);
+    new.try_for_each(|key| image.require_level(ClusterLevel::V0_4, key.name))
 }
 
 /// Checks that each session timeout is longer than its heartbeat interval.
@@ -249,6 +322,19 @@ mod tests {
             assert!(lock(wrong, Ranges::Wide).is_err(), "{wrong}");
         }
         assert!(canonical("retention.ms", "1", Ranges::Wide).is_err());
+    }
+
+    #[test]
+    fn dead_letters_need_an_ordinary_topic_and_level_4() {
+        let topic = |value| canonical(DEAD_LETTER_TOPIC, value, Ranges::Kafka).ok();
+        assert_eq!(topic(" dlq.jobs "), Some("dlq.jobs".to_owned()));
+        assert_eq!([topic("__consumer_offsets"), topic("a b")], [None, None]);
+        let configs = Configs::from([(DEAD_LETTER_TOPIC.to_owned(), "dlq.jobs".to_owned())]);
+        let mut image = ClusterImage::default();
+        for (level, is_allowed) in [(ClusterLevel::V0_3, false), (ClusterLevel::V0_4, true)] {
+            image.set_fact(crate::facts::Fact::Level(level));
+            assert_eq!(check_level(&image, &configs).is_ok(), is_allowed);
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ pub mod client_metrics;
 pub mod cluster_image;
 pub mod cluster_level;
 pub mod connection_limits;
+pub mod dead_letter;
 pub mod deleted_groups;
 pub mod facts;
 pub mod forgotten;

@@ -10,7 +10,8 @@ mod validation;
 
 use std::collections::BTreeMap;
 
-use crate::cluster_image::Partition;
+use crate::cluster_image::{ClusterImage, Partition};
+use crate::cluster_level::{ClusterLevel, LevelTooLow};
 use crate::record_batch::Compression;
 use crate::resource_configs::Configs;
 use crate::resource_configs::words;
@@ -52,6 +53,7 @@ pub enum ConfigKind {
     AddressCounts,
     /// Exactly one of the given words.
     OneOf(&'static [&'static str]),
+    Text,
 }
 
 impl ConfigKind {
@@ -80,7 +82,13 @@ pub struct ConfigKey {
 impl ConfigKey {
     /// Whether Apache Kafka has this config. Kafka's clients see the others only where they are set.
     pub fn is_kafkas(&self) -> bool {
-        self.name != LEADER_RACKS && !REGISTRY_CONFIGS.contains(&self.name)
+        let own = [
+            DELETE_PROTECTION_ENABLE,
+            LEADER_RACKS,
+            RETENTION_HOLD_BYTES,
+            RETENTION_HOLD_GROUPS,
+        ];
+        !own.contains(&self.name) && !REGISTRY_CONFIGS.contains(&self.name)
     }
 }
 
@@ -89,6 +97,8 @@ pub const COMPRESSION_GZIP_LEVEL: &str = "compression.gzip.level";
 pub const COMPRESSION_LZ4_LEVEL: &str = "compression.lz4.level";
 pub const COMPRESSION_TYPE: &str = "compression.type";
 pub const COMPRESSION_ZSTD_LEVEL: &str = "compression.zstd.level";
+pub const DEAD_LETTER_GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
+pub const DELETE_PROTECTION_ENABLE: &str = "delete.protection.enable";
 pub const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub const FOLLOWER_THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 pub const LEADER_RACKS: &str = "leader.racks";
@@ -103,14 +113,27 @@ pub const MESSAGE_TIMESTAMP_TYPE: &str = "message.timestamp.type";
 pub const MIN_CLEANABLE_DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 pub const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub const REMOTE_COPY_LAG_BYTES: &str = "remote.copy.lag.bytes";
+pub const REMOTE_COPY_LAG_MS: &str = "remote.copy.lag.ms";
 pub const REMOTE_LOG_COPY_DISABLE: &str = "remote.log.copy.disable";
 pub const REMOTE_LOG_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub const RETENTION_BYTES: &str = "retention.bytes";
+pub const RETENTION_HOLD_BYTES: &str = "retention.hold.bytes";
+pub const RETENTION_HOLD_GROUPS: &str = "retention.hold.groups";
 pub const RETENTION_MS: &str = "retention.ms";
 pub const SEGMENT_BYTES: &str = "segment.bytes";
 pub const SEGMENT_MS: &str = "segment.ms";
 
+/// The configs that only releases from 0.4 on know, beside the registry's.
+pub(crate) const NEW_IN_0_4: [&str; 6] = [
+    DEAD_LETTER_GROUP_ENABLE,
+    DELETE_PROTECTION_ENABLE,
+    REMOTE_COPY_LAG_BYTES,
+    REMOTE_COPY_LAG_MS,
+    RETENTION_HOLD_BYTES,
+    RETENTION_HOLD_GROUPS,
+];
 /// Most names in a `ConfigKind::Names`.
 const NAMES_MAX: usize = 16;
 /// Longest value of any config, as in Apache Kafka.
@@ -154,6 +177,15 @@ pub fn canonical(name: &str, value: &str) -> Result<String, InvalidConfig> {
         value: value.to_owned(),
         expected,
     })
+}
+
+/// Refuses the configs that a member of an earlier release would ignore, until the upgrade is finalized.
+pub fn check_level(image: &ClusterImage, configs: &Configs) -> Result<(), LevelTooLow> {
+    let mut set = NEW_IN_0_4
+        .into_iter()
+        .filter(|name| configs.contains_key(*name));
+    set.try_for_each(|name| image.require_level(ClusterLevel::V0_4, name))?;
+    check_registry_level(image, configs)
 }
 
 /// Checks rules that involve several configs of a topic.
@@ -222,6 +254,7 @@ pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
             }
         }
         ConfigKind::Names => names(value),
+        ConfigKind::Text => Ok(value.to_owned()),
         ConfigKind::AddressCounts => crate::connection_limits::canonical_overrides(value),
         ConfigKind::OneOf(words) => match words.contains(&value) {
             true => Ok(value.to_owned()),
@@ -289,6 +322,12 @@ pub fn effective_thousandths(configs: &BTreeMap<String, String>, name: &str) -> 
             .unwrap_or_default()
     };
     parse(effective(configs, name)).unwrap_or_else(default)
+}
+
+/// Whether a config that is off by default is on.
+pub fn is_on(configs: &BTreeMap<String, String>, name: &str) -> bool {
+    let value = configs.get(name);
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Whether the topic's cleanup.policy contains `word` (`delete` or `compact`).

@@ -70,6 +70,7 @@ pub enum ErrorCode {
     GroupIdNotFound = 69,
     FetchSessionIdNotFound = 70,
     InvalidFetchSessionEpoch = 71,
+    TopicDeletionDisabled = 73,
     FencedLeaderEpoch = 74,
     UnknownLeaderEpoch = 75,
     UnsupportedCompressionType = 76,
@@ -325,6 +326,7 @@ pub fn admin_error(error: AdminError) -> ErrorCode {
         AdminError::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
         AdminError::ElectionNotNeeded => ErrorCode::ElectionNotNeeded,
         AdminError::UnknownBroker => ErrorCode::BrokerIdNotRegistered,
+        AdminError::DeletionDisabled => ErrorCode::TopicDeletionDisabled,
         AdminError::BucketFailed => ErrorCode::KafkaStorageError,
         AdminError::InvalidRequest
         | AdminError::DuplicateInRequest

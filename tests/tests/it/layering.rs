@@ -191,9 +191,21 @@ const EDGES: &[(&str, &[&str])] = &[
             "client",
             "coordinator",
             "proto",
+            "records",
             "service",
             "storage",
             "telemetry",
+            "types",
+        ],
+    ),
+    (
+        "broker-dead-letters",
+        &[
+            "broker-core",
+            "broker-replication",
+            "client",
+            "proto",
+            "records",
             "types",
         ],
     ),
@@ -230,6 +242,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "broker",
         &[
             "broker-core",
+            "broker-dead-letters",
             "broker-mirror",
             "broker-replication",
             "broker-tier",
@@ -318,6 +331,7 @@ const EDGES: &[(&str, &[&str])] = &[
 
 /// The crates of a service that only the service's own crate may import.
 const FEATURES: &[&str] = &[
+    "broker-dead-letters",
     "broker-mirror",
     "broker-tier",
     "controller-mirror",

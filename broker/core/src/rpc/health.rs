@@ -3,6 +3,7 @@
 //! Invariant: a request changes nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::peers::{LinkState, LinkTable};
@@ -21,6 +22,9 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
+/// Lists what a feature has found. It must return at once.
+pub type FeatureFindings = Arc<dyn Fn() -> Vec<v1::FeatureFinding> + Send + Sync>;
+
 #[derive(Clone)]
 pub struct HealthService {
     pub broker_id: BrokerId,
@@ -30,6 +34,7 @@ pub struct HealthService {
     pub view: watch::Receiver<ClusterView>,
     pub links: watch::Receiver<LinkTable>,
     pub memory: Meter,
+    pub features: Vec<FeatureFindings>,
 }
 
 #[tonic::async_trait]
@@ -69,6 +74,7 @@ impl HealthService {
             .iter()
             .filter(|(_, link)| !link.is_answered() && link.state != LinkState::Connecting);
         let mut report = v1::DescribeHealthResponse {
+            findings: self.features.iter().flat_map(|list| list()).collect(),
             disk: Some(disk_health(&folders.data)),
             wal_disk: folders.wal.as_deref().map(disk_health),
             unreachable_peers: failed.map(|(peer, _)| peer.0).collect(),

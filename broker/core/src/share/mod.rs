@@ -3,13 +3,15 @@
 //! leader has it in memory, and stores it with the group's coordinator. The modules are declared in reading order.
 //!
 //! ```text
-//!              fetch                  accept, reject
-//!  available ---------> acquired -----------------------> finished
-//!      ^                   |                                 ^
-//!      +-------------------+---------------------------------+
-//!       release, lock expires,     the same, after the last delivery
-//!       session ends
+//!              fetch                            accept
+//!  available ---------> acquired ---------------------------------> finished
+//!      ^                 |    |                                        ^
+//!      +---- paused <----+    +----------------> dead -----------------+
+//!       release, lock expires,   reject, or the same          its letter is committed
+//!       session ends             after the last delivery
 //! ```
+//!
+//! A group without a backoff skips the pause, and one without a topic for dead letters finishes dead records at once.
 //!
 //! Invariant: records are delivered, and acknowledgements succeed, only after the coordinator has stored the new state.
 //! It refuses writes from a deposed leader, so a record whose acknowledgement succeeded is not delivered again.
@@ -19,6 +21,8 @@ mod window;
 mod store;
 
 mod partition;
+
+mod dead_letters;
 mod partitions;
 
 mod session;
@@ -27,8 +31,11 @@ mod stream;
 #[cfg(test)]
 mod window_test;
 
+pub use dead_letters::{DeadLetterTarget, DeadLetterWriter, DeadLetters};
 pub use partitions::SharePartitions;
+pub use store::ShareKey;
 pub use stream::ShareService;
+pub use window::DeadRecords;
 
 use chronik_broker_replication::replica::ReadError;
 

@@ -15,6 +15,7 @@ use chronik_broker_replication::replica::{
 use chronik_coordinator::consumer_group::config::ShareRules;
 use chronik_proto::v1;
 use chronik_storage::AbortedTransaction;
+use chronik_types::clock::now_ms;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
@@ -23,14 +24,16 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::ShareError;
-use super::window::{Acknowledgement, Acquired, DeliveryWindow, Demand, Holder, LogBatch};
+use super::window::{
+    Acknowledgement, Acquired, DeadRecords, DeliveryWindow, Demand, Holder, LogBatch,
+};
 
 /// The least that is read at a time. More if the last read suggests that the records wanted need it.
 const READ_MIN_BYTES: usize = 64 * 1024;
 /// How long a member's other partitions wait for one that is read from the bucket.
 const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// Lives as long as a session uses it, within one leader epoch. `partitions` runs its task.
+/// Lives as long as a session uses it or records wait in it, within one leader epoch. `partitions` runs its task.
 pub struct SharePartition {
     pub leader_epoch: LeaderEpoch,
     state: Mutex<State>,
@@ -39,6 +42,10 @@ pub struct SharePartition {
     reading: tokio::sync::Mutex<usize>,
     /// Notified when the task has work.
     pub(super) work: Notify,
+    /// Notified when records may have died.
+    changed: Notify,
+    /// Why the last dead letters were not written.
+    pub(super) dead_letter_failure: Mutex<Option<String>>,
     /// The last sequence number that the coordinator has; an error once the share partition is closed.
     stored: watch::Sender<Result<u64, ShareError>>,
 }
@@ -48,6 +55,8 @@ struct State {
     /// None until it is loaded.
     window: Option<DeliveryWindow>,
     sequence: u64,
+    /// The offsets and the time of a batch that was too young for the group's delay. It saves reading it again.
+    delayed: Option<(Range<i64>, i64)>,
     /// The sessions that use the share partition, and how each is woken.
     sessions: HashMap<u64, Arc<Notify>>,
 }
@@ -80,6 +89,8 @@ impl SharePartition {
             state: Mutex::default(),
             reading: tokio::sync::Mutex::new(0),
             work: Notify::new(),
+            changed: Notify::new(),
+            dead_letter_failure: Mutex::default(),
             stored: watch::Sender::new(Ok(0)),
         }
     }
@@ -125,7 +136,7 @@ impl SharePartition {
                 }) if from < log_start_offset.0 => continue,
                 read => read?,
             };
-            let batches = log_batches(&read.records, &read.aborted)?;
+            let mut batches = log_batches(&read.records, &read.aborted)?;
             let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
                 return Ok(Delivery::default());
             };
@@ -137,6 +148,7 @@ impl SharePartition {
                 return Ok(Delivery::withheld(read_bytes));
             }
             *record_bytes = read_bytes.div_ceil(offset_count.max(1));
+            self.leave_out_delayed(&mut batches, rules);
             let acquire = |window: &mut DeliveryWindow| {
                 let acquired =
                     window.acquire((from, &batches), demand, holder, (Instant::now(), rules));
@@ -231,7 +243,9 @@ impl SharePartition {
     /// Releases what the session holds.
     pub(super) fn detach(&self, session: u64, rules: &ShareRules) {
         let release = |window: &mut DeliveryWindow| {
-            window.release_if(rules, |holder, _| holder.session == session)
+            window.release_if((Instant::now(), rules), |holder, _| {
+                holder.session == session
+            })
         };
         self.change(release, |has_changed| *has_changed);
         self.lock().sessions.remove(&session);
@@ -243,18 +257,52 @@ impl SharePartition {
         let mut state = self.lock();
         (state.window, state.sequence) = (Some(window), is_new.into());
         state.wake_sessions();
+        self.changed.notify_one();
     }
 
-    /// Releases expired locks. Returns when the next one expires.
+    /// Ends the locks, the pauses and the delay that are over. Returns when the next one ends.
     pub(super) fn expire(&self, rules: &ShareRules) -> Option<Instant> {
         let now = Instant::now();
         let expire = |window: &mut DeliveryWindow| {
             (
-                window.release_if(rules, |_, until| until <= now),
+                window.release_if((now, rules), |_, until| until <= now),
                 window.next_expiry(),
             )
         };
-        self.change(expire, |(has_changed, _)| *has_changed)?.1
+        let expiry = self.change(expire, |(has_changed, _)| *has_changed)?.1;
+        let mut state = self.lock();
+        let delay =
+            (state.delayed.as_ref()).and_then(|(_, timestamp)| delay_left(*timestamp, rules));
+        if delay.is_none() && state.delayed.take().is_some() {
+            state.wake_sessions();
+        }
+        expiry.into_iter().chain(delay.map(|left| now + left)).min()
+    }
+
+    /// Waits for dead records, and until the coordinator has them as dead. Before that, the next leader could still
+    /// deliver a record whose letter is written.
+    pub(super) async fn dead(&self, count_max: i64) -> Result<Vec<DeadRecords>, ShareError> {
+        loop {
+            let (dead, sequence) = {
+                let state = self.lock();
+                let dead = state.window.as_ref().map(|window| window.dead(count_max));
+                (dead.unwrap_or_default(), state.sequence)
+            };
+            if !dead.is_empty() {
+                return self.stored(sequence).await.map(|()| dead);
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    /// Finishes those of these dead records that are below `end`.
+    pub(super) fn bury(&self, dead: &[DeadRecords], end: i64) {
+        self.change(|window| window.bury(dead, end), |()| true);
+    }
+
+    /// Stores the state again. That closes the share partition if the group was deleted, or its offsets were changed.
+    pub(super) fn confirm_ownership(&self) {
+        self.change(|_| (), |()| true);
     }
 
     pub(super) fn take_given_up(&self) -> u64 {
@@ -265,10 +313,10 @@ impl SharePartition {
     }
 
     /// The state, if the coordinator lacks a change.
-    pub(super) fn unstored(&self) -> Option<(u64, v1::ShareProgress)> {
+    pub(super) fn unstored(&self, rules: &ShareRules) -> Option<(u64, v1::ShareProgress)> {
         let state = self.lock();
         let window = state.window.as_ref().filter(|_| !self.is_stored(&state))?;
-        Some((state.sequence, window.progress()))
+        Some((state.sequence, window.progress((Instant::now(), rules))))
     }
 
     pub(super) fn set_stored(&self, stored: Result<u64, ShareError>) {
@@ -282,7 +330,13 @@ impl SharePartition {
     /// Whether nothing would be lost without it.
     pub(super) fn is_unused(&self) -> bool {
         let state = self.lock();
-        state.sessions.is_empty() && self.is_stored(&state)
+        let has_waiting = || {
+            state
+                .window
+                .as_ref()
+                .is_some_and(DeliveryWindow::has_waiting)
+        };
+        state.sessions.is_empty() && self.is_stored(&state) && !has_waiting()
     }
 
     fn is_stored(&self, state: &State) -> bool {
@@ -293,7 +347,22 @@ impl SharePartition {
         let log_start = replica.log_start_offset().0;
         let next =
             |window: &mut DeliveryWindow| (window.skip_to(log_start), window.next_available(rules));
-        self.change(next, |(has_moved, _)| *has_moved)?.1
+        let next = self.change(next, |(has_moved, _)| *has_moved)?.1?;
+        let is_delayed = |(offsets, timestamp): &(Range<i64>, i64)| {
+            offsets.contains(&next) && delay_left(*timestamp, rules).is_some()
+        };
+        (!self.lock().delayed.as_ref().is_some_and(is_delayed)).then_some(next)
+    }
+
+    /// Cuts the batches off at the first one that is too young for the group's delay.
+    fn leave_out_delayed(&self, batches: &mut Vec<LogBatch>, rules: &ShareRules) {
+        let is_young =
+            |batch: &LogBatch| !batch.is_skipped && delay_left(batch.timestamp, rules).is_some();
+        if let Some(at) = batches.iter().position(is_young) {
+            self.lock().delayed = Some((batches[at].offsets.clone(), batches[at].timestamp));
+            self.work.notify_one();
+            batches.truncate(at);
+        }
     }
 
     /// None if the state is not loaded yet.
@@ -308,6 +377,7 @@ impl SharePartition {
             state.sequence += 1;
             state.wake_sessions();
             self.work.notify_one();
+            self.changed.notify_one();
         }
         Some(outcome)
     }
@@ -321,6 +391,16 @@ impl State {
     fn wake_sessions(&self) {
         self.sessions.values().for_each(|wake| wake.notify_one());
     }
+}
+
+/// How long a batch with this timestamp is still delayed. Without a delay, even one from the future is due.
+fn delay_left(timestamp: i64, rules: &ShareRules) -> Option<Duration> {
+    let delay_ms = i64::try_from(rules.delay.as_millis())
+        .ok()
+        .filter(|ms| *ms > 0)?;
+    let left_ms = timestamp.saturating_add(delay_ms).saturating_sub(now_ms());
+    // At most a day at a time, because a timestamp can be beyond what a timer takes.
+    (left_ms > 0).then(|| Duration::from_millis(left_ms.unsigned_abs().min(86_400_000)))
 }
 
 /// Without records if they are still on their way from the bucket.
@@ -344,6 +424,7 @@ fn log_batches(
             BatchHeader::parse(bytes).map_err(|error| ReadError::Corrupt(error.to_string()))?;
         Ok(LogBatch {
             offsets: header.base_offset.0..header.next_offset().0,
+            timestamp: chronik_records::max_timestamp(&header, bytes),
             is_skipped: aborted.contains(&header)
                 || header.is_control()
                 || header.record_count == 0,

@@ -1,12 +1,12 @@
-//! The share partitions that this broker has loaded, and the task of each: it loads the state, stores its changes and
-//! releases expired locks.
+//! The share partitions that this broker has loaded, and the task of each: it loads the state, stores its changes,
+//! releases expired locks and has dead letters written.
 //!
 //! Invariant: a share partition is closed when its leader epoch ends, when the coordinator refuses its state, or when
-//! no session uses it and everything is stored. The next request then loads it again.
+//! no session uses it, no record waits and everything is stored. The next request then loads it again.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use chronik_broker_replication::replica::read::offsets::{EARLIEST, LATEST};
@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::ShareError;
+use super::dead_letters::{self, DeadLetterTarget, DeadLetterWriter};
 use super::partition::SharePartition;
 use super::store::{Call, ShareKey, ShareStore};
 use super::window::DeliveryWindow;
@@ -41,6 +42,7 @@ pub struct SharePartitions {
     config: GroupConfig,
     store: ShareStore,
     given_up: Counter,
+    dead_letters: OnceLock<Box<dyn DeadLetterWriter>>,
     loaded: Mutex<HashMap<ShareKey, Arc<SharePartition>>>,
     next_session: AtomicU64,
     stop: CancellationToken,
@@ -72,10 +74,31 @@ impl SharePartitions {
             earlier,
             config,
             given_up,
+            dead_letters: OnceLock::new(),
             loaded: Mutex::default(),
             next_session: AtomicU64::new(0),
             stop,
         })
+    }
+
+    /// Call it once, before the broker serves requests.
+    pub fn set_dead_letter_writer(&self, writer: Box<dyn DeadLetterWriter>) {
+        assert!(self.dead_letters.set(writer).is_ok(), "a writer is set");
+    }
+
+    /// The share partitions whose dead letters are not being written.
+    pub fn findings(&self) -> Vec<v1::FeatureFinding> {
+        let image = self.image.load();
+        let finding = |(key, partition): (&ShareKey, &Arc<SharePartition>)| {
+            Some(v1::FeatureFinding {
+                detail: partition.dead_letter_failure.lock().clone()?,
+                kind: v1::feature_finding::Kind::DeadLettersFailing.into(),
+                topic: image.topic(key.topic_id)?.name.to_string(),
+                partition: key.partition.0,
+                group: key.group.to_string(),
+            })
+        };
+        self.lock().iter().filter_map(finding).collect()
     }
 
     pub(super) fn rules(&self, group: &str) -> ShareRules {
@@ -124,6 +147,7 @@ impl SharePartitions {
                     () = async { drop(lost.await) } => ShareError::NotLeader,
                     () = this.stop.cancelled() => ShareError::NotLeader,
                     end = this.serve(&key, group_id, &served) => end,
+                    end = this.write_dead_letters(&key, group_id, &served) => end,
                 };
                 this.close(&mut this.lock(), &key, &served, end);
             });
@@ -165,7 +189,7 @@ impl SharePartitions {
                 None => self.first_offset(key, group_id, partition).await?,
             };
             partition.loaded(
-                DeliveryWindow::new(start, &progress.ranges),
+                DeliveryWindow::new(start, &progress.ranges, Instant::now()),
                 progress.start_offset.is_none(),
             );
             Ok(())
@@ -180,9 +204,10 @@ impl SharePartitions {
             }
         }
         loop {
-            let expiry = partition.expire(&self.rules(&key.group));
+            let rules = self.rules(&key.group);
+            let expiry = partition.expire(&rules);
             self.given_up.inc_by(partition.take_given_up());
-            if let Some((sequence, progress)) = partition.unstored() {
+            if let Some((sequence, progress)) = partition.unstored(&rules) {
                 #[cfg(feature = "sabotage")]
                 if chronik_broker_replication::sabotage::is(
                     chronik_broker_replication::sabotage::Sabotage::ForgetAcknowledgements,
@@ -212,6 +237,23 @@ impl SharePartitions {
                 }
             }
         }
+    }
+
+    /// Returns why the share partition has to be closed.
+    async fn write_dead_letters(
+        &self,
+        key: &ShareKey,
+        group_id: RaftGroupId,
+        partition: &SharePartition,
+    ) -> ShareError {
+        let (Some(writer), Some(replica)) = (self.dead_letters.get(), self.replicas.get(group_id))
+        else {
+            return std::future::pending().await;
+        };
+        let target = || {
+            (self.earlier).with_group_configs(&self.image.load(), &key.group, DeadLetterTarget::of)
+        };
+        dead_letters::write_all(writer.as_ref(), key, &replica, partition, target).await
     }
 
     /// Where a group begins that has not read the partition yet.
@@ -305,7 +347,7 @@ mod tests {
         let (topic_id, partition) = (TopicId(Default::default()), 0.into());
         // It needs no coordinator.
         let loaded = SharePartition::new(cluster.replica(0).leadership().borrow().leader_epoch);
-        loaded.loaded(DeliveryWindow::new(0, &[]), false);
+        loaded.loaded(DeliveryWindow::new(0, &[], Instant::now()), false);
         loaded.set_stored(Ok(u64::MAX));
         let key = ShareKey {
             group: "billing".into(),

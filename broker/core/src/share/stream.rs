@@ -141,8 +141,9 @@ fn acknowledgements(batches: &[v1::AcknowledgementBatch]) -> Result<Acknowledgem
         };
         for (number, start) in batch.types.iter().zip((0..).map(|n| first + n * length)) {
             let acknowledgement = match number {
-                0 | 1 | 3 => Acknowledgement::Finish,
+                0 | 1 => Acknowledgement::Finish,
                 2 => Acknowledgement::Release,
+                3 => Acknowledgement::Reject,
                 4 => Acknowledgement::Renew,
                 _ => return Err(invalid("unknown type of acknowledgement")),
             };
@@ -227,11 +228,16 @@ mod tests {
 
     #[test]
     fn acknowledgements_are_joined_and_malformed_ones_are_refused() {
-        use Acknowledgement::{Finish, Release};
+        use Acknowledgement::{Finish, Reject, Release};
         let parsed = parse(&[(0, 4, &[1]), (5, 8, &[0, 3, 2, 2]), (10, 10, &[2])]);
         assert_eq!(
             parsed,
-            Some(vec![(0..7, Finish), (7..9, Release), (10..11, Release)])
+            Some(vec![
+                (0..6, Finish),
+                (6..7, Reject),
+                (7..9, Release),
+                (10..11, Release)
+            ])
         );
         assert_eq!(
             parse(&[(0, i64::MAX - 1, &[1])]),

@@ -1,14 +1,15 @@
 //! The state of each offset of a share partition, from its oldest unfinished record on. Pure.
 //!
 //! Invariants: a record is locked by at most one member. A finished record stays finished. A delivery count is lowered
-//! only for records that never left the broker.
+//! only for records that never left the broker. A dead record is never delivered again, and only `bury` finishes it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_coordinator::consumer_group::config::ShareRules;
-use chronik_proto::v1;
+use chronik_proto::v1::{self, DeadLetterCause};
 use tokio::time::Instant;
 
 use super::ShareError;
@@ -30,6 +31,12 @@ enum State {
         holder: Holder,
         until: Instant,
     },
+    /// Released, and available again after the group's backoff.
+    Paused {
+        until: Instant,
+    },
+    /// It waits for its dead letter.
+    Dead(DeadLetterCause),
     /// Acknowledged, given up, or no record for consumers.
     Finished,
     /// Released after the last delivery. `tidy` counts the records, and makes them finished.
@@ -60,6 +67,8 @@ pub struct LogBatch {
     pub offsets: Range<i64>,
     /// It has nothing for this group: it is a marker, empty, or aborted.
     pub is_skipped: bool,
+    /// Of its newest record.
+    pub timestamp: i64,
 }
 
 /// How many records a member asks for.
@@ -76,19 +85,28 @@ pub struct Acquired {
     pub delivery_count: u32,
 }
 
+/// Records that wait for their dead letters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadRecords {
+    pub offsets: Range<i64>,
+    pub delivery_count: u32,
+    pub cause: DeadLetterCause,
+}
+
 /// What a member says about records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acknowledgement {
-    /// Accepted, rejected, or no record at this offset.
+    /// Accepted, or no record at this offset.
     Finish,
+    Reject,
     Release,
     /// The member needs more time (KIP-1222).
     Renew,
 }
 
 impl DeliveryWindow {
-    /// Locks are not stored, so all unfinished records are available.
-    pub fn new(start: i64, ranges: &[v1::ShareRange]) -> DeliveryWindow {
+    /// Locks are not stored. A stored pause begins again now, so that it rests on no other broker's clock.
+    pub fn new(start: i64, ranges: &[v1::ShareRange], now: Instant) -> DeliveryWindow {
         let mut window = DeliveryWindow {
             start,
             runs: BTreeMap::new(),
@@ -97,10 +115,12 @@ impl DeliveryWindow {
         for range in ranges {
             let first = window.end();
             let end = first.saturating_add_unsigned(range.offset_count);
-            let state = if range.is_finished {
-                State::Finished
-            } else {
-                State::Available
+            let state = match range.dead_letter() {
+                _ if range.is_finished => State::Finished,
+                DeadLetterCause::None => {
+                    State::after(now, Duration::from_millis(range.pause_ms.into()))
+                }
+                cause => State::Dead(cause),
             };
             if first < end {
                 let delivery_count = range.delivery_count;
@@ -118,11 +138,24 @@ impl DeliveryWindow {
         window
     }
 
-    pub fn progress(&self) -> v1::ShareProgress {
-        let range = |(first, run): (&i64, &Run)| v1::ShareRange {
-            offset_count: run.end.abs_diff(*first),
-            is_finished: run.state == State::Finished,
-            delivery_count: run.delivery_count,
+    /// If the next leader loads this, the locks have ended, so their records are stored with the pause after that.
+    pub fn progress(&self, (now, rules): (Instant, &ShareRules)) -> v1::ShareProgress {
+        let range = |(first, run): (&i64, &Run)| {
+            let (pause, cause) = match run.state {
+                State::Acquired { .. } => {
+                    (rules.pause_after(run.delivery_count), DeadLetterCause::None)
+                }
+                State::Paused { until } => (until - now, DeadLetterCause::None),
+                State::Dead(cause) => (Duration::ZERO, cause),
+                _ => (Duration::ZERO, DeadLetterCause::None),
+            };
+            v1::ShareRange {
+                offset_count: run.end.abs_diff(*first),
+                is_finished: run.state == State::Finished,
+                delivery_count: run.delivery_count,
+                dead_letter: cause.into(),
+                pause_ms: u32::try_from(pause.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX),
+            }
         };
         v1::ShareProgress {
             start_offset: Some(self.start),
@@ -142,9 +175,14 @@ impl DeliveryWindow {
 
     /// Finishes everything below the log's start offset. Returns whether anything has changed.
     pub fn skip_to(&mut self, log_start: i64) -> bool {
-        let has_moved = self.start < log_start;
-        self.finish(self.start..log_start);
-        has_moved
+        let is_open =
+            |(_, run): (Range<i64>, &Run)| !matches!(run.state, State::Dead(_) | State::Finished);
+        let has_changed =
+            self.end() < log_start || self.overlapping(self.start..log_start).any(is_open);
+        if has_changed {
+            self.finish(self.start..log_start);
+        }
+        has_changed
     }
 
     /// Locks available records for a member. `batches` are all that the log has from `from` on, up to some end.
@@ -220,7 +258,10 @@ impl DeliveryWindow {
                     (Acknowledgement::Renew, State::Acquired { until, .. }) => {
                         *until = now + rules.lock_duration
                     }
-                    (Acknowledgement::Release, _) => run.release(rules),
+                    (Acknowledgement::Release, _) => run.release(now, rules),
+                    (Acknowledgement::Reject, _) if rules.has_dead_letters => {
+                        run.state = State::Dead(DeadLetterCause::Rejected)
+                    }
                     _ => run.state = State::Finished,
                 }
             });
@@ -229,19 +270,23 @@ impl DeliveryWindow {
         Ok(())
     }
 
-    /// Releases the locks for which `is_over` holds, given the holder and the end of the lock. Returns whether there
-    /// were any.
+    /// Releases the locks for which `is_over` holds, given the holder and the end of the lock, and ends the pauses that
+    /// are over. Returns whether anything has changed.
     pub fn release_if(
         &mut self,
-        rules: &ShareRules,
+        (now, rules): (Instant, &ShareRules),
         is_over: impl Fn(&Holder, Instant) -> bool,
     ) -> bool {
         let mut has_changed = false;
         for run in self.runs.values_mut() {
-            if matches!(&run.state, State::Acquired { holder, until } if is_over(holder, *until)) {
-                run.release(rules);
-                has_changed = true;
+            match &run.state {
+                State::Acquired { holder, until } if is_over(holder, *until) => {
+                    run.release(now, rules)
+                }
+                State::Paused { until } if *until <= now => run.state = State::Available,
+                _ => continue,
             }
+            has_changed = true;
         }
         if has_changed {
             self.tidy();
@@ -268,10 +313,47 @@ impl DeliveryWindow {
         std::mem::take(&mut self.given_up_count)
     }
 
-    /// When the next lock expires.
+    /// The first records that wait for their dead letters, at most so many.
+    pub fn dead(&self, count_max: i64) -> Vec<DeadRecords> {
+        let (mut dead, mut left) = (Vec::new(), count_max);
+        for (first, run) in &self.runs {
+            if let State::Dead(cause) = run.state
+                && left > 0
+            {
+                let offsets = *first..run.end.min(first + left);
+                left -= offsets.end - offsets.start;
+                dead.push(DeadRecords {
+                    offsets,
+                    delivery_count: run.delivery_count,
+                    cause,
+                });
+            }
+        }
+        dead
+    }
+
+    /// Finishes those of these dead records that are below `end`.
+    pub fn bury(&mut self, dead: &[DeadRecords], end: i64) {
+        for one in dead {
+            self.update(one.offsets.start..one.offsets.end.min(end), |run| {
+                run.state = match one.cause {
+                    DeadLetterCause::Exhausted => State::GivenUp,
+                    _ => State::Finished,
+                }
+            });
+        }
+        self.tidy();
+    }
+
+    /// Whether records wait for a pause to end or for their dead letters, which happens without a member.
+    pub fn has_waiting(&self) -> bool {
+        (self.runs.values()).any(|run| matches!(run.state, State::Paused { .. } | State::Dead(_)))
+    }
+
+    /// When the next lock or pause ends.
     pub fn next_expiry(&self) -> Option<Instant> {
         let until = |run: &Run| match run.state {
-            State::Acquired { until, .. } => Some(until),
+            State::Acquired { until, .. } | State::Paused { until } => Some(until),
             _ => None,
         };
         self.runs.values().filter_map(until).min()
@@ -349,9 +431,14 @@ impl DeliveryWindow {
         parts.filter(|(part, _)| !part.is_empty())
     }
 
+    /// For offsets that have no record. Those that are dead still get their letters.
     fn finish(&mut self, offsets: Range<i64>) {
         if !offsets.is_empty() {
-            self.update(offsets, |run| run.state = State::Finished);
+            self.update(offsets, |run| {
+                if !matches!(run.state, State::Dead(_)) {
+                    run.state = State::Finished;
+                }
+            });
             self.advance();
         }
     }
@@ -427,11 +514,23 @@ impl DeliveryWindow {
     }
 }
 
-impl Run {
-    fn release(&mut self, rules: &ShareRules) {
-        self.state = match self.delivery_count < rules.delivery_count_limit {
+impl State {
+    fn after(now: Instant, pause: Duration) -> State {
+        match pause.is_zero() {
             true => State::Available,
-            false => State::GivenUp,
+            false => State::Paused { until: now + pause },
+        }
+    }
+}
+
+impl Run {
+    fn release(&mut self, now: Instant, rules: &ShareRules) {
+        self.state = if self.delivery_count < rules.delivery_count_limit {
+            State::after(now, rules.pause_after(self.delivery_count))
+        } else if rules.has_dead_letters {
+            State::Dead(DeadLetterCause::Exhausted)
+        } else {
+            State::GivenUp
         };
     }
 }

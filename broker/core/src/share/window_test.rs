@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::consumer_group::config::ShareRules;
+use chronik_proto::v1::DeadLetterCause::{Exhausted, Rejected};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
 use super::ShareError;
-use super::window::Acknowledgement::{Finish, Release, Renew};
+use super::window::Acknowledgement::{Finish, Reject, Release, Renew};
 use super::window::{Acknowledgement, Acquired, DeliveryWindow, Demand, Holder, LogBatch};
 
 struct Queue {
@@ -33,9 +34,10 @@ impl Queue {
         let batch = |n: i64| LogBatch {
             offsets: n * 10..n * 10 + 10,
             is_skipped: false,
+            timestamp: 0,
         };
         Queue {
-            window: DeliveryWindow::new(0, &[]),
+            window: DeliveryWindow::new(0, &[], Instant::now()),
             log: (0..10).map(batch).collect(),
             rules: GroupConfig::default().share_rules(&Default::default()),
             now: Instant::now(),
@@ -81,15 +83,19 @@ impl Queue {
     fn wait(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         self.window
-            .release_if(&self.rules, |_, until| until <= self.now);
+            .release_if((self.now, &self.rules), |_, until| until <= self.now);
     }
 
     fn start(&self) -> i64 {
-        self.window.progress().start_offset.unwrap()
+        self.window
+            .progress((self.now, &self.rules))
+            .start_offset
+            .unwrap()
     }
 
     fn reload(&mut self) {
-        self.window = DeliveryWindow::new(self.start(), &self.window.progress().ranges);
+        let progress = self.window.progress((self.now, &self.rules));
+        self.window = DeliveryWindow::new(self.start(), &progress.ranges, self.now);
     }
 }
 
@@ -292,4 +298,67 @@ fn simulate(seed: u64) {
 #[test]
 fn no_record_is_lost_locked_twice_or_delivered_after_it_was_finished() {
     (0..100).for_each(simulate);
+}
+
+#[test]
+fn the_pause_before_a_redelivery_doubles_up_to_its_limit() {
+    let mut queue = Queue::new();
+    queue.log.truncate(1);
+    queue.rules.delivery_count_limit = 25;
+    (queue.rules.backoff, queue.rules.backoff_max) =
+        (Duration::from_secs(2), Duration::from_secs(6));
+    queue.fetch("a", 10);
+    for (pause, delivery) in [(2, "0..10 x2"), (4, "0..10 x3"), (6, "0..10 x4")] {
+        queue.say("a", 0..10, Release).unwrap();
+        queue.wait(pause - 1);
+        assert_eq!(queue.fetch("a", 10), "");
+        queue.wait(1);
+        assert_eq!(queue.fetch("a", 10), delivery);
+    }
+}
+
+#[test]
+fn a_new_leader_shortens_no_pause_and_paused_records_hold_up_no_others() {
+    let mut queue = Queue::new();
+    queue.rules.backoff = Duration::from_secs(10);
+    queue.fetch("a", 20);
+    queue.say("a", 0..10, Release).unwrap();
+    queue.wait(4);
+    // The locks of 10..20 end with the leader.
+    queue.reload();
+    queue.wait(5);
+    assert_eq!(queue.fetch("b", 10), "20..30 x1");
+    queue.wait(1);
+    assert_eq!(queue.fetch("b", 20), "0..10 x2, 30..40 x1");
+    queue.wait(4);
+    assert_eq!(queue.fetch("b", 10), "10..20 x2");
+}
+
+#[test]
+fn dead_records_outlast_leaders_and_retention_and_hold_the_group_back() {
+    let mut queue = Queue::new();
+    (queue.rules.has_dead_letters, queue.rules.record_locks_max) = (true, 20);
+    queue.rules.delivery_count_limit = 2;
+    queue.fetch("a", 20);
+    for (offsets, what) in [(0..2, Reject), (2..3, Release), (3..20, Finish)] {
+        queue.say("a", offsets, what).unwrap();
+    }
+    assert_eq!(queue.fetch("a", 10), "2..3 x2");
+    queue.wait(30);
+    queue.reload();
+    assert!(!queue.window.skip_to(10));
+    assert_eq!((queue.fetch("a", 10).as_str(), queue.start()), ("", 0));
+    let dead = queue.window.dead(100);
+    let shown = Vec::from_iter(
+        dead.iter()
+            .map(|one| (one.offsets.clone(), one.delivery_count, one.cause)),
+    );
+    assert_eq!(shown, [(0..2, 1, Rejected), (2..3, 2, Exhausted)]);
+    assert_eq!(queue.window.dead(1)[0].offsets, 0..1);
+
+    queue.window.bury(&dead, 1);
+    assert_eq!((queue.start(), queue.window.has_waiting()), (1, true));
+    queue.window.bury(&dead, i64::MAX);
+    assert_eq!((queue.start(), queue.window.take_given_up()), (20, 1));
+    assert_eq!(queue.fetch("a", 10), "20..30 x1");
 }

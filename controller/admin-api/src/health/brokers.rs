@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use chronik_controller_core::health::problem;
 use chronik_controller_core::sample::soundness::BrokerFault;
+use chronik_proto::v1::feature_finding::Kind;
 use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::id::BrokerId;
 
@@ -62,6 +63,16 @@ pub fn problems(survey: &BrokerReports) -> Vec<HealthProblem> {
             "replicas that may have lost records and are not refilled yet",
             replicas(survey, |report| &report.incomplete),
         ),
+        (
+            ProblemKind::DeadLettersFailing,
+            "partitions in which a share group cannot write its dead letters",
+            findings(survey, Kind::DeadLettersFailing),
+        ),
+        (
+            ProblemKind::RetentionHoldsExceeded,
+            "partitions above retention.hold.bytes, in which retention deletes records that a group has not read",
+            findings(survey, Kind::RetentionHoldExceeded),
+        ),
     ];
     found
         .iter()
@@ -77,6 +88,25 @@ pub fn files_set_aside(survey: &BrokerReports) -> Option<HealthProblem> {
     let names = Vec::from_iter(holders.map(|(broker, _)| format!("broker {broker}")));
     let what = "brokers with files that recovery has set aside (see docs/disks.md#files-set-aside)";
     problem(ProblemKind::FilesSetAside, what, &names)
+}
+
+pub fn retention_holds_near_limit(survey: &BrokerReports) -> Option<HealthProblem> {
+    let what = "partitions near retention.hold.bytes, in which retention waits for a group";
+    let names = findings(survey, Kind::RetentionHoldNearLimit);
+    problem(ProblemKind::RetentionHoldsNearLimit, what, &names)
+}
+
+/// Names the findings of one kind, such as "orders-3 for group 'billing' (the cause)".
+fn findings(survey: &BrokerReports, kind: Kind) -> Vec<String> {
+    let all = survey.reports.values().flat_map(|report| &report.findings);
+    let mut names = Vec::from_iter(all.filter(|one| one.kind() == kind).map(|one| {
+        format!(
+            "{}-{} for group '{}' ({})",
+            one.topic, one.partition, one.group, one.detail
+        )
+    }));
+    names.sort_unstable();
+    names
 }
 
 fn unreachable(survey: &BrokerReports) -> Vec<String> {

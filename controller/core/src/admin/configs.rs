@@ -10,11 +10,12 @@ use chronik_controller_metadata::mirror_configs;
 use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_controller_metadata::refused::Refused;
 use chronik_proto::v1;
+use chronik_types::cluster_image::Topic;
 use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs};
-use chronik_types::topic_config::tier::MOUNT;
-use chronik_types::topic_config::{self, VALUE_BYTES_MAX};
+use chronik_types::topic_config::tier::ORIGIN_CONFIGS;
+use chronik_types::topic_config::{self, DELETE_PROTECTION_ENABLE, VALUE_BYTES_MAX, is_on};
 use tonic::Status;
 
 use super::{propose_topics, topic_named_twice, topic_result};
@@ -77,7 +78,8 @@ async fn alter(
             super::tier_configs::check_change(controller, &image, topic, &next).await?;
             let next = super::internal_topics::checked_configs(topic, next)?;
             LeaderRacks::check_level(&image, &next).map_err(invalid)?;
-            topic_config::check_registry_level(&image, &next).map_err(invalid)?;
+            topic_config::check_level(&image, &next).map_err(invalid)?;
+            check_protection(topic, &changes.changes, &next)?;
             super::registry_configs::check_change(topic, &changes.changes, &next)?;
             Ok::<_, Refused>(next)
         };
@@ -111,6 +113,24 @@ async fn alter(
     Err(Status::aborted(
         "other requests keep changing the configs of the topic: try again",
     ))
+}
+
+/// A tool that replaces all configs with those that it knows must not lift the protection from deletion.
+fn check_protection(
+    topic: &Topic,
+    changes: &[v1::ConfigChange],
+    next: &Configs,
+) -> Result<(), Refused> {
+    let name = DELETE_PROTECTION_ENABLE;
+    if is_on(&topic.configs, name)
+        && !is_on(next, name)
+        && changes.iter().all(|one| one.name != name)
+    {
+        return Err(invalid(format!(
+            "the request replaces all configs, and would lift the protection from deletion: include {name}"
+        )));
+    }
+    Ok(())
 }
 
 /// The configs that `changes` set to the values that they have already.
@@ -152,11 +172,9 @@ fn altered(
         present.contains_key(name) || changes.iter().any(|change| change.name == *name)
     });
     let mut configs = changed(&TOPICS, &start, changes)?;
-    configs.extend(
-        present
-            .get(MOUNT)
-            .map(|mount| (MOUNT.to_owned(), mount.clone())),
-    );
+    let origin = ORIGIN_CONFIGS.map(|name| present.get_key_value(name));
+    configs
+        .extend((origin.into_iter().flatten()).map(|(name, value)| (name.clone(), value.clone())));
     // A topic whose configs contradict each other, because an earlier version allowed it, can still be changed.
     if defaults.check_with_defaults(present).is_ok() {
         defaults.check_with_defaults(&configs).map_err(invalid)?;

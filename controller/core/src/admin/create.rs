@@ -307,8 +307,7 @@ impl<'a> TopicPlanner<'a> {
             return Err(TopicRefusal::BrokersWithoutTransactions.into());
         }
         LeaderRacks::check_level(self.image, &configs).map_err(super::configs::invalid)?;
-        topic_config::check_registry_level(self.image, &configs)
-            .map_err(super::configs::invalid)?;
+        topic_config::check_level(self.image, &configs).map_err(super::configs::invalid)?;
         super::internal_topics::prepare(&topic.name, &mut configs)?;
         let assignments = if topic.assignments.is_empty() {
             self.place_topic(topic, &configs)?

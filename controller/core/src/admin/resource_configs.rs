@@ -132,6 +132,9 @@ pub async fn alter_resource_configs(
     let configs = off_thread(move || altered(rules, all.of(kind), &own_name, &changes)).await?;
     let checked = configs.and_then(|configs| match kind {
         ResourceKind::Broker => check_broker(&image, &name, &configs).map(|()| configs),
+        ResourceKind::Group => group_config::check_level(&image, &configs)
+            .map(|()| configs)
+            .map_err(invalid),
         _ => Ok(configs),
     });
     let configs = match checked {
@@ -176,10 +179,11 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
     }
     LeaderRacks::check_level(image, configs).map_err(invalid)?;
     for config in configs.keys() {
-        if let Some(new) = broker_config::new_in_0_3(config) {
-            image
-                .require_level(ClusterLevel::V0_3, new)
-                .map_err(invalid)?;
+        broker_config::check_level(image, config).map_err(invalid)?;
+        if name != ALL_BROKERS && broker_config::CLUSTER_WIDE.contains(&config.as_str()) {
+            return refuse(format!(
+                "{config} can only be set for all brokers (--entity-default)"
+            ));
         }
         if name != ALL_BROKERS && connection_limits::NAMES.contains(&config.as_str()) {
             return refuse(format!(

@@ -5,13 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_types::broker_config::DELETE_TOPIC_ENABLE;
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::mirror::MirrorState;
 use chronik_types::topic_config::tier::TierConfig;
-use chronik_types::topic_config::{check_registry_store, is_registry_store};
+use chronik_types::topic_config::{
+    DELETE_PROTECTION_ENABLE, check_registry_store, is_on, is_registry_store,
+};
 use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::{TopicNames, since_restore};
@@ -63,10 +66,12 @@ pub fn delete(
     let mut removed = BTreeSet::new();
     let mut results = Vec::with_capacity(topic_ids.len());
     for topic_id in topic_ids {
-        match state.image.topic(*topic_id) {
-            Some(topic) if holds_schemas(&state.image, topic) => {
-                results.push(Err(TopicRefusal::HoldsSchemas));
-            }
+        let topic = state.image.topic(*topic_id);
+        if let Some(protection) = topic.and_then(|topic| protection(&state.image, topic)) {
+            results.push(Err(protection));
+            continue;
+        }
+        match topic {
             Some(topic) if removed.insert(*topic_id) => {
                 for partition in &topic.partitions {
                     state.groups.remove(&partition.raft_group_id);
@@ -174,6 +179,17 @@ pub fn replace_configs(
             }
             Ok(command.topic_id)
         }
+    }
+}
+
+/// Why the topic cannot be deleted. The configs behind each cause exist only from level 4 on.
+fn protection(image: &ClusterImage, topic: &Topic) -> Option<TopicRefusal> {
+    if image.cluster_config(DELETE_TOPIC_ENABLE) == "false" {
+        Some(TopicRefusal::DeletionDisabled)
+    } else if is_on(&topic.configs, DELETE_PROTECTION_ENABLE) {
+        Some(TopicRefusal::Protected)
+    } else {
+        holds_schemas(image, topic).then_some(TopicRefusal::HoldsSchemas)
     }
 }
 

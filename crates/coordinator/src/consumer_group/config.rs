@@ -86,6 +86,20 @@ pub struct ShareRules {
     pub offset_reset: OffsetReset,
     pub read_committed: bool,
     pub may_renew: bool,
+    /// A record that is rejected or given up is finished only once its dead letter is written.
+    pub has_dead_letters: bool,
+    /// The least age of a record that is delivered.
+    pub delay: Duration,
+    pub backoff: Duration,
+    pub backoff_max: Duration,
+}
+
+impl ShareRules {
+    /// The pause before the next delivery of a record that was delivered so often.
+    pub fn pause_after(&self, delivery_count: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(delivery_count.saturating_sub(1));
+        (self.backoff.saturating_mul(factor)).min(self.backoff_max.max(self.backoff))
+    }
 }
 
 impl GroupConfig {
@@ -231,7 +245,12 @@ impl GroupConfig {
             names::SHARE_RECORD_LOCK_DURATION_MS,
             self.share_record_lock_duration_ms,
         );
+        let time = |name| Duration::from_millis(names::effective(own, name).parse().unwrap_or(0));
         ShareRules {
+            has_dead_letters: !names::effective(own, names::DEAD_LETTER_TOPIC).is_empty(),
+            delay: time(names::SHARE_DELIVERY_DELAY_MS),
+            backoff: time(names::SHARE_REDELIVERY_BACKOFF_MS),
+            backoff_max: time(names::SHARE_REDELIVERY_BACKOFF_MAX_MS),
             lock_duration: Duration::from_millis(lock_ms.into()),
             delivery_count_limit: number(
                 names::SHARE_DELIVERY_COUNT_LIMIT,

@@ -12,8 +12,10 @@ const LEVELS: &str = "off, error, warn, info, debug, trace";
 const CRATES: &[&str] = &[
     "chronik_broker",
     "chronik_broker_core",
+    "chronik_broker_dead_letters",
     "chronik_broker_mirror",
     "chronik_broker_replication",
+    "chronik_broker_retention_hold",
     "chronik_broker_tier",
     "chronik_client",
     "chronik_controller",

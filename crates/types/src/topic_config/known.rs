@@ -1,4 +1,4 @@
-//! The table of topic configs: those of Apache Kafka 4.3, `leader.racks` and those of the registry, sorted by name.
+//! The table of topic configs: those of Apache Kafka 4.4 and a few of our own, sorted by name.
 //!
 //! Invariant: the documentation of a config without effect says so.
 
@@ -123,12 +123,20 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         VALUE_SUBJECT_NAME_STRATEGY,
         "What the subject of a validated value is named after: the topic, the record's type, or both",
     ),
+    switch(
+        DELETE_PROTECTION_ENABLE,
+        "Refuses to delete the topic. Retention, compaction and DeleteRecords still remove records",
+    ),
     acting(
         DELETE_RETENTION_MS,
         "log.cleaner.delete.retention.ms",
         long(0),
         "86400000",
         "Milliseconds for which a compacted topic keeps the tombstone of a deleted key",
+    ),
+    switch(
+        DEAD_LETTER_GROUP_ENABLE,
+        "Lets share groups write their dead letters to this topic",
     ),
     without_effect(
         "file.delete.delay.ms",
@@ -267,6 +275,20 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         "false",
         "No effect: the write-ahead log is always preallocated, segments never are",
     ),
+    without_effect(
+        REMOTE_COPY_LAG_BYTES,
+        Some("log.remote.copy.lag.bytes"),
+        long(-1),
+        "-1",
+        "No effect: the brokers' settings in [tier] decide when records are uploaded",
+    ),
+    without_effect(
+        REMOTE_COPY_LAG_MS,
+        Some("log.remote.copy.lag.ms"),
+        long(-1),
+        "0",
+        "No effect: the brokers' settings in [tier] decide when records are uploaded",
+    ),
     switch(
         REMOTE_LOG_COPY_DISABLE,
         "Stops uploads; what is in the bucket stays readable",
@@ -286,6 +308,22 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         "-1",
         "Size of a partition in bytes above which its oldest segments are deleted; negative: no limit",
     ),
+    ConfigKey {
+        kind: long(0),
+        default: "10737418240",
+        ..switch(
+            RETENTION_HOLD_BYTES,
+            "Size of a partition in bytes above which retention no longer waits for retention.hold.groups",
+        )
+    },
+    ConfigKey {
+        kind: ConfigKind::Names,
+        default: "",
+        ..switch(
+            RETENTION_HOLD_GROUPS,
+            "Consumer groups and share groups whose unread records retention keeps, up to retention.hold.bytes",
+        )
+    },
     acting(
         RETENTION_MS,
         "log.retention.ms",

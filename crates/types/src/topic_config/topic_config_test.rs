@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Every topic config as Apache Kafka 4.3.1 describes it: name, type, default, and broker config.
+/// Every topic config as Apache Kafka 4.4.0 describes it: name, type, default, and broker config.
 const KAFKA: &str = "
 cleanup.policy LIST delete log.cleanup.policy
 compression.gzip.level INT -1 compression.gzip.level
@@ -10,6 +10,7 @@ compression.lz4.level INT 9 compression.lz4.level
 compression.type STRING producer compression.type
 compression.zstd.level INT 3 compression.zstd.level
 delete.retention.ms LONG 86400000 log.cleaner.delete.retention.ms
+errors.deadletterqueue.group.enable BOOLEAN false -
 file.delete.delay.ms LONG 60000 log.segment.delete.delay.ms
 flush.messages LONG 9223372036854775807 log.flush.interval.messages
 flush.ms LONG 9223372036854775807 log.flush.interval.ms
@@ -27,6 +28,8 @@ min.cleanable.dirty.ratio DOUBLE 0.5 log.cleaner.min.cleanable.ratio
 min.compaction.lag.ms LONG 0 log.cleaner.min.compaction.lag.ms
 min.insync.replicas INT 1 min.insync.replicas
 preallocate BOOLEAN false log.preallocate
+remote.copy.lag.bytes LONG -1 log.remote.copy.lag.bytes
+remote.copy.lag.ms LONG 0 log.remote.copy.lag.ms
 remote.log.copy.disable BOOLEAN false -
 remote.log.delete.on.disable BOOLEAN false -
 remote.storage.enable BOOLEAN false -
@@ -46,7 +49,7 @@ fn type_of(kind: ConfigKind) -> &'static str {
         ConfigKind::Double { .. } => "DOUBLE",
         ConfigKind::Boolean => "BOOLEAN",
         ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => "LIST",
-        ConfigKind::OneOf(_) | ConfigKind::AddressCounts => "STRING",
+        ConfigKind::OneOf(_) | ConfigKind::AddressCounts | ConfigKind::Text => "STRING",
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{CLEANUP_POLICY, InvalidConfig, effective};
+use super::{CLEANUP_POLICY, InvalidConfig, effective, is_on};
 use crate::cluster_image::ClusterImage;
 use crate::cluster_level::{ClusterLevel, LevelTooLow};
 
@@ -129,9 +129,4 @@ pub(super) fn check_store_policy(configs: &BTreeMap<String, String>) -> Result<(
         return Err(InvalidConfig::RegistryStore("cleanup.policy=compact"));
     }
     Ok(())
-}
-
-fn is_on(configs: &BTreeMap<String, String>, name: &str) -> bool {
-    let value = configs.get(name);
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }

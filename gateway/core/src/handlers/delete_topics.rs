@@ -24,6 +24,8 @@ use crate::services::RequestContext;
 
 /// First version that can name topics by id.
 const TOPIC_IDS_FROM: i16 = 6;
+/// First version whose clients know TOPIC_DELETION_DISABLED.
+const DELETION_DISABLED_FROM: i16 = 3;
 
 pub async fn handle(
     context: RequestContext,
@@ -70,10 +72,15 @@ pub async fn handle(
     let responses = keys
         .into_iter()
         .map(|key| {
-            let outcome = match &results {
+            let mut outcome = match &results {
                 Ok(results) => outcome_of(results, &key),
                 Err(outcome) => outcome.clone(),
             };
+            if outcome.0 == ErrorCode::TopicDeletionDisabled
+                && context.version < DELETION_DISABLED_FROM
+            {
+                outcome.0 = ErrorCode::InvalidRequest;
+            }
             let known = resolve::topic(&snapshot, &key).ok();
             if outcome.0 == ErrorCode::None
                 && let Some(topic) = known

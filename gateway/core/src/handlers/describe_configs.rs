@@ -62,7 +62,7 @@ impl From<ConfigKind> for Type {
             ConfigKind::Double { .. } => Type::Double,
             ConfigKind::Boolean => Type::Boolean,
             ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => Type::List,
-            ConfigKind::OneOf(_) | ConfigKind::AddressCounts => Type::String,
+            ConfigKind::OneOf(_) | ConfigKind::AddressCounts | ConfigKind::Text => Type::String,
         }
     }
 }

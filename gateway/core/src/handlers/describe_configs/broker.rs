@@ -74,11 +74,6 @@ const KNOWN: &[(&str, Type, &str)] = &[
         "Replicas of a topic that is created without a replication factor",
     ),
     (
-        "delete.topic.enable",
-        Type::Boolean,
-        "Whether topics can be deleted",
-    ),
-    (
         "fetch.max.bytes",
         Type::Int,
         "Maximum number of bytes that one fetch returns",
@@ -282,7 +277,6 @@ const OF_GATEWAY: &[SettingOf<GatewayConfig>] = &[
 
 /// Values that are the same in every cluster of this version.
 const FIXED: &[(&str, &str)] = &[
-    ("delete.topic.enable", "true"),
     ("inter.broker.protocol.version", KAFKA_RELEASE),
     ("log.retention.hours", "168"),
     ("log.roll.hours", "168"),

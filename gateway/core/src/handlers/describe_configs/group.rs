@@ -63,7 +63,8 @@ pub async fn configs(snapshot: &Snapshot, settings: &BrokerSettings, group: &str
             value_type: match key.kind {
                 Kind::Number(..) => Type::Int,
                 Kind::Boolean => Type::Boolean,
-                Kind::OneOf(_) | Kind::OffsetReset => Type::String,
+                Kind::List => Type::List,
+                Kind::OneOf(_) | Kind::OffsetReset | Kind::TopicName | Kind::Text => Type::String,
             },
             source,
             read_only: false,
@@ -71,5 +72,6 @@ pub async fn configs(snapshot: &Snapshot, settings: &BrokerSettings, group: &str
             synonyms,
         }
     };
-    GROUP_CONFIGS.iter().map(config).collect()
+    let is_shown = |key: &&GroupConfigKey| key.is_always_described() || own.contains_key(key.name);
+    GROUP_CONFIGS.iter().filter(is_shown).map(config).collect()
 }

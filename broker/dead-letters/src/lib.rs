@@ -1,0 +1,230 @@
+//! Writes the dead letters of share groups, as Apache Kafka 4.4 does (KIP-1191). The core decides which records are
+//! dead. `guards` checks the target, `letters` makes the batch, and `produce` sends it to the target's leader.
+//!
+//! Invariant: the broker writes without the consumer's ACLs, so every write passes the guards with the present image.
+
+mod guards;
+mod letters;
+mod produce;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use chronik_broker_core::controller_client::ControllerClient;
+use chronik_broker_core::share::{DeadLetterWriter, DeadLetters};
+use chronik_broker_replication::disk::blocking;
+use chronik_broker_replication::replica::{Isolation, ReadError, ReadRequest};
+use chronik_client::rpc::Channels;
+use chronik_proto::v1;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+use chronik_types::topic_config::{DEAD_LETTER_GROUP_ENABLE, MESSAGE_TIMESTAMP_TYPE};
+use futures::future::BoxFuture;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::guards::Target;
+use crate::letters::{LetterBatch, LetterSource, Originals};
+
+/// Each write holds one read of the log and one batch of letters.
+const WRITES_MAX: usize = 8;
+/// A larger first batch is read too.
+const READ_BYTES: usize = 256 * 1024;
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// One per broker.
+pub struct DeadLetterProducer {
+    image: Arc<ArcSwap<ClusterImage>>,
+    client: ControllerClient,
+    channels: Channels,
+    writes: Semaphore,
+    /// One batch is decompressed at a time, because it can be many times its size.
+    decompression: Semaphore,
+    metrics: DeadLetterMetrics,
+}
+
+pub struct DeadLetterMetrics {
+    written: Counter,
+    failures: Counter,
+}
+
+/// Why letters were not written. Operators read the text in the cluster's health.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(
+        "the name '{topic}' does not begin with '{prefix}', as errors.deadletterqueue.topic.name.prefix demands"
+    )]
+    WrongPrefix { topic: String, prefix: String },
+    #[error("the topic '{0}' does not exist")]
+    Missing(String),
+    #[error("the topic '{0}' lacks errors.deadletterqueue.group.enable=true")]
+    NotEnabled(String),
+    #[error("the topic '{topic}' cannot be created: {cause}")]
+    NotCreated { topic: String, cause: String },
+    #[error("the record at offset {offset} cannot be read: {cause}")]
+    Unreadable { offset: i64, cause: String },
+    #[error(
+        "partition {partition} of '{topic}' does not take the letter of offset {offset}: {cause}"
+    )]
+    Refused {
+        topic: String,
+        partition: i32,
+        offset: i64,
+        cause: String,
+    },
+}
+
+impl DeadLetterMetrics {
+    pub fn register(registry: &mut Registry) -> Self {
+        let (written, failures) = (Counter::default(), Counter::default());
+        registry.register(
+            "chronik_broker_dead_letters",
+            "Dead letters of share groups that this broker has written",
+            written.clone(),
+        );
+        registry.register(
+            "chronik_broker_dead_letter_failures",
+            "Failed attempts to write dead letters. The share group is held back until one succeeds",
+            failures.clone(),
+        );
+        Self { written, failures }
+    }
+}
+
+impl DeadLetterProducer {
+    pub fn new(
+        image: Arc<ArcSwap<ClusterImage>>,
+        client: ControllerClient,
+        metrics: DeadLetterMetrics,
+    ) -> Self {
+        Self {
+            image,
+            channels: Channels::new(client.cluster()),
+            client,
+            writes: Semaphore::new(WRITES_MAX),
+            decompression: Semaphore::new(1),
+            metrics,
+        }
+    }
+
+    async fn write_batch(&self, letters: &DeadLetters<'_>) -> Result<i64, Failure> {
+        let _turn = self.writes.acquire().await;
+        let (name, key) = (&letters.target.topic, letters.key);
+        let image = self.image.load_full();
+        let Some(target) = guards::check(&image, name, key.partition)? else {
+            return Err(self.create(name).await);
+        };
+        let source = image.topic(key.topic_id);
+        let source = LetterSource {
+            topic: source.map_or_else(|| key.topic_id.to_string(), |topic| topic.name.to_string()),
+            partition: key.partition.0,
+            group: key.group.to_string(),
+        };
+        let batch = self.compose(letters, source, &target).await?;
+        let sent = produce::send(&self.channels, &image, target.partition, batch.bytes).await;
+        sent.map_err(|cause| Failure::Refused {
+            topic: name.clone(),
+            partition: target.partition.partition.0,
+            offset: letters.records[0].offsets.start,
+            cause,
+        })?;
+        self.metrics.written.inc_by(batch.count);
+        Ok(batch.end_offset)
+    }
+
+    async fn compose(
+        &self,
+        letters: &DeadLetters<'_>,
+        source: LetterSource,
+        target: &Target<'_>,
+    ) -> Result<LetterBatch, Failure> {
+        let offset = letters.records[0].offsets.start;
+        let unreadable = |cause: String| Failure::Unreadable { offset, cause };
+        let originals = match letters.target.copies_records {
+            true => {
+                let read = timeout(READ_TIMEOUT, read(letters, Offset(offset))).await;
+                let read = read.map_err(|_| unreadable("the read takes too long".to_owned()))?;
+                read.map_err(|error| unreadable(error.to_string()))?
+            }
+            false => Originals::none_below(i64::MAX),
+        };
+        if originals.end_offset <= offset {
+            return Err(unreadable("the log has not returned it yet".to_owned()));
+        }
+        let (dead, size_max) = (letters.records.to_vec(), target.batch_max_bytes);
+        let _turn = self.decompression.acquire().await;
+        let composed = blocking::spawn(move || {
+            letters::compose(&source, &dead, &originals, size_max, now_ms())
+        });
+        let composed = composed
+            .await
+            .map_err(|error| unreadable(error.to_string()))?;
+        composed.map_err(|error| unreadable(error.to_string()))
+    }
+
+    /// Even if that succeeds, this attempt fails, because the image lacks the topic.
+    async fn create(&self, name: &str) -> Failure {
+        let configs = [
+            (DEAD_LETTER_GROUP_ENABLE, "true"),
+            (MESSAGE_TIMESTAMP_TYPE, "CreateTime"),
+        ];
+        let topic = v1::NewTopic {
+            name: name.to_owned(),
+            partition_count: -1,
+            replication_factor: -1,
+            configs: configs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            assignments: Vec::new(),
+        };
+        match self.client.create_topic(topic).await {
+            Ok(()) => {
+                tracing::info!(topic = name, "created a topic for dead letters");
+                Failure::Missing(name.to_owned())
+            }
+            Err(cause) => Failure::NotCreated {
+                topic: name.to_owned(),
+                cause,
+            },
+        }
+    }
+}
+
+impl DeadLetterWriter for DeadLetterProducer {
+    fn write<'a>(&'a self, letters: DeadLetters<'a>) -> BoxFuture<'a, Result<i64, String>> {
+        Box::pin(async move {
+            self.write_batch(&letters).await.map_err(|failure| {
+                self.metrics.failures.inc();
+                failure.to_string()
+            })
+        })
+    }
+}
+
+/// Reads the log from `offset` on, wherever that is.
+async fn read(letters: &DeadLetters<'_>, offset: Offset) -> Result<Originals, ReadError> {
+    let request = ReadRequest {
+        offset,
+        max_bytes: READ_BYTES,
+        current_leader_epoch: letters.leader_epoch,
+        last_fetched_epoch: LeaderEpoch(-1),
+        isolation: Isolation::ReadUncommitted,
+    };
+    let read = match letters.replica.read(request).await {
+        Ok(read) if read.is_cold => letters.replica.read_cold(request, read).await,
+        read => read,
+    };
+    match read {
+        Ok(read) => Ok(Originals::of(read.records)),
+        // Retention has deleted the records, so their letters have only headers.
+        Err(ReadError::OffsetOutOfRange {
+            log_start_offset, ..
+        }) if offset < log_start_offset => Ok(Originals::none_below(log_start_offset.0)),
+        Err(error) => Err(error),
+    }
+}
