@@ -369,7 +369,7 @@ impl Bucket {
             }
         };
         let ended = AbortOnDropHandle::new(self.0.handle.spawn(attempts)).await;
-        ended.unwrap_or_else(|error| Err(TierError::Unavailable(error.to_string())))
+        ended.unwrap_or_else(|error| Err(TierError::unavailable(error.to_string())))
     }
 }
 

@@ -8,8 +8,12 @@ use crate::object::Listed;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TierError {
     /// The outcome of a write is unknown. The same request may succeed later.
-    #[error("the bucket is unavailable: {0}")]
-    Unavailable(String),
+    #[error("the bucket is unavailable: {why}")]
+    Unavailable {
+        why: String,
+        /// The HTTP status, if the server has responded.
+        status: Option<u16>,
+    },
     /// Credentials, permissions or settings have to change first.
     #[error("the bucket refuses the request: {0}")]
     Refused(String),
@@ -38,6 +42,11 @@ pub enum TierError {
 }
 
 impl TierError {
+    /// For a failure without an HTTP status.
+    pub(crate) fn unavailable(why: String) -> TierError {
+        TierError::Unavailable { why, status: None }
+    }
+
     pub fn damaged(key: &str, why: impl ToString) -> TierError {
         TierError::Damaged {
             key: key.to_owned(),
@@ -47,6 +56,6 @@ impl TierError {
 
     /// Whether requests for other objects would fail as well.
     pub fn is_of_bucket(&self) -> bool {
-        matches!(self, TierError::Unavailable(_) | TierError::Refused(_))
+        matches!(self, TierError::Unavailable { .. } | TierError::Refused(_))
     }
 }

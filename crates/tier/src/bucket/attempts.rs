@@ -16,8 +16,8 @@ use crate::TierError;
 const ATTEMPTS: u32 = 3;
 /// Longest delay before the second attempt; doubles.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The message of a server's error begins with its status. S3 and Azure throttle with 503.
-const THROTTLING_STATUSES: [&str; 2] = ["429 ", "503 "];
+/// S3 and Azure throttle with 503.
+const THROTTLING_STATUSES: [u16; 2] = [429, 503];
 /// R2 and Google take one write to a key each second, and the trial of conditions sends several at once.
 const THROTTLED_ATTEMPTS: u32 = 8;
 const THROTTLED_DELAY_MIN: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub async fn unless_stalled<T>(
     limit: Duration,
 ) -> Result<T> {
     let mut answer = pin!(answer);
-    let late = |_| TierError::Unavailable(format!("no answer within {:.1} s", limit.as_secs_f64()));
+    let late = |_| TierError::unavailable(format!("no answer within {:.1} s", limit.as_secs_f64()));
     loop {
         tokio::select! {
             biased;
@@ -46,14 +46,11 @@ pub fn transfer_time(size_bytes: u64, attempt: u32) -> Duration {
 
 /// The delay after a failed attempt, or `None` if it was the last. Attempts are numbered from 1.
 pub fn delay_after(attempt: u32, error: &TierError) -> Option<Duration> {
-    let TierError::Unavailable(why) = error else {
+    let TierError::Unavailable { status, .. } = error else {
         return None;
     };
     let jitter: f64 = rand::random();
-    if THROTTLING_STATUSES
-        .iter()
-        .any(|status| why.starts_with(status))
-    {
+    if status.is_some_and(|status| THROTTLING_STATUSES.contains(&status)) {
         let growth = f64::from(attempt) / 2.0;
         (attempt < THROTTLED_ATTEMPTS).then(|| THROTTLED_DELAY_MIN.mul_f64(1.0 + jitter * growth))
     } else {
@@ -67,15 +64,19 @@ mod tests {
 
     #[test]
     fn throttling_gets_several_seconds_of_patience_and_an_outage_less_than_one() {
-        let patience = |why: &str| {
-            let error = TierError::Unavailable(why.to_owned());
+        let patience = |status: Option<u16>| {
+            let why = String::new();
+            let error = TierError::Unavailable { why, status };
             (1..)
                 .map_while(|attempt| delay_after(attempt, &error))
                 .sum::<Duration>()
         };
-        for why in ["429 TooManyRequests", "503 SlowDown", "503 ServerBusy"] {
-            assert!((7..22).contains(&patience(why).as_secs()), "{why}");
+        for status in [429, 503] {
+            assert!(
+                (7..22).contains(&patience(Some(status)).as_secs()),
+                "{status}"
+            );
         }
-        assert_eq!(patience("connection refused").as_secs(), 0);
+        assert_eq!(patience(None).as_secs(), 0);
     }
 }

@@ -44,8 +44,9 @@ impl Bucket {
         let trial = async || {
             let key = crate::layout::probe();
             let form = self.try_conditions(&key).await;
-            let deleted = self.delete(vec![key]).await;
-            form.and_then(|form| deleted.map(|()| form))
+            // A probe that stays does no harm, and another trial would leave another. The metrics count the failure.
+            let _ = self.delete(vec![key]).await;
+            form
         };
         self.0.etag_form.get_or_try_init(trial).await.copied()
     }

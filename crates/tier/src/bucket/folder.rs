@@ -45,13 +45,13 @@ impl Folder {
                 ErrorKind::PermissionDenied => {
                     TierError::Refused(format!("{}: {error}", root.join(key).display()))
                 }
-                _ => TierError::Unavailable(format!("{}: {error}", root.join(key).display())),
+                _ => TierError::unavailable(format!("{}: {error}", root.join(key).display())),
             })
         };
         Box::pin(async {
             tokio::task::spawn_blocking(work)
                 .await
-                .map_err(|error| TierError::Unavailable(error.to_string()))?
+                .map_err(|error| TierError::unavailable(error.to_string()))?
         })
     }
 }

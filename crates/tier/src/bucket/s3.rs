@@ -128,7 +128,7 @@ impl Server for S3 {
                 .unwrap_or(0);
             let mut download = Download::new(&key, size, &progress);
             while let Some(piece) = answer.body.next().await {
-                download.add(&piece.map_err(|error| TierError::Unavailable(causes(&error)))?)?;
+                download.add(&piece.map_err(|error| TierError::unavailable(causes(&error)))?)?;
             }
             Ok(Object {
                 bytes: download.finish(),
@@ -242,7 +242,7 @@ impl Server for S3 {
                 .await;
             match answer.map_err(|error| failure("", &error)) {
                 Ok(answer) if answer.errors().is_empty() => return Ok(()),
-                Err(error @ TierError::Unavailable(_)) => return Err(error),
+                Err(error @ TierError::Unavailable { .. }) => return Err(error),
                 // Some servers lack that request. Otherwise this finds out what is wrong with which key.
                 _ => {}
             }
@@ -403,7 +403,7 @@ fn failure<E: ProvideErrorMetadata + Error + 'static>(key: &str, error: &SdkErro
             {
                 TierError::Refused(causes(error))
             }
-            _ => TierError::Unavailable(causes(error)),
+            _ => TierError::unavailable(causes(error)),
         };
     };
     let (status, code) = (
@@ -422,7 +422,8 @@ fn failure<E: ProvideErrorMetadata + Error + 'static>(key: &str, error: &SdkErro
         // The SDK has new credentials, or the server's time, for the next attempt. 200 may carry an error.
         (200 | 408 | 409 | 429 | 500.., _)
         | (_, "RequestTimeout" | "ExpiredToken" | "RequestTimeTooSkewed" | "BadDigest") => {
-            TierError::Unavailable(why)
+            let status = Some(status);
+            TierError::Unavailable { why, status }
         }
         _ => {
             if let Some(region) = service.raw().headers().get("x-amz-bucket-region") {

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 
 use super::*;
+use crate::{Bucket, BucketConfig};
 
 /// Answers one request with each of these. Returns its URL, and the requests in lower case.
 fn serve(answers: Vec<String>) -> (String, Receiver<String>) {
@@ -31,7 +32,8 @@ fn serve(answers: Vec<String>) -> (String, Receiver<String>) {
 }
 
 fn answer(status: u16, body: &str) -> String {
-    let headers = "connection: close\r\netag: \"e\"\r\nx-goog-generation: 8";
+    let headers = "connection: close\r\netag: \"e\"\r\nx-goog-generation: 8\r\n\
+                   last-modified: Thu, 01 Jan 2026 00:00:00 GMT";
     let length = body.len();
     format!("HTTP/1.1 {status} X\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}")
 }
@@ -185,6 +187,7 @@ async fn a_deletion_accepts_a_missing_object_but_no_missing_bucket_or_refusal() 
             answer(404, &format!("<Error><Code>{code}</Code></Error>")),
             deleted(id, 403),
             deleted(id, 503),
+            deleted(id, 429),
         ]);
         let bucket = cloud(platform, &url, &[identity]);
         bucket.delete(vec!["k".to_owned()]).await.unwrap();
@@ -200,5 +203,40 @@ async fn a_deletion_accepts_a_missing_object_but_no_missing_bucket_or_refusal() 
                 "{kind} {cause}: {error}"
             );
         }
+        let throttled = bucket.delete(vec!["k".to_owned()]).await.unwrap_err();
+        assert!(
+            matches!(
+                throttled,
+                TierError::Unavailable {
+                    status: Some(429),
+                    ..
+                }
+            ),
+            "{throttled:?}"
+        );
     }
+}
+
+#[tokio::test]
+async fn a_probe_that_cannot_be_deleted_does_not_fail_the_trial() {
+    let accepted = || answer(200, "0");
+    let refused = || answer(412, "<Error><Code>PreconditionFailed</Code></Error>");
+    let rivals = [accepted(), refused(), refused(), refused()];
+    // The probe is read, and then replaced with its version and with an outdated one.
+    let conditions = [accepted(), accepted(), refused()];
+    let rest = [deleted("<response-b+0>", 403), accepted()];
+    let (url, requests) = serve(rivals.into_iter().chain(conditions).chain(rest).collect());
+    let config = BucketConfig {
+        url: Some("gs://b/p".to_owned()),
+        ..BucketConfig::default()
+    };
+    let opened = Bucket::open(&config, Default::default(), Default::default());
+    let mut bucket = opened.unwrap().unwrap();
+    let google = cloud(Platform::Google, &url, &[("GOOGLE_BEARER_TOKEN", "t")]);
+    Arc::get_mut(&mut bucket.0).unwrap().server = Arc::new(google);
+
+    let written = bucket.put_if("k", "new".into(), Condition::Absent).await;
+    assert_eq!(written.unwrap(), "8");
+    let last = requests.iter().last().unwrap();
+    assert!(last.starts_with("put /b/p%2fk "), "{last}");
 }

@@ -16,7 +16,7 @@ pub fn failure(key: &str, error: &object_store::Error) -> TierError {
     let Some(status) = request.and_then(RetryError::status) else {
         let why = one_line(&error.to_string());
         return match status_of_part(error) {
-            None | Some(408 | 429 | 500..) => TierError::Unavailable(why),
+            status @ (None | Some(408 | 429 | 500..)) => TierError::Unavailable { why, status },
             Some(_) => TierError::Refused(why),
         };
     };
@@ -40,20 +40,27 @@ pub fn failure(key: &str, error: &object_store::Error) -> TierError {
         }
         (416, _) => TierError::damaged(key, "it is shorter than when it was written"),
         (501, _) => TierError::Refused(why),
-        (408 | 429 | 500.., _) | (_, "BadDigest" | "RequestTimeout") => TierError::Unavailable(why),
+        (408 | 429 | 500.., _) | (_, "BadDigest" | "RequestTimeout") => {
+            let status = Some(status);
+            TierError::Unavailable { why, status }
+        }
         _ => TierError::Refused(why),
     }
 }
 
-/// The status for one object in the answer to a deletion of several. Azure's is only at the end of the message.
+/// The status for one object in the answer to a deletion of several. The library has most only in its message.
 fn status_of_part(error: &object_store::Error) -> Option<u16> {
     match error {
         object_store::Error::Unauthenticated { .. } => Some(401),
         object_store::Error::PermissionDenied { .. } => Some(403),
         _ => {
             let message = error.to_string();
-            let (_, status) = message.strip_suffix(')')?.rsplit_once("(code: ")?;
-            status.parse().ok()
+            let of_google = || {
+                let (_, rest) = message.split_once("Bulk delete failed for ")?;
+                rest.split_once(": ")?.1.get(..3)
+            };
+            let of_azure = || Some(message.strip_suffix(')')?.rsplit_once("(code: ")?.1);
+            of_google().or_else(of_azure)?.parse().ok()
         }
     }
 }
