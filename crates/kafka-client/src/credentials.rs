@@ -58,6 +58,10 @@ settings! {
         aws_region: Option<String> = None;
         /// A role to assume for `AWS_MSK_IAM`. Not set: the AWS identity of the process itself.
         aws_role_arn: Option<String> = None;
+        /// The external id that the role's trust policy demands.
+        aws_role_external_id: Option<String> = None;
+        /// The name of the role's session, which is part of the principal at MSK. Not set: `chronik-mirror`.
+        aws_role_session_name: Option<String> = None;
         /// The profile in AWS's configuration files. Not set: that of `AWS_PROFILE`, or the default one.
         aws_profile: Option<String> = None;
         /// The `client.properties` of a Kafka client. Its protocol and login take the place of those above.
@@ -173,8 +177,11 @@ impl Credentials {
         if has_oauth && self.sasl_mechanism != Mechanism::OauthBearer {
             return Err("the oauth settings need the sasl-mechanism OAUTHBEARER".to_owned());
         }
-        let has_aws =
-            self.aws_region.is_some() || self.aws_role_arn.is_some() || self.aws_profile.is_some();
+        let has_aws = self.aws_region.is_some()
+            || self.aws_role_arn.is_some()
+            || self.aws_role_external_id.is_some()
+            || self.aws_role_session_name.is_some()
+            || self.aws_profile.is_some();
         if has_aws && self.sasl_mechanism != Mechanism::AwsMskIam {
             return Err("the aws settings need the sasl-mechanism AWS_MSK_IAM".to_owned());
         }

@@ -17,6 +17,8 @@ use crate::{Error, ErrorCode};
 
 const PASSWORD_HINT: &str = "check username, password-file and sasl-mechanism";
 const TOKEN_HINT: &str = "check the token's audience, scope and extensions, or the IAM policy";
+/// Amazon MSK's message for a login above its rate, which has the same error code as a denied one.
+const TOO_MANY_CONNECTS: &str = "Too many connects";
 
 /// The server's first message of SCRAM.
 pub(crate) struct Challenge {
@@ -133,15 +135,27 @@ async fn authenticate(
     let mut request = SaslAuthenticateRequest::default();
     request.auth_bytes = message.into();
     let answer = connection.call_now(0..=2, &request).await?;
-    // The source's own message could repeat what it was sent.
     if let Some(code) = ErrorCode::of(answer.error_code) {
-        return Err(failed(connection, &format!("{code}; {hint}")));
+        let message = answer.error_message.as_deref().unwrap_or_default();
+        return Err(refusal(connection.address.clone(), code, message, hint));
     }
     let lifetime_ms = answer.session_lifetime_ms;
     Ok(Answer {
         text: String::from_utf8_lossy(&answer.auth_bytes).into_owned(),
         lifetime: (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.unsigned_abs())),
     })
+}
+
+/// Never quotes the source's `message`, which could repeat what it was sent.
+fn refusal(address: String, code: ErrorCode, message: &str, hint: &str) -> Error {
+    if message.contains(TOO_MANY_CONNECTS) {
+        // This is no error of the login, so the token stays in use.
+        let cause =
+            "the source limits new connections per second, and has refused this one".to_owned();
+        return Error::Connection { address, cause };
+    }
+    let cause = format!("{code}; {hint}");
+    Error::Login { address, cause }
 }
 
 fn failed(connection: &Connection, cause: &str) -> Error {
@@ -214,6 +228,20 @@ mod tests {
                 format!("v={}", BASE64_STANDARD.encode(signature.unwrap()))
             );
         }
+    }
+
+    #[test]
+    fn too_many_connects_are_not_blamed_on_the_policy() {
+        let code = ErrorCode::SASL_AUTHENTICATION_FAILED;
+        let explain = |message| refusal("b:1".into(), code, message, TOKEN_HINT).to_string();
+        assert_eq!(
+            explain("[7]: Too many connects"),
+            "no connection to b:1: the source limits new connections per second, and has refused this one"
+        );
+        assert_eq!(
+            explain("[7]: Access denied"),
+            format!("the login at b:1 failed: SASL_AUTHENTICATION_FAILED; {TOKEN_HINT}")
+        );
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::time::{Duration, SystemTime};
 
 use aws_config::sts::AssumeRoleProvider;
-use aws_config::{BehaviorVersion, Region};
+use aws_config::{BehaviorVersion, ConfigLoader, Region, SdkConfig};
 use aws_credential_types::Credentials as AwsKeys;
 use aws_credential_types::provider::ProvideCredentials as _;
 use aws_sigv4::http_request::{
@@ -30,8 +30,33 @@ const SESSION_NAME: &str = "chronik-mirror";
 
 pub(crate) struct Signer {
     region: String,
-    role: Option<String>,
+    role: Option<Role>,
     profile: Option<String>,
+}
+
+struct Role {
+    arn: String,
+    external_id: Option<String>,
+    session_name: String,
+}
+
+impl Role {
+    fn of(settings: &Credentials) -> Option<Self> {
+        let session_name = settings.aws_role_session_name.as_deref();
+        Some(Self {
+            arn: settings.aws_role_arn.clone()?,
+            external_id: settings.aws_role_external_id.clone(),
+            session_name: session_name.unwrap_or(SESSION_NAME).to_owned(),
+        })
+    }
+
+    async fn provider(&self, config: &SdkConfig) -> AssumeRoleProvider {
+        let mut builder = AssumeRoleProvider::builder(&self.arn).session_name(&self.session_name);
+        if let Some(id) = &self.external_id {
+            builder = builder.external_id(id);
+        }
+        builder.configure(config).build().await
+    }
 }
 
 impl Signer {
@@ -53,21 +78,22 @@ impl Signer {
         }
         Ok(Self {
             region: region.to_owned(),
-            role: settings.aws_role_arn.clone(),
+            role: Role::of(settings),
             profile: settings.aws_profile.clone(),
         })
     }
 
     pub(crate) async fn token(&self) -> Result<Issued, String> {
-        let (keys, now) = (self.keys().await?, SystemTime::now());
+        let (keys, now) = (self.keys(self.loader()).await?, SystemTime::now());
         let rest = keys.expiry().map(|at| at.duration_since(now));
         let life = rest.map_or(LIFE, |rest| rest.unwrap_or_default().min(LIFE));
         let token = aws_token(keys, &self.region, now, USER_AGENT);
         Ok((token.map_err(|error| error.to_string())?, life))
     }
 
-    /// From where AWS's SDKs look: the environment, a profile, a web identity, the container or the instance.
-    async fn keys(&self) -> Result<AwsKeys, String> {
+    /// Finds the identity where AWS's SDKs look: the environment, a profile, a web identity, the container or the
+    /// instance.
+    fn loader(&self) -> ConfigLoader {
         let http = aws_smithy_http_client::Builder::new().build_with_connector_fn(
             |settings, components| {
                 let mut connector = aws_smithy_http_client::Connector::builder()
@@ -83,11 +109,13 @@ impl Signer {
         if let Some(profile) = self.profile.clone() {
             loader = loader.profile_name(profile);
         }
+        loader
+    }
+
+    async fn keys(&self, loader: ConfigLoader) -> Result<AwsKeys, String> {
         let config = loader.load().await;
-        let found = if let Some(role) = self.role.clone() {
-            let builder = AssumeRoleProvider::builder(role).session_name(SESSION_NAME);
-            let provider = builder.configure(&config).build().await;
-            provider.provide_credentials().await
+        let found = if let Some(role) = &self.role {
+            role.provider(&config).await.provide_credentials().await
         } else {
             let provider = config.credentials_provider().ok_or("no AWS identity")?;
             provider.provide_credentials().await
@@ -150,7 +178,44 @@ fn region_of(address: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_role_is_assumed_with_its_external_id_and_session_name() {
+        let settings = Credentials {
+            protocol: Some(SecurityProtocol::SaslSsl),
+            sources: vec!["127.0.0.1:1".into()],
+            aws_region: Some("eu-west-1".into()),
+            aws_role_arn: Some("arn:aws:iam::1:role/r".into()),
+            aws_role_external_id: Some("shop-7".into()),
+            aws_role_session_name: Some("copier".into()),
+            ..Credentials::default()
+        };
+        let signer = Signer::new(&settings).unwrap();
+        let sts = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let loader = signer
+            .loader()
+            .credentials_provider(AwsKeys::new("AKIDEXAMPLE", "secret", None, None, "test"))
+            .endpoint_url(format!("http://{}", sts.local_addr().unwrap()));
+        let request = async {
+            let (mut socket, _) = sts.accept().await.unwrap();
+            let mut text = String::new();
+            while !text.ends_with("&ExternalId=shop-7") {
+                text.push(socket.read_u8().await.unwrap().into());
+            }
+            text
+        };
+        tokio::select! {
+            keys = signer.keys(loader) => panic!("STS has not responded: {:?}", keys.err()),
+            text = tokio::time::timeout(Duration::from_secs(30), request) => {
+                let text = text.expect("the request has the external id");
+                assert!(text.contains("&RoleSessionName=copier&"), "{text}");
+            }
+        }
+    }
 
     /// The URL is that of aws-msk-iam-sasl-signer-python 1.0.2.
     #[test]

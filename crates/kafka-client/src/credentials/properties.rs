@@ -56,6 +56,8 @@ pub(crate) fn apply(text: &str, settings: &mut Credentials) -> Result<Option<Sec
     let scopes = ["scope", "sasl.oauthbearer.scope"];
     set(&mut settings.oauth_scope, &scopes);
     set(&mut settings.aws_role_arn, &["awsRoleArn"]);
+    set(&mut settings.aws_role_external_id, &["awsRoleExternalId"]);
+    set(&mut settings.aws_role_session_name, &["awsRoleSessionName"]);
     set(&mut settings.aws_profile, &["awsProfileName"]);
     for (name, value) in &all {
         if let Some(name) = name.strip_prefix("extension_") {
@@ -218,10 +220,13 @@ mod tests {
             "sasl.mechanism=AWS_MSK_IAM",
             "sasl.mechanism=OAUTHBEARER\nsasl.login.callback.handler.class=software.amazon.msk.auth.Handler",
         ] {
-            let role = "sasl.jaas.config=Module required awsRoleArn=\"arn:aws:iam::1:role/r\";";
+            let role = "sasl.jaas.config=Module required awsRoleArn=\"arn:aws:iam::1:role/r\" \
+                        awsRoleExternalId=shop-7 awsRoleSessionName='copier';";
             let settings = read(&format!("{form}\n{role}")).0;
             assert_eq!(settings.sasl_mechanism, Mechanism::AwsMskIam);
             assert_eq!(settings.aws_role_arn.unwrap(), "arn:aws:iam::1:role/r");
+            assert_eq!(settings.aws_role_external_id.unwrap(), "shop-7");
+            assert_eq!(settings.aws_role_session_name.unwrap(), "copier");
         }
     }
 
