@@ -22,9 +22,17 @@ const REFUSALS_MAX: usize = 10;
 /// A schema with its id.
 pub type Found = (u32, Arc<Schema>);
 
+/// What a schema is remembered by.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Key {
+    pub schema: SchemaRef,
+    /// `None` if the schema is the same for all subjects.
+    pub subject: Option<Arc<str>>,
+}
+
 #[derive(Default)]
 pub struct Cache {
-    entries: HashMap<SchemaRef, Entry>,
+    entries: HashMap<Key, Entry>,
     size_bytes: usize,
     /// Until this time, the registry is not asked for any id.
     outage: Option<(Instant, DecodeError)>,
@@ -40,14 +48,17 @@ struct Entry {
 
 impl Cache {
     /// `None`: ask the registry. During an outage, expired schemas stay in use.
-    pub fn get(&self, id: SchemaRef, now: Instant) -> Option<Result<Found>> {
+    pub fn get(&self, key: &Key, now: Instant) -> Option<Result<Found>> {
         let outage = self.outage.as_ref().filter(|(until, _)| now < *until);
-        match self.entries.get(&id) {
+        match self.entries.get(key) {
             Some(entry) if now < entry.expires || outage.is_some() => Some(entry.outcome.clone()),
             Some(entry) if entry.outcome.is_ok() => None,
             _ => outage
                 .map(|(_, error)| error.clone())
-                .or_else(|| self.refuses(id, now).then_some(DecodeError::NotAsked))
+                .or_else(|| {
+                    self.refuses(key.schema, now)
+                        .then_some(DecodeError::NotAsked)
+                })
                 .map(Err),
         }
     }
@@ -57,9 +68,9 @@ impl Cache {
         counted.is_some_and(|(until, count)| now < *until && *count >= REFUSALS_MAX)
     }
 
-    pub fn put(&mut self, id: SchemaRef, outcome: Result<Found>, size_bytes: usize, now: Instant) {
+    pub fn put(&mut self, key: Key, outcome: Result<Found>, size_bytes: usize, now: Instant) {
         if matches!(outcome, Err(DecodeError::Refused { .. })) {
-            let counted = self.refusals.entry(kind_of(id)).or_insert((now, 0));
+            let counted = self.refusals.entry(kind_of(key.schema)).or_insert((now, 0));
             if counted.0 <= now {
                 *counted = (now + FAILURE_KEPT, 0);
             }
@@ -73,18 +84,19 @@ impl Cache {
             }
             Err(_) => (0, now + FAILURE_KEPT),
         };
-        self.remove(id);
+        self.remove(&key);
         self.size_bytes += size_bytes;
         while (self.entries.len() >= ENTRIES_MAX || self.size_bytes > BYTES_MAX)
-            && let Some((&oldest, _)) = self
+            && let Some(oldest) = self
                 .entries
                 .iter()
                 .min_by_key(|(_, entry)| (entry.outcome.is_ok(), entry.expires))
+                .map(|(key, _)| key.clone())
         {
-            self.remove(oldest);
+            self.remove(&oldest);
         }
         self.entries.insert(
-            id,
+            key,
             Entry {
                 outcome,
                 size_bytes,
@@ -93,8 +105,8 @@ impl Cache {
         );
     }
 
-    fn remove(&mut self, id: SchemaRef) {
-        self.size_bytes -= self.entries.remove(&id).map_or(0, |entry| entry.size_bytes);
+    fn remove(&mut self, key: &Key) {
+        self.size_bytes -= self.entries.remove(key).map_or(0, |entry| entry.size_bytes);
     }
 }
 
@@ -109,23 +121,27 @@ fn kind_of(schema: SchemaRef) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SchemaRef::Id;
     use crate::decode_test::schema;
     use crate::unusable;
+
+    fn key(id: u32) -> Key {
+        let (schema, subject) = (SchemaRef::Id(id), None);
+        Key { schema, subject }
+    }
 
     #[test]
     fn the_size_is_bounded_and_failures_displace_no_schema() {
         let (mut cache, now) = (Cache::default(), Instant::now());
         for id in 0..10 {
             cache.put(
-                Id(id),
+                key(id),
                 schema("JSON", "{}").map(|one| (1, Arc::new(one))),
                 BYTES_MAX / 4,
                 now + Duration::from_secs(id.into()),
             );
         }
         for id in 10..1100 {
-            cache.put(Id(id), Err(unusable("broken")), 5, now);
+            cache.put(key(id), Err(unusable("broken")), 5, now);
         }
         assert_eq!(
             (cache.entries.len(), cache.size_bytes),
@@ -133,7 +149,7 @@ mod tests {
         );
         assert!(
             (0..10)
-                .filter(|id| cache.get(Id(*id), now).is_some())
+                .filter(|id| cache.get(&key(*id), now).is_some())
                 .eq(6..10)
         );
     }
@@ -143,41 +159,41 @@ mod tests {
         let (mut cache, now) = (Cache::default(), Instant::now());
         let mut request_count = 0;
         for number in 0..3000_u64 {
-            let key = (100_000_000_000_000 + number * 299_999_999_977).to_be_bytes();
-            let (id, _) = crate::split_schema_id(&key).unwrap();
-            if cache.get(Id(id), now).is_none() {
+            let bytes = (100_000_000_000_000 + number * 299_999_999_977).to_be_bytes();
+            let (id, _) = crate::split_schema_id(&bytes).unwrap();
+            if cache.get(&key(id), now).is_none() {
                 request_count += 1;
                 let (status, path) = (String::new(), String::new());
-                cache.put(Id(id), Err(DecodeError::Refused { status, path }), 0, now);
+                cache.put(key(id), Err(DecodeError::Refused { status, path }), 0, now);
             }
         }
         assert_eq!(request_count, 4 * REFUSALS_MAX);
         assert!(matches!(
-            cache.get(Id(1 << 25), now),
+            cache.get(&key(1 << 25), now),
             Some(Err(DecodeError::NotAsked))
         ));
-        assert!(cache.get(Id(7), now).is_none() && cache.get(Id(100_001), now).is_none());
-        assert!(cache.get(Id(1 << 25), now + FAILURE_KEPT).is_none());
+        assert!(cache.get(&key(7), now).is_none() && cache.get(&key(100_001), now).is_none());
+        assert!(cache.get(&key(1 << 25), now + FAILURE_KEPT).is_none());
     }
 
     #[test]
     fn an_outage_pauses_all_requests_and_keeps_expired_schemas() {
         let (mut cache, start) = (Cache::default(), Instant::now());
         cache.put(
-            Id(1),
+            key(1),
             schema("JSON", "{}").map(|one| (1, Arc::new(one))),
             2,
             start,
         );
         let later = start + SCHEMA_KEPT;
-        assert!(cache.get(Id(1), later).is_none());
+        assert!(cache.get(&key(1), later).is_none());
         cache.put(
-            Id(1),
+            key(1),
             Err(DecodeError::Unavailable(String::new())),
             0,
             later,
         );
-        let known = |at| [1, 2].map(|id| cache.get(Id(id), at).map(|outcome| outcome.is_ok()));
+        let known = |at| [1, 2].map(|id| cache.get(&key(id), at).map(|outcome| outcome.is_ok()));
         assert_eq!(known(later), [Some(true), Some(false)]);
         assert_eq!(known(later + FAILURE_KEPT), [None, None]);
     }

@@ -31,12 +31,17 @@ pub struct SubjectVersion {
 /// A registry, in this process or outside. One that cannot respond gives `DecodeError::Unavailable`.
 pub trait SchemaCatalog: Send + Sync {
     /// A schema with its id. `DecodeError::Refused` if there is none. The id is 0 if an outside registry reports none
-    /// for a GUID.
-    fn source(&self, schema: SchemaRef) -> Lookup<'_, (u32, SchemaSource)>;
+    /// for a GUID. The `subject` chooses among the contexts of an outside registry, each of which has its own ids.
+    fn source<'a>(&'a self, schema: SchemaRef, subject: &'a str)
+    -> Lookup<'a, (u32, SchemaSource)>;
 
     /// Like `source`, but it may leave out the references of a JSON Schema, because JSON is decoded without its schema.
-    fn source_for_decoding(&self, schema: SchemaRef) -> Lookup<'_, (u32, SchemaSource)> {
-        self.source(schema)
+    fn source_for_decoding<'a>(
+        &'a self,
+        schema: SchemaRef,
+        subject: &'a str,
+    ) -> Lookup<'a, (u32, SchemaSource)> {
+        self.source(schema, subject)
     }
 
     /// Whether a user who `may_describe` these topics may use a schema that was just found. An outside registry sees

@@ -48,6 +48,7 @@ pub enum RegistryClientError {
 #[serde(rename_all = "camelCase")]
 struct SchemaResponse {
     id: Option<i64>,
+    subject: Option<String>,
     version: Option<i64>,
     schema: String,
     schema_type: Option<String>,
@@ -62,12 +63,20 @@ struct Reference {
 }
 
 impl SchemaCatalog for RegistryClient {
-    fn source(&self, schema: SchemaRef) -> Lookup<'_, (u32, SchemaSource)> {
-        Box::pin(self.get_source(schema, true))
+    fn source<'a>(
+        &'a self,
+        schema: SchemaRef,
+        subject: &'a str,
+    ) -> Lookup<'a, (u32, SchemaSource)> {
+        Box::pin(self.get_source(schema, subject, true))
     }
 
-    fn source_for_decoding(&self, schema: SchemaRef) -> Lookup<'_, (u32, SchemaSource)> {
-        Box::pin(self.get_source(schema, false))
+    fn source_for_decoding<'a>(
+        &'a self,
+        schema: SchemaRef,
+        subject: &'a str,
+    ) -> Lookup<'a, (u32, SchemaSource)> {
+        Box::pin(self.get_source(schema, subject, false))
     }
 
     fn versions<'a>(&'a self, subject: &'a str) -> Lookup<'a, Vec<u32>> {
@@ -116,20 +125,24 @@ impl RegistryClient {
     async fn get_source(
         &self,
         schema: SchemaRef,
+        subject: &str,
         is_for_encoding: bool,
     ) -> Result<(u32, SchemaSource)> {
         let (kind, id) = match schema {
             SchemaRef::Id(id) => ("ids", Some(id)),
             SchemaRef::Guid(_) => ("guids", None),
         };
-        let mut bytes_left = SOURCE_BYTES_MAX;
-        let mut root: SchemaResponse = self
-            .get(
-                &["schemas", kind, &schema.to_string()],
-                None,
-                &mut bytes_left,
-            )
-            .await?;
+        let (name, mut bytes_left) = (schema.to_string(), SOURCE_BYTES_MAX);
+        let path = ["schemas", kind, &name];
+        // A GUID is unique in all contexts.
+        let query = id.map(|_| ("subject", subject));
+        let mut root: SchemaResponse = match self.get(&path, query, &mut bytes_left).await {
+            // Some registries refuse an id that is in another subject, as with a strategy that takes the record's name.
+            Err(Refused { .. }) if query.is_some() => {
+                self.get(&path, None, &mut bytes_left).await?
+            }
+            response => response?,
+        };
         if !is_for_encoding && root.schema_type.as_deref() == Some("JSON") {
             root.references = None;
         }
@@ -182,7 +195,7 @@ impl RegistryClient {
         mut bytes_left: usize,
     ) -> Result<SchemaSource> {
         let format = root.schema_type.unwrap_or_else(|| "AVRO".to_owned());
-        let mut wanted = VecDeque::from(root.references.unwrap_or_default());
+        let mut wanted = VecDeque::from(in_context_of(root.subject.as_deref(), root.references));
         let (mut references, mut names) = (Vec::new(), HashSet::new());
         while let Some(Reference {
             name,
@@ -206,7 +219,7 @@ impl RegistryClient {
                     &mut bytes_left,
                 )
                 .await?;
-            wanted.extend(answer.references.unwrap_or_default());
+            wanted.extend(in_context_of(Some(&subject), answer.references));
             references.push((name, answer.schema));
         }
         Ok(SchemaSource {
@@ -253,6 +266,20 @@ impl RegistryClient {
         }
         serde_json::from_slice(&body).map_err(|_| Unavailable(FOREIGN_RESPONSE.to_owned()))
     }
+}
+
+/// A subject in a context begins like `:.shop:`. Its references are in the same context, unless they name one.
+fn in_context_of(subject: Option<&str>, references: Option<Vec<Reference>>) -> Vec<Reference> {
+    let mut references = references.unwrap_or_default();
+    if let Some((context, _)) = subject.and_then(|name| name.strip_prefix(":.")?.split_once(':')) {
+        for reference in references
+            .iter_mut()
+            .filter(|one| !one.subject.starts_with(":."))
+        {
+            reference.subject.insert_str(0, &format!(":.{context}:"));
+        }
+    }
+    references
 }
 
 fn found<T>(answer: Result<T>) -> Result<Option<T>> {

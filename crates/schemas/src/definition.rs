@@ -25,7 +25,7 @@ pub trait Definition: Sized + Send + Sync {
     /// Why a reader with this schema cannot read all that was written with `writer`. Empty if it can.
     fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility>;
 
-    /// What `validate` cannot check, as a sentence. It then refuses the payloads that this applies to.
+    /// What `validate_in` cannot check, as a sentence. It then refuses the payloads that this applies to.
     fn unchecked_rule(&self) -> Option<String> {
         None
     }
@@ -34,6 +34,7 @@ pub trait Definition: Sized + Send + Sync {
     fn validate_in(&self, batch: &mut BatchWork, payload: &[u8]) -> Result<(), InvalidPayload>;
 
     /// The same for a payload that is alone in its batch.
+    #[cfg(test)]
     fn validate(&self, payload: &[u8]) -> Result<(), InvalidPayload> {
         self.validate_in(&mut BatchWork::default(), payload)
     }

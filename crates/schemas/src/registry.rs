@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::DecodeError::{self, Unavailable};
-use crate::cache::{Cache, Found};
+use crate::cache::{Cache, Found, Key};
 use crate::source::SchemaSource;
 use crate::{RegistryClient, Result, Schema, SchemaCatalog, SchemaRef, SubjectVersion};
 
@@ -46,11 +46,17 @@ impl CachedRegistry {
     }
 
     /// A schema with its id. Blocks while the registry is asked, so it must not be called in an async task.
-    pub fn schema(&self, schema: SchemaRef) -> Result<Found> {
-        if let Some(known) = self.cache.lock().get(schema, Instant::now()) {
+    /// `subject` is as in `SchemaCatalog::source`.
+    pub fn schema(&self, schema: SchemaRef, subject: &Arc<str>) -> Result<Found> {
+        let is_ambiguous = self.is_outside && matches!(schema, SchemaRef::Id(_));
+        let key = Key {
+            schema,
+            subject: is_ambiguous.then(|| subject.clone()),
+        };
+        if let Some(known) = self.cache.lock().get(&key, Instant::now()) {
             return known;
         }
-        let fetched = self.fetch(schema);
+        let fetched = self.fetch(schema, subject.clone());
         let size_bytes = fetched
             .as_ref()
             .map_or(0, |(_, source)| source.size_bytes());
@@ -61,8 +67,8 @@ impl CachedRegistry {
             _ => {}
         }
         let (mut cache, now) = (self.cache.lock(), Instant::now());
-        cache.put(schema, outcome.clone(), size_bytes, now);
-        cache.get(schema, now).unwrap_or(outcome)
+        cache.put(key.clone(), outcome.clone(), size_bytes, now);
+        cache.get(&key, now).unwrap_or(outcome)
     }
 
     /// As `SchemaCatalog::is_readable`.
@@ -76,8 +82,8 @@ impl CachedRegistry {
     }
 
     /// The schema with this id, for an `SchemaEncoder`.
-    pub async fn source(&self, id: u32) -> Result<SchemaSource> {
-        let (_, source) = in_time(self.catalog.source(SchemaRef::Id(id))).await?;
+    pub async fn source(&self, id: u32, subject: &str) -> Result<SchemaSource> {
+        let (_, source) = in_time(self.catalog.source(SchemaRef::Id(id), subject)).await?;
         Ok(source)
     }
 
@@ -96,10 +102,11 @@ impl CachedRegistry {
     }
 
     /// Spawns the request, because a timer under `block_on` would panic when the runtime shuts down.
-    fn fetch(&self, schema: SchemaRef) -> Result<(u32, SchemaSource)> {
+    fn fetch(&self, schema: SchemaRef, subject: Arc<str>) -> Result<(u32, SchemaSource)> {
         let (catalog, (sender, answer)) = (self.catalog.clone(), oneshot::channel());
         self.runtime.spawn(async move {
-            if let Ok(source) = timeout(FETCH_TIMEOUT, catalog.source_for_decoding(schema)).await {
+            let request = catalog.source_for_decoding(schema, &subject);
+            if let Ok(source) = timeout(FETCH_TIMEOUT, request).await {
                 let _ = sender.send(source);
             }
         });

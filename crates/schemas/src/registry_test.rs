@@ -25,10 +25,23 @@ struct Server {
     asked: Arc<Mutex<Vec<String>>>,
 }
 
+fn subject() -> Arc<str> {
+    "t-value".into()
+}
+
 fn answer(path: &str) -> (u16, String) {
     // The referenced schema also refers to itself.
     let references = json!([{"name": "Size", "subject": "a/b?c", "version": 3}]);
-    let schema = match path.strip_prefix("/api/").unwrap() {
+    let path = path.strip_prefix("/api/").unwrap();
+    let schema = match path.strip_suffix("?subject=t-value").unwrap_or(path) {
+        "schemas/ids/1?subject=in-context" => {
+            let (schema, subject) = (r#"["null", "Size"]"#, ":.shop:in-context");
+            let found = json!({"schema": schema, "subject": subject, "references": references});
+            return (200, found.to_string());
+        }
+        "subjects/:.shop:a%2Fb%3Fc/versions/3?deleted=true" => {
+            r#"{"type":"enum","name":"Size","symbols":["XL"]}"#.to_owned()
+        }
         "schemas/ids/1" | "schemas/guids/00000000-0000-0000-0000-000000000001" => {
             r#"["null", "Size"]"#.to_owned()
         }
@@ -124,7 +137,7 @@ impl Server {
 fn schemas_and_references_are_fetched_once_and_outlast_the_registry() {
     let server = Server::start();
     let registry = server.registry("right", "ca");
-    let decode = |id| registry.schema(Id(id))?.1.decode(&[2, 0]);
+    let decode = |id| registry.schema(Id(id), &subject())?.1.decode(&[2, 0]);
     for _ in 0..2 {
         assert_eq!(decode(1).unwrap(), r#""S""#);
         assert!(
@@ -134,10 +147,24 @@ fn schemas_and_references_are_fetched_once_and_outlast_the_registry() {
                 .contains("404 Not Found for schemas/ids/9")
         );
     }
-    assert_eq!(server.asked.lock().len(), 3);
+    assert_eq!(server.asked.lock().len(), 4);
     drop(server);
     assert!(decode(8).unwrap_err().to_string().contains("unavailable"));
     assert!(decode(1).is_ok());
+}
+
+#[test]
+fn an_id_means_the_schema_in_the_context_of_its_subject() {
+    let server = Server::start();
+    let registry = server.registry("right", "ca");
+    for _ in 0..2 {
+        // The registry refuses the last subject, and is then asked without one.
+        for (subject, size) in [("t-value", "S"), ("in-context", "XL"), ("other", "S")] {
+            let (_, schema) = registry.schema(Id(1), &subject.into()).unwrap();
+            assert_eq!(schema.decode(&[2, 0]).unwrap(), format!("\"{size}\""));
+        }
+    }
+    assert_eq!(server.asked.lock().len(), 7);
 }
 
 #[test]
@@ -145,7 +172,7 @@ fn a_schema_is_found_by_its_guid() {
     let server = Server::start();
     let found = server
         .registry("right", "ca")
-        .schema(Guid(uuid::Uuid::from_u128(1)));
+        .schema(Guid(uuid::Uuid::from_u128(1)), &subject());
     assert_eq!(found.unwrap().1.decode(&[2, 0]).unwrap(), r#""S""#);
 }
 
@@ -153,7 +180,7 @@ fn a_schema_is_found_by_its_guid() {
 struct BuiltIn(Mutex<Vec<DecodeError>>);
 
 impl SchemaCatalog for BuiltIn {
-    fn source(&self, _: SchemaRef) -> Lookup<'_, (u32, SchemaSource)> {
+    fn source<'a>(&'a self, _: SchemaRef, _: &'a str) -> Lookup<'a, (u32, SchemaSource)> {
         let source = SchemaSource {
             format: "AVRO".to_owned(),
             text: r#""int""#.to_owned(),
@@ -180,9 +207,9 @@ fn no_failure_of_the_built_in_registry_is_remembered() {
     let (runtime, catalog) = (Runtime::new().unwrap(), BuiltIn(Mutex::new(errors.clone())));
     let registry = CachedRegistry::built_in(Arc::new(catalog), runtime.handle().clone());
     while let Some(error) = errors.pop() {
-        assert_eq!(registry.schema(Id(7)).err(), Some(error));
+        assert_eq!(registry.schema(Id(7), &subject()).err(), Some(error));
     }
-    let (id, schema) = registry.schema(Id(7)).unwrap();
+    let (id, schema) = registry.schema(Id(7), &subject()).unwrap();
     assert_eq!((id, schema.decode(&[6]).unwrap()), (7, "3".to_owned()));
 }
 
@@ -198,7 +225,7 @@ fn failures_name_their_cause() {
     ] {
         let error = server
             .registry(password, ca)
-            .schema(Id(id))
+            .schema(Id(id), &subject())
             .unwrap_err()
             .to_string();
         assert!(

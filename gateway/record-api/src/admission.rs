@@ -102,6 +102,8 @@ impl RouteState {
         Ok(AdmittedRequest {
             decoder: Decoder {
                 registry: self.registry.clone(),
+                key_subject: format!("{name}-key").into(),
+                value_subject: format!("{name}-value").into(),
                 metrics: self.metrics.clone(),
                 may_describe: Arc::new(move |topic| context.may(DESCRIBE_TOPIC, topic)),
             },

@@ -49,15 +49,18 @@ impl Chosen {
         };
         let registry = decoder.registry.as_deref();
         let registry = registry.ok_or_else(|| ApiError::invalid_request(NO_REGISTRY))?;
+        let subject = format!("{topic}-{part}");
         let (id, source) = match id {
             Some(id) => {
-                let source = registry.source(id).await.map_err(registry_error)?;
+                let source = registry
+                    .source(id, &subject)
+                    .await
+                    .map_err(registry_error)?;
                 let readable = registry.check_readable(SchemaRef::Id(id), &*decoder.may_describe);
                 readable.map_err(|error| ApiError::forbidden(error.to_string()))?;
                 (id, source)
             }
             None => {
-                let subject = format!("{topic}-{part}");
                 let Some(latest) = registry
                     .version(&subject, None)
                     .await

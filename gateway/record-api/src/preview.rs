@@ -35,6 +35,9 @@ const PREVIEW_HEADERS_MAX: usize = 200;
 #[derive(Clone)]
 pub struct Decoder {
     pub registry: Option<Arc<CachedRegistry>>,
+    /// The subjects of the topic's keys and values.
+    pub key_subject: Arc<str>,
+    pub value_subject: Arc<str>,
     pub metrics: Arc<RecordMetrics>,
     /// Whether the caller has the right DESCRIBE on a topic, which lets it use the topic's schemas.
     pub may_describe: Arc<dyn Fn(&str) -> bool + Send + Sync>,
@@ -77,7 +80,12 @@ impl Decoder {
     /// `None` without a registry. May block for the registry.
     pub fn decode(&self, named: NamedPayload<'_>) -> Option<Decoded> {
         let registry = self.registry.as_ref()?;
-        let found = registry.schema(named.schema).and_then(|found| {
+        let subject = if named.is_key {
+            &self.key_subject
+        } else {
+            &self.value_subject
+        };
+        let found = registry.schema(named.schema, subject).and_then(|found| {
             registry.check_readable(named.schema, &*self.may_describe)?;
             Ok(found)
         });

@@ -63,6 +63,8 @@ fn topic(partition_count: usize) -> Topic {
 fn decoder() -> Decoder {
     Decoder {
         registry: None,
+        key_subject: "t-key".into(),
+        value_subject: "t-value".into(),
         may_describe: std::sync::Arc::new(|_| true),
         metrics: Default::default(),
     }

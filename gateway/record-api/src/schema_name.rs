@@ -11,13 +11,18 @@ use chronik_schemas::{KEY_SCHEMA_HEADER, SchemaRef, VALUE_SCHEMA_HEADER, split_s
 #[derive(Debug, Clone, Copy)]
 pub struct NamedPayload<'a> {
     pub schema: SchemaRef,
+    pub is_key: bool,
     /// As in `SchemaRef::split`.
     parts: [&'a [u8]; 2],
 }
 
 impl<'a> NamedPayload<'a> {
     pub fn of_key(record: &Record<'a>) -> Option<Self> {
-        Self::new(last_header(record, KEY_SCHEMA_HEADER), record.key?)
+        let named = Self::new(last_header(record, KEY_SCHEMA_HEADER), record.key?)?;
+        Some(Self {
+            is_key: true,
+            ..named
+        })
     }
 
     pub fn of_value(record: &Record<'a>) -> Option<Self> {
@@ -31,7 +36,11 @@ impl<'a> NamedPayload<'a> {
             let (id, payload) = split_schema_id(bytes)?;
             Some((SchemaRef::Id(id), [&[][..], payload]))
         })?;
-        Some(Self { schema, parts })
+        Some(Self {
+            schema,
+            is_key: false,
+            parts,
+        })
     }
 
     pub fn payload(&self) -> Cow<'a, [u8]> {

@@ -20,7 +20,11 @@ impl Catalog {
 }
 
 impl SchemaCatalog for Catalog {
-    fn source(&self, wanted: SchemaRef) -> Lookup<'_, (u32, SchemaSource)> {
+    fn source<'a>(
+        &'a self,
+        wanted: SchemaRef,
+        _subject: &'a str,
+    ) -> Lookup<'a, (u32, SchemaSource)> {
         Box::pin(async move {
             let view = self
                 .store()?

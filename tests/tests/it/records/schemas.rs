@@ -15,6 +15,12 @@ fn replay(listener: TcpListener, answers: &Value) {
         let Some(path) = head.split(' ').nth(1).filter(|path| path.starts_with("/s")) else {
             continue;
         };
+        // The registry has one context, so a subject changes no answer. A request for an id must still name one.
+        let path = match path.split_once("?subject=") {
+            Some((path, "orders-key" | "orders-value" | "copy-key" | "copy-value")) => path,
+            _ if path.starts_with("/schemas/ids/") => return,
+            _ => path,
+        };
         let Some(answer) = answers.get(path) else {
             return;
         };
