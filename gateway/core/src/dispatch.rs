@@ -180,6 +180,7 @@ where
     A: ResponseMessage + Send + 'static,
     F: Future + Send + 'static,
 {
+    let body = m::without_null_metrics(api, body);
     let request = m::decode_within::<Q>(body, context.version, request_max_bytes(api, &context))?;
     let span = root_span(api, &context);
     let denied = gate(&context, &request);

@@ -161,6 +161,23 @@ async fn pushed_metrics_reach_a_collector_with_tls() {
     .await;
 }
 
+#[tokio::test]
+async fn null_metrics_count_as_none() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    let mut request = k::PushTelemetryRequest::default();
+    request.client_instance_id = INSTANCE;
+    request.subscription_id = ask(&mut client).await.subscription_id;
+    request.compression_type = Compression::Zstd as i8;
+    let mut frame = client.encode(&request, 0);
+    // Only the number of tagged fields follows the length of the metrics.
+    let length_at = frame.len() - 2;
+    assert_eq!(std::mem::take(&mut frame[length_at]), 1);
+    client.send_raw(&frame).await;
+    let (_, response) = client.receive::<k::PushTelemetryRequest>(0).await;
+    assert_eq!(response.error_code, 0);
+}
+
 type Change = fn(&mut k::PushTelemetryRequest);
 
 #[tokio::test]

@@ -11,9 +11,12 @@ use chronik_proto::otlp::ExportMetricsServiceRequest;
 use chronik_proto::otlp::metrics_service_client::MetricsServiceClient;
 use chronik_service::config::TelemetryConfig;
 use chronik_telemetry::log_limit::LogLimit;
+use percent_encoding::percent_decode_str;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tonic::Request;
+use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Error};
 use tracing::warn;
 
@@ -26,6 +29,11 @@ const UNIT: usize = 1024;
 /// Pushes up to this size go out together. Collectors accept messages of 4 MiB.
 const TOGETHER_BYTES: usize = 1024 * 1024;
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// OpenTelemetry's variables for the headers of an export. The first that is set counts.
+const HEADER_VARIABLES: [&str; 2] = [
+    "OTEL_EXPORTER_OTLP_METRICS_HEADERS",
+    "OTEL_EXPORTER_OTLP_HEADERS",
+];
 
 /// Takes pushes for the collector.
 #[derive(Debug)]
@@ -47,6 +55,7 @@ struct Waiting {
 /// The connection to the collector, and what is to be sent over it.
 pub struct Exports {
     client: MetricsServiceClient<Channel>,
+    headers: MetadataMap,
     waiting: mpsc::Receiver<Waiting>,
     metrics: Arc<Metrics>,
     log: LogLimit,
@@ -69,8 +78,12 @@ impl Exporter {
         let channel = collector.channel()?;
         let (sender, waiting) = mpsc::channel(WAITING_MAX);
         exporter.waiting = Some(sender);
+        let listed = HEADER_VARIABLES
+            .iter()
+            .find_map(|name| std::env::var(name).ok());
         let exports = Exports {
             client: MetricsServiceClient::new(channel),
+            headers: headers(&listed.unwrap_or_default()),
             waiting,
             metrics,
             log: LogLimit::default(),
@@ -128,9 +141,10 @@ impl Exports {
         let parts = pushes
             .iter_mut()
             .flat_map(|push| std::mem::take(&mut push.resource_metrics));
-        let request = ExportMetricsServiceRequest {
+        let mut request = Request::new(ExportMetricsServiceRequest {
             resource_metrics: parts.collect(),
-        };
+        });
+        request.metadata_mut().clone_from(&self.headers);
         let failure = match timeout(EXPORT_TIMEOUT, self.client.export(request)).await {
             Ok(Ok(answer)) => answer
                 .into_inner()
@@ -154,5 +168,32 @@ impl Exports {
         };
         let count = pushes.len() as u64;
         self.metrics.client_metrics_pushed(outcome, count);
+    }
+}
+
+/// Reads `name=value,name=value`, whose values are percent-encoded. Like the exporter of traces, it leaves out what is
+/// not a header.
+fn headers(list: &str) -> MetadataMap {
+    let mut headers = MetadataMap::new();
+    for (name, value) in list.split(',').filter_map(|pair| pair.split_once('=')) {
+        let name = name.trim().parse::<AsciiMetadataKey>();
+        let value = percent_decode_str(value.trim()).decode_utf8_lossy();
+        if let (Ok(name), Ok(value)) = (name, value.parse::<AsciiMetadataValue>()) {
+            headers.insert(name, value);
+        }
+    }
+    headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_are_read_in_the_form_of_opentelemetry() {
+        let read = headers("Authorization=Basic%20a+b==, tenant = shop ,no value,bad name=1");
+        assert_eq!(read.get("authorization").unwrap(), "Basic a+b==");
+        assert_eq!(read.get("tenant").unwrap(), "shop");
+        assert_eq!(read.len(), 2);
     }
 }

@@ -31,7 +31,7 @@ pub fn compression(id: i8) -> Option<Compression> {
 /// The metrics of a push. A client whose metrics are too large tries again later, with fewer; one whose metrics cannot
 /// be read gives up.
 pub fn decompress(metrics: Bytes, compression: Compression) -> Result<Bytes, ErrorCode> {
-    if compression == Compression::None {
+    if compression == Compression::None || metrics.is_empty() {
         return Ok(metrics);
     }
     let reader =

@@ -31,6 +31,19 @@ pub(crate) fn decode_within<M: KafkaDecode>(
     M::decode(&mut decoder, ApiVersion::new(version)).map_err(malformed)
 }
 
+/// Replaces null metrics in a PushTelemetry request by empty ones. Some releases of librdkafka send null if a
+/// subscription selects none of their metrics, although the protocol does not allow it.
+pub(crate) fn without_null_metrics(api: Api, body: Bytes) -> Bytes {
+    // The length follows two ids, a flag and the compression. It is 0 for null, and 1 for no bytes.
+    const LENGTH_AT: usize = 16 + 4 + 1 + 1;
+    if api != Api::PushTelemetry || body.get(LENGTH_AT) != Some(&0) {
+        return body;
+    }
+    let mut mended = BytesMut::from(body);
+    mended[LENGTH_AT] = 1;
+    mended.freeze()
+}
+
 /// Outside `decode_within`, which is compiled for each API.
 fn decoder(body: Bytes, max_bytes: usize) -> Result<Decoder, MalformedRequest> {
     if body.len() > max_bytes {
