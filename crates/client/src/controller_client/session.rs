@@ -214,8 +214,13 @@ async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Sessi
     loop {
         client.inner.place.progress().await;
         let ours = client.cluster_id();
-        let ask = |channel| member.register(rpc::sessions(channel), ours.to_owned());
-        match client.controllers().ask_once(CALL_TIMEOUT, ask).await {
+        let mut address = String::new();
+        let outcome = client.controllers().ask_once(CALL_TIMEOUT, |channel| {
+            address.push_str(channel.address());
+            member.register(rpc::sessions(channel), ours.to_owned())
+        });
+        let outcome = outcome.await;
+        match outcome {
             Ok(registered) if ours.is_empty() || ours == registered.cluster_id => {
                 let interval = match registered.heartbeat_interval_ms {
                     0 => HEARTBEAT_INTERVAL_DEFAULT,
@@ -242,7 +247,12 @@ async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Sessi
             Err(status) => {
                 // Log the first failure, then one every few seconds: controllers may start last.
                 if unregistered.is_due() {
-                    info!(code = ?status.code(), error = status.message(), "not registered with the controllers yet");
+                    info!(
+                        address,
+                        code = ?status.code(),
+                        error = status.message(),
+                        "not registered with the controllers yet"
+                    );
                 }
             }
         }

@@ -80,7 +80,7 @@ fn a_gateway_does_not_join_controllers_that_it_cannot_authenticate() {
     wait_for_log(
         &cluster,
         "gateway-1",
-        "not registered with the controllers yet",
+        "not registered with the controllers yet address=",
     );
     wait_for_log(
         &cluster,
