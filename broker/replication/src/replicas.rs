@@ -5,6 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
+use chronik_telemetry::trace::Span;
 use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
@@ -59,6 +60,14 @@ impl Replicas {
     /// The replica of that Raft group, if it runs here.
     pub fn get(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         find(&self.by_group, group)
+    }
+
+    /// Names the partitions of these Raft groups in the span of a sampled request.
+    pub fn name_in(&self, span: Option<&mut Span>, raft_group_ids: impl Iterator<Item = u64>) {
+        if let Some(span) = span {
+            let replicas = raft_group_ids.filter_map(|id| self.get(RaftGroupId(id)));
+            span.partitions(replicas.map(|replica| replica.log().name()));
+        }
     }
 
     /// Records that a client asked for a partition without a known leader, so that its election runs first. Bounded by

@@ -4,6 +4,7 @@
 //! Invariant: the decision to sample is made once, at the edge. From there on, a request has a
 //! `TraceContext` if and only if it is sampled, and no span is created without one.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -21,6 +22,8 @@ use tokio_util::either::Either;
 use crate::collector::Collector;
 
 pub(crate) const TRACER: &str = "chronik";
+/// Most partitions that one span names.
+const PARTITIONS_MAX: usize = 20;
 
 /// Sets up OTLP export; without it, no span is ever created. Called once, by `step::export`.
 pub(crate) fn init(
@@ -106,6 +109,18 @@ impl Span {
         self.0.set_attribute(KeyValue::new(key, value));
     }
 
+    /// Names the partitions that the span belongs to, each like `orders-0`.
+    pub fn partitions(&mut self, names: impl IntoIterator<Item = impl Display>) {
+        let names = names.into_iter().take(PARTITIONS_MAX + 1);
+        let mut names = Vec::from_iter(names.map(|name| name.to_string()));
+        if let Some(rest) = names.get_mut(PARTITIONS_MAX) {
+            "and more".clone_into(rest);
+        }
+        if !names.is_empty() {
+            self.attribute("partition", names.join(", "));
+        }
+    }
+
     /// Adds a link to a span of another trace that did work for this one too.
     pub fn link(&mut self, other: &TraceContext) {
         self.0.add_link(other.0.clone(), Vec::new());
@@ -129,7 +144,7 @@ pub fn partition_span(
     partition: impl FnOnce() -> Arc<str>,
 ) -> Option<Span> {
     let mut span = span(parent, name, SpanKind::Internal)?;
-    span.attribute("partition", partition().to_string());
+    span.partitions([partition()]);
     Some(span)
 }
 

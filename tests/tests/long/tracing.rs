@@ -116,6 +116,12 @@ struct Span {
     events: Vec<String>,
 }
 
+impl Span {
+    fn names_partition(&self) -> bool {
+        self.tags.get("partition") == Some(&json!("traced-0"))
+    }
+}
+
 #[derive(Debug)]
 struct Trace {
     id: String,
@@ -193,13 +199,10 @@ impl Trace {
             brokers == BTreeSet::from(BROKERS),
             format!("appends of {brokers:?}: {}", self.outline()),
         )?;
-        for operation in ["broker.enqueue", "broker.replicate", "wal.append"] {
-            let is_named = |span: &&Span| span.tags.get("partition") == Some(&json!("traced-0"));
-            holds(
-                self.named(operation).iter().all(is_named),
-                format!("{operation} lacks its partition: {}", self.outline()),
-            )?;
-        }
+        holds(
+            self.spans.iter().all(Span::names_partition),
+            format!("a span lacks its partition: {}", self.outline()),
+        )?;
         // Every span except the first must have its parent in this trace.
         let ids: BTreeSet<&str> = self.spans.iter().map(|span| span.id.as_str()).collect();
         let loose: Vec<&Span> = self
@@ -388,6 +391,23 @@ fn calls_of_the_gateway_carry_the_trace() {
     ] {
         wait_for_call(&jaeger, request, call);
     }
+    wait_for(
+        "the fetch of the record to name its partition",
+        DEADLINE,
+        || {
+            let traces = jaeger.traces_of("chronik-gateway", "kafka.Fetch")?;
+            let is_named = |trace: &Trace| {
+                let operations = ["kafka.Fetch", "broker.fetch"];
+                operations
+                    .iter()
+                    .all(|name| trace.named(name).into_iter().any(Span::names_partition))
+            };
+            holds(
+                traces.iter().any(is_named),
+                format!("{} traces", traces.len()),
+            )
+        },
+    );
 }
 
 #[test]

@@ -69,12 +69,13 @@ impl ShareFetchStream for ShareSessions {
         let replicas = self.partitions.replicas.clone();
         Box::pin(async move {
             let context = TraceContext::parse(&wire.traceparent);
-            let _span = trace::span(context.as_ref(), "broker.share", SpanKind::Server);
+            let mut span = trace::span(context.as_ref(), "broker.share", SpanKind::Server);
             let ids: Vec<u64> = wire
                 .partitions
                 .iter()
                 .map(|one| one.raft_group_id)
                 .collect();
+            replicas.name_in(span.as_mut(), ids.iter().copied());
             let (answers, lock_duration) = session.exchange(request(wire)).await;
             let results = ids
                 .into_iter()

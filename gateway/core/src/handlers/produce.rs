@@ -30,8 +30,10 @@ use self::lanes::ProduceLanes;
 use self::stream_selector::StreamSelector;
 use crate::addresses::pooled::MeantFor;
 use crate::error::ErrorCode;
+use crate::handlers::resolve;
+use crate::metadata_cache::Snapshot;
 use crate::protocol::Api;
-use crate::protocol::produce::{ProduceRequest, TopicKey};
+use crate::protocol::produce::ProduceRequest;
 use crate::protocol::trace_header;
 use crate::reply::Reply;
 use crate::services::RequestContext;
@@ -85,7 +87,11 @@ fn refuse_acks(acks: i16) -> Option<ErrorCode> {
 }
 
 /// The root span of a sampled request. It continues the producer's trace if that is honoured, else it starts a new one.
-fn root_span(context: &RequestContext, request: &ProduceRequest) -> Option<Span> {
+fn root_span(
+    context: &RequestContext,
+    snapshot: &Snapshot,
+    request: &ProduceRequest,
+) -> Option<Span> {
     const NAME: &str = Api::Produce.span_name();
     let services = &context.services;
     let honour = services.sampler.is_enabled() || services.config.honour_client_traceparent;
@@ -112,8 +118,13 @@ fn root_span(context: &RequestContext, request: &ProduceRequest) -> Option<Span>
         i64::try_from(records().count()).unwrap_or(i64::MAX),
     );
     span.attribute("bytes", i64::try_from(bytes).unwrap_or(i64::MAX));
-    if let Some(TopicKey::Name(name)) = request.topics.first().map(|topic| &topic.topic) {
-        span.attribute("topic", name.to_string());
+    if let Some(first) = request.topics.first() {
+        span.attribute("topic", resolve::topic_name(snapshot, &first.topic));
     }
+    span.partitions(request.topics.iter().flat_map(|topic| {
+        let name = resolve::topic_name(snapshot, &topic.topic);
+        let partitions = topic.partitions.iter();
+        partitions.map(move |one| format!("{name}-{}", one.index))
+    }));
     Some(span)
 }

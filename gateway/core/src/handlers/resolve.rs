@@ -24,6 +24,16 @@ pub fn topic<'a>(snapshot: &'a Snapshot, key: &TopicKey) -> Result<&'a Arc<Topic
     }
 }
 
+/// For a span. An unknown id stands for itself.
+pub fn topic_name(snapshot: &Snapshot, key: &TopicKey) -> String {
+    match key {
+        TopicKey::Name(name) => name.to_string(),
+        TopicKey::Id(id) => {
+            topic(snapshot, key).map_or_else(|_| id.to_string(), |found| found.name.to_string())
+        }
+    }
+}
+
 /// Authorizes a topic of a request. A denied name gets the same error whether its topic exists or not. An unknown id
 /// has no name to decide on, and passes: the caller has to look it up in the same snapshot.
 pub fn authorize(

@@ -152,7 +152,7 @@ async fn fetch(
     signal: Arc<Signal>,
 ) -> v1::FetchResponse {
     let context = TraceContext::parse(&start.traceparent);
-    let _span = trace::span(context.as_ref(), "broker.fetch", SpanKind::Server);
+    let mut span = trace::span(context.as_ref(), "broker.fetch", SpanKind::Server);
     let max_wait = Duration::from_millis(start.max_wait_ms.into()).min(MAX_WAIT_MAX);
     let deadline = Instant::now() + max_wait;
     let mut registrations: Vec<WatermarkSubscription> = Vec::new();
@@ -171,6 +171,13 @@ async fn fetch(
                 ..Default::default()
             };
             count_fetched(&source.replicas, &response.partitions);
+            let read = response
+                .partitions
+                .iter()
+                .filter(|one| !one.records.is_empty());
+            source
+                .replicas
+                .name_in(span.as_mut(), read.map(|one| one.raft_group_id));
             if let Some(mut session) = session {
                 session.keep_news(&mut response.partitions);
                 response.session_id = session.store(Instant::now());

@@ -193,11 +193,13 @@ impl StreamSession for ProduceSession {
                 request_id, asked, partitions,
             ))));
         };
-        let span = trace::span(
+        let mut span = trace::span(
             TraceContext::parse(&traceparent).as_ref(),
             "broker.produce",
             SpanKind::Server,
         );
+        let groups = partitions.iter().map(|one| one.raft_group_id);
+        self.replicas.name_in(span.as_mut(), groups);
         let trace = span.as_ref().map(Span::context);
         let timeout = Duration::from_millis(timeout_ms.into());
         // The client's timeout is for the acknowledgement by replicas, which acks=0 and acks=1 do not wait for.

@@ -121,7 +121,7 @@ impl Delivery {
         request: &ProduceRequest,
     ) -> Delivery {
         let snapshot = context.services.cache.load();
-        let span = root_span(&context, request);
+        let span = root_span(&context, &snapshot, request);
         let traceparent = span
             .as_ref()
             .map(|s| s.context().traceparent())

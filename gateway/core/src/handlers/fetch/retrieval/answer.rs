@@ -8,9 +8,12 @@ use chronik_types::id::BrokerId;
 
 use super::Retrieval;
 use crate::error::read_error;
+use crate::handlers::resolve;
 use crate::memory::fetch::FetchMemory;
+use crate::metadata_cache::Snapshot;
 use crate::metrics::{ErrorLabels, Metrics};
-use crate::protocol::fetch::{FetchResponse, PartitionFetched};
+use crate::protocol::fetch::{FetchResponse, PartitionFetched, TopicFetched};
+use crate::protocol::produce::TopicKey;
 use crate::services::ClientConnection;
 
 impl Retrieval<'_> {
@@ -111,6 +114,11 @@ impl Retrieval<'_> {
         }
         if let Some(span) = &mut self.span {
             span.attribute("bytes", i64::try_from(bytes).unwrap_or(i64::MAX));
+            span.partitions(
+                self.topics
+                    .iter()
+                    .flat_map(|topic| read_partitions(&self.snapshot, topic)),
+            );
             if failed > 0 {
                 span.error(format!("{failed} partitions failed"));
             }
@@ -122,6 +130,18 @@ impl Retrieval<'_> {
         };
         (response, self.memory)
     }
+}
+
+/// The names of the partitions that have records in the answer.
+fn read_partitions(snapshot: &Snapshot, topic: &TopicFetched) -> Vec<String> {
+    let key = if topic.name.is_empty() {
+        TopicKey::Id(topic.topic_id)
+    } else {
+        TopicKey::Name(topic.name.clone())
+    };
+    let name = resolve::topic_name(snapshot, &key);
+    let read = topic.partitions.iter().filter(|one| one.records_size() > 0);
+    read.map(|one| format!("{name}-{}", one.index)).collect()
 }
 
 fn leave_out(partition: &mut PartitionFetched, metrics: &Metrics) {
