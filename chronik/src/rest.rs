@@ -342,7 +342,7 @@ impl RestClient {
                 attempts: vec![attempt],
             });
         }
-        read_answer(path, status, &bytes)
+        read_answer(&base, path, status, &bytes)
     }
 
     /// Tries one controller after the other until one processes the request. Returns its URL, and its answer before the
@@ -451,18 +451,32 @@ fn outcome_unknown(base: &str, error: &reqwest::Error) -> RestError {
     }
 }
 
-fn read_answer(path: &str, status: StatusCode, bytes: &[u8]) -> Result<Value, RestError> {
+fn read_answer(
+    base: &str,
+    path: &str,
+    status: StatusCode,
+    bytes: &[u8],
+) -> Result<Value, RestError> {
+    let foreign = |what: String| RestError::Refused {
+        status,
+        reason: format!("{} answers {what}", without_login(base)),
+        advice: "; that is not Chronik's REST API, so check --rest-url or CHRONIK_REST_URL, and any proxy",
+    };
+    let denies = matches!(
+        status,
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED
+    );
+    // The check of `Host` refuses with one line of text.
+    if denies && !has_detail(bytes) && plain_line(bytes).is_none() {
+        return Err(foreign(format!("'{}'", reason(status, bytes))));
+    }
     if !status.is_success() {
         return Err(refused(path, status, bytes));
     }
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(bytes).map_err(|error| RestError::Refused {
-        status,
-        reason: format!("the answer is not JSON ({error}); is this a Chronik controller?"),
-        advice: "",
-    })
+    serde_json::from_slice(bytes).map_err(|_| foreign("without JSON".to_owned()))
 }
 
 fn refused(path: &str, status: StatusCode, bytes: &[u8]) -> RestError {

@@ -159,11 +159,20 @@ fn a_query_has_only_the_parameters_that_are_set() {
 
 #[tokio::test]
 async fn another_program_on_the_port_is_reported_with_its_address() {
-    let url = server("HTTP/1.1 404 x\r\ncontent-length: 14\r\n\r\n{\"status\":404}").await;
-    let error = client(std::slice::from_ref(&url))
-        .document("/v1/topics")
-        .await
-        .unwrap_err();
-    let expected = format!("{url}: it answers 404, and is not Chronik's");
-    assert!(error.to_string().contains(&expected), "{error}");
+    for answer in [
+        "HTTP/1.1 404 x\r\ncontent-length: 14\r\n\r\n{\"status\":404}",
+        "HTTP/1.1 401 x\r\ncontent-length: 14\r\n\r\n{\"status\":401}",
+        "HTTP/1.1 200 x\r\ncontent-length: 6\r\n\r\n<html>",
+    ] {
+        let urls = [server(answer).await];
+        let error = client(&urls)
+            .document("/v1/topics")
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains(&urls[0]) && error.contains("is not Chronik's"),
+            "{error}"
+        );
+    }
 }

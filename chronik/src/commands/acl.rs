@@ -3,7 +3,9 @@
 pub mod rules;
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::{Acl, AclChanges, AclExplanation, AclQuery, AclQuestion, Acls, NO_ROLE};
+use chronik_rest_types::{
+    Acl, AclChanges, AclExplanation, AclQuery, AclQuestion, Acls, NO_ROLE, SecurityStatus,
+};
 use chronik_security::acl::{CLUSTER, Operation, ResourceType};
 use chronik_security::principal::IdentitySource;
 use clap::{Args, Subcommand};
@@ -12,8 +14,8 @@ use reqwest::Method;
 use super::{Column, cell, client, read, show, table};
 use crate::access::Access;
 use crate::confirm::Consent;
-use crate::output::counted;
-use crate::rest::{RestResponse, with_query};
+use crate::output::{self, counted};
+use crate::rest::{RestClient, RestResponse, with_query};
 use crate::usage::UsageError;
 use crate::watch::Reading;
 use rules::{Rules, principal};
@@ -133,9 +135,11 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
         }
         AclCommand::Add { rules, access } => {
             rules.check_effect().map_err(UsageError)?;
-            let answer = change(&access, ACLS, &rules)
+            let client = client(&access)?;
+            let answer = change(&client, ACLS, &rules)
                 .await
                 .context("cannot add the ACLs")?;
+            warn_unless_enforced(&client).await;
             show(&access, &answer, |added| render_change("added", added))
         }
         AclCommand::Remove {
@@ -144,7 +148,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             consent,
         } => {
             consent.ask_on_terminal("Remove these ACLs?")?;
-            let answer = change(&access, "/v1/acls/delete", &rules)
+            let answer = change(&client(&access)?, "/v1/acls/delete", &rules)
                 .await
                 .context("cannot remove the ACLs")?;
             ensure!(
@@ -186,9 +190,26 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn change(access: &Access, path: &str, rules: &Rules) -> anyhow::Result<RestResponse<Acls>> {
+/// The ACLs are stored, so a failure of this lookup is none of the command.
+pub(super) async fn warn_unless_enforced(client: &RestClient) {
+    let status = client.get::<SecurityStatus>("/v1/cluster/security").await;
+    let mut open = status.iter().flat_map(|status| &status.open);
+    if let Some(finding) = open.find(|finding| finding.kind == "acls") {
+        output::note(&format!(
+            "warning: {} ({}); see `chronik cluster security`",
+            finding.detail,
+            finding.subjects.join(", ")
+        ));
+    }
+}
+
+async fn change(
+    client: &RestClient,
+    path: &str,
+    rules: &Rules,
+) -> anyhow::Result<RestResponse<Acls>> {
     let acls = rules.acls().map_err(UsageError)?;
-    Ok(client(access)?
+    Ok(client
         .send(Method::POST, path, &AclChanges { acls })
         .await?)
 }

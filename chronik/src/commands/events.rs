@@ -82,7 +82,7 @@ pub async fn run(command: EventsCommand) -> anyhow::Result<()> {
             OutputFormat::Table => lines(&answer),
             OutputFormat::Json => {
                 let events = answer.document["events"].as_array().into_iter().flatten();
-                events.rev().map(|event| format!("{event}\n")).collect()
+                output::shown_json(events.rev().map(|event| format!("{event}\n")).collect())
             }
         };
         if !output::stream(text.as_bytes())? {

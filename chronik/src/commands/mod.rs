@@ -68,9 +68,9 @@ fn show<T>(
     table: impl FnOnce(&T) -> String,
 ) -> anyhow::Result<()> {
     match access.output {
-        OutputFormat::Json if access.capture.is_active() => {
-            access.capture.print(&format!("{}\n", answer.document))
-        }
+        OutputFormat::Json if access.capture.is_active() => access
+            .capture
+            .print(&output::shown_json(format!("{}\n", answer.document))),
         OutputFormat::Json => output::print_json(&answer.document),
         OutputFormat::Table => access.capture.print(&table(answer)),
     }

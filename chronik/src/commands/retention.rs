@@ -2,12 +2,12 @@
 //!
 //! Invariant: a change counts as harmless only if both its old and its new value are known.
 
-use std::time::Duration;
-
 use chronik_rest_types::{ConfigChanges, TopicConfig, TopicConfigList};
+use chronik_types::topic_config::tier::AS_THE_WHOLE;
 use chronik_types::topic_config::{
-    CLEANUP_POLICY, MESSAGE_TIMESTAMP_TYPE, REMOTE_LOG_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE,
-    RETENTION_BYTES, RETENTION_MS,
+    CLEANUP_POLICY, DELETE_RETENTION_MS, LOCAL_RETENTION_BYTES, LOCAL_RETENTION_MS,
+    MESSAGE_TIMESTAMP_TYPE, MIN_COMPACTION_LAG_MS, REMOTE_LOG_DELETE_ON_DISABLE,
+    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS,
 };
 
 use super::cell;
@@ -15,27 +15,26 @@ use super::topic::topic_path;
 use crate::rest::RestClient;
 use crate::units;
 
-/// A gateway takes records while the controllers are down, so a command must not wait long for them.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The configs that keep records for longer, the higher they are.
+const LIMITS: [&str; 6] = [
+    RETENTION_MS,
+    RETENTION_BYTES,
+    LOCAL_RETENTION_MS,
+    LOCAL_RETENTION_BYTES,
+    MIN_COMPACTION_LAG_MS,
+    DELETE_RETENTION_MS,
+];
 
-/// The configs in force for a topic. It has none if they cannot be read.
+/// The configs in force for a topic. The default has none, and stands for configs that cannot be read.
 #[derive(Default)]
 pub struct Retention(Vec<TopicConfig>);
 
 impl Retention {
-    pub async fn of(client: &RestClient, topic: &str) -> Self {
-        let lookup = async {
-            let path = format!("{}/configs", topic_path(topic).ok()?);
-            client.get::<TopicConfigList>(&path).await.ok()
-        };
-        let listed = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
-        Self(
-            listed
-                .ok()
-                .flatten()
-                .map(|list| list.body.configs)
-                .unwrap_or_default(),
-        )
+    pub async fn of(client: &RestClient, topic: &str) -> anyhow::Result<Self> {
+        let path = format!("{}/configs", topic_path(topic)?);
+        Ok(Self(
+            client.get::<TopicConfigList>(&path).await?.body.configs,
+        ))
     }
 
     /// The age in milliseconds at which a record's own timestamp lets retention delete it.
@@ -48,31 +47,64 @@ impl Retention {
 
     /// The changes that can delete records, such as "retention.ms from 7 days to 30 ms".
     pub fn deleting(&self, changes: &ConfigChanges) -> Vec<String> {
-        let describe = |name: &str| {
-            let old = self.value(name);
-            let new = match (changes.configs.get(name), changes.append.get(name)) {
-                (Some(new), _) => new.clone(),
-                (None, Some(added)) => {
-                    Some(old.map_or(added.clone(), |old| format!("{old},{added}")))
-                }
-                (None, None) => return None,
-            };
-            if old
-                .zip(new.as_deref())
-                .is_some_and(|(old, new)| is_harmless(name, old, new))
-            {
-                return None;
-            }
-            Some(self.describe(name, new.as_deref()))
-        };
         let tier = turns_tier_off(changes).then_some(REMOTE_STORAGE_ENABLE);
-        let names = [
-            CLEANUP_POLICY,
-            RETENTION_MS,
-            RETENTION_BYTES,
-            REMOTE_LOG_DELETE_ON_DISABLE,
-        ];
-        names.into_iter().chain(tier).filter_map(describe).collect()
+        let names = [CLEANUP_POLICY].into_iter().chain(LIMITS);
+        (names.chain([REMOTE_LOG_DELETE_ON_DISABLE]).chain(tier))
+            .filter(|name| {
+                changes.configs.contains_key(*name) || changes.append.contains_key(*name)
+            })
+            .filter(|name| self.may_apply(name, changes) && !self.is_harmless(name, changes))
+            .map(|name| self.describe(name, self.after(name, changes).as_deref()))
+            .collect()
+    }
+
+    /// Whether the config can delete anything in the topic as it is after the changes.
+    fn may_apply(&self, name: &str, changes: &ConfigChanges) -> bool {
+        let after = |name| self.after(name, changes);
+        match name {
+            // While the tier is on, the bucket keeps what leaves the disks.
+            LOCAL_RETENTION_MS | LOCAL_RETENTION_BYTES => {
+                after(REMOTE_STORAGE_ENABLE).is_none_or(|value| !is_true(&value))
+                    && after(REMOTE_LOG_DELETE_ON_DISABLE).is_none_or(|value| is_true(&value))
+            }
+            MIN_COMPACTION_LAG_MS | DELETE_RETENTION_MS => {
+                after(CLEANUP_POLICY).is_none_or(|policy| policy.contains("compact"))
+            }
+            _ => true,
+        }
+    }
+
+    fn is_harmless(&self, name: &str, changes: &ConfigChanges) -> bool {
+        let (Some(old), Some(new)) = (self.value(name), self.after(name, changes)) else {
+            return false;
+        };
+        match name {
+            CLEANUP_POLICY => new.split(',').all(|policy| old.contains(policy.trim())),
+            REMOTE_STORAGE_ENABLE => !is_true(old),
+            REMOTE_LOG_DELETE_ON_DISABLE => is_true(old) || !is_true(&new),
+            _ => (self.limit(name, &ConfigChanges::default()))
+                .zip(self.limit(name, changes))
+                .is_some_and(|(old, new)| old <= new),
+        }
+    }
+
+    /// One of `LIMITS` after the changes. A negative value is no limit.
+    fn limit(&self, name: &str, changes: &ConfigChanges) -> Option<u64> {
+        match (name, self.after(name, changes)?.trim().parse().ok()?) {
+            (LOCAL_RETENTION_MS, AS_THE_WHOLE) => self.limit(RETENTION_MS, changes),
+            (LOCAL_RETENTION_BYTES, AS_THE_WHOLE) => self.limit(RETENTION_BYTES, changes),
+            (_, limit) => Some(u64::try_from(limit).unwrap_or(u64::MAX)),
+        }
+    }
+
+    /// A config's value after the changes. That of a reset is unknown.
+    fn after(&self, name: &str, changes: &ConfigChanges) -> Option<String> {
+        let old = self.value(name);
+        match (changes.configs.get(name), changes.append.get(name)) {
+            (Some(new), _) => new.clone(),
+            (None, Some(added)) => Some(old.map_or(added.clone(), |old| format!("{old},{added}"))),
+            (None, None) => old.map(str::to_owned),
+        }
     }
 
     /// `new` is `None` for a reset.
@@ -88,11 +120,17 @@ impl Retention {
 
     /// A retention gets its unit.
     pub fn shown(name: &str, value: &str) -> String {
-        match (name, value.trim().parse::<i64>().map(u64::try_from)) {
-            (RETENTION_MS | RETENTION_BYTES, Ok(Err(_))) => "unlimited".to_owned(),
-            (RETENTION_MS, Ok(Ok(millis))) => units::exact_duration(millis),
-            (RETENTION_BYTES, Ok(Ok(bytes))) => units::bytes(bytes),
-            _ => cell(&value),
+        let limit = value.trim().parse::<i64>().ok();
+        match (name, limit.filter(|_| LIMITS.contains(&name))) {
+            (_, None) => cell(&value),
+            (LOCAL_RETENTION_MS | LOCAL_RETENTION_BYTES, Some(AS_THE_WHOLE)) => {
+                "the total retention".to_owned()
+            }
+            (_, Some(..0 | i64::MAX)) => "unlimited".to_owned(),
+            (_, Some(millis)) if name.ends_with(".ms") => {
+                units::exact_duration(millis.unsigned_abs())
+            }
+            (_, Some(bytes)) => units::bytes(bytes.unsigned_abs()),
         }
     }
 
@@ -126,20 +164,6 @@ pub fn plain_value(name: &str, value: &str) -> Result<String, &'static str> {
     Ok(parse(value)?.to_string())
 }
 
-fn is_harmless(name: &str, old: &str, new: &str) -> bool {
-    // A negative limit is none.
-    let limit =
-        |text: &str| Some(u64::try_from(text.trim().parse::<i64>().ok()?).unwrap_or(u64::MAX));
-    match name {
-        CLEANUP_POLICY => new.split(',').all(|policy| old.contains(policy.trim())),
-        REMOTE_STORAGE_ENABLE => !is_true(old),
-        REMOTE_LOG_DELETE_ON_DISABLE => is_true(old) || !is_true(new),
-        _ => limit(old)
-            .zip(limit(new))
-            .is_some_and(|(old, new)| old <= new),
-    }
-}
-
 fn is_true(value: &str) -> bool {
     value.trim().eq_ignore_ascii_case("true")
 }
@@ -156,6 +180,10 @@ mod tests {
             (RETENTION_MS, "604800000"),
             (RETENTION_BYTES, "-1"),
             (REMOTE_STORAGE_ENABLE, "false"),
+            (REMOTE_LOG_DELETE_ON_DISABLE, "false"),
+            (LOCAL_RETENTION_MS, "-2"),
+            (MIN_COMPACTION_LAG_MS, "3600000"),
+            (DELETE_RETENTION_MS, "86400000"),
         ];
         let config = |(name, value): (&str, &str)| TopicConfig {
             name: name.to_owned(),
@@ -213,6 +241,38 @@ mod tests {
             json!({"configs": {RETENTION_MS: "60000"}}),
         );
         assert_eq!(unknown, "retention.ms to 1 minute");
+    }
+
+    #[test]
+    fn the_limits_of_compaction_count_only_in_a_compacted_topic() {
+        let lower = json!({"configs": {MIN_COMPACTION_LAG_MS: "60000", DELETE_RETENTION_MS: "30"}});
+        assert_eq!(
+            deleting(&week("compact"), lower.clone()),
+            "min.compaction.lag.ms from 1 hour to 1 minute; delete.retention.ms from 1 day to 30 ms"
+        );
+        assert_eq!(deleting(&week("delete"), lower), "");
+        let higher = json!({"configs": {DELETE_RETENTION_MS: "86400001"}});
+        assert_eq!(deleting(&week("compact"), higher), "");
+    }
+
+    #[test]
+    fn the_local_retention_counts_only_while_the_tier_is_turned_off() {
+        let named = "local.retention.ms from the total retention to 1 minute";
+        for (is_enabled, deletes_on_disable, local, is_named) in [
+            ("false", "true", "60000", true),
+            ("false", "true", "604800000", false),
+            ("true", "true", "60000", false),
+            ("false", "false", "60000", false),
+        ] {
+            let changes = json!({"configs": {
+                REMOTE_STORAGE_ENABLE: is_enabled,
+                REMOTE_LOG_DELETE_ON_DISABLE: deletes_on_disable,
+                LOCAL_RETENTION_MS: local,
+            }});
+            let found = deleting(&week("delete"), changes);
+            let has = [LOCAL_RETENTION_MS, named].map(|part| found.contains(part));
+            assert_eq!(has, [is_named; 2], "{found}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use chronik_rest_types::{
     ConfigChanges, NewPartitions, NewReassignment, NewTopic, Partition, PartitionQuery,
     PartitionState, Topic, TopicSummary, Topics,
 };
+use chronik_types::topic_name;
 use reqwest::{Method, StatusCode};
 use serde::de::IgnoredAny;
 
@@ -17,7 +18,7 @@ use crate::access::{Access, OutputFormat};
 use crate::commands::arguments::topic::{DescribeTopic, TopicCommand};
 use crate::confirm::Consent;
 use crate::output::{self, counted};
-use crate::rest::{RestError, RestResponse, path_segment};
+use crate::rest::{RestClient, RestError, RestResponse, path_segment};
 use crate::usage::UsageError;
 use crate::watch::Reading;
 
@@ -35,20 +36,25 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
         TopicCommand::DeleteRecords(command) => command.run().await,
         TopicCommand::Create {
             access,
-            name,
+            names,
             partitions,
             replication_factor,
             configs,
             if_not_exists,
         } => {
-            let topic = NewTopic {
-                name,
+            check_names(&names)?;
+            let mut topic = NewTopic {
                 partition_count: partitions,
                 replication_factor: replication_factor.map(i32::from),
                 configs: string_map(configs)?,
                 ..NewTopic::default()
             };
-            create(&access, &topic, if_not_exists).await
+            let client = client(&access)?;
+            for name in names {
+                topic.name = name;
+                create(&access, &client, &topic, if_not_exists).await?;
+            }
+            Ok(())
         }
         TopicCommand::Describe(command) => describe(command).await,
         TopicCommand::Reassign {
@@ -82,10 +88,17 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
         } => add_partitions(&access, &name, total).await,
         TopicCommand::Delete {
             access,
-            name,
+            names,
             if_exists,
             consent,
-        } => delete_topic(&access, &name, if_exists, consent).await,
+        } => {
+            check_names(&names)?;
+            let client = client(&access)?;
+            for name in &names {
+                delete_topic(&access, &client, name, if_exists, consent).await?;
+            }
+            Ok(())
+        }
     }
 }
 
@@ -115,8 +128,23 @@ pub(super) fn marks(is_tiered: bool, mirror: Option<&str>) -> Vec<String> {
         .collect()
 }
 
-async fn create(access: &Access, topic: &NewTopic, may_exist: bool) -> anyhow::Result<()> {
-    let (name, client) = (&topic.name, client(access)?);
+/// Among several names, a wrong one is often a value that lacks its flag, as in `--config a=1 b=2`. So it must stop the
+/// command before the first change. The controller checks a single name.
+fn check_names(names: &[String]) -> Result<(), UsageError> {
+    for name in names.iter().filter(|_| names.len() > 1) {
+        topic_name::check(name)
+            .map_err(|why| UsageError(format!("'{name}' cannot be a topic's name: {why}")))?;
+    }
+    Ok(())
+}
+
+async fn create(
+    access: &Access,
+    client: &RestClient,
+    topic: &NewTopic,
+    may_exist: bool,
+) -> anyhow::Result<()> {
+    let name = &topic.name;
     let created = client
         .send::<Topic>(Method::POST, "/v1/topics", topic)
         .await;
@@ -259,6 +287,7 @@ async fn confirm_deletion(
     }
     let deleting = Retention::of(&client(access)?, name)
         .await
+        .unwrap_or_default()
         .deleting(changes);
     if deleting.is_empty() {
         return Ok(());
@@ -327,11 +356,12 @@ async fn add_partitions(access: &Access, name: &str, total: i32) -> anyhow::Resu
 
 async fn delete_topic(
     access: &Access,
+    client: &RestClient,
     name: &str,
     may_be_missing: bool,
     consent: Consent,
 ) -> anyhow::Result<()> {
-    let (client, mut path) = (client(access)?, topic_path(name)?);
+    let mut path = topic_path(name)?;
     let failed = || format!("cannot delete topic '{name}'");
     if may_be_missing && has_status(&client.document(&path).await, StatusCode::NOT_FOUND) {
         let nothing = RestResponse::<IgnoredAny>::read(serde_json::Value::Null)?;

@@ -10,6 +10,7 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
+use super::place::Place;
 use super::plan::Step;
 use crate::commands::acl::ACLS;
 use crate::commands::acl::rules::{Rules, principal};
@@ -49,7 +50,9 @@ pub async fn export(rest: &RestClient) -> anyhow::Result<Vec<AclEntry>> {
     acls.sort_by_key(described);
     let entry_of = |acl: &Acl| {
         let entry = AclEntry::of(acl);
-        let is_exact = entry.acls().is_ok_and(|acls| acls == [acl.clone()]);
+        let is_exact = entry
+            .acls(&Place::default())
+            .is_ok_and(|acls| acls == [acl.clone()]);
         if !is_exact {
             output::note(&format!(
                 "warning: left out an ACL that matches no request: {}",
@@ -62,20 +65,24 @@ pub async fn export(rest: &RestClient) -> anyhow::Result<Vec<AclEntry>> {
 }
 
 /// A denial is added first and removed last, so no step allows more than the cluster or the file does.
-pub async fn plan(rest: &RestClient, entries: &[AclEntry]) -> anyhow::Result<Vec<Step>> {
+pub async fn plan(
+    rest: &RestClient,
+    entries: &[AclEntry],
+    list: &Place,
+) -> anyhow::Result<Vec<Step>> {
     if entries.is_empty() {
         return Ok(Vec::new());
     }
     let mut named = BTreeMap::new();
-    for (number, entry) in (1..).zip(entries) {
-        for acl in entry
-            .acls()
-            .with_context(|| format!("entry {number} of acls"))?
-        {
+    for (entry, place) in list.with(entries) {
+        for acl in entry.acls(place)? {
             let text = described(&acl);
-            let earlier = named.insert(text.clone(), (acl, entry.delete));
-            let agrees = earlier.is_none_or(|(_, delete)| delete == entry.delete);
-            ensure!(agrees, "the file both adds and removes the ACL {text}");
+            let earlier = named.insert(text.clone(), (acl, entry.delete, place));
+            let agrees = earlier.is_none_or(|(_, delete, _)| delete == entry.delete);
+            ensure!(
+                agrees,
+                "{place}: the file both adds and removes the ACL {text}"
+            );
         }
     }
     let listed = rest
@@ -83,19 +90,26 @@ pub async fn plan(rest: &RestClient, entries: &[AclEntry]) -> anyhow::Result<Vec
         .await
         .context("cannot read the ACLs")?;
     let existing = BTreeSet::from_iter(listed.acls.iter().map(described));
-    named.retain(|text, (_, delete)| existing.contains(text) == *delete);
+    named.retain(|text, (_, delete, _)| existing.contains(text) == *delete);
     let mut changes = Vec::from_iter(named);
-    changes.sort_by_key(|(_, (acl, delete))| {
+    changes.sort_by_key(|(_, (acl, delete, _))| {
         (acl.permission == Permission::Deny.to_string()) == *delete
     });
-    let step = |(text, (acl, delete)): (String, (Acl, bool))| {
+    let step = |(text, (acl, delete, place)): (String, (Acl, bool, &Place))| {
         let (verb, path) = if delete {
             ("remove", "/v1/acls/delete")
         } else {
             ("add", ACLS)
         };
         let body = AclChanges { acls: vec![acl] };
-        Step::new(format!("{verb} the ACL {text}"), Method::POST, path, &body).deleting(delete)
+        Step::new(
+            place,
+            format!("{verb} the ACL {text}"),
+            Method::POST,
+            path,
+            &body,
+        )
+        .deleting(delete)
     };
     Ok(changes.into_iter().map(step).collect())
 }
@@ -118,19 +132,19 @@ impl AclEntry {
         }
     }
 
-    fn acls(&self) -> anyhow::Result<Vec<Acl>> {
+    fn acls(&self, place: &Place) -> anyhow::Result<Vec<Acl>> {
         let hosts = self.hosts.clone().unwrap_or(vec![WILDCARD.to_owned()]);
         ensure!(
             !self.users.is_empty() && !hosts.is_empty(),
-            "users or hosts is empty"
+            "{place}: users or hosts is empty"
         );
         ensure!(
             self.producer || self.consumer || !self.operations.is_empty(),
-            "give operations, or set producer or consumer"
+            "{place}: give operations, or set producer or consumer"
         );
         ensure!(
             !self.consumer || !self.groups.is_empty(),
-            "a consumer needs groups"
+            "{place}: a consumer needs groups"
         );
         let mut names = self
             .topics
@@ -139,17 +153,19 @@ impl AclEntry {
             .chain(&self.transactional_ids);
         ensure!(
             names.all(|name| !name.is_empty()),
-            "the name of a resource is empty"
+            "{place}: the name of a resource is empty"
         );
         let principals = self.users.iter().map(|user| principal(user));
         let operations = self.operations.iter().map(|name| name.parse());
         let rules = Rules {
             principals: principals
                 .collect::<Result<_, _>>()
-                .map_err(|why| anyhow!(why))?,
+                .map_err(|why| anyhow!("{}: {why}", place.field("users")))?,
             producer: self.producer,
             consumer: self.consumer,
-            operations: operations.collect::<Result<_, _>>()?,
+            operations: place
+                .field("operations")
+                .blame(operations.collect::<Result<_, _>>())?,
             topics: self.topics.clone(),
             groups: self.groups.clone(),
             transactional_ids: self.transactional_ids.clone(),
@@ -168,7 +184,7 @@ impl AclEntry {
         };
         checked
             .and_then(|()| rules.acls())
-            .map_err(|why| anyhow!(why))
+            .map_err(|why| anyhow!("{place}: {why}"))
     }
 }
 

@@ -4,6 +4,8 @@
 //! entry that says so deletes.
 
 mod acls;
+mod levels;
+mod place;
 mod plan;
 mod quotas;
 mod schemas;
@@ -13,11 +15,12 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::place::Place;
 use self::plan::{Cluster, Step};
 use super::client;
 use super::schema::client::{Registry, RegistryError};
@@ -60,14 +63,14 @@ struct ClusterFile {
     quotas: Vec<quotas::QuotaEntry>,
     /// Levels by subject.
     #[serde(skip_serializing_if = "is_default")]
-    compatibility: BTreeMap<String, String>,
+    compatibility: levels::Levels,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     schemas: Vec<schemas::SchemaEntry>,
 }
 
 impl Apply {
     pub async fn run(self) -> anyhow::Result<()> {
-        let file = ClusterFile::read(&self.file)?;
+        let (file, place) = ClusterFile::read(&self.file)?;
         let needs_registry = !file.schemas.is_empty() || !file.compatibility.is_empty();
         let cluster = Cluster {
             rest: client(&self.access)?,
@@ -78,7 +81,7 @@ impl Apply {
         };
         let folder = self.file.parent().unwrap_or(Path::new(""));
         let steps = file
-            .plan(&cluster, folder)
+            .plan(&cluster, folder, &place)
             .await
             .context("nothing was changed")?;
         let lines = Vec::from_iter(steps.iter().map(|step| output::escaped(&step.text)));
@@ -99,6 +102,9 @@ impl Apply {
                 self.consent.ask_on_terminal("Continue?")?;
             }
             cluster.carry_out(&steps).await?;
+            if !file.acls.is_empty() {
+                super::acl::warn_unless_enforced(&cluster.rest).await;
+            }
         }
         if is_json {
             return output::print_json(&json!({"changes": lines, "applied": is_applied}));
@@ -128,7 +134,13 @@ impl Export {
             const FAILED: &str = "cannot read the schemas (--skip-schemas leaves them out)";
             let registry = Registry::built_in(&self.access).await.context(FAILED)?;
             match schemas::export(&registry).await {
-                Err(RegistryError::TurnedOff) => {}
+                Err(off @ RegistryError::TurnedOff) => {
+                    ensure!(
+                        !topics::has_registry_store(&rest).await.context(FAILED)?,
+                        "{FAILED}: the cluster stores schemas, but {off}"
+                    );
+                    output::note(&format!("warning: the export has no schemas: {off}"));
+                }
                 exported => (file.schemas, file.compatibility) = exported.context(FAILED)?,
             }
         }
@@ -146,7 +158,7 @@ impl Export {
 }
 
 impl ClusterFile {
-    fn read(path: &Path) -> anyhow::Result<Self> {
+    fn read(path: &Path) -> anyhow::Result<(Self, Place)> {
         let mut text = text_file::read(path)?;
         if !text.contains('\n') {
             text = text.replace('\r', "\n");
@@ -156,7 +168,8 @@ impl ClusterFile {
         if text.trim().is_empty() {
             output::note(&format!("warning: {} is empty", path.display()));
         }
-        toml::from_str(&text).map_err(|error: toml::de::Error| {
+        let read = || Ok((toml::from_str(&text)?, Place::of_file(&text)?));
+        read().map_err(|error: toml::de::Error| {
             // TOML reads [topics.shop.orders] as a field of the topic shop.
             let is_of_topic = error.message().contains("`replication-factor`");
             let advice = if is_of_topic {
@@ -168,20 +181,27 @@ impl ClusterFile {
         })
     }
 
-    async fn plan(&self, cluster: &Cluster, folder: &Path) -> anyhow::Result<Vec<Step>> {
-        let mut steps = Vec::new();
+    async fn plan(
+        &self,
+        cluster: &Cluster,
+        folder: &Path,
+        file: &Place,
+    ) -> anyhow::Result<Vec<Step>> {
+        let (rest, levels, mut steps) = (&cluster.rest, &self.compatibility, Vec::new());
         // A topic that validates its records needs its schemas first.
         if let Some(registry) = &cluster.registry {
-            steps.extend(schemas::plan_levels(registry, &self.compatibility).await?);
-            steps
-                .extend(schemas::plan(registry, &self.schemas, &self.compatibility, folder).await?);
+            steps.extend(levels::plan(registry, levels, file.field("compatibility")).await?);
+            let list = file.field("schemas");
+            steps.extend(schemas::plan(registry, &self.schemas, list, levels, folder).await?);
         }
         for (name, topic) in &self.topics {
-            let planned = topic.plan(&cluster.rest, name).await;
+            let planned = topic
+                .plan(rest, name, file.field("topics").field(name))
+                .await;
             steps.extend(planned.with_context(|| format!("topic '{name}'"))?);
         }
-        steps.extend(acls::plan(&cluster.rest, &self.acls).await?);
-        steps.extend(quotas::plan(&cluster.rest, &self.quotas).await?);
+        steps.extend(acls::plan(rest, &self.acls, file.field("acls")).await?);
+        steps.extend(quotas::plan(rest, &self.quotas, file.field("quotas")).await?);
         Ok(steps)
     }
 }

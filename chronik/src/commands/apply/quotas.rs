@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::is_default;
+use super::place::Place;
 use super::plan::Step;
 use crate::commands::cell;
 use crate::commands::quota::{DEFAULT_NAME, QUOTAS, parse_value};
@@ -51,7 +52,11 @@ pub async fn export(rest: &RestClient) -> anyhow::Result<Vec<QuotaEntry>> {
         .collect())
 }
 
-pub async fn plan(rest: &RestClient, entries: &[QuotaEntry]) -> anyhow::Result<Vec<Step>> {
+pub async fn plan(
+    rest: &RestClient,
+    entries: &[QuotaEntry],
+    list: &Place,
+) -> anyhow::Result<Vec<Step>> {
     if entries.is_empty() {
         return Ok(Vec::new());
     }
@@ -60,14 +65,12 @@ pub async fn plan(rest: &RestClient, entries: &[QuotaEntry]) -> anyhow::Result<V
         .await
         .context("cannot read the quotas")?;
     let (mut steps, mut seen) = (Vec::new(), BTreeSet::new());
-    for (number, entry) in (1..).zip(entries) {
-        let mut change = entry
-            .change()
-            .with_context(|| format!("entry {number} of quotas"))?;
+    for (entry, place) in list.with(entries) {
+        let mut change = entry.change(place)?;
         let entity = cell(&entry.entity);
         ensure!(
             seen.insert(change.entity.clone()),
-            "quotas has two entries for {entity}"
+            "{place}: quotas has two entries for {entity}"
         );
         let existing = listed
             .quotas
@@ -85,16 +88,16 @@ pub async fn plan(rest: &RestClient, entries: &[QuotaEntry]) -> anyhow::Result<V
             "change the quotas of {entity}: {}",
             Vec::from_iter(described).join(", ")
         );
-        steps.push(Step::new(text, Method::PATCH, QUOTAS, &change).deleting(entry.delete));
+        steps.push(Step::new(place, text, Method::PATCH, QUOTAS, &change).deleting(entry.delete));
     }
     Ok(steps)
 }
 
 impl QuotaEntry {
-    fn change(&self) -> anyhow::Result<QuotaChange> {
+    fn change(&self, place: &Place) -> anyhow::Result<QuotaChange> {
         ensure!(
             self.delete == self.values.is_empty(),
-            "give either values or delete = true"
+            "{place}: give either values or delete = true"
         );
         let entity = Entity::new(self.entity.iter().map(|(kind, name)| {
             let plain = name.strip_prefix("User:").filter(|_| kind == USER);
@@ -102,7 +105,8 @@ impl QuotaEntry {
                 kind.as_str(),
                 (name != DEFAULT_NAME).then_some(plain.unwrap_or(name)),
             )
-        }))?;
+        }));
+        let entity = place.field("entity").blame(entity)?;
         let removed = QuotaKey::ALL.into_iter().filter(|_| self.delete);
         let mut values = BTreeMap::from_iter(removed.map(|key| (key.name().to_owned(), None)));
         for (key, value) in &self.values {
@@ -110,14 +114,15 @@ impl QuotaEntry {
                 Value::String(text) => text.clone(),
                 other => other.to_string(),
             };
-            let number =
-                parse_value(QuotaKey::named(key)?, &text).map_err(|why| anyhow!("{key}: {why}"))?;
+            let place = place.field("values").field(key);
+            let number = parse_value(place.blame(QuotaKey::named(key))?, &text)
+                .map_err(|why| anyhow!("{place}: {key}: {why}"))?;
             values.insert(key.clone(), Some(number));
         }
-        quota::QuotaChange::new(
-            &entity,
-            values.iter().map(|(key, value)| (key.as_str(), *value)),
-        )?;
+        let named = values.iter().map(|(key, value)| (key.as_str(), *value));
+        place
+            .field("values")
+            .blame(quota::QuotaChange::new(&entity, named))?;
         let owned = |(kind, name): (&str, Option<&str>)| (kind.to_owned(), name.map(str::to_owned));
         Ok(QuotaChange {
             entity: entity.parts().map(owned).collect(),

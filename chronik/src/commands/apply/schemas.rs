@@ -1,4 +1,4 @@
-//! The entries `[[schemas]]` and the table `[compatibility]` of a cluster's file.
+//! The entries `[[schemas]]` of a cluster's file.
 //!
 //! Invariant: an export has each version after the earlier ones of its subject, and after those that it refers to.
 
@@ -12,16 +12,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::is_default;
+use super::levels::{self, GLOBAL, Levels};
+use super::place::Place;
 use super::plan::Step;
 use crate::commands::schema::client::{Registry, RegistryError, subject_path, versions_path};
 use crate::commands::schema::file::{Candidate, Format};
-use crate::commands::schema::settings::Level;
 use crate::commands::schema::version::{Reference, SubjectVersion, VersionChoice};
 use crate::output;
-
-type Levels = BTreeMap<String, String>;
-/// Stands for all subjects that have no level of their own.
-const GLOBAL: &str = "*";
+use crate::rest::to_json;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,6 +29,9 @@ pub struct SchemaEntry {
     format: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     references: Vec<String>,
+    /// Registers it even if it breaks the subject's compatibility level.
+    #[serde(default, skip_serializing_if = "is_default")]
+    unchecked: bool,
     /// Relative to the cluster's file.
     file: Option<PathBuf>,
     text: Option<String>,
@@ -38,17 +39,20 @@ pub struct SchemaEntry {
 
 pub async fn export(registry: &Registry) -> Result<(Vec<SchemaEntry>, Levels), RegistryError> {
     let (mut left, mut levels) = (BTreeMap::new(), Levels::new());
-    let global = level_of(registry, GLOBAL)
-        .await?
-        .filter(|level| level != "BACKWARD");
-    levels.extend(global.map(|level| (GLOBAL.to_owned(), level)));
+    let mut unchecked = BTreeSet::new();
+    let global = levels::of(registry, GLOBAL).await?;
+    let global = global.filter(|level| level != levels::DEFAULT);
+    levels.extend(global.clone().map(|level| (GLOBAL.to_owned(), level)));
     for subject in registry.get::<Vec<String>>("/subjects").await?.body {
         let numbers = registry
             .get::<Vec<i32>>(&versions_path(&subject))
             .await?
             .body;
+        let own = levels::of(registry, &subject).await?;
+        let level = own.as_ref().or(global.as_ref());
+        let level = level.map_or(levels::DEFAULT, String::as_str);
         let mut is_exact = true;
-        for (expected, number) in (1..).zip(numbers) {
+        for (expected, &number) in (1..).zip(&numbers) {
             let version = VersionChoice::Number(number)
                 .read(registry, &subject)
                 .await?
@@ -56,6 +60,10 @@ pub async fn export(registry: &Registry) -> Result<(Vec<SchemaEntry>, Levels), R
             let schema = &version.schema;
             is_exact &=
                 number == expected && schema.metadata.is_none() && schema.rule_set.is_none();
+            let earlier = &numbers[..expected as usize - 1];
+            if breaks(registry, level, &version, earlier).await? {
+                unchecked.insert((subject.clone(), number));
+            }
             left.insert((subject.clone(), number), version);
         }
         if !is_exact {
@@ -64,43 +72,49 @@ pub async fn export(registry: &Registry) -> Result<(Vec<SchemaEntry>, Levels), R
                  it would differ in another cluster; copy them with `chronik schema import`"
             ));
         }
-        let level = level_of(registry, &subject).await?;
-        levels.extend(level.map(|level| (subject, level)));
+        levels.extend(own.map(|level| (subject, level)));
     }
-    Ok((
-        in_order(left).into_iter().map(SchemaEntry::of).collect(),
-        levels,
-    ))
+    let entry = |version: SubjectVersion| SchemaEntry {
+        unchecked: unchecked.contains(&(version.subject.clone(), version.version)),
+        ..SchemaEntry::of(version)
+    };
+    Ok((in_order(left).into_iter().map(entry).collect(), levels))
 }
 
-pub async fn plan_levels(registry: &Registry, levels: &Levels) -> anyhow::Result<Vec<Step>> {
-    let mut steps = Vec::new();
-    for (subject, level) in levels {
-        let is_known = Level::from_str(level, true).is_ok() && !subject.is_empty();
-        ensure!(
-            is_known,
-            "compatibility of '{subject}': expected a subject and a level such as FULL"
-        );
-        let level = level.to_uppercase();
-        if level_of(registry, subject).await?.as_ref() != Some(&level) {
-            let text = format!("set the compatibility level of '{subject}' to {level}");
-            let body = json!({"compatibility": level});
-            steps.push(Step::new(text, Method::PUT, &level_path(subject), &body).for_registry());
+/// Whether a registry with only the earlier versions would refuse this one at the subject's present level.
+async fn breaks(
+    registry: &Registry,
+    level: &str,
+    version: &SubjectVersion,
+    earlier: &[i32],
+) -> Result<bool, RegistryError> {
+    let count = match level {
+        "NONE" => 0,
+        _ if level.ends_with("_TRANSITIVE") => earlier.len(),
+        _ => 1,
+    };
+    let body = to_json(&version.schema);
+    for &number in earlier.iter().rev().take(count) {
+        match incompatibilities(registry, &version.subject, Some(number), &body).await {
+            Ok(reasons) if reasons.is_empty() => {}
+            Err(error) if !error.has_status(StatusCode::UNPROCESSABLE_ENTITY) => return Err(error),
+            _ => return Ok(true),
         }
     }
-    Ok(steps)
+    Ok(false)
 }
 
 pub async fn plan(
     registry: &Registry,
     entries: &[SchemaEntry],
+    list: &Place,
     levels: &Levels,
     folder: &Path,
 ) -> anyhow::Result<Vec<Step>> {
     let (mut steps, mut growing, mut seen) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-    for (number, entry) in (1..).zip(entries) {
+    for (entry, line) in list.with(entries) {
         let subject = &entry.subject;
-        let place = || format!("entry {number} of schemas, for subject '{subject}'");
+        let place = || format!("{line}: the schema for subject '{subject}'");
         let (body, references) = entry.read(folder).with_context(place)?;
         ensure!(
             seen.insert((subject, body.to_string())),
@@ -120,17 +134,26 @@ pub async fn plan(
         }
         let is_first = growing.insert(subject.clone());
         if !may_lack_reference {
-            let reasons = incompatibilities(registry, subject, &body)
+            let reasons = incompatibilities(registry, subject, None, &body)
                 .await
                 .with_context(place)?;
             // The registry has judged by the versions and the levels that it has now.
-            if !reasons.is_empty() && is_first && !changes_level(registry, subject, levels).await? {
+            let is_refused = !reasons.is_empty() && is_first && !entry.unchecked;
+            if is_refused && !levels::will_change(registry, subject, levels).await? {
                 return Err(anyhow!(reasons).context(place()));
             }
         }
-        let text =
-            format!("register a new version of subject '{subject}' (entry {number} of schemas)");
-        steps.push(Step::new(text, Method::POST, &versions_path(subject), &body).for_registry());
+        let mut text = format!("register a new version of subject '{subject}' from {line}");
+        text.extend(
+            entry
+                .unchecked
+                .then_some(", without a check of its compatibility"),
+        );
+        let step = Step::new(line, text, Method::POST, &versions_path(subject), &body);
+        steps.push(
+            step.for_registry()
+                .unchecked_for(entry.unchecked.then(|| subject.clone())),
+        );
     }
     Ok(steps)
 }
@@ -146,6 +169,7 @@ impl SchemaEntry {
                 .iter()
                 .map(ToString::to_string)
                 .collect(),
+            unchecked: false,
             file: None,
             text: Some(version.schema.schema),
         }
@@ -185,44 +209,21 @@ impl SchemaEntry {
     }
 }
 
-/// One on each line. An invalid schema is an error.
+/// With the version `only`, or else with those that the level names. One on each line. An invalid schema is an error.
 async fn incompatibilities(
     registry: &Registry,
     subject: &str,
+    only: Option<i32>,
     body: &Value,
 ) -> Result<String, RegistryError> {
-    let path = subject_path("/compatibility/subjects", subject) + "/versions?verbose=true";
+    let only = only.map(|number| format!("/{number}")).unwrap_or_default();
+    let path =
+        subject_path("/compatibility/subjects", subject) + &format!("/versions{only}?verbose=true");
     let verdict = registry.post::<Value>(&path, body).await?.body;
     let messages = verdict["messages"]
         .as_array()
         .filter(|_| verdict["is_compatible"] != true);
     Ok(Vec::from_iter(messages.into_iter().flatten().filter_map(Value::as_str)).join("\n"))
-}
-
-async fn changes_level(
-    registry: &Registry,
-    subject: &str,
-    levels: &Levels,
-) -> Result<bool, RegistryError> {
-    for scope in [subject, GLOBAL] {
-        let wanted = levels.get(scope).map(|level| level.to_uppercase());
-        if wanted.is_some() && wanted != level_of(registry, scope).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-async fn level_of(registry: &Registry, subject: &str) -> Result<Option<String>, RegistryError> {
-    let config = registry.find::<Value>(&level_path(subject)).await?;
-    Ok(config.and_then(|config| Some(config["compatibilityLevel"].as_str()?.to_owned())))
-}
-
-fn level_path(subject: &str) -> String {
-    match subject {
-        GLOBAL => "/config".to_owned(),
-        _ => subject_path("/config", subject),
-    }
 }
 
 /// The order does not depend on ids, which differ between clusters.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use anyhow::{anyhow, bail, ensure};
 use chronik_rest_types::{ConfigChanges, NewPartitions, NewTopic, Topic, Topics};
-use chronik_types::topic_config::{self, is_registry_store};
+use chronik_types::topic_config::{self, SCHEMAS_TOPIC, is_registry_store};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::is_default;
+use super::place::Place;
 use super::plan::Step;
 use crate::commands::cell;
 use crate::commands::retention::{Retention, plain_value};
@@ -50,38 +51,50 @@ pub async fn export(rest: &RestClient) -> anyhow::Result<BTreeMap<String, TopicE
     Ok(entries)
 }
 
+/// Whether the cluster has the topic in which the built-in registry keeps its schemas.
+pub async fn has_registry_store(rest: &RestClient) -> anyhow::Result<bool> {
+    let found = rest.get::<Topic>(&topic_path(SCHEMAS_TOPIC)?).await;
+    Ok(!has_status(&found, StatusCode::NOT_FOUND) && is_registry_store(&found?.configs))
+}
+
 impl TopicEntry {
-    pub async fn plan(&self, rest: &RestClient, name: &str) -> anyhow::Result<Vec<Step>> {
-        let (path, configs) = (topic_path(name)?, self.plain_configs()?);
+    pub async fn plan(
+        &self,
+        rest: &RestClient,
+        name: &str,
+        place: &Place,
+    ) -> anyhow::Result<Vec<Step>> {
+        let (path, configs) = (place.blame(topic_path(name))?, self.plain_configs(place)?);
         let found = rest.get::<Topic>(&path).await;
         if has_status(&found, StatusCode::NOT_FOUND) {
             return Ok(match self.delete {
                 true => Vec::new(),
-                false => vec![self.creation(name, configs)?.checked(rest).await?],
+                false => vec![self.creation(name, configs, place)?.checked(rest).await?],
             });
         }
-        let topic = found?.body;
+        let topic = place.blame(found)?.body;
         if self.delete {
             ensure!(
                 !topic.internal && !is_registry_store(&topic.configs),
-                "Chronik itself needs it, so it cannot be deleted"
+                "{place}: Chronik itself needs it, so it cannot be deleted"
             );
             let text = format!("delete topic '{name}' with all its records");
             // The plan is about this topic, not about a later one with its name.
             let path = format!("{path}?topic_id={}", path_segment(&topic.topic_id));
             return Ok(vec![
-                Step::new(text, Method::DELETE, &path, &()).deleting(true),
+                Step::new(place, text, Method::DELETE, &path, &()).deleting(true),
             ]);
         }
         let factor = topic.replication_factor;
         ensure!(
             self.replication_factor
                 .is_none_or(|wanted| usize::from(wanted) == factor),
-            "its replication factor is {factor}; change it with `chronik topic reassign`"
+            "{}: its replication factor is {factor}; change it with `chronik topic reassign`",
+            place.field("replication-factor")
         );
         let steps = [
-            self.growth(&topic, &path)?,
-            self.config_change(rest, &topic, configs).await?,
+            self.growth(&topic, &path, place.field("partitions"))?,
+            self.config_change(rest, &topic, configs, place).await?,
         ];
         let mut checked = Vec::new();
         for step in steps.into_iter().flatten() {
@@ -90,7 +103,12 @@ impl TopicEntry {
         Ok(checked)
     }
 
-    fn creation(&self, name: &str, configs: BTreeMap<String, String>) -> anyhow::Result<Step> {
+    fn creation(
+        &self,
+        name: &str,
+        configs: BTreeMap<String, String>,
+        place: &Place,
+    ) -> anyhow::Result<Step> {
         let mut text = format!("create topic '{name}'");
         text.extend(
             self.partitions
@@ -105,31 +123,34 @@ impl TopicEntry {
         }
         let topic = NewTopic {
             name: name.to_owned(),
-            partition_count: self.partitions.map(i32::try_from).transpose()?,
+            partition_count: place
+                .field("partitions")
+                .blame(self.partitions.map(i32::try_from).transpose())?,
             replication_factor: self.replication_factor.map(i32::from),
             configs,
             ..NewTopic::default()
         };
-        Ok(Step::new(text, Method::POST, "/v1/topics", &topic))
+        Ok(Step::new(place, text, Method::POST, "/v1/topics", &topic))
     }
 
-    fn growth(&self, topic: &Topic, path: &str) -> anyhow::Result<Option<Step>> {
+    fn growth(&self, topic: &Topic, path: &str, place: &Place) -> anyhow::Result<Option<Step>> {
         let (name, count) = (&topic.name, topic.partition_count);
         let Some(wanted) = self.partitions.filter(|wanted| *wanted as usize != count) else {
             return Ok(None);
         };
         ensure!(
             count < wanted as usize,
-            "it has {count} partitions, and their number can only grow"
+            "{place}: it has {count} partitions, and their number can only grow"
         );
         let text = format!(
             "grow topic '{name}' from {count} to {wanted} partitions, which moves keys to others"
         );
         let body = NewPartitions {
-            total_count: wanted.try_into()?,
+            total_count: place.blame(wanted.try_into())?,
             ..NewPartitions::default()
         };
         Ok(Some(Step::new(
+            place,
             text,
             Method::POST,
             &format!("{path}/partitions"),
@@ -142,6 +163,7 @@ impl TopicEntry {
         rest: &RestClient,
         topic: &Topic,
         configs: BTreeMap<String, String>,
+        place: &Place,
     ) -> anyhow::Result<Option<Step>> {
         let set = configs.into_iter().map(|(name, value)| (name, Some(value)));
         let reset = self.reset_configs.iter().map(|name| (name.clone(), None));
@@ -154,7 +176,7 @@ impl TopicEntry {
         if changes.configs.is_empty() {
             return Ok(None);
         }
-        let retention = Retention::of(rest, &topic.name).await;
+        let retention = Retention::of(rest, &topic.name).await.unwrap_or_default();
         let described = changes
             .configs
             .iter()
@@ -169,17 +191,18 @@ impl TopicEntry {
         let text = format!("change topic '{}': {described}{risk}", topic.name);
         let path = format!("{}/configs", topic_path(&topic.name)?);
         Ok(Some(
-            Step::new(text, Method::PATCH, &path, &changes).deleting(deletes),
+            Step::new(place, text, Method::PATCH, &path, &changes).deleting(deletes),
         ))
     }
 
-    fn plain_configs(&self) -> anyhow::Result<BTreeMap<String, String>> {
+    fn plain_configs(&self, place: &Place) -> anyhow::Result<BTreeMap<String, String>> {
         if let Some(name) = self
             .reset_configs
             .iter()
             .find(|name| topic_config::key(name).is_none())
         {
-            bail!("reset-configs has the unknown config '{name}'");
+            let place = place.field("reset-configs");
+            bail!("{place}: reset-configs has the unknown config '{name}'");
         }
         let mut configs = BTreeMap::new();
         // TOML reads a name with dots and without quotes as nested tables.
@@ -189,6 +212,7 @@ impl TopicEntry {
                 .map(|(name, value)| (name.clone(), value)),
         );
         while let Some((name, value)) = pending.pop() {
+            let place = place.field("configs").field(&name);
             let text = match value {
                 Value::Table(inner) => {
                     pending.extend(
@@ -203,18 +227,21 @@ impl TopicEntry {
                     Vec::from_iter(items.iter().filter_map(Value::as_str)).join(",")
                 }
                 Value::Array(_) | Value::Datetime(_) => {
-                    bail!("{name} must be a text, a number, true or false")
+                    bail!("{place}: {name} must be a text, a number, true or false")
                 }
                 Value::Integer(_) | Value::Float(_) | Value::Boolean(_) => value.to_string(),
             };
             let plain = plain_value(&name, &text)
-                .map_err(|why| anyhow!("{name}={}: {why}", cell(&text)))?;
+                .map_err(|why| anyhow!("{place}: {name}={}: {why}", cell(&text)))?;
             let is_new = configs
-                .insert(name.clone(), topic_config::canonical(&name, &plain)?)
+                .insert(
+                    name.clone(),
+                    place.blame(topic_config::canonical(&name, &plain))?,
+                )
                 .is_none();
             ensure!(
                 is_new && !self.reset_configs.contains(&name),
-                "{name} is given twice"
+                "{place}: {name} is given twice"
             );
         }
         Ok(configs)
@@ -226,7 +253,9 @@ mod tests {
     use super::*;
 
     fn configs(text: &str) -> anyhow::Result<String> {
-        Ok(cell(&toml::from_str::<TopicEntry>(text)?.plain_configs()?))
+        Ok(cell(
+            &toml::from_str::<TopicEntry>(text)?.plain_configs(&Place::of_file(text)?)?,
+        ))
     }
 
     #[test]

@@ -26,12 +26,13 @@ pub enum TopicCommand {
         #[arg(long)]
         internal: bool,
     },
-    /// Create a topic.
+    /// Create topics, one after the other. Stops at the first that fails.
     Create {
         #[command(flatten)]
         access: Access,
-        /// The topic's name.
-        name: String,
+        /// The topics' names.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
         /// Number of partitions. Default: the cluster's default.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
         partitions: Option<i32>,
@@ -41,7 +42,7 @@ pub enum TopicCommand {
         /// A topic config, such as retention.ms=7d or retention.bytes=10GB. Can be repeated.
         #[arg(long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
         configs: Vec<(String, String)>,
-        /// Succeed without a change if the topic exists.
+        /// Leave a topic that exists as it is, and go on.
         #[arg(long)]
         if_not_exists: bool,
     },
@@ -134,13 +135,14 @@ pub enum TopicCommand {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
         total: i32,
     },
-    /// Delete a topic and all its records.
+    /// Delete topics with all their records, one after the other. Stops at the first that fails.
     Delete {
         #[command(flatten)]
         access: Access,
-        /// The topic's name.
-        name: String,
-        /// Succeed if there is no such topic.
+        /// The topics' names.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Go on if a topic does not exist.
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]

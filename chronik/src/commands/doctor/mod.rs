@@ -8,7 +8,9 @@ mod health;
 mod limits;
 mod machine;
 mod members;
+mod memory;
 mod reach;
+mod replicas;
 
 use std::path::PathBuf;
 
@@ -130,11 +132,12 @@ impl Doctor {
 
 async fn check_cluster(access: &Access, client: &RestClient) -> Vec<Finding> {
     let _spinner = progress::spinner(access, "checking the cluster");
-    let (health, stats, reached, addressed) = tokio::join!(
+    let (health, stats, reached, addressed, replicated) = tokio::join!(
         client.get::<ClusterHealth>("/v1/cluster/health"),
         client.get::<Stats>(STATS),
         reach::check(client),
-        addresses::check(client)
+        addresses::check(client),
+        replicas::check(client)
     );
     let mut findings = match health {
         Ok(health) => health::check(&health),
@@ -150,9 +153,16 @@ async fn check_cluster(access: &Access, client: &RestClient) -> Vec<Finding> {
             )];
         }
     };
+    let budgeted = match &stats {
+        Ok(stats) => memory::check(client, stats).await,
+        // The check `sample` reports the error.
+        Err(_) => Ok(Vec::new()),
+    };
     for (check, found) in [
         ("reach", reached),
         ("addresses", addressed),
+        ("replicas", replicated),
+        ("memory", budgeted),
         ("sample", stats.map(|stats| members::check(&stats))),
     ] {
         let advice = "Try again. Disks, clocks and limits need a leading controller of release 0.2 or later.";

@@ -32,9 +32,9 @@ pub struct Consume {
     #[arg(long, conflicts_with = "output")]
     values: bool,
     /// Print each record like this: %t topic, %p partition, %o offset, %d time, %T time in milliseconds, %k key,
-    /// %v value, %K and %V their sizes, %h headers, \n line end.
-    #[arg(long, value_name = "TEXT", value_parser = Template::parse, conflicts_with_all = ["output", "values"])]
-    format: Option<Template>,
+    /// %v value, %K and %V their sizes, %h headers, \n line end. The word json is the same as --output json.
+    #[arg(long, value_name = "TEXT", value_parser = Format::parse, conflicts_with_all = ["output", "values"])]
+    format: Option<Format>,
     /// Read keys, and --key, as text, hex, base64, json, registry, msgpack, cbor, uuid, int8 to int64, uint8 to uint64,
     /// float32 or float64.
     #[arg(long, value_name = "FORMAT", value_parser = record_format)]
@@ -144,8 +144,8 @@ impl Consume {
     }
 
     fn format(&self) -> Format {
-        if let Some(template) = &self.format {
-            return Format::Template(template.clone());
+        if let Some(format) = &self.format {
+            return format.clone();
         }
         match self.access.output {
             _ if self.values => Format::Template(Template::values()),

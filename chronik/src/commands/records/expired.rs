@@ -1,5 +1,8 @@
 //! Warns of records whose timestamps are older than their topic's retention, before they are written.
 
+use std::time::Duration;
+
+use anyhow::anyhow;
 use chronik_types::clock::now_ms;
 
 use super::input::Numbered;
@@ -7,6 +10,9 @@ use crate::commands::retention::Retention;
 use crate::output::{self, counted};
 use crate::rest::RestClient;
 use crate::units;
+
+/// A gateway takes records while the controllers are down, so a command must not wait long for them.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub struct Expired {
@@ -23,7 +29,7 @@ impl Expired {
         };
         let times = Vec::from_iter(records.iter().filter_map(time_of));
         if self.retention.is_none() && !times.is_empty() {
-            self.retention = Some(Retention::of(client, topic).await);
+            self.retention = Some(look_up(client, topic).await);
         }
         let Some(age_max_ms) = self.retention.as_ref().and_then(Retention::age_max_ms) else {
             return;
@@ -50,4 +56,16 @@ impl Expired {
             ));
         }
     }
+}
+
+async fn look_up(client: &RestClient, topic: &str) -> Retention {
+    let too_late = |_| Err(anyhow!("no response within {} s", LOOKUP_TIMEOUT.as_secs()));
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, Retention::of(client, topic)).await;
+    found.unwrap_or_else(too_late).unwrap_or_else(|cause| {
+        output::note(&format!(
+            "warning: records with old timestamps may be deleted at once, without another warning, because the \
+             topic's retention cannot be read: {cause:#}"
+        ));
+        Retention::default()
+    })
 }

@@ -15,6 +15,7 @@ mod json_line;
 mod printer;
 mod search;
 mod template;
+mod tombstone;
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use chronik_rest_types::{Gateways, Identity, RecordFormat};
 use reqwest::StatusCode;
 
 use crate::access::Access;
+use crate::output;
 use crate::rest::{RestClient, RestError, is_loopback};
 use crate::target::Target;
 
@@ -110,8 +112,14 @@ fn record_format(text: &str) -> Result<RecordFormat, serde_json::Error> {
     serde_json::from_value(text.into())
 }
 
-/// Reads NAME or NAME=VALUE.
+/// Reads NAME or NAME=VALUE. Warns of rpk's NAME:VALUE, which is a valid name too.
 fn header(text: &str) -> (String, Option<String>) {
+    if text.contains(':') && !text.contains('=') {
+        let meant = text.replacen(':', "=", 1);
+        output::note(&format!(
+            "warning: all of '{text}' is the header's name; for a name and a value, write {meant}"
+        ));
+    }
     match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
         None => (text.to_owned(), None),

@@ -18,11 +18,21 @@ const TITLES: [&str; 6] = ["PARTITION", "OFFSET", "TIME", "KEY", "HEADERS", "VAL
 /// A wider cell does not widen its column.
 const COLUMN_WIDTH_MAX: usize = 40;
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Format {
     Table,
     Json,
     Template(Template),
+}
+
+impl Format {
+    /// Reads the value of `--format`.
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
+        match text {
+            "json" => Ok(Self::Json),
+            _ => Template::parse(text).map(Self::Template),
+        }
+    }
 }
 
 pub struct Printer {

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 
 use super::expired::Expired;
 use super::input::{Batch, InputFormat, Numbered, Parser, TimesInSeconds, text_in};
-use super::{PAUSE, gateways, header, record_format};
+use super::{PAUSE, gateways, header, record_format, tombstone};
 use crate::access::{Access, OutputFormat};
 use crate::commands::cell;
 use crate::commands::topic::topic_path;
@@ -81,8 +81,8 @@ pub struct Produce {
     /// With all bytes of this file as its value, or - for standard input.
     #[arg(long, group = "one", help_heading = "One record", value_name = "FILE")]
     value_file: Option<PathBuf>,
-    /// With a null value, which deletes its key from a compacted topic. librdkafka puts keys into other partitions
-    /// than Java does: find the partition with `consume --key`, and give it with --partition.
+    /// With a null value, which deletes its key from a compacted topic. Without --partition, the topic is searched for
+    /// up to 5 s, and each partition that has the key gets a tombstone.
     #[arg(long, group = "one", help_heading = "One record", requires = "key")]
     tombstone: bool,
     #[command(flatten)]
@@ -166,13 +166,7 @@ impl Produce {
             expired: Expired::default(),
         };
         if is_one {
-            let records = vec![(1, self.only_record(parser.template)?)];
-            writer
-                .expired
-                .add(&writer.client, &self.name, &records)
-                .await;
-            let refused = writer.send(records, &mut Vec::new()).await?;
-            return refused.map_or(Ok(()), |(_, error)| Err(error));
+            return writer.write_one(self.only_record(parser.template)?).await;
         }
         let input = text_file::open(&self.file)
             .with_context(|| format!("cannot read {}", self.file.display()))?;
@@ -226,13 +220,6 @@ impl Produce {
             }
             _ => {}
         }
-        let is_like_rpk = |text: &&String| text.contains(':') && !text.contains('=');
-        for text in self.header.iter().filter(is_like_rpk) {
-            let meant = text.replacen(':', "=", 1);
-            output::note(&format!(
-                "warning: the header '{text}' gets no value; for one, write {meant}"
-            ));
-        }
         let headers = self.header.iter().map(|text| header(text));
         Ok(Parser {
             format: self.input,
@@ -279,6 +266,40 @@ impl Produce {
 }
 
 impl Writer<'_> {
+    async fn write_one(&mut self, record: NewRecord) -> anyhow::Result<()> {
+        let (flags, mut records, mut warning) = (self.flags, vec![(1, record.clone())], None);
+        self.expired.add(&self.client, &flags.name, &records).await;
+        if flags.tombstone && record.partition.is_none() {
+            let (topic, key) = (topic_path(&flags.name)?, record.key.clone());
+            let targets = tombstone::targets(
+                &self.client,
+                &topic,
+                key,
+                flags.formats.key(),
+                &flags.access,
+            )
+            .await;
+            let copy = |partition| {
+                (
+                    1,
+                    NewRecord {
+                        partition,
+                        ..record.clone()
+                    },
+                )
+            };
+            records = targets.partitions.into_iter().map(copy).collect();
+            warning = targets.warning;
+        }
+        if let Some((_, error)) = self.send(records, &mut Vec::new()).await? {
+            return Err(error);
+        }
+        if let Some(warning) = warning {
+            output::note(&warning);
+        }
+        Ok(())
+    }
+
     async fn write_all(
         &mut self,
         mut batches: mpsc::Receiver<Batch>,

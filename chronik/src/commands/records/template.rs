@@ -27,9 +27,6 @@ impl Template {
     }
 
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        if text == "json" {
-            bail!("for JSON, use --output json");
-        }
         let (mut pieces, mut characters) = (Vec::new(), text.chars());
         while let Some(first) = characters.next() {
             pieces.push(match first {
@@ -69,7 +66,7 @@ mod tests {
     #[test]
     fn unknown_letters_are_refused() {
         assert_eq!(Template::parse(r"%s\n").unwrap(), Template::values());
-        for text in ["json", "%x", "100%", r"\q"] {
+        for text in ["%x", "100%", r"\q"] {
             assert!(Template::parse(text).is_err(), "{text}");
         }
     }

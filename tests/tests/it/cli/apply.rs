@@ -2,9 +2,10 @@
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
+use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
-use super::{start, text};
+use super::{DEADLINE, start, text};
 
 const FILE: &str = r#"
 [topics."shop.orders"]
@@ -74,7 +75,9 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
         json!(["Money=z-money:1"])
     );
 
+    a_history_breaks_its_level(&operator);
     let export = text(&operator, "export");
+    assert_eq!(export.matches("unchecked = true").count(), 2, "{export}");
     std::fs::write(&file, &export).expect("the folder is writable");
     let options = Options {
         applied_file: Some(file),
@@ -88,17 +91,53 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
     a_plan_with_a_mistake_changes_nothing(&operator);
     assert_eq!(text(&operator, "export"), export);
     only_an_entry_that_says_so_deletes(&operator);
+    an_export_needs_the_registry_that_has_the_schemas(&mut first, &operator);
     first.assert_no_panic();
     first.stop();
 }
 
+/// One subject follows the global level, and the other has its own.
+fn a_history_breaks_its_level(operator: &Operator) {
+    let entry = |subject: &str, schema: &str| {
+        format!("[[schemas]]\nsubject = '{subject}'\ntype = 'avro'\ntext = '{schema}'\n")
+    };
+    let history = [
+        "[compatibility]\n'*' = 'none'\n".to_owned(),
+        entry("zz-global", r#""int""#),
+        entry("zz-global", r#""string""#),
+        entry("zz-own", r#""int""#),
+        entry("zz-own", r#"["int", "string"]"#),
+        entry("zz-own", r#"["int", "string", "null"]"#),
+    ];
+    let levels = "[compatibility]\n'*' = 'backward'\nzz-own = 'backward_transitive'";
+    for file in [&history.concat(), levels] {
+        operator.run_with("apply -", file).output_of_success(file);
+    }
+    let forced = entry("zz-own", r#"["string", "null"]"#) + "unchecked = true";
+    operator
+        .run_with("apply -", &forced)
+        .output_of_success(&forced);
+}
+
 fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
+    let acl = "[[acls]]\nusers = ['a']\ntopics = ['a']\noperations = ['read']\n";
     for (entry, cause) in [
-        ("[topics.x]\nconfigs.no.such = 1", "no.such"),
-        ("[topics.'shop.orders']\npartitions = 1", "can only grow"),
+        (
+            "[topics.x]\nconfigs.segment.ms = 9\nconfigs.no.such = 1",
+            "line 4: unknown",
+        ),
+        (
+            "[topics.x.configs]\n'retention.ms' = '1GB'",
+            "line 3: retention.ms=1GB",
+        ),
+        ("[topics.x]\nreplication-factor = 3", "topic 'x': line 2: "),
+        (
+            "[topics.'shop.orders']\npartitions = 1",
+            "line 3: it has 2 partitions, and their number can only grow",
+        ),
         (
             "[topics.'shop.orders']\nreplication-factor = 3",
-            "topic reassign",
+            "line 3: its replication factor is 1; change it",
         ),
         (
             "[topics.'shop.orders']\nconfigs.retention.ms = 30",
@@ -110,18 +149,29 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
         ),
         (
             "[[acls]]\nusers = ['a']\nproducer = true\ntopics = ['a*']",
-            "no topic can be named",
+            "line 2: no topic can be named",
         ),
-        ("[[quotas]]\nentity.user = 'a'\nvalues.speed = 1", "speed"),
+        (&format!("{acl}{}", acl.replace("read", "reed")), "line 9: "),
+        (
+            "[[quotas]]\nentity.user = 'a'\nvalues.speed = 1",
+            r#"line 4: quota "speed""#,
+        ),
+        (
+            "[compatibility]\na = 'fool'",
+            "line 3: compatibility of 'a'",
+        ),
         (
             "[[schemas]]\nsubject = 'z-money'\ntype = 'avro'\ntext = '\"int\"'",
-            "z-money",
+            "line 2: the schema for subject 'z-money'",
         ),
         (
             "[[schemas]]\nsubject = 'new'\ntype = 'avro'\ntext = '{'",
-            "subject 'new'",
+            "line 2: the schema for subject 'new'",
         ),
-        ("[topics._schemas]\ndelete = true", "cannot be deleted"),
+        (
+            "[topics._schemas]\ndelete = true",
+            "line 2: Chronik itself needs it, so it cannot be deleted",
+        ),
         ("[topics.shop.orders]", "needs quotes"),
         ("[[acl]]", "line 2"),
     ] {
@@ -131,6 +181,22 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
             "{entry}: {refused:?}"
         );
     }
+}
+
+fn an_export_needs_the_registry_that_has_the_schemas(cluster: &mut Cluster, operator: &Operator) {
+    cluster.kill_9("gateway-1");
+    cluster.start_service_with(
+        "gateway-1",
+        &[("CHRONIK_GATEWAY_SCHEMA_REGISTRY__BUILT_IN", "false")],
+    );
+    cluster.wait_until_ready("gateway-1", DEADLINE);
+    wait_for("the export to be refused", DEADLINE, || {
+        let refused = operator.run("export");
+        let has_cause = refused
+            .stderr
+            .contains("the cluster stores schemas, but the gateway has no");
+        holds(!refused.success && has_cause, format!("{refused:?}"))
+    });
 }
 
 fn only_an_entry_that_says_so_deletes(operator: &Operator) {
@@ -153,7 +219,7 @@ fn only_an_entry_that_says_so_deletes(operator: &Operator) {
     let left = operator.chronik("export");
     let counts = ["acls", "schemas"].map(|part| left[part].as_array().map(Vec::len));
     assert!(
-        counts == [Some(2); 2] && left["topics"].is_null() && left["quotas"].is_null(),
+        counts == [Some(2), Some(8)] && left["topics"].is_null() && left["quotas"].is_null(),
         "{left}"
     );
 }

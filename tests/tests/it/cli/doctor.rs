@@ -29,7 +29,8 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
         let findings = findings(&operator.run("doctor --output json"));
         let checks = BTreeSet::from_iter(findings.iter().filter_map(|one| one["check"].as_str()));
         let is_fine = |one: &Value| {
-            one["status"] != "unknown" && (one["check"] != "reach" || one["status"] == "ok")
+            let is_judged = one["check"] == "reach" || one["check"] == "memory";
+            one["status"] != "unknown" && (!is_judged || one["status"] == "ok")
         };
         let all = [
             "addresses",
@@ -39,6 +40,7 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
             "file-system",
             "fsync",
             "health",
+            "memory",
             "open-files",
             "reach",
         ];
@@ -91,14 +93,18 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
 }
 
 #[test]
-fn a_wal_in_memory_is_reported_by_its_broker_and_by_doctor() {
+fn a_wal_in_memory_and_budgets_beyond_the_machine_are_reported() {
     let wal = tempfile::tempdir_in("/dev/shm").expect("/dev/shm is writable");
     let options =
         Options::smallest().with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 1 << 20);
     let mut cluster = start("cli-doctor-tmpfs", options);
     let wal_dir = wal.path().to_str().expect("the path is ASCII");
     cluster.kill_9("broker-1");
-    cluster.start_service_with("broker-1", &[("CHRONIK_BROKER_WAL_DIR", wal_dir)]);
+    let settings = [
+        ("CHRONIK_BROKER_WAL_DIR", wal_dir),
+        ("CHRONIK_BROKER_MEMORY_BUDGET_BYTES", "1000000000000000"),
+    ];
+    cluster.start_service_with("broker-1", &settings);
     cluster.wait_until_ready("broker-1", DEADLINE);
     let log = cluster.log("broker-1");
     let is_warning = |line: &str| {
@@ -123,6 +129,16 @@ fn a_wal_in_memory_is_reported_by_its_broker_and_by_doctor() {
         finding["detail"],
         "tmpfs is not supported: a restart of the machine deletes the data"
     );
+    wait_for("a warning about the budgets", DEADLINE, || {
+        let findings = findings(&operator.run("doctor --output json"));
+        let is_wanted = |one: &Value| {
+            let has_both = one["detail"]
+                .to_string()
+                .contains("budgets of broker 1, gateway ");
+            one["subject"] == "this machine" && one["status"] == "warning" && has_both
+        };
+        holds(findings.iter().any(is_wanted), format!("{findings:?}"))
+    });
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -102,6 +102,11 @@ fn a_plan_is_saved_checked_carried_out_and_undone() {
         "unknown sample broker 3: has reported no figures",
     );
     wait_for_words(&operator, "doctor", "To do: Start the broker.");
+    wait_for_words(
+        &operator,
+        "doctor",
+        "warning replicas cluster: 1 topic with only one replica: single",
+    );
     operator.assert_fails("doctor", "there are problems");
     assert!(!terminal.succeeds());
     terminal.wait_for("the move of single-0 was cancelled");

@@ -1,5 +1,6 @@
 //! `chronik topic produce`, `consume` and `download`, checked against kcat.
 
+use std::collections::BTreeSet;
 use std::process::Stdio;
 
 use chronik_tests::cluster::{Cluster, Options};
@@ -41,6 +42,7 @@ fn records_are_written_searched_followed_exported_and_imported() {
     a_failure_says_how_far_the_input_was_written(&cluster, &operator);
     a_group_with_members_is_refused(&cluster, &operator);
     kcats_export_is_imported_and_records_are_deleted(&cluster, &operator);
+    a_tombstone_goes_where_librdkafka_has_put_its_key(&cluster, &operator);
     following_outlasts_a_restart_of_the_gateway(&mut cluster, &operator);
     records_need_no_controller(&mut cluster);
     cluster.assert_no_panic();
@@ -61,6 +63,10 @@ fn odd_records_come_back_exactly(operator: &Operator) {
     );
     assert_eq!(
         text(operator, "topic consume odd --output json"),
+        ODD_RECORDS
+    );
+    assert_eq!(
+        text(operator, "topic consume odd --format json"),
         ODD_RECORDS
     );
     assert_eq!(
@@ -166,6 +172,8 @@ fn filters_and_starts_select_records(operator: &Operator) {
             "{read:?}"
         );
     }
+    let like_rpk = operator.run("topic consume live -H to:eu");
+    assert!(like_rpk.stderr.contains("write to=eu"), "{like_rpk:?}");
     operator.assert_fails("topic consume absent", "absent");
 }
 
@@ -232,6 +240,32 @@ fn kcats_export_is_imported_and_records_are_deleted(cluster: &Cluster, operator:
     assert_eq!(kcat.offset_at(-2), Ok(1));
 }
 
+fn a_tombstone_goes_where_librdkafka_has_put_its_key(cluster: &Cluster, operator: &Operator) {
+    create(
+        cluster,
+        &json!({"name": "keyed", "assignments": vec![[1]; 6]}),
+    );
+    let kcat = Kcat::of(cluster, "keyed", DEADLINE);
+    let keys = ["customer-0", "customer-1", "customer-2"];
+    kcat.write("-K:", &keys.map(|key| format!("{key}:a\n")).concat());
+    // This key is then in two partitions.
+    produce(operator, "keyed --key customer-1 --value a", "");
+    for key in keys {
+        produce(operator, &format!("keyed --key {key} --tombstone"), "");
+    }
+    let records = kcat.read(r"-o beginning -f %k@%p|%S\n");
+    let places =
+        |size| BTreeSet::from_iter(records.lines().filter_map(|line| line.strip_suffix(size)));
+    assert_eq!(places("|1").len(), 4, "{records}");
+    assert_eq!(places("|-1"), places("|1"));
+    assert_eq!(
+        produce(operator, "keyed --key new --tombstone", "")
+            .lines()
+            .count(),
+        1
+    );
+}
+
 fn following_outlasts_a_restart_of_the_gateway(cluster: &mut Cluster, operator: &Operator) {
     // As in `| head`, with nothing more to print.
     let mut unread = OwnChild::spawn(
@@ -291,6 +325,11 @@ fn records_need_no_controller(cluster: &mut Cluster) {
         "two\n"
     );
     assert!(text(&operator, "user whoami").contains("no controller has answered"));
+    let imported = operator.run("topic produce live --value old --time 30d");
+    assert!(
+        imported.success && imported.stderr.contains("retention cannot be read"),
+        "{imported:?}"
+    );
     cluster.start_service("controller-1");
     cluster.wait_until_ready("controller-1", DEADLINE);
 }
@@ -315,4 +354,12 @@ pub fn acls_decide_with_the_users_own_login(cluster: &Cluster) {
         "on the group 'ledger'",
     );
     billing.assert_fails("topic produce payments --value more", "(403)");
+
+    cluster.add_acl("--user billing --operation write --topic payments");
+    cluster.add_acl("--user billing --operation read --topic payments --deny");
+    let blind = billing.run("topic produce payments --key a --tombstone");
+    assert!(
+        blind.success && blind.stderr.contains("may have missed the key"),
+        "{blind:?}"
+    );
 }

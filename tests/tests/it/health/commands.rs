@@ -32,6 +32,7 @@ fn commands_warn_ask_and_show_what_an_operator_needs() {
     let mut cluster = Cluster::start_with("commands", Options::one_controller());
     create(&cluster, "orders", &[1, 2, 3]);
     a_config_without_effect_is_named(&cluster);
+    an_acl_that_nothing_enforces_is_named(&cluster);
     what_retention_will_delete_is_named_first(&cluster);
     dropping_replicas_needs_a_yes_only_on_a_terminal(&cluster);
     raft_group_ids_and_versions_are_shown(&cluster);
@@ -105,10 +106,37 @@ fn what_retention_will_delete_is_named_first(cluster: &Cluster) {
         lowered.success && lowered.stderr.contains("from 7 days to 1 hour"),
         "{lowered:?}"
     );
-    for _ in 0..2 {
-        operator.chronik("topic delete old --if-exists");
+    operator.assert_fails(
+        "topic create new --config segment.ms=1d retention.ms=1d",
+        "'retention.ms=1d' cannot be",
+    );
+    let line = "topic create old new --if-not-exists --config cleanup.policy=compact";
+    let created = operator.run(line).output_of_success(line);
+    assert!(
+        created.contains("'old' exists") && created.contains("created topic 'new'"),
+        "{created}"
+    );
+    let lowered = operator.run("topic alter-config new --set delete.retention.ms=1m");
+    assert!(
+        lowered.stderr.contains("from 1 day to 1 minute can delete"),
+        "{lowered:?}"
+    );
+    for done in [
+        "deleted topic 'old'\ndeleted topic 'new'\n",
+        "there is no topic 'old'\nthere is no topic 'new'\n",
+    ] {
+        let line = "topic delete old new --if-exists";
+        assert_eq!(operator.run(line).output_of_success(line), done);
     }
     operator.assert_fails("topic delete old", "404");
+}
+
+fn an_acl_that_nothing_enforces_is_named(cluster: &Cluster) {
+    wait_for("the gateway to report its settings", DEADLINE, || {
+        let added = Operator::of(cluster).run("acl add --user a --topic orders --producer");
+        let is_named = added.stderr.starts_with("warning: ACLs are not enforced");
+        holds(added.success && is_named, format!("{added:?}"))
+    });
 }
 
 fn a_config_without_effect_is_named(cluster: &Cluster) {

@@ -1,0 +1,105 @@
+//! The table `[compatibility]` of a cluster's file.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, ensure};
+use clap::ValueEnum as _;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::place::Place;
+use super::plan::Step;
+use crate::commands::schema::client::{Registry, RegistryError, subject_path};
+use crate::commands::schema::settings::Level;
+
+/// By subject.
+pub type Levels = BTreeMap<String, String>;
+/// Stands for all subjects that have no level of their own.
+pub const GLOBAL: &str = "*";
+/// The global level of a new registry.
+pub const DEFAULT: &str = "BACKWARD";
+
+pub async fn plan(
+    registry: &Registry,
+    levels: &Levels,
+    table: &Place,
+) -> anyhow::Result<Vec<Step>> {
+    let mut steps = Vec::new();
+    for (subject, level) in levels {
+        let place = table.field(subject);
+        let is_known = Level::from_str(level, true).is_ok() && !subject.is_empty();
+        ensure!(
+            is_known,
+            "{place}: compatibility of '{subject}': expected a subject and a level such as FULL"
+        );
+        let level = level.to_uppercase();
+        if place.blame(of(registry, subject).await)?.as_ref() != Some(&level) {
+            let text = format!("set the compatibility level of '{subject}' to {level}");
+            let body = json!({"compatibility": level});
+            steps.push(Step::new(place, text, Method::PUT, &path(subject), &body).for_registry());
+        }
+    }
+    Ok(steps)
+}
+
+/// Whether the file changes a level that can apply to the subject.
+pub async fn will_change(
+    registry: &Registry,
+    subject: &str,
+    levels: &Levels,
+) -> Result<bool, RegistryError> {
+    for scope in [subject, GLOBAL] {
+        let wanted = levels.get(scope).map(|level| level.to_uppercase());
+        if wanted.is_some() && wanted != of(registry, scope).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Makes a request while the subject has the level NONE. The subject gets its level back also if the request fails.
+pub async fn suspended<T>(
+    registry: &Registry,
+    subject: &str,
+    request: impl Future<Output = Result<T, RegistryError>>,
+) -> anyhow::Result<T> {
+    let (own, path) = (of(registry, subject).await?, path(subject));
+    let set = async |level: &str| {
+        registry
+            .put(&path, &json!({"compatibility": level}))
+            .await
+            .map(drop)
+    };
+    let outcome = match set("NONE").await {
+        Ok(()) => request.await,
+        Err(error @ RegistryError::Refused { status, .. }) if status.is_client_error() => {
+            return Err(error.into());
+        }
+        // The level may have changed all the same.
+        Err(error) => Err(error),
+    };
+    let restored = match &own {
+        Some(level) => set(level).await,
+        None => registry.reset(&path).await,
+    };
+    restored.with_context(|| {
+        format!(
+            "the subject may be left at the level NONE; give `chronik schema compatibility` the subject and {}",
+            own.as_deref().unwrap_or("--reset")
+        )
+    })?;
+    Ok(outcome?)
+}
+
+/// `None` for a subject that has no level of its own.
+pub async fn of(registry: &Registry, subject: &str) -> Result<Option<String>, RegistryError> {
+    let config = registry.find::<Value>(&path(subject)).await?;
+    Ok(config.and_then(|config| Some(config["compatibilityLevel"].as_str()?.to_owned())))
+}
+
+fn path(subject: &str) -> String {
+    match subject {
+        GLOBAL => "/config".to_owned(),
+        _ => subject_path("/config", subject),
+    }
+}
