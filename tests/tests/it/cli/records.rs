@@ -246,10 +246,11 @@ fn a_tombstone_goes_where_librdkafka_has_put_its_key(cluster: &Cluster, operator
         &json!({"name": "keyed", "assignments": vec![[1]; 6]}),
     );
     let kcat = Kcat::of(cluster, "keyed", DEADLINE);
-    let keys = ["customer-0", "customer-1", "customer-2"];
+    // Java's client puts each of these into another partition than librdkafka does.
+    let keys = ["customer-2", "customer-3", "customer-4"];
     kcat.write("-K:", &keys.map(|key| format!("{key}:a\n")).concat());
     // This key is then in two partitions.
-    produce(operator, "keyed --key customer-1 --value a", "");
+    produce(operator, "keyed --key customer-2 --value a", "");
     for key in keys {
         produce(operator, &format!("keyed --key {key} --tombstone"), "");
     }
