@@ -107,6 +107,13 @@ fn advice(kind: ProblemKind) -> &'static str {
         OauthKeysMissing | OauthKeysOutdated => {
             "Check the identity provider, and `oauth.jwks-url` with its CA and token (docs/logins.md#tokens)."
         }
+        DeadLettersFailing => {
+            "Correct the topic for dead letters, or the group's config (docs/queues.md#dead-letters)."
+        }
+        RetentionHoldsNearLimit | RetentionHoldsExceeded => {
+            "Let that group catch up, raise the topic's `retention.hold.bytes`, or take the group out of \
+             `retention.hold.groups`."
+        }
         OauthKeysUnknown => "Check that all controllers answer, and ask again.",
         ObjectsKept => "See `chronik tier check`, and docs/recover.md before you purge any.",
         UpgradeNotFinalized => "Once you need no way back, run `chronik cluster upgrade finalize`.",

@@ -2,10 +2,15 @@
 
 use std::time::Duration;
 
+use chronik_client::rpc::ServiceRole;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_telemetry::rpc::server_step;
 use chronik_telemetry::step::Step;
+use chronik_types::broker_config::DEAD_LETTER_AUTO_CREATE;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::group_config::DEAD_LETTER_TOPIC;
+use chronik_types::resource_configs::ResourceKind;
 use tonic::{Request, Status};
 
 use crate::admin;
@@ -35,9 +40,31 @@ async fn rpc_step<T>(
         .inspect_err(|status| step.fail(status.code()))
 }
 
+/// A broker may create only a topic that a group names for its dead letters, in the default size, and only if the
+/// cluster allows that. It is checked before a call is forwarded, because the leader then sees a controller.
+fn check_creator(
+    image: &ClusterImage,
+    request: &Request<v1::CreateTopicsRequest>,
+) -> Result<(), Status> {
+    let is_for_dead_letters = |topic: &v1::NewTopic| {
+        let mut groups = image.resource_configs.of(ResourceKind::Group).values();
+        image.cluster_config(DEAD_LETTER_AUTO_CREATE) == "true"
+            && (topic.partition_count, topic.replication_factor) == (-1, -1)
+            && topic.assignments.is_empty()
+            && groups.any(|configs| configs.get(DEAD_LETTER_TOPIC) == Some(&topic.name))
+    };
+    let is_broker = request.extensions().get() == Some(&ServiceRole::Broker);
+    if is_broker && !request.get_ref().topics.iter().all(is_for_dead_letters) {
+        return Err(Status::permission_denied(
+            "a broker may create only topics for dead letters",
+        ));
+    }
+    Ok(())
+}
+
 /// Defines the handler of one call: runs `admin::$name` here if this controller leads, else forwards it to the leader.
 macro_rules! decided_by_leader {
-    ($name:ident, $request:ty, $response:ty, $timeout:expr) => {
+    ($name:ident, $request:ty, $response:ty, $timeout:expr $(, $guard:path)?) => {
         // What `async_trait` generates for an `async fn`; it does not look into macros.
         fn $name<'a, 'b>(&'a self, request: Request<$request>) -> ResponseFuture<'b, $response>
         where
@@ -45,6 +72,9 @@ macro_rules! decided_by_leader {
             Self: 'b,
         {
             const FORWARD: LeaderCall<$request, $response> = leader_call!(admin, $name);
+            $(if let Err(refusal) = $guard(&self.controller.image(), &request) {
+                return Box::pin(std::future::ready(Err(refusal)));
+            })?
             let step = server_step(&request, concat!("controller.", stringify!($name)));
             let timeout: fn(&$request) -> u32 = $timeout;
             let extra = Duration::from_millis(u64::from(timeout(request.get_ref())));
@@ -66,7 +96,8 @@ impl Admin for AdminRpc {
         create_topics,
         v1::CreateTopicsRequest,
         v1::CreateTopicsResponse,
-        |request| request.timeout_ms
+        |request| request.timeout_ms,
+        check_creator
     );
     decided_by_leader!(
         delete_topics,
@@ -140,4 +171,63 @@ impl Admin for AdminRpc {
         v1::ClusterSettings,
         |_| 0
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::resource_configs::{ALL_BROKERS, Resource};
+
+    use super::*;
+
+    #[test]
+    fn a_broker_creates_only_the_topic_of_a_groups_dead_letters() {
+        let may_create = |image: &ClusterImage, role: ServiceRole, name: &str, partition_count| {
+            let topics = vec![v1::NewTopic {
+                name: name.to_owned(),
+                partition_count,
+                replication_factor: -1,
+                ..Default::default()
+            }];
+            let mut request = Request::new(v1::CreateTopicsRequest {
+                topics,
+                ..Default::default()
+            });
+            request.extensions_mut().insert(role);
+            check_creator(image, &request).is_ok()
+        };
+        let mut image = ClusterImage::default();
+        for (kind, name, config, value, is_allowed) in [
+            (
+                ResourceKind::Group,
+                "g",
+                DEAD_LETTER_TOPIC,
+                "dlq.jobs",
+                false,
+            ),
+            (
+                ResourceKind::Broker,
+                ALL_BROKERS,
+                DEAD_LETTER_AUTO_CREATE,
+                "true",
+                true,
+            ),
+        ] {
+            let (name, configs) = (
+                name.to_owned(),
+                [(config.to_owned(), value.to_owned())].into(),
+            );
+            image.resource_configs.set(Resource {
+                kind,
+                name,
+                configs,
+            });
+            assert_eq!(
+                may_create(&image, ServiceRole::Broker, "dlq.jobs", -1),
+                is_allowed
+            );
+        }
+        assert!(!may_create(&image, ServiceRole::Broker, "dlq.jobs", 1000));
+        assert!(!may_create(&image, ServiceRole::Broker, "dlq.other", -1));
+        assert!(may_create(&image, ServiceRole::Gateway, "other", 1000));
+    }
 }

@@ -187,7 +187,7 @@ async fn a_role_is_refused_the_methods_of_other_roles_on_their_headers() {
         ),
         (
             Broker,
-            "ControllerRaft/ Admin/ Security Decisions/ Sessions/RegisterGateway Data/Produce",
+            "ControllerRaft/ Admin/ Security Decisions/ Sessions/RegisterGateway Data/Fetch Data/DeleteRecords",
         ),
         (
             Controller,
@@ -199,6 +199,8 @@ async fn a_role_is_refused_the_methods_of_other_roles_on_their_headers() {
         for method in methods()
             .iter()
             .filter(|method| forbidden.split(' ').any(|start| method.starts_with(start)))
+            // For dead letters. The controllers check which topics a broker creates.
+            .filter(|method| (role, method.as_str()) != (Broker, "Admin/CreateTopics"))
         {
             let status = call(&channel, method).await.unwrap_err();
             assert_eq!(
