@@ -422,3 +422,53 @@ fn a_kafka_port_in_use_is_reported_before_anything_starts() {
     assert_fails(&mut command, &[&port, "--kafka-port"]);
     assert!(!installation.data_dir().join("cluster.toml").exists());
 }
+
+#[test]
+fn a_further_address_without_a_port_of_its_own_is_refused() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = listener.local_addr().unwrap().port();
+    // Bound but not listening, so the launcher can reserve it, and no other test gets it.
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let free = reserved.local_addr().unwrap().port();
+    for (flags, said) in [
+        ("0 --advertise kafka".to_owned(), "as in kafka:19092"),
+        ("0 --advertise later".to_owned(), "only the first"),
+        (format!("0 --advertise kafka:{taken}"), "cannot be used"),
+        (
+            format!("{free} --advertise kafka:{free}"),
+            "a port of its own",
+        ),
+        (
+            format!("0 --advertise a:{free} --advertise b:{free}"),
+            "--advertise b:",
+        ),
+        (
+            format!("0 --advertise kafka:{free} --gateways 2"),
+            "a single gateway",
+        ),
+    ] {
+        let installation = Installation::new();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        command
+            .args([
+                "dev",
+                "--rest-port",
+                "0",
+                "--advertise",
+                "localhost",
+                "--kafka-port",
+            ])
+            .args(flags.split(' '))
+            .arg("--data-dir")
+            .arg(installation.data_dir());
+        let output = command.output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && errors.contains(said),
+            "{flags}: {errors}"
+        );
+        assert!(!installation.data_dir().join("cluster.toml").exists());
+    }
+}

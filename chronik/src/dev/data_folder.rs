@@ -19,6 +19,8 @@ const EXPECTED: [&str; 6] = [
     ".DS_Store",
     ".gitkeep",
 ];
+/// `replace_file` writes a file under a longer name first.
+const UNFINISHED: [&str; 3] = ["cluster.toml.new", "advertise.new", ".gitignore.new"];
 /// A secured cluster keeps keys and passwords in the folder.
 const GIT_IGNORE: (&str, &str) = (".gitignore", "*\n");
 
@@ -52,13 +54,10 @@ fn other_entry(folder: &Path) -> std::io::Result<Option<String>> {
                 .read_dir()
                 .is_ok_and(|mut inner| inner.next().is_none())
         };
-        // `replace_file` writes a file under a longer name first.
         let is_expected = (name == GIT_IGNORE.0
             && entry.metadata()?.len() == GIT_IGNORE.1.len() as u64)
-            || EXPECTED
-                .iter()
-                .chain([&LAYOUT_FILE, &".gitignore.new"])
-                .any(|known| name.starts_with(known))
+            || EXPECTED.contains(&name.as_str())
+            || UNFINISHED.contains(&name.as_str())
             || (FOLDERS.contains(&name.as_str()) && is_empty());
         if !is_expected {
             return Ok(Some(name));
@@ -74,7 +73,14 @@ mod tests {
     #[test]
     fn a_folder_with_other_files_is_left_alone_unless_it_has_a_cluster() {
         let folder = tempfile::tempdir().unwrap();
-        for name in ["client.properties", "config", ".git", ".gitignore"] {
+        for name in [
+            "client.properties",
+            "config",
+            ".git",
+            ".gitignore",
+            "advertisers.csv",
+            "cluster.toml.old",
+        ] {
             std::fs::write(folder.path().join(name), "mine").unwrap();
             let error = prepare(folder.path()).unwrap_err().to_string();
             assert!(error.contains(&format!("such as {name};")), "{error}");
@@ -91,7 +97,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let folder = prepare(&root.path().join("data")).unwrap();
         assert_eq!(std::fs::read(folder.join(".gitignore")).unwrap(), b"*\n");
-        std::fs::write(folder.join("dev.lock"), "1").unwrap();
+        for name in ["dev.lock", "cluster.toml.new"] {
+            std::fs::write(folder.join(name), "1").unwrap();
+        }
         assert_eq!(prepare(&folder).unwrap(), folder);
     }
 }

@@ -25,7 +25,14 @@ pub async fn apply(
     command.env_clear().arg("apply");
     if is_secure {
         command.arg("--profile").arg(data_dir.join(PROFILE));
-    } else {
+    }
+    // Schemas go to a gateway. With a controller's address, the command would use the advertised one.
+    if let Some(url) = services
+        .iter()
+        .find_map(|one| one.loopback_console.as_ref())
+    {
+        command.args(["--trust-address", "--rest-url", url]);
+    } else if !is_secure {
         command.arg("--rest-url").arg(rest(services).join(","));
     }
     // Standard output is for the launcher's events.

@@ -227,6 +227,11 @@ impl Layout {
         }
     }
 
+    /// Whether a service has this port.
+    pub fn has_port(&self, port: u16) -> bool {
+        self.clone().ports_mut().any(|own| *own == port)
+    }
+
     /// Reserves the first block that fits: after `kafka_port`, the kept one, or a free one. Clients learn these ports
     /// from the bootstrap address, so one that is taken is no reason to fail.
     fn add_broker_ports(&mut self, kept: Option<u16>, ports: &mut Ports) -> Result<(), PlanError> {

@@ -40,7 +40,7 @@ use ports::Ports;
 use probe::Probe;
 use process::{ProcessSpec, Processes, Role, describe_exit, last_lines};
 use programs::Programs;
-use reach::{Advertise, Advertised, Reach};
+use reach::{Advertise, Advertised, Further, Reach};
 use report::Report;
 use secrets::{ADMIN_PASSWORD, Secrets};
 use service_config::{Bucket, Service, Shared, Telemetry};
@@ -86,9 +86,10 @@ pub struct DevArguments {
     #[arg(long, value_name = "HOST", value_parser = reach::parse_host)]
     listen: Option<String>,
     /// Kafka address that clients use. `later` waits for `chronik dev advertise`, for a port that is mapped at the
-    /// start. [default: that of --listen and --kafka-port, with 127.0.0.1 for 0.0.0.0]
+    /// start. Repeat the flag for clients in another network: each further address needs a port of its own, on which
+    /// Kafka then listens too. [default: that of --listen and --kafka-port, with 127.0.0.1 for 0.0.0.0]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = Advertise::parse)]
-    advertise: Option<Advertise>,
+    advertise: Vec<Advertise>,
     /// Memory of all processes together. [default: three quarters of the container's limit, or of the machine's memory]
     #[arg(long, value_name = "MIB")]
     memory_budget_mib: Option<usize>,
@@ -191,6 +192,7 @@ pub async fn check_health(arguments: &DevArguments) -> anyhow::Result<()> {
 async fn launch(arguments: DevArguments) -> anyhow::Result<()> {
     let started = Instant::now();
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
+    let further = Further::among(&arguments.advertise)?;
     let programs = Programs::find(arguments.program_dir.as_deref())?;
     let data_dir = data_folder::prepare(&arguments.data_dir)?;
     let _lock = FolderLock::take(&data_dir)?;
@@ -198,10 +200,10 @@ async fn launch(arguments: DevArguments) -> anyhow::Result<()> {
     environment::warn_of_ignored();
     // Keeps the ports reserved until this function returns.
     let mut ports = Ports::default();
-    let (layout, budgets) = plan(&arguments, &programs, &data_dir, &mut ports)?;
+    let (layout, budgets) = plan(&arguments, &further, &programs, &data_dir, &mut ports)?;
     let report = Report::new(arguments.json, layout.secure, data_dir.clone());
     let reach = tokio::select! {
-        reach = find_reach(&arguments, &data_dir) => reach?,
+        reach = find_reach(&arguments, further, &data_dir) => reach?,
         () = signals.next() => return report.stopped(),
     };
     let (services, probe) = configure(
@@ -257,8 +259,12 @@ async fn launch(arguments: DevArguments) -> anyhow::Result<()> {
     }
 }
 
-async fn find_reach(arguments: &DevArguments, data_dir: &Path) -> anyhow::Result<Reach> {
-    let advertised = match arguments.advertise.clone() {
+async fn find_reach(
+    arguments: &DevArguments,
+    further: Vec<Further>,
+    data_dir: &Path,
+) -> anyhow::Result<Reach> {
+    let advertised = match arguments.advertise.first().cloned() {
         None => None,
         Some(Advertise::Now(address)) => Some(address),
         Some(Advertise::Later) => {
@@ -269,6 +275,7 @@ async fn find_reach(arguments: &DevArguments, data_dir: &Path) -> anyhow::Result
     Ok(Reach {
         listen: arguments.listen.clone(),
         advertised,
+        further,
     })
 }
 
@@ -288,16 +295,15 @@ fn configure(
             reach.listen_host()
         ));
     }
-    if reach.may_lack_listen() {
+    if let Some(host) = reach.host_without_listen() {
         output::note(&format!(
-            "warning: clients get the host {}, but Kafka and the console listen only on {}; add --listen",
-            reach.advertised_host(),
+            "warning: clients get the host {host}, but Kafka and the console listen only on {}; add --listen",
             reach.listen_host()
         ));
     }
     let secrets = layout
         .secure
-        .then(|| Secrets::prepare(data_dir, reach.advertised_host()))
+        .then(|| Secrets::prepare(data_dir, &reach))
         .transpose()?;
     let telemetry = Telemetry {
         otlp_endpoint: arguments.otlp_endpoint.clone(),
@@ -416,6 +422,7 @@ async fn stop(
 /// Saves the layout only if the other flags suit it, because a saved one cannot shrink.
 fn plan(
     arguments: &DevArguments,
+    further: &[Further],
     programs: &Programs,
     data_dir: &Path,
     ports: &mut Ports,
@@ -452,22 +459,15 @@ fn plan(
         secure: arguments.secure || (kept.is_none() && data_dir.join(ADMIN_PASSWORD).exists()),
         only_pooled: !programs.have_broker_addresses(),
     };
+    hold_further(further, ports)?;
     let mut layout = Layout::plan(kept.clone(), wanted, ports)?;
+    check_advertised(&arguments.advertise, further, &layout)?;
     if avoids_default {
         output::note(&format!(
             "port {DEFAULT_REST_PORT} is taken, so the REST API gets a free port"
         ));
         // The next start tries it again.
         layout.rest_port = DEFAULT_REST_PORT;
-    }
-    if arguments
-        .advertise
-        .as_ref()
-        .is_some_and(Advertise::has_port)
-        && layout.broker_port_base().is_none()
-    {
-        let why = "one advertised port needs a single gateway of this release; give --advertise only a host";
-        return Err(UsageError(why.to_owned()).into());
     }
     let budgets = if programs.have_memory_budgets() {
         Some(Budgets::plan(&layout, arguments.memory_budget_mib)?)
@@ -485,4 +485,33 @@ fn plan(
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok((layout, budgets))
+}
+
+/// Call this before the layout is planned, so that it picks none of these ports.
+fn hold_further(further: &[Further], ports: &mut Ports) -> anyhow::Result<()> {
+    for (index, address) in further.iter().enumerate() {
+        if further[..index].iter().any(|one| one.port == address.port) {
+            return Err(address.shared_port().into());
+        }
+        ports.hold(address.port).with_context(|| {
+            format!("the port of --advertise {address} cannot be used; choose another one")
+        })?;
+    }
+    Ok(())
+}
+
+fn check_advertised(
+    all: &[Advertise],
+    further: &[Further],
+    layout: &Layout,
+) -> Result<(), UsageError> {
+    if all.iter().any(Advertise::has_port) && layout.broker_port_base().is_none() {
+        let why = "one advertised port needs a single gateway of this release; give --advertise only a host, \
+                   and only once";
+        return Err(UsageError(why.to_owned()));
+    }
+    match further.iter().find(|one| layout.has_port(one.port)) {
+        Some(address) => Err(address.shared_port()),
+        None => Ok(()),
+    }
 }

@@ -1,10 +1,12 @@
-//! Where the gateways of the local cluster listen, and which address they advertise.
+//! Where the gateways of the local cluster listen, and which addresses they advertise.
 //!
 //! Invariant: only the gateways' Kafka ports and consoles ever leave 127.0.0.1.
 
 use std::net::{IpAddr, Ipv6Addr};
 
 use chronik_service::config::address::Address;
+
+use crate::usage::UsageError;
 
 pub const LOOPBACK: &str = "127.0.0.1";
 
@@ -24,11 +26,19 @@ pub struct Advertised {
     port: Option<u16>,
 }
 
+/// A value of `--advertise` after the first, for clients in another network. The gateway listens on its very port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Further {
+    pub host: String,
+    pub port: u16,
+}
+
 /// What `--listen` and `--advertise` ask for.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Reach {
     pub listen: Option<String>,
     pub advertised: Option<Advertised>,
+    pub further: Vec<Further>,
 }
 
 impl Advertise {
@@ -74,6 +84,43 @@ impl std::fmt::Display for Advertised {
     }
 }
 
+impl Further {
+    /// Takes all values of `--advertise`.
+    pub fn among(values: &[Advertise]) -> Result<Vec<Self>, UsageError> {
+        let further = |value: &Advertise| match value {
+            Advertise::Now(Advertised {
+                host,
+                port: Some(port),
+            }) => Ok(Self {
+                host: host.clone(),
+                port: *port,
+            }),
+            Advertise::Now(host) => Err(UsageError(format!(
+                "each --advertise after the first needs a port of its own, as in {host}:19092"
+            ))),
+            Advertise::Later => Err(UsageError(
+                "only the first --advertise can be `later`".to_owned(),
+            )),
+        };
+        values.iter().skip(1).map(further).collect()
+    }
+
+    /// The error for a port that another listener of the cluster has.
+    pub fn shared_port(&self) -> UsageError {
+        UsageError(format!(
+            "--advertise {self} needs a port of its own, but the cluster uses {} already; the first --advertise \
+             is served on --kafka-port, and each further one on the port that it names",
+            self.port
+        ))
+    }
+}
+
+impl std::fmt::Display for Further {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.host, self.port)
+    }
+}
+
 impl Reach {
     /// Without the flags, clients are on this machine and reach every port.
     pub fn is_default(&self) -> bool {
@@ -88,18 +135,39 @@ impl Reach {
         !is_loopback(self.listen_host())
     }
 
-    /// Whether clients get a host that leads to the listeners only through a proxy or tunnel.
-    pub fn may_lack_listen(&self) -> bool {
-        self.listen.is_none() && !is_loopback(self.advertised_host())
+    /// An advertised host that leads to the listeners only through a proxy or tunnel.
+    pub fn host_without_listen(&self) -> Option<&str> {
+        let mut hosts = self.advertised_hosts().into_iter();
+        hosts.find(|host| self.listen.is_none() && !is_loopback(host))
     }
 
-    pub fn advertised_host(&self) -> &str {
-        let listens_everywhere = ip_of(self.listen_host()).is_some_and(|ip| ip.is_unspecified());
-        match &self.advertised {
-            Some(advertised) => &advertised.host,
-            None if listens_everywhere => LOOPBACK,
-            None => self.listen_host(),
+    /// The host under which this machine reaches the listeners.
+    pub fn local_host(&self) -> &str {
+        match ip_of(self.listen_host()) {
+            Some(ip) if ip.is_unspecified() => LOOPBACK,
+            _ => self.listen_host(),
         }
+    }
+
+    /// The host of the first listener, and of the console.
+    pub fn advertised_host(&self) -> &str {
+        (self.advertised.as_ref()).map_or(self.local_host(), |advertised| &advertised.host)
+    }
+
+    /// The host of each listener.
+    pub fn advertised_hosts(&self) -> Vec<&str> {
+        let further = self.further.iter().map(|address| address.host.as_str());
+        std::iter::once(self.advertised_host())
+            .chain(further)
+            .collect()
+    }
+
+    /// The further hosts that the console must be told, because it accepts IP addresses and `localhost` by itself.
+    pub fn further_names(&self) -> Vec<String> {
+        let hosts = self.further.iter().map(|address| address.host.clone());
+        hosts
+            .filter(|host| !is_loopback(host) && ip_of(host).is_none())
+            .collect()
     }
 
     /// The advertised address of the Kafka listener on `port`.
@@ -150,6 +218,7 @@ mod tests {
             let reach = Reach {
                 listen: listen.map(|host| parse_host(host).unwrap()),
                 advertised: advertise.map(|text| Advertised::parse(text).unwrap()),
+                further: Vec::new(),
             };
             assert_eq!(reach.kafka_address(9092), expected);
             assert_eq!(reach.leaves_loopback(), leaves_loopback, "{reach:?}");
@@ -186,8 +255,9 @@ mod tests {
             let reach = Reach {
                 listen: listen.map(str::to_owned),
                 advertised: Some(Advertised::parse(advertise).unwrap()),
+                further: Vec::new(),
             };
-            assert_eq!(reach.may_lack_listen(), expected, "{reach:?}");
+            assert_eq!(reach.host_without_listen().is_some(), expected, "{reach:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use super::client_files::{KCAT, PROFILE, PROPERTIES};
 use super::layout::DEFAULT_REST_PORT;
 use super::process::{ProcessSpec, Processes, Role};
 use super::secrets::{ADMIN, ADMIN_PASSWORD};
-use super::service_config::{Service, bootstrap, kafka, rest};
+use super::service_config::{Service, bootstrap, further, kafka, rest};
 use crate::output;
 
 pub struct Report {
@@ -132,6 +132,7 @@ fn ready_event(
         "elapsed_ms": u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         "data_dir": data_dir,
         "kafka": kafka(services),
+        "further_kafka": further(services),
         "rest": rest(services),
         "console": console(services),
         "registry": registry(services),
@@ -167,6 +168,11 @@ fn summary(services: &[Service], data_dir: &Path, secure: bool, took: Duration) 
     } else {
         ("http", open_usage(&first(&kafka), &first(&rest)))
     };
+    let also = String::from_iter(
+        further(services)
+            .iter()
+            .map(|address| format!("         {address} (in another network)\n")),
+    );
     let web = console(services).map_or(String::new(), |url| {
         format!("  web    {url} (the console)\n")
     });
@@ -176,6 +182,7 @@ fn summary(services: &[Service], data_dir: &Path, secure: bool, took: Duration) 
     format!(
         "Chronik is up: {}, {}, {} ({:.1} s)\n\
          \x20 Kafka  {}\n\
+         {also}\
          {web}\
          {schemas}\
          \x20 REST   {scheme}://{}/v1/cluster (OpenAPI: /openapi.json)\n\
@@ -232,6 +239,8 @@ mod tests {
             http_address: http.to_owned(),
             bootstrap_addresses: Vec::from_iter(kafka.first().map(|&address| address.to_owned())),
             kafka_addresses: kafka.iter().map(|&address| address.to_owned()).collect(),
+            further_addresses: Vec::new(),
+            loopback_console: None,
             console: (role == Role::Gateway).then(|| "http://127.0.0.1:8090".to_owned()),
             registry: (role == Role::Gateway).then(|| "http://127.0.0.1:8090/registry".to_owned()),
             cert_file: None,

@@ -12,14 +12,13 @@ use chronik_tls::{Certificate, Order, ServiceRole, Usage, Validity, client_confi
 use serde_json::json;
 
 use super::process::Role;
-use super::service_config::Service;
+use super::reach::Reach;
+use super::service_config::{LISTENER, Service, listener_name};
 use crate::certs::folder::{CA, CA_DAYS, CertFolder, Pair};
 use crate::private_file;
 
 pub const ADMIN: &str = "admin";
 pub const ADMIN_PASSWORD: &str = "admin.password";
-/// The name of the gateways' listener and of its certificate.
-pub const LISTENER: &str = "clients";
 
 const METRICS_PASSWORD: &str = "metrics.password";
 const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
@@ -30,15 +29,17 @@ pub struct Secrets {
     pub metrics_password: Secret,
     data_dir: PathBuf,
     certs: CertFolder,
-    /// The advertised host, which the certificates name besides `HOSTS`.
-    host: String,
+    /// The advertised host of each listener. The certificates name them besides `HOSTS`.
+    hosts: Vec<String>,
+    /// For `security.rest-hosts`, without which a browser cannot log in under these names.
+    rest_hosts: Vec<String>,
     /// The password is new, but the cluster is not and may have another one.
     resets_admin: bool,
 }
 
 impl Secrets {
     /// Reads the CA and the passwords, and makes those that are missing.
-    pub fn prepare(data_dir: &Path, advertised_host: &str) -> anyhow::Result<Self> {
+    pub fn prepare(data_dir: &Path, reach: &Reach) -> anyhow::Result<Self> {
         ensure!(
             data_dir
                 .to_str()
@@ -58,12 +59,16 @@ impl Secrets {
         make_private(&data_dir.join("logs"))?;
         let admin_file = data_dir.join(ADMIN_PASSWORD);
         let resets_admin = !admin_file.exists() && data_dir.join("controller-1").exists();
+        let hosts = reach.advertised_hosts().into_iter();
         Ok(Self {
             admin_password: password(&admin_file)?,
             metrics_password: password(&data_dir.join(METRICS_PASSWORD))?,
             data_dir: data_dir.to_owned(),
             certs,
-            host: advertised_host.trim_matches(['[', ']']).to_owned(),
+            hosts: hosts
+                .map(|host| host.trim_matches(['[', ']']).to_owned())
+                .collect(),
+            rest_hosts: reach.further_names(),
             resets_admin,
         })
     }
@@ -93,8 +98,14 @@ impl Secrets {
             Role::Broker => ServiceRole::Broker,
             Role::Gateway => {
                 tables["security"] = json!({"acls": "enforce", "audit-log": audit_log});
-                tables["listener"][LISTENER] = json!(self.certificate(LISTENER, Usage::Server)?);
-                tables["listener"][LISTENER]["protocol"] = json!("SASL_SSL");
+                if !self.rest_hosts.is_empty() {
+                    tables["security"]["rest-hosts"] = json!(self.rest_hosts);
+                }
+                let mut listener = json!(self.certificate(LISTENER, Usage::Server)?);
+                listener["protocol"] = json!("SASL_SSL");
+                for index in 0..self.hosts.len() {
+                    tables["listener"][listener_name(index)] = listener.clone();
+                }
                 ServiceRole::Gateway
             }
         };
@@ -110,7 +121,9 @@ impl Secrets {
     fn certificate(&self, name: &str, usage: Usage) -> anyhow::Result<Pair> {
         let (pair, ca) = (self.certs.pair(name), self.certs.ca()?);
         let lasts = Certificate::load(&pair.cert_file).is_ok_and(|kept| {
-            kept.is_signed_by(ca.certificate()) && kept.is_for_host(&self.host) && !ends_soon(&kept)
+            kept.is_signed_by(ca.certificate())
+                && self.hosts.iter().all(|host| kept.is_for_host(host))
+                && !ends_soon(&kept)
         });
         let has_key = client_config(
             Some(&self.ca_file()),
@@ -119,8 +132,10 @@ impl Secrets {
         .is_ok();
         if !(lasts && has_key) {
             let mut hosts = Vec::from(HOSTS);
-            if !hosts.contains(&self.host.as_str()) {
-                hosts.push(&self.host);
+            for host in &self.hosts {
+                if !hosts.contains(&host.as_str()) {
+                    hosts.push(host);
+                }
             }
             self.certs.issue(Order::new(name, usage, &hosts), true)?;
         }
@@ -147,11 +162,12 @@ fn make_private(folder: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::reach::Advertised;
     use super::*;
 
     /// What a start leaves of the password, the CA, and the listener's certificate.
     fn start(folder: &Path) -> [Vec<u8>; 3] {
-        let secrets = Secrets::prepare(folder, HOSTS[0]).unwrap();
+        let secrets = Secrets::prepare(folder, &Reach::default()).unwrap();
         let pair = secrets.certificate(LISTENER, Usage::Server).unwrap();
         [
             folder.join(ADMIN_PASSWORD),
@@ -196,7 +212,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         start(folder.path());
         for host in ["kafka.example.org", "[fd00::7]"] {
-            let secrets = Secrets::prepare(folder.path(), host).unwrap();
+            let reach = Reach {
+                advertised: Some(Advertised::parse(host).unwrap()),
+                ..Reach::default()
+            };
+            let secrets = Secrets::prepare(folder.path(), &reach).unwrap();
             let pair = secrets.certificate(LISTENER, Usage::Server).unwrap();
             let certificate = Certificate::load(&pair.cert_file).unwrap();
             assert!(certificate.is_for_host(host) && certificate.is_for_host(HOSTS[0]));
@@ -211,7 +231,9 @@ mod tests {
             .unwrap();
         let error = format!(
             "{:#}",
-            Secrets::prepare(folder.path(), HOSTS[0]).err().unwrap()
+            Secrets::prepare(folder.path(), &Reach::default())
+                .err()
+                .unwrap()
         );
         assert!(
             error.contains("expired") && error.contains("to get a new one"),

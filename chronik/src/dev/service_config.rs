@@ -3,6 +3,7 @@
 //! Invariant: the structs here use the keys of the services' own configuration (`config.rs` of each service). The
 //! services reject unknown keys, so a mismatch shows at the first start.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chronik_service::shards::thread_count;
@@ -12,11 +13,14 @@ use super::budgets::Budgets;
 use super::layout::Layout;
 use super::process::Role;
 use super::reach::{LOOPBACK, Reach};
-use super::secrets::LISTENER;
 
+/// The name of a secured gateway's first listener, and of the certificate of all its listeners.
+pub const LISTENER: &str = "clients";
 /// A name that never resolves (RFC 6761). With any name in `security.rest-hosts`, the console accepts only that, IP
 /// addresses, `localhost` and the advertised host. So no web page can read it through a name of its own.
 const NO_FURTHER_HOST: &str = "invalid";
+
+const ONE_NODE: &str = "one-node";
 
 /// What the flags ask of the services, besides the layout.
 pub struct Shared {
@@ -62,8 +66,12 @@ pub struct Service {
     pub bootstrap_addresses: Vec<String>,
     /// These, and then the addresses of the brokers if they have ports of their own.
     pub kafka_addresses: Vec<String>,
+    /// The Kafka addresses for other networks.
+    pub further_addresses: Vec<String>,
     /// The URL of a gateway's REST port.
     pub console: Option<String>,
+    /// The same on loopback, if it listens there. The advertised host may not lead to it from this machine.
+    pub loopback_console: Option<String>,
     /// The URL of a gateway's built-in schema registry.
     pub registry: Option<String>,
     /// The certificate of `http_address`, in a secured cluster.
@@ -141,6 +149,8 @@ struct GatewayConfig<'a> {
     controllers: Vec<String>,
     memory_budget_bytes: Option<usize>,
     worker_threads: usize,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    listener: BTreeMap<String, OpenListener>,
     schema_registry: Option<SchemaRegistry>,
     security: Option<GatewaySecurity>,
     telemetry: Option<&'a Telemetry>,
@@ -152,11 +162,17 @@ struct SchemaRegistry {
     built_in: bool,
 }
 
+/// A secured cluster gets its listeners' tables from `Secrets`.
+#[derive(Serialize)]
+struct OpenListener {
+    protocol: &'static str,
+}
+
 /// Only for an open cluster. A secured one asks for a login, and gets this table from `Secrets`.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct GatewaySecurity {
-    rest_hosts: [&'static str; 1],
+    rest_hosts: Vec<String>,
 }
 
 /// All services of the cluster, controllers first. `data_dir` must be absolute.
@@ -263,7 +279,7 @@ fn add_kafka(
             Some(format!("{LOOPBACK}:{{{base}+id}}")),
         ),
         // A container or a tunnel may map only one port.
-        Some(_) => (&ports[..1], &ports[..1], Some("one-node".to_owned())),
+        Some(_) => (&ports[..1], &ports[..1], Some(ONE_NODE.to_owned())),
     };
     service.kafka_addresses = advertised
         .iter()
@@ -273,11 +289,36 @@ fn add_kafka(
     let host = reach.listen_host();
     let listeners = Vec::from_iter(listened.iter().map(|port| format!("{host}:{port}")));
     config.listeners = of_listener(&listeners, layout.secure);
-    if listeners != service.bootstrap_addresses {
+    if listeners != service.bootstrap_addresses || !reach.further.is_empty() {
         config.advertised_listeners =
             Some(of_listener(&service.bootstrap_addresses, layout.secure));
     }
     config.broker_addresses = form.map(|form| of_listener(&[form], layout.secure));
+    for (index, address) in (1..).zip(&reach.further) {
+        let name = listener_name(index);
+        config
+            .listeners
+            .push(format!("{name}://{host}:{}", address.port));
+        (config.advertised_listeners.get_or_insert_default()).push(format!("{name}://{address}"));
+        (config.broker_addresses.get_or_insert_default()).push(format!("{name}://{ONE_NODE}"));
+        if !layout.secure {
+            config.listener.insert(
+                name,
+                OpenListener {
+                    protocol: "PLAINTEXT",
+                },
+            );
+        }
+        service.further_addresses.push(address.to_string());
+    }
+}
+
+/// Counts from 0. The first listener of an open cluster has no name.
+pub fn listener_name(index: usize) -> String {
+    match index {
+        0 => LISTENER.to_owned(),
+        _ => format!("{LISTENER}-{}", index + 1),
+    }
 }
 
 fn add_console(
@@ -290,6 +331,8 @@ fn add_console(
     let reach = &shared.reach;
     let scheme = if layout.secure { "https" } else { "http" };
     service.console = Some(format!("{scheme}://{}:{port}", reach.advertised_host()));
+    service.loopback_console =
+        (reach.local_host() == LOOPBACK).then(|| format!("{scheme}://{}", address(port)));
     config.rest_listen = Some(format!("{}:{port}", reach.listen_host()));
     if !reach.is_default() {
         config.advertised_rest = service.console.clone();
@@ -301,10 +344,12 @@ fn add_console(
             .as_ref()
             .map(|url| format!("{url}/registry"));
     }
-    if reach.leaves_loopback() && !layout.secure {
-        config.security = Some(GatewaySecurity {
-            rest_hosts: [NO_FURTHER_HOST],
-        });
+    let mut rest_hosts = reach.further_names();
+    if rest_hosts.is_empty() && reach.leaves_loopback() {
+        rest_hosts.push(NO_FURTHER_HOST.to_owned());
+    }
+    if !rest_hosts.is_empty() && !layout.secure {
+        config.security = Some(GatewaySecurity { rest_hosts });
     }
 }
 
@@ -327,6 +372,14 @@ pub fn kafka(services: &[Service]) -> Vec<String> {
     services
         .iter()
         .flat_map(|service| service.kafka_addresses.clone())
+        .collect()
+}
+
+/// The Kafka addresses for other networks.
+pub fn further(services: &[Service]) -> Vec<String> {
+    services
+        .iter()
+        .flat_map(|service| service.further_addresses.clone())
         .collect()
 }
 
@@ -362,7 +415,9 @@ fn service(data_dir: &Path, role: Role, id: u64, http_address: String) -> Servic
         http_address,
         bootstrap_addresses: Vec::new(),
         kafka_addresses: Vec::new(),
+        further_addresses: Vec::new(),
         console: None,
+        loopback_console: None,
         registry: None,
         cert_file: None,
         toml: String::new(),

@@ -3,11 +3,12 @@
 use chronik_gateway::config::Config;
 
 use super::super::layout::{BrokerPorts, ControllerPorts, GatewayPorts};
-use super::super::reach::Advertised;
+use super::super::reach::{Advertise, Advertised, Further};
 use super::*;
 
 /// The first gateway of a cluster with two brokers.
-fn gateway(kafka: &[&[u16]], listen: Option<&str>, advertise: Option<&str>) -> (Service, Config) {
+fn gateway(kafka: &[&[u16]], listen: Option<&str>, advertise: &[&str]) -> (Service, Config) {
+    let values = Vec::from_iter(advertise.iter().map(|text| Advertise::parse(text).unwrap()));
     let gateways = kafka.iter().map(|ports| GatewayPorts {
         kafka: ports.to_vec(),
         http: 5,
@@ -23,7 +24,10 @@ fn gateway(kafka: &[&[u16]], listen: Option<&str>, advertise: Option<&str>) -> (
     let shared = Shared {
         reach: Reach {
             listen: listen.map(str::to_owned),
-            advertised: advertise.map(|text| Advertised::parse(text).unwrap()),
+            advertised: advertise
+                .first()
+                .map(|text| Advertised::parse(text).unwrap()),
+            further: Further::among(&values).unwrap(),
         },
         budgets: Some(Budgets {
             controller: 100 << 20,
@@ -51,7 +55,7 @@ fn gateway(kafka: &[&[u16]], listen: Option<&str>, advertise: Option<&str>) -> (
 
 #[test]
 fn without_flags_each_broker_has_a_port_on_loopback() {
-    let (service, config) = gateway(&[&[9092, 9093, 9094]], None, None);
+    let (service, config) = gateway(&[&[9092, 9093, 9094]], None, &[]);
     assert_eq!(config.listeners, ["127.0.0.1:9092"]);
     assert_eq!(config.broker_addresses, ["127.0.0.1:{9092+id}"]);
     assert_eq!(service.bootstrap_addresses, config.listeners);
@@ -61,7 +65,7 @@ fn without_flags_each_broker_has_a_port_on_loopback() {
 
 #[test]
 fn one_mapped_port_serves_all_brokers() {
-    let (service, config) = gateway(&[&[9092, 9093, 9094]], Some("0.0.0.0"), Some("host:32768"));
+    let (service, config) = gateway(&[&[9092, 9093, 9094]], Some("0.0.0.0"), &["host:32768"]);
     assert_eq!(config.listeners, ["0.0.0.0:9092"]);
     assert_eq!(config.advertised_listeners, ["host:32768"]);
     assert_eq!(config.broker_addresses, ["one-node"]);
@@ -78,8 +82,38 @@ fn one_mapped_port_serves_all_brokers() {
 }
 
 #[test]
+fn each_further_address_has_a_listener_and_reaches_the_console() {
+    let advertise = ["127.0.0.1", "kafka:19092", "localhost:29092"];
+    let (service, config) = gateway(&[&[9092, 9093, 9094]], Some("0.0.0.0"), &advertise);
+    assert_eq!(
+        config.listeners,
+        [
+            "0.0.0.0:9092",
+            "clients-2://0.0.0.0:19092",
+            "clients-3://0.0.0.0:29092"
+        ]
+    );
+    assert_eq!(
+        config.advertised_listeners,
+        [
+            "127.0.0.1:9092",
+            "clients-2://kafka:19092",
+            "clients-3://localhost:29092"
+        ]
+    );
+    assert_eq!(
+        config.broker_addresses,
+        ["one-node", "clients-2://one-node", "clients-3://one-node"]
+    );
+    // A listed `localhost` would let the pages of every other local port write.
+    assert_eq!(config.security.rest_hosts, ["kafka"]);
+    assert_eq!(service.bootstrap_addresses, ["127.0.0.1:9092"]);
+    assert_eq!(service.further_addresses, advertise[1..]);
+}
+
+#[test]
 fn several_gateways_advertise_each_of_their_ports() {
-    let (_, config) = gateway(&[&[9092, 9093], &[9094, 9095]], Some("[::]"), Some("host"));
+    let (_, config) = gateway(&[&[9092, 9093], &[9094, 9095]], Some("[::]"), &["host"]);
     assert_eq!(config.listeners, ["[::]:9092", "[::]:9093"]);
     assert_eq!(config.advertised_listeners, ["host:9092", "host:9093"]);
     assert!(config.broker_addresses.is_empty());
