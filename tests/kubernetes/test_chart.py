@@ -7,9 +7,10 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import tomllib
 import yaml
 from api_server import cluster_with
-from chart import ROLES, Object, make_secrets, of_kind, render
+from chart import ROLES, Object, environment, make_secrets, mount, of_kind, render
 from tools import CHART, HELM, HERE, PROGRAM, ROOT, refusal, run
 
 RELEASE_0_2, RELEASE_0_3 = "2a4ab0a", "66bfa4e3"
@@ -32,6 +33,9 @@ EVERYTHING = {
     "broker": {"config": {"storage": {"reserve-bytes": 10_000_000_000}}, "walStorage": {"size": "8Gi"}},
     "gateway": {"config": {"auto-create-topics-enable": False, "security": {"denied-users": ['a "b" \\ <ü>: #\n']}}},
 }
+COMPANY = {"issuer": "https://login.example.test", "audience": "a", "jwks-url": "https://login.example.test/k"}
+KUBERNETES = {"issuer": "https://kubernetes.example.test", "audience": "a", "keysFromKubernetes": True}
+SSO = {"clientId": "console", "consoleUrls": ["https://chronik.example.test/"]}
 DEFAULT, FULL = render({}), render(EVERYTHING)
 
 
@@ -63,36 +67,12 @@ def routes(objects: Object, service: str) -> dict[int, int | None]:
     return {port: target if isinstance(target, int) else named.get(target) for port, target in targets.items()}
 
 
+def with_providers(**providers: Object | None) -> Object:
+    return {"security": ON | {"certManager": ON, "sso": SSO, "oauth": {"config": COMPANY, "providers": providers}}}
+
+
 def restarted(before: Object, after: Object) -> list[str]:
     return [role for role in ROLES if workload(before, role)["template"] != workload(after, role)["template"]]
-
-
-def environment(container: Object, zone: str = "") -> dict[str, str]:
-    """As the kubelet makes it for pod 2."""
-    fields = {
-        "metadata.name": f"chronik-{container['name']}-2",
-        "metadata.labels['apps.kubernetes.io/pod-index']": "2",
-        "metadata.labels['topology.kubernetes.io/zone']": zone,
-        "status.podIP": "10.0.0.2",
-    }
-    made = {"AWS_EC2_METADATA_DISABLED": "true"}
-    for one in container["env"]:
-        value = one.get("value") or fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
-        made[one["name"]] = re.sub(r"\$\((\w+)\)", lambda found: made[found[1]], value)
-    return made
-
-
-def mount(spec: Object, contents: Object, root: Path) -> None:
-    """Writes the files of a pod's ConfigMaps and Secrets below `root`."""
-    volumes = {volume["name"]: volume for volume in spec["volumes"]}
-    for one in spec["containers"][0]["volumeMounts"]:
-        if one["name"] not in ("data", "wal"):
-            source = volumes[one["name"]].get("secret") or volumes[one["name"]]["configMap"]
-            data = contents[source.get("secretName") or source["name"]]
-            folder = root / one["mountPath"].lstrip("/")
-            folder.mkdir(parents=True)
-            for item in source.get("items") or [{"key": key, "path": key} for key in data]:
-                (folder / item["path"]).write_text(data[item["key"]].replace('"/etc/', f'"{root}/etc/'))
 
 
 class Chart(unittest.TestCase):
@@ -194,9 +174,8 @@ class Chart(unittest.TestCase):
         self.assertIn("security.enabled", refusal(lambda: render({"security": {"oauth": own}})))
 
     def test_only_controllers_get_the_secret_of_single_sign_on(self) -> None:
-        table = {"issuer": "https://login.example.test", "audience": "a", "jwks-url": "https://login.example.test/k"}
-        sso = {"clientId": "console", "existingSecret": "sso", "consoleUrls": ["https://chronik.example.test/"]}
-        objects = render({"security": ON | {"certManager": ON, "oauth": {"config": table}, "sso": sso}})
+        sso = SSO | {"existingSecret": "sso"}
+        objects = render({"security": ON | {"certManager": ON, "oauth": {"config": COMPANY}, "sso": sso}})
         contents = make_secrets(objects, self.folder()) | {"sso": {"client-secret": "of the console"}}
         contents |= {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
         for role in ROLES:
@@ -208,6 +187,50 @@ class Chart(unittest.TestCase):
             arguments = [word.replace("/etc/", f"{root}/etc/") for word in container["args"]]
             self.assertIn("good", run(PROGRAM, *arguments, "--check-config", env=environment(container, "1")))
         self.assertIn("security.oauth.config", refusal(lambda: render({"security": ON | {"sso": sso}})))
+
+    def test_kubernetes_is_a_further_provider_beside_that_of_single_sign_on(self) -> None:
+        partner = COMPANY | {"issuer": "https://partner.example.test", "name-prefix": "p/"}
+        values = with_providers(k8s=KUBERNETES, partner=partner | {"caSecret": "partner-ca"}, removed=None)
+        objects = render(values)
+        self.assertEqual(restarted(render(with_providers()), objects), ["controller", "gateway"])
+        self.assertEqual(render(values, chart=self.with_values_of(RELEASE_0_3)), objects)
+        k8s = {"issuer": KUBERNETES["issuer"], "audience": "a", "ca-file": "/etc/chronik/provider-k8s/ca.crt"}
+        k8s["jwks-url"] = "https://kubernetes.default.svc/openid/v1/jwks"
+        k8s["jwks-token-file"] = "/etc/chronik/provider-k8s/token"
+        partner["ca-file"] = "/etc/chronik/provider-partner/ca.crt"
+        for role in ["controller", "gateway"]:
+            settings, spec = tomllib.loads(config(objects, role)), pod(objects, role)
+            self.assertEqual((settings["oauth"], settings["provider"]), (COMPANY, {"k8s": k8s, "partner": partner}))
+            volumes = {one["name"]: one for one in spec["volumes"]}
+            at = {one["mountPath"]: volumes.get(one["name"], {}) for one in spec["containers"][0]["volumeMounts"]}
+            sources = [{"serviceAccountToken": {"path": "token"}}, {"configMap": {"name": "kube-root-ca.crt"}}]
+            self.assertEqual(at["/etc/chronik/provider-k8s"]["projected"]["sources"], sources)
+            self.assertEqual(at["/etc/chronik/provider-partner"]["secret"]["secretName"], "partner-ca")
+
+    def test_the_hook_gets_the_file_unchanged_and_the_login_of_the_administrator(self) -> None:
+        # As an editor on Windows may save it. tests/container/test_hook.py runs the hook.
+        file, schemas = "\ufeff# <ü> {{ .Values }}\r\n[topics.a]\r\n", {"schemas/a b.avsc": '"string"'}
+        objects = render({"security": ON, "apply": {"file": file, "files": schemas | {"removed.avsc": None}}})
+        spec, root = objects["Job/chronik-apply"]["spec"]["template"]["spec"], self.folder()
+        secrets = {"chronik-controller-tls": {"ca.crt": "the CA"}, "chronik-passwords": {"admin": "the password"}}
+        mount(spec, secrets | {"chronik-apply": objects["ConfigMap/chronik-apply"]["data"]}, root)
+        [container] = spec["containers"]
+        # With --yes, it could delete.
+        self.assertEqual(container["args"], ["apply", "/etc/chronik/files/chronik.toml"])
+        folder = root / "etc/chronik/files"
+        found = {str(one.relative_to(folder)): one.read_bytes().decode() for one in folder.rglob("*.*")}
+        self.assertEqual(found, schemas | {"chronik.toml": file})
+        self.assertEqual(Path(f"{root}{environment(container)['CHRONIK_PASSWORD_FILE']}").read_text(), "the password")
+
+    def test_a_file_adds_only_its_hook_which_runs_last(self) -> None:
+        for chart in [CHART, self.with_values_of(RELEASE_0_3)]:
+            objects = render({"apply": {"file": "[topics.a]"}}, chart=chart)
+            job, _ = objects.pop("Job/chronik-apply"), objects.pop("ConfigMap/chronik-apply")
+            self.assertEqual(objects, DEFAULT)
+            annotations = job["metadata"]["annotations"]
+            self.assertEqual(annotations["helm.sh/hook"], "post-install,post-upgrade")
+            self.assertEqual(annotations["helm.sh/hook-weight"], "1")
+            self.assertEqual([one["name"] for one in job["spec"]["template"]["spec"]["volumes"]], ["files"])
 
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)
@@ -506,6 +529,17 @@ class Chart(unittest.TestCase):
             (EVERYTHING | {"external": OUTSIDE | PORTS | {"port": 65534}}, "portBase"),
             ({"schemaRegistry": {"builtIn": "on"}}, "builtIn"),
             *((BUILT_IN | outside, "schema-registry.url") for outside in OUTSIDE_REGISTRIES),
+            (
+                {"security": ON | {"sso": SSO, "oauth": {"config": COMPANY, "keysFromKubernetes": True}}},
+                "providers.NAME",
+            ),
+            ({"security": ON | {"oauth": {"providers": {"k8s": KUBERNETES}}}}, "into security.oauth.config"),
+            (with_providers(k8s={"keysFromKubernetes": True}), "providers.k8s needs issuer"),
+            (with_providers(k8s=KUBERNETES | {"caSecret": "a"}), "remove its caSecret"),
+            (with_providers(My_Cluster=KUBERNETES), "My_Cluster"),
+            ({"apply": {"file": "chronik.toml"}}, "--set-file"),
+            ({"apply": {"files": {"a.avsc": "{}"}}}, "apply.file"),
+            ({"apply": {"file": "[topics.a]", "files": {"../a.avsc": "{}"}}}, "../a.avsc"),
             ({"fullnameOverride": "a" * 41}, "40 characters"),
         ]:
             with self.subTest(values):

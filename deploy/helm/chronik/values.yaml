@@ -135,6 +135,13 @@ schemaRegistry:
   # With `helm template` or Argo CD, set true. There, auto means off, because an upgrade looks like an installation.
   builtIn: auto
 
+# A hook gives this file to `chronik apply` after each installation and upgrade. It fails if its plan would delete.
+apply:
+  # The file's text, as from `--set-file apply.file=chronik.toml`. Empty: no hook.
+  file: ""
+  # The texts of the schemas that it names with `file`, by their paths.
+  files: {}
+
 probes:
   startup: { periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1200 }
   liveness: { periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
@@ -194,8 +201,12 @@ security:
     # An existing Secret with the provider's CAs in ca.crt. Empty: those of the system.
     caSecret: ""
     # For tokens of service accounts: read the keys from the API server, with a token of the pod's own account.
+    # With `sso`, make Kubernetes one of the `providers` instead.
     keysFromKubernetes: false
-  # Single sign-on for the console, with that provider; see docs/logins.md#single-sign-on.
+    # Further providers by name, each with the settings of [provider.NAME], and perhaps caSecret or keysFromKubernetes.
+    # Their users and groups have the prefix `NAME:`.
+    providers: {}
+  # Single sign-on for the console, with the provider of `oauth.config`; see docs/logins.md#single-sign-on.
   sso:
     # Empty: no single sign-on.
     clientId: ""

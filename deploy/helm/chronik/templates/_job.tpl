@@ -1,6 +1,7 @@
 {{/*
-A hook that runs one `chronik` command. Takes a dict with root, name, events, retries, args and perhaps env. With a
-wave, it is an ordinary object instead, which Argo CD creates again in that wave of each sync.
+A hook that runs one `chronik` command. Takes a dict with root, name, events, retries, args, and perhaps env, weight,
+and files: a volume's configMap, for /etc/chronik/files. With a wave, it is an ordinary object instead, which Argo CD
+creates again in that wave of each sync.
 */}}
 {{- define "chronik.job" -}}
 apiVersion: batch/v1
@@ -13,6 +14,9 @@ metadata:
     argocd.argoproj.io/sync-options: Force=true,Replace=true
     {{- else }}
     helm.sh/hook: {{ .events }}
+    {{- with .weight }}
+    helm.sh/hook-weight: {{ quote . }}
+    {{- end }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
     {{- end }}
@@ -42,10 +46,20 @@ spec:
       env:
         {{- include "chronik.commandEnv" (list $ "admin") | nindent 8 }}
         {{- .env | default "" | nindent 8 }}
-  {{- if $.Values.security.enabled }}
+  {{- if or $.Values.security.enabled .files }}
       volumeMounts:
+        {{- if $.Values.security.enabled }}
         {{- include "chronik.secretMounts" $ | nindent 8 }}
+        {{- end }}
+        {{- if .files }}
+        - { name: files, mountPath: /etc/chronik/files, readOnly: true }
+        {{- end }}
   volumes:
+  {{- end }}
+  {{- with .files }}
+    - { name: files, configMap: {{ toJson . }} }
+  {{- end }}
+  {{- if $.Values.security.enabled }}
     - name: tls
       secret:
         secretName: {{ include "chronik.tlsSecret" (list $ "controller") | quote }}

@@ -1,39 +1,64 @@
-{{/* The identity provider. Values that are reused from 0.2 have no security.oauth. */}}
+{{/* The identity providers. Values that are reused from 0.2 have no security.oauth, and those of 0.3 no providers. */}}
 
-{{/* The table `oauth` of controllers and gateways. Takes `list $ ROLE`, as the next two do. */}}
-{{- define "chronik.oauth.settings" -}}
+{{/*
+The providers of a role by the name of their volume, which is also their folder. Each has its settings, and the chart's
+own keys caSecret and keysFromKubernetes. Takes `list $ ROLE`, as the next three do.
+*/}}
+{{- define "chronik.oauth.providers" -}}
 {{- $oauth := (first .).Values.security.oauth | default dict }}
+{{- $all := dict }}
 {{- if and $oauth.config (ne (last .) "broker") }}
+{{- $_ := set $all "oauth" (merge (pick $oauth "caSecret" "keysFromKubernetes") $oauth.config) }}
+{{- range $name, $provider := $oauth.providers }}
+{{- /* Helm keeps the null with which an upgrade removes a provider. */}}
+{{- if $provider }}{{ $_ := set $all (print "provider-" $name) $provider }}{{ end }}
+{{- end }}
+{{- end }}
+{{- toJson $all }}
+{{- end }}
+
+{{/* The tables `oauth` and `provider.NAME` of controllers and gateways. */}}
+{{- define "chronik.oauth.settings" -}}
+{{- $further := dict }}
+{{- range $volume, $provider := include "chronik.oauth.providers" . | fromJson }}
 {{- $table := dict }}
-{{- if or $oauth.caSecret $oauth.keysFromKubernetes }}
-{{- $_ := set $table "ca-file" "/etc/chronik/oauth/ca.crt" }}
+{{- if or $provider.caSecret $provider.keysFromKubernetes }}
+{{- $_ := set $table "ca-file" (printf "/etc/chronik/%s/ca.crt" $volume) }}
 {{- end }}
-{{- if $oauth.keysFromKubernetes }}
+{{- if $provider.keysFromKubernetes }}
 {{- $_ := set $table "jwks-url" "https://kubernetes.default.svc/openid/v1/jwks" }}
-{{- $_ := set $table "jwks-token-file" "/etc/chronik/oauth/token" }}
+{{- $_ := set $table "jwks-token-file" (printf "/etc/chronik/%s/token" $volume) }}
 {{- end }}
-oauth: {{ mergeOverwrite $table $oauth.config | toJson }}
+{{- $table = mergeOverwrite $table (omit $provider "caSecret" "keysFromKubernetes") }}
+{{- if eq $volume "oauth" }}
+oauth: {{ toJson $table }}
+{{- else }}
+{{- $_ := set $further (trimPrefix "provider-" $volume) $table }}
+{{- end }}
+{{- end }}
+{{- with $further }}
+provider: {{ toJson . }}
 {{- end }}
 {{- end }}
 
 {{- define "chronik.oauth.mount" -}}
-{{- if include "chronik.oauth.volume" . }}
-- { name: oauth, mountPath: /etc/chronik/oauth, readOnly: true }
+{{- range include "chronik.oauth.volume" . | fromYamlArray }}
+- { name: {{ .name }}, mountPath: /etc/chronik/{{ .name }}, readOnly: true }
 {{- end }}
 {{- end }}
 
 {{- define "chronik.oauth.volume" -}}
-{{- $oauth := (first .).Values.security.oauth | default dict }}
-{{- if eq (last .) "broker" }}
-{{- else if $oauth.keysFromKubernetes }}
-- name: oauth
+{{- range $volume, $provider := include "chronik.oauth.providers" . | fromJson }}
+{{- if $provider.keysFromKubernetes }}
+- name: {{ $volume }}
   projected:
     sources:
       - serviceAccountToken: { path: token }
       - configMap: { name: kube-root-ca.crt }
-{{- else if $oauth.caSecret }}
-- name: oauth
-  secret: { secretName: {{ quote $oauth.caSecret }}, items: [{ key: ca.crt, path: ca.crt }] }
+{{- else if $provider.caSecret }}
+- name: {{ $volume }}
+  secret: { secretName: {{ quote $provider.caSecret }}, items: [{ key: ca.crt, path: ca.crt }] }
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -34,12 +34,36 @@
   {{- if and .caSecret .keysFromKubernetes }}
     {{- fail "security.oauth.keysFromKubernetes uses the CA of Kubernetes: remove security.oauth.caSecret" }}
   {{- end }}
+  {{- if and .keysFromKubernetes ($.Values.security.sso).clientId }}
+    {{- fail (print "security.sso cannot sign people on at Kubernetes: put your company's provider into "
+      "security.oauth.config, and move Kubernetes with keysFromKubernetes to security.oauth.providers.NAME") }}
+  {{- end }}
+  {{- range $name, $provider := .providers }}
+    {{- $value := print "security.oauth.providers." $name }}
+    {{- if kindIs "invalid" $provider }}
+    {{- else if not $.Values.security.oauth.config }}
+      {{- fail (print $value " is a further provider: put the first one into security.oauth.config") }}
+    {{- else if not (and $provider.issuer $provider.audience) }}
+      {{- fail (print $value " needs issuer and audience") }}
+    {{- else if and $provider.caSecret $provider.keysFromKubernetes }}
+      {{- fail (print $value ".keysFromKubernetes uses the CA of Kubernetes: remove its caSecret") }}
+    {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- with .Values.security.sso }}
   {{- $isComplete := and .clientId .consoleUrls ($.Values.security.oauth).config }}
   {{- if and (or .clientId .existingSecret .consoleUrls) (not $isComplete) }}
     {{- fail "security.sso needs clientId, consoleUrls and security.oauth.config" }}
+  {{- end }}
+{{- end }}
+
+{{- if and (.Values.apply).files (not (.Values.apply).file) }}
+  {{- fail "apply.files has no effect without apply.file" }}
+{{- end }}
+{{- with (.Values.apply).file }}
+  {{- if not (regexMatch "[\\[=#]" .) }}
+    {{- fail "apply.file takes the text of the file, not its name: use --set-file apply.file=FILE" }}
   {{- end }}
 {{- end }}
 
