@@ -4,6 +4,7 @@
 #
 #   deploy/build-images.sh [TAG]      default: local
 #
+# It needs Linux, because the images get the program and the C library of this machine.
 # DOCKER names another client, such as podman.
 set -eu
 cd "$(dirname "$0")/.."

@@ -17,6 +17,9 @@
 #   SCHEMA_REGISTRY_URL=http://schema-registry:8081 docker compose -f deploy/compose.yaml --profile schemas up -d
 #
 # For trying out and testing, not for production: no TLS, no authentication. secure/compose.yaml has both.
+# For an application's own compose file, dev/compose.yaml has one container.
+#
+# The memory limits add up to 4.5 GiB, of which Chronik has 3. Each of its services takes its budget from its limit.
 version: "3.8"
 
 x-service: &service
@@ -28,17 +31,20 @@ x-service: &service
 x-controller: &controller
   <<: *service
   command: [controller, --config, /etc/chronik/controller.toml]
+  mem_limit: 256m
   stop_grace_period: 10s
 
 x-broker: &broker
   <<: *service
   command: [broker, --config, /etc/chronik/broker.toml]
+  mem_limit: 512m
   # A broker hands its partitions over before it stops.
   stop_grace_period: 20s
 
 x-gateway: &gateway
   <<: *service
   command: [gateway, --config, /etc/chronik/gateway.toml]
+  mem_limit: 384m
   networks:
     default: { aliases: [gateway] }
   environment:
@@ -109,11 +115,13 @@ services:
   jaeger:
     image: jaegertracing/jaeger:2.13.0
     restart: unless-stopped
+    mem_limit: 512m
     ports: ["127.0.0.1:16686:16686"]
 
   prometheus:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
+    mem_limit: 512m
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
@@ -127,6 +135,7 @@ services:
   grafana:
     image: grafana/grafana:12.3.1
     restart: unless-stopped
+    mem_limit: 512m
     ports: ["127.0.0.1:3000:3000"]
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
@@ -145,6 +154,7 @@ services:
     # Set KARAPACE_IMAGE to the image of Karapace 5 that its README names.
     image: ${KARAPACE_IMAGE:-karapace:5.0.3}
     restart: unless-stopped
+    mem_limit: 512m
     entrypoint: [python3, -m, karapace]
     ports: ["127.0.0.1:8081:8081"]
     environment:

@@ -15,6 +15,8 @@
 #
 # Prometheus and Jaeger have neither logins nor TLS for queries. So they publish no port, and are in a network without
 # Kafka clients. Users of a Linux host can still reach the containers' own addresses.
+#
+# The memory limits add up to 4.5 GiB, of which Chronik has 3. Each of its services takes its budget from its limit.
 version: "3.8"
 
 x-service: &service
@@ -27,17 +29,20 @@ x-service: &service
 x-controller: &controller
   <<: *service
   command: [controller, --config, /etc/chronik/controller.toml]
+  mem_limit: 256m
   stop_grace_period: 10s
 
 x-broker: &broker
   <<: *service
   command: [broker, --config, /etc/chronik/broker.toml]
+  mem_limit: 512m
   # A broker hands its partitions over before it stops.
   stop_grace_period: 20s
 
 x-gateway: &gateway
   <<: *service
   command: [gateway, --config, /etc/chronik/gateway.toml]
+  mem_limit: 384m
   networks:
     default: { aliases: [gateway] }
     monitoring: {}
@@ -113,6 +118,7 @@ services:
   jaeger:
     image: jaegertracing/jaeger:2.13.0
     restart: unless-stopped
+    mem_limit: 512m
     networks: [monitoring]
     command: [--config, /etc/jaeger.yml]
     volumes:
@@ -122,6 +128,7 @@ services:
   prometheus:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
+    mem_limit: 512m
     networks: [monitoring]
     command:
       - --config.file=/etc/prometheus/prometheus.yml
@@ -136,6 +143,7 @@ services:
   grafana:
     image: grafana/grafana:12.3.1
     restart: unless-stopped
+    mem_limit: 512m
     networks: [monitoring]
     ports: ["127.0.0.1:3000:3000"]
     environment:
