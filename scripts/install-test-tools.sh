@@ -462,6 +462,26 @@ install_addresses() {
         "$oldest_librdkafka_version" ] || fail "librdkafka $oldest_librdkafka_version does not load"
 }
 
+# The libraries of docs/testcontainers.md. The tests compile its recipes, in a network without a route out.
+install_testcontainers() {
+    local hash source=$clients/testcontainers folder=$cache/testcontainers-java
+    install_venv testcontainers "$root/tests/container/requirements.txt"
+    install_npm testcontainers-js testcontainers/javascript
+    need_command go golang-go
+    (cd "$source/go" && retry go build -trimpath github.com/testcontainers/testcontainers-go) ||
+        fail "Testcontainers for Go does not build"
+    need_command javac default-jdk-headless
+    hash=$(hash_of "$source/java/pom.xml")
+    if ! stamped testcontainers-java "$hash" || [ ! -d "$folder" ]; then
+        need_command mvn maven
+        say "Testcontainers for Java: fetching"
+        rm -rf "$folder"
+        retry mvn --batch-mode --quiet -f "$source/java/pom.xml" dependency:copy-dependencies \
+            -DoutputDirectory="$folder" >&2 || fail "mvn could not fetch Testcontainers for Java"
+        stamp testcontainers-java "$hash"
+    fi
+}
+
 install_containers() {
     need_command dockerd docker.io
     need_command docker docker.io
@@ -470,8 +490,10 @@ install_containers() {
     need_command systemd-nspawn systemd-container
     need_command sudo sudo
     need_command ip iproute2
+    need_command curl curl
     install_kcat
-    install_venv testcontainers "$root/tests/container/requirements.txt"
+    install_helm
+    install_testcontainers
     dockerd --version >/dev/null && docker-compose --version >/dev/null || fail "Docker does not run"
 }
 

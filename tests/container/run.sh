@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# `make test-container`: runs test_image.py against a Docker engine of its own. Engine and clients share a network
-# without a route out, so ports never collide and nothing is pulled. All processes end with this script. Needs root.
+# `make test-container`: runs the tests of this folder with a Docker engine of its own. Engine and clients share a
+# network without a route out, so ports never collide and nothing is pulled. All processes end with this script. It
+# needs root.
 #
 #   tests/container/run.sh [-k PART-OF-A-NAME]
 #
@@ -30,7 +31,9 @@ run_inside() {
     # Testcontainers would pull an image that cleans up after it.
     export TESTCONTAINERS_RYUK_DISABLED=true
     export TESTCONTAINERS_CONNECTION_MODE=docker_host TESTCONTAINERS_HOST_OVERRIDE=127.0.0.1
-    "$cache/testcontainers/bin/python" -B "$root/tests/container/test_image.py" --verbose "$@" || status=$?
+    export CHRONIK_TEST_CACHE=$cache PYTHONPATH=$root/tests/kubernetes
+    "$cache/testcontainers/bin/python" -B -m unittest discover --verbose \
+        --start-directory "$root/tests/container" "$@" || status=$?
     kill $!
     wait
     exit "$status"
