@@ -71,7 +71,7 @@ def mount(spec: Object, contents: Object, root: Path) -> None:
             volume, folder = volumes[one["name"]], root / one["mountPath"].lstrip("/")
             if "projected" in volume:
                 # Any CA can stand for that of the API server, which --check-config does not call.
-                source, data = {}, {"token": "of the pod", "ca.crt": contents["chronik-gateway-tls"]["ca.crt"]}
+                source, data = {}, {"token": "of-the-pod", "ca.crt": contents["chronik-gateway-tls"]["ca.crt"]}
             else:
                 source = volume.get("secret") or volume["configMap"]
                 data = contents[source.get("secretName") or source["name"]]
