@@ -63,6 +63,7 @@ pub enum UserCommand {
     /// End all sessions of a name in the console, and refuse its older tokens everywhere.
     ///
     /// The person can sign on again, so disable the account at the identity provider first. A password stays valid.
+    /// Tokens without the claim `iat` are refused for this name for good.
     Logout {
         #[command(flatten)]
         access: Access,
@@ -230,7 +231,7 @@ async fn log_out(access: &Access, name: &str) -> anyhow::Result<()> {
     response.context("cannot log the user out")?;
     if access.output == OutputFormat::Table {
         output::print_line(&format!(
-            "the sessions and tokens that '{}' has now are no longer accepted; new logins still work",
+            "the sessions and tokens that have exactly the name '{}' now are no longer accepted",
             cell(&name)
         ))?;
     }

@@ -127,6 +127,12 @@ pub async fn log_out_user(
     Extension(caller): Extension<Caller>,
     PathOf(name): PathOf<String>,
 ) -> Result<StatusCode, ApiError> {
+    // These would match no token, although the request seems to have worked.
+    if name == "*" || name.starts_with("User:") || name.trim() != name {
+        return Err(ApiError::invalid_request(
+            "give one user's exact name, without 'User:' and without spaces around it",
+        ));
+    }
     let at = now_ms().unsigned_abs() / 1000;
     api.change_security(&caller, vec![Change::LogoutUser { name, at }])
         .await?;

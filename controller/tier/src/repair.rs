@@ -323,6 +323,8 @@ fn cut_back(
     segments: Vec<Segment>,
     leader: &v1::TierPartition,
 ) -> (Manifest, Vec<String>) {
+    // The other cluster's schemas may have records elsewhere, so the next restore must still skip its ids.
+    let ours = Manifest { take_over_count: theirs.take_over_count, ..ours };
     // The log has nothing of its own yet, and the bucket may have the only copy.
     if leader.is_mounting {
         return (
@@ -540,6 +542,7 @@ mod tests {
         });
         let theirs = Manifest {
             end_offset: 20,
+            take_over_count: Some(3),
             ..Manifest::default()
         };
         let cut = |bucket_end_offset, is_mounting| {
@@ -549,6 +552,7 @@ mod tests {
                 ..Default::default()
             };
             let (ours, losses) = cut_back(Manifest::default(), &theirs, segments.to_vec(), &leader);
+            assert_eq!(ours.take_over_count, Some(3));
             (ours.end_offset, ours.given_up.len(), losses.len())
         };
         assert_eq!(cut(20, false), (20, 0, 0));

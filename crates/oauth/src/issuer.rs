@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::iter::once;
 
+use chronik_service::config::{Setting, Settings as _};
 use chronik_security::principal::Principal;
 use serde_json::Value;
 
@@ -43,7 +44,10 @@ impl Issuer {
         let tables = Vec::from_iter(once((MAIN_TABLE.to_owned(), main.clone())).chain(others));
         let mut issuers: Vec<Self> = Vec::new();
         for (table, config) in &tables {
-            let in_table = |why: String| why.replace("oauth.", &format!("{table}."));
+            let in_table = |why: String| {
+                let names = OauthConfig::SETTINGS.iter().map(Setting::name);
+                names.fold(why, |why, name| why.replace(&format!("{MAIN_TABLE}.{name}"), &format!("{table}.{name}")))
+            };
             config.check_values().map_err(in_table)?;
             if let Some(same) = issuers
                 .iter()

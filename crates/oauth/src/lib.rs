@@ -22,7 +22,7 @@ use chronik_service::config::ConfigError;
 use chronik_telemetry::metrics::on_scrape;
 use futures::future::join_all;
 use jsonwebtoken::errors::{Error, ErrorKind};
-use jsonwebtoken::{TokenData, Validation, decode, decode_header};
+use jsonwebtoken::{TokenData, Validation, decode, decode_header, get_current_timestamp};
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -40,6 +40,7 @@ pub const SESSION_NONCE: &str = "chronik-session-";
 const CLOCK_SKEW_SECONDS: u64 = 30;
 /// Signatures that are checked at the same time, each on a thread that serves no requests.
 const CHECKS_MAX: usize = 2;
+const OTHER_ISSUER: &str = "the token is from another issuer";
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
 /// The identity providers of a cluster. One per process, whose clones share the keys.
@@ -57,7 +58,7 @@ pub struct Checked {
     pub identity: Principal,
     /// In milliseconds since 1970.
     pub expires_ms: i64,
-    /// In seconds since 1970, if the token says so.
+    /// In seconds since 1970, if the token says so, and that is not in the future.
     pub issued_at: Option<u64>,
     /// The key that signed it.
     pub key: KeyPrint,
@@ -94,7 +95,11 @@ impl Provider {
 
     /// Checks an access token.
     pub async fn check(&self, token: &str) -> Result<Checked, TokenError> {
-        let issuer = self.stated_issuer(token).unwrap_or(self.main());
+        // The checks of the first provider explain what is wrong with a token that states no issuer.
+        let issuer = match claims::stated_issuer(token) {
+            Some(stated) => self.issuer(&stated).ok_or_else(|| invalid(OTHER_ISSUER))?,
+            None => self.main(),
+        };
         let mut rules = Validation {
             leeway: CLOCK_SKEW_SECONDS,
             validate_nbf: true,
@@ -116,7 +121,8 @@ impl Provider {
         Ok(Checked {
             identity,
             expires_ms: (token.claims["exp"].as_f64().unwrap_or_default() * 1000.0) as i64,
-            issued_at: token.claims["iat"].as_f64().map(|seconds| seconds as u64),
+            issued_at: (token.claims["iat"].as_f64().map(|seconds| seconds as u64))
+                .filter(|seconds| *seconds <= get_current_timestamp() + CLOCK_SKEW_SECONDS),
             key,
         })
     }
@@ -139,7 +145,7 @@ impl Provider {
     /// The user and groups that a token of any audience names. `None` if no trusted provider has signed it, or if it
     /// names no user.
     pub async fn stated_identity(&self, token: &str) -> Result<Option<Principal>, TokenError> {
-        let Some(issuer) = self.stated_issuer(token) else {
+        let Some(issuer) = claims::stated_issuer(token).and_then(|stated| self.issuer(&stated)) else {
             return Ok(None);
         };
         match self.signed_claims(issuer, token).await {
@@ -173,8 +179,7 @@ impl Provider {
     }
 
     /// A token only chooses among the settings. Its signature and issuer are then checked against them.
-    fn stated_issuer(&self, token: &str) -> Option<&Issuer> {
-        let stated = claims::stated_issuer(token)?;
+    fn issuer(&self, stated: &str) -> Option<&Issuer> {
         self.issuers.iter().find(|one| one.config.issuer == stated)
     }
 
@@ -284,7 +289,7 @@ fn explain(error: Error) -> TokenError {
     invalid(match error.kind() {
         ErrorKind::ExpiredSignature => "the token has expired",
         ErrorKind::ImmatureSignature => "the token is not valid yet",
-        ErrorKind::InvalidIssuer => "the token is from another issuer",
+        ErrorKind::InvalidIssuer => OTHER_ISSUER,
         ErrorKind::InvalidAudience => "the token is for another audience",
         ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
             return TokenError::Invalid(format!("the token has no valid claim '{claim}'"));

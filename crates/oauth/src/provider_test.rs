@@ -472,7 +472,7 @@ async fn each_provider_vouches_only_for_its_own_tokens_and_names() {
         (pods.token(of_pod.clone()), "User:pods:billing [pods:shop]"),
         (people.token(of_pod.clone()), "signature is wrong"),
         (pods.token(Value::Null), "signature is wrong"),
-        (people.token(json!({"iss": "third"})), "another issuer"),
+        (Signer::new("two", 3).token(json!({"iss": "third"})), "another issuer"),
         (
             people.token(json!({"sub": "pods:billing"})),
             "prefix of another",
@@ -492,6 +492,7 @@ async fn each_provider_vouches_only_for_its_own_tokens_and_names() {
             "[provider.pods] has the same issuer as [oauth]",
         ),
         (table(1, "", None), "provider.pods.issuer"),
+        (table(1, "k8s", Some("a")), "provider.pods.name-prefix must end"),
     ] {
         let refused = open(wrong).map(drop).unwrap_err().to_string();
         assert!(refused.contains(cause), "{refused}");

@@ -21,7 +21,8 @@ pub(crate) fn revived_rights(resources: &ResourceConfigs) -> Option<String> {
     (acl_count > 0 || !users.is_empty() || !groups.is_empty()).then(|| {
         format!(
             "passwords, roles and ACLs are those of the backup: what was revoked since is valid again, and later \
-             users are gone. Review the ACLs ({acl_count}) and the users ({}){of_groups}",
+             users are gone. Repeat any later `chronik user logout`. Review the ACLs ({acl_count}) and the users \
+             ({}){of_groups}",
             listed(&users)
         )
     })

@@ -119,10 +119,14 @@ async fn a_name_without_a_stored_user_is_logged_out() {
     let secured = Secured::launch(1, 1, with_keys).await.ready().await;
     let token = |iat: u64| Signer::new("one", 1).token(json!({"iat": iat}));
     (secured.with_token(&token(1), "GET /v1/whoami", 200, "billing")).await;
+    let refused = (secured.as_user("admin", "DELETE /v1/users/User:billing/sessions")).await;
+    assert_eq!(refused.status, 400, "{refused:?}");
     let reply = (secured.as_user("admin", "DELETE /v1/users/billing/sessions")).await;
     assert_eq!(reply.status, 204, "{reply:?}");
     (secured.with_token(&token(1), "GET /v1/whoami", 401, "logged the user out")).await;
-    (secured.with_token(&token(1 << 40), "GET /v1/whoami", 200, "billing")).await;
+    let now = chronik_types::clock::now_ms().unsigned_abs() / 1000;
+    (secured.with_token(&token(now * 1000), "GET /v1/whoami", 401, "need the claim 'iat'")).await;
+    (secured.with_token(&token(now + 5), "GET /v1/whoami", 200, "billing")).await;
     secured.audited(&["log-out-user", "billing"]).await;
 }
 

@@ -181,6 +181,9 @@ fn restore(tiered: &mut Tiered, ledger: &mut Ledger) {
     tiered.cluster.launch();
     tiered.relay.heal();
     run(&tiered.cluster, "tier restore --force --yes");
+    let restored = tiered.cluster.rest().get(&format!("/v1/topics/{SCHEMAS}"));
+    let restored = restored.expect("the topic is restored");
+    assert_eq!(restored["configs"]["chronik.take-over-count"], "1", "{restored}");
     ledger.fall_back_to(&surviving);
     assert_deletions_hold(&tiered.cluster);
 }
