@@ -24,6 +24,7 @@ pub mod ports;
 pub mod probe;
 pub mod process;
 pub mod prometheus;
+pub mod queue;
 pub mod records;
 pub mod registry;
 pub mod released;

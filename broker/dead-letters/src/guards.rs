@@ -1,10 +1,10 @@
-//! Decides whether a topic may get dead letters, by Apache Kafka's rules. Pure.
+//! Decides whether a topic may get dead letters, by Apache Kafka's rules and two of our own. Pure.
 
+use chronik_broker_core::share::ShareKey;
 use chronik_types::broker_config::{DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX};
 use chronik_types::cluster_image::{ClusterImage, Partition};
-use chronik_types::id::PartitionIndex;
 use chronik_types::topic_config::{
-    DEAD_LETTER_GROUP_ENABLE, MAX_MESSAGE_BYTES, effective_number, is_on,
+    DEAD_LETTER_GROUP_ENABLE, MAX_MESSAGE_BYTES, effective_number, has_cleanup, is_on,
 };
 
 use crate::Failure;
@@ -21,7 +21,7 @@ pub struct Target<'a> {
 pub fn check<'a>(
     image: &'a ClusterImage,
     name: &str,
-    source: PartitionIndex,
+    source: &ShareKey,
 ) -> Result<Option<Target<'a>>, Failure> {
     let prefix = image.cluster_config(DEAD_LETTER_PREFIX);
     if !name.starts_with(prefix) {
@@ -37,7 +37,13 @@ pub fn check<'a>(
     if !is_on(&topic.configs, DEAD_LETTER_GROUP_ENABLE) {
         return Err(Failure::NotEnabled(name.to_owned()));
     }
-    let index = source.0 % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    if topic.topic_id == source.topic_id {
+        return Err(Failure::OwnSource(name.to_owned()));
+    }
+    if has_cleanup(&image.configs_of(topic, None), "compact") {
+        return Err(Failure::Compacted(name.to_owned()));
+    }
+    let index = source.partition.0 % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let partition = topic
         .partition(index.into())
         .expect("a topic's partitions have no gaps");
@@ -49,4 +55,45 @@ pub fn check<'a>(
         partition,
         batch_max_bytes: usize::try_from(size_max).unwrap_or(0).min(BATCH_MAX_BYTES),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::cluster_image::Topic;
+    use chronik_types::id::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn a_target_is_neither_the_source_nor_compacted() {
+        let outcome = |policy: &str, source_id: u128| {
+            let configs = [
+                (DEAD_LETTER_GROUP_ENABLE, "true"),
+                ("cleanup.policy", policy),
+            ];
+            let topic = Topic {
+                topic_id: TopicId::default(),
+                name: "dlq.jobs".into(),
+                configs: configs
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .into(),
+                partitions: [Partition::default()].into_iter().collect(),
+            };
+            let mut image = ClusterImage::default();
+            image.topic_ids.insert(topic.name.clone(), topic.topic_id);
+            image.topics.insert(topic.topic_id, topic.into());
+            let source = ShareKey {
+                group: "g".into(),
+                topic_id: TopicId(uuid::Uuid::from_u128(source_id)),
+                partition: 7.into(),
+            };
+            check(&image, "dlq.jobs", &source).map(|target| target.is_some())
+        };
+        assert!(matches!(outcome("delete", 1), Ok(true)));
+        assert!(matches!(outcome("delete", 0), Err(Failure::OwnSource(_))));
+        assert!(matches!(
+            outcome("compact,delete", 1),
+            Err(Failure::Compacted(_))
+        ));
+    }
 }

@@ -158,8 +158,13 @@ impl Composer<'_> {
     }
 
     fn finish(self, end_offset: i64) -> io::Result<LetterBatch> {
+        // A record that is too large alone may have fitted its own topic because it was compressed.
+        let compression = match self.count == 1 && self.size_bytes > self.size_max_bytes {
+            true => Compression::Zstd,
+            false => Compression::None,
+        };
         Ok(LetterBatch {
-            bytes: self.batch.encode(Compression::None)?,
+            bytes: self.batch.encode(compression)?,
             count: self.count,
             end_offset,
         })
@@ -202,7 +207,7 @@ mod tests {
             cause,
         });
         let batch = compose(&source, &dead, originals, size_max_bytes, 7).unwrap();
-        assert!(batch.count == 1 || batch.bytes.len() <= size_max_bytes);
+        assert!(size_max_bytes == 0 || batch.bytes.len() <= size_max_bytes);
         let header = BatchHeader::parse(&batch.bytes).unwrap();
         let body = body_of(&header, &batch.bytes).unwrap();
         let letters = records_of(&header, &body)
@@ -228,6 +233,16 @@ mod tests {
         ];
         let with_gap = Originals::of(vec![batch(0..3), batch(4..5)]);
         assert_eq!(letters(&with_gap, 10_000), (expected.to_vec(), 5));
+    }
+
+    #[test]
+    fn a_letter_that_is_too_large_is_compressed() {
+        let mut batch = NewBatch::default();
+        for _ in 0..2 {
+            batch.push(1, None, Some(&[b'x'; 100_000]), &[]);
+        }
+        let originals = Originals::of(vec![batch.encode(Compression::Zstd).unwrap()]);
+        assert!(letters(&originals, 1000).0[0].len() > 100_000);
     }
 
     #[test]

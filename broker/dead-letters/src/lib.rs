@@ -7,7 +7,8 @@ mod guards;
 mod letters;
 mod produce;
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -23,6 +24,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::topic_config::{DEAD_LETTER_GROUP_ENABLE, MESSAGE_TIMESTAMP_TYPE};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
@@ -32,7 +34,9 @@ use crate::guards::Target;
 use crate::letters::{LetterBatch, LetterSource, Originals};
 
 /// Each write holds one read of the log and one batch of letters.
-const WRITES_MAX: usize = 8;
+const WRITES_MAX: usize = 16;
+/// So that a target that does not respond leaves most writes to the others.
+const WRITES_PER_TARGET_MAX: usize = 2;
 /// A larger first batch is read too.
 const READ_BYTES: usize = 256 * 1024;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,6 +47,8 @@ pub struct DeadLetterProducer {
     client: ControllerClient,
     channels: Channels,
     writes: Semaphore,
+    /// By the target's name, while a write uses it.
+    writes_by_target: Mutex<HashMap<String, Weak<Semaphore>>>,
     /// One batch is decompressed at a time, because it can be many times its size.
     decompression: Semaphore,
     metrics: DeadLetterMetrics,
@@ -64,6 +70,10 @@ enum Failure {
     Missing(String),
     #[error("the topic '{0}' lacks errors.deadletterqueue.group.enable=true")]
     NotEnabled(String),
+    #[error("the group reads the topic '{0}', so each letter could cause another")]
+    OwnSource(String),
+    #[error("the topic '{0}' is compacted, which would delete letters")]
+    Compacted(String),
     #[error("the topic '{topic}' cannot be created: {cause}")]
     NotCreated { topic: String, cause: String },
     #[error("the record at offset {offset} cannot be read: {cause}")]
@@ -107,16 +117,20 @@ impl DeadLetterProducer {
             channels: Channels::new(client.cluster()),
             client,
             writes: Semaphore::new(WRITES_MAX),
+            writes_by_target: Mutex::default(),
             decompression: Semaphore::new(1),
             metrics,
         }
     }
 
     async fn write_batch(&self, letters: &DeadLetters<'_>) -> Result<i64, Failure> {
-        let _turn = self.writes.acquire().await;
         let (name, key) = (&letters.target.topic, letters.key);
+        let _turns = (
+            self.writes_to(name).acquire_owned().await,
+            self.writes.acquire().await,
+        );
         let image = self.image.load_full();
-        let Some(target) = guards::check(&image, name, key.partition)? else {
+        let Some(target) = guards::check(&image, name, key)? else {
             return Err(self.create(name).await);
         };
         let source = image.topic(key.topic_id);
@@ -135,6 +149,19 @@ impl DeadLetterProducer {
         })?;
         self.metrics.written.inc_by(batch.count);
         Ok(batch.end_offset)
+    }
+
+    fn writes_to(&self, target: &str) -> Arc<Semaphore> {
+        let mut by_target = self.writes_by_target.lock();
+        by_target
+            .get(target)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let new = Arc::new(Semaphore::new(WRITES_PER_TARGET_MAX));
+                by_target.retain(|_, writes| writes.strong_count() > 0);
+                by_target.insert(target.to_owned(), Arc::downgrade(&new));
+                new
+            })
     }
 
     async fn compose(

@@ -17,6 +17,7 @@ use std::time::Duration;
 use chronik_controller_core::broker_calls::{
     HIGH_WATERMARK, PartitionOffsets, last_stable_offsets, offsets_at,
 };
+use chronik_controller_metadata::apply::protection;
 use chronik_controller_metadata::command::mirror::{MirrorAction, MirrorStep};
 use chronik_controller_metadata::mirror_configs::COPIED;
 use chronik_kafka_client::{Metadata, TopicMetadata};
@@ -190,6 +191,11 @@ impl Reversal<'_> {
             if self.holds_only && !filter.takes_topic(&topic.name) {
                 let message = "the patterns of the old source's mirror leave the topic out, so it would not come back: \
                                change them with `chronik mirror alter`";
+                findings.add(Blocker, "topic-refused", message, &topic.name);
+            }
+            if self.holds_only && protection(image, topic).is_some() {
+                let message = "a failback deletes the topic at the old source, which delete.protection.enable or \
+                               delete.topic.enable forbids there";
                 findings.add(Blocker, "topic-refused", message, &topic.name);
             }
             match self.hold(image, topic, copies.get(&*topic.name).copied()) {

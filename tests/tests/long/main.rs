@@ -14,6 +14,7 @@ mod compaction;
 mod console;
 mod containers;
 mod copies;
+mod dead_letters;
 mod discovery;
 mod failed_lane;
 mod failover;

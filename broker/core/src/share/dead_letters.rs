@@ -1,7 +1,8 @@
 //! Hands the dead records of a share partition to the feature that writes their letters (KIP-1191).
 //!
-//! Invariant: a dead record is finished only once its letter is committed, or the group has no target any more. So a
-//! failover can repeat a letter but loses none, and a failing target stops the group at the end of its window.
+//! Invariant: a dead record is finished only once its letter is committed, or an operator has removed the group's target
+//! or state. So a failover can repeat a letter but loses none, and a failing target stops the group at the end of its
+//! window.
 
 use std::time::Duration;
 

@@ -237,7 +237,14 @@ impl SharePartition {
     }
 
     pub(super) fn attach(&self, session: u64, wake: Arc<Notify>) {
-        self.lock().sessions.insert(session, wake);
+        let mut state = self.lock();
+        state.sessions.insert(session, wake);
+        let is_first = state.sessions.len() == 1;
+        drop(state);
+        // Waiting records have kept it loaded. Without members, the group may have been reset or deleted meanwhile.
+        if is_first {
+            self.confirm_ownership();
+        }
     }
 
     /// Releases what the session holds.

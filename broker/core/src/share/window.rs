@@ -39,7 +39,7 @@ enum State {
     Dead(DeadLetterCause),
     /// Acknowledged, given up, or no record for consumers.
     Finished,
-    /// Released after the last delivery. `tidy` counts the records, and makes them finished.
+    /// Released after the last delivery, and without a letter to wait for. `tidy` counts the records, and makes them finished.
     GivenUp,
 }
 
@@ -57,7 +57,7 @@ pub struct DeliveryWindow {
     start: i64,
     /// By first offset, from `start` on and without gaps. Later offsets are available, and were never delivered.
     runs: BTreeMap<i64, Run>,
-    /// Records that were released after their last delivery.
+    /// Records that were released after their last delivery. Rejected ones do not count.
     given_up_count: u64,
 }
 

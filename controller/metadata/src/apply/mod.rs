@@ -19,6 +19,7 @@ pub use brokers::can_spare;
 pub use reassignment::check as check_reassignment;
 pub use restore::STEP_MIN as RESTORE_STEP;
 pub use topic_names::TopicNames;
+pub use topics::protection;
 
 #[cfg(test)]
 mod tests;

@@ -72,6 +72,9 @@ pub fn delete(
             continue;
         }
         match topic {
+            Some(topic) if holds_schemas(&state.image, topic) => {
+                results.push(Err(TopicRefusal::HoldsSchemas));
+            }
             Some(topic) if removed.insert(*topic_id) => {
                 for partition in &topic.partitions {
                     state.groups.remove(&partition.raft_group_id);
@@ -182,15 +185,12 @@ pub fn replace_configs(
     }
 }
 
-/// Why the topic cannot be deleted. The configs behind each cause exist only from level 4 on.
-fn protection(image: &ClusterImage, topic: &Topic) -> Option<TopicRefusal> {
+/// The config that protects the topic from deletion. Both exist only from level 4 on.
+pub fn protection(image: &ClusterImage, topic: &Topic) -> Option<TopicRefusal> {
     if image.cluster_config(DELETE_TOPIC_ENABLE) == "false" {
-        Some(TopicRefusal::DeletionDisabled)
-    } else if is_on(&topic.configs, DELETE_PROTECTION_ENABLE) {
-        Some(TopicRefusal::Protected)
-    } else {
-        holds_schemas(image, topic).then_some(TopicRefusal::HoldsSchemas)
+        return Some(TopicRefusal::DeletionDisabled);
     }
+    is_on(&topic.configs, DELETE_PROTECTION_ENABLE).then_some(TopicRefusal::Protected)
 }
 
 /// While a mirror copies or holds the topic, the schemas in force are those of the other cluster. A failback deletes

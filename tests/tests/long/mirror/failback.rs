@@ -249,6 +249,18 @@ fn a_reversal_after_a_partial_failback_can_be_repeated() {
     let folder = west.file("saved");
     run(&west, "mirror alter standby --exclude-topics excluded");
     let flags = format!("{topics} --save-to {}", folder.display());
+    // One protected topic stops the failback before it deletes any.
+    run(
+        &east,
+        "topic alter-config failed-over --set delete.protection.enable=true",
+    );
+    let west_operator = Operator::with_deadline(&west, DEADLINE);
+    west_operator.assert_fails(&format!("{failback} {flags}"), "delete.protection.enable");
+    numbered::write(&east, "excluded", 5, 1);
+    run(
+        &east,
+        "topic alter-config failed-over --delete delete.protection.enable",
+    );
     run(&west, &format!("{failback} {flags}"));
     run(&east, "mirror wait standby");
     for _ in 0..2 {
