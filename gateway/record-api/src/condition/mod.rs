@@ -226,6 +226,32 @@ mod tests {
     }
 
     #[test]
+    fn a_text_with_signs_needs_no_quotes() {
+        for text in [
+            "/a?b=1",
+            "/a?b=1&key=2",
+            "YQ==",
+            "R&D",
+            "Tom & Jerry",
+            "auth0|7",
+            "a->b",
+            "a~1",
+            "Ann <a@b.test>",
+        ] {
+            let json = format!(r#"{{"x": "{text}", "id": 7}}"#);
+            for (condition, expected) in [
+                (format!("value.x={text}"), true),
+                (format!("value.x~{text}"), true),
+                (format!("value.x!={text}"), false),
+                (format!("value.x={text} and value.id=7"), true),
+                (format!("(value.x={text})&&value.id=8"), false),
+            ] {
+                assert_eq!(holds(&condition, &json), Some(expected), "{condition}");
+            }
+        }
+    }
+
+    #[test]
     fn a_part_that_is_not_json_counts_only_if_it_could_change_the_verdict() {
         for (text, expected) in [
             ("key<5", None),
@@ -252,6 +278,13 @@ mod tests {
             ("value.id=7 & value.total", "join comparisons"),
             ("value.id>7 value.city~k", "join comparisons"),
             ("value.id>7, value.vip", "join comparisons"),
+            ("value.id=7&value.total", "join comparisons"),
+            ("value.id=7|key=1", "join comparisons"),
+            ("value.id=7 total>1", "join comparisons"),
+            ("value.k=YQ== & id=7", "join comparisons"),
+            ("value.id>1<5", "join comparisons"),
+            ("value.id>>1", "in quotes"),
+            ("value.id====1", "in quotes"),
             ("value.total>value.limit", "looks like a field"),
             ("value.id=7 or", "begin each comparison"),
             ("value.id=7)", "in quotes"),

@@ -7,7 +7,8 @@
 //! path       = ("key" | "value") { "." name | "[" index or quoted name "]" }
 //! ```
 //!
-//! Invariant: nothing that looks like syntax becomes the text to compare with, unless it is in quotes.
+//! Invariant: nothing that looks like a field or a further comparison becomes the text to compare with, unless it is in
+//! quotes. Other signs are text, as in `value.url=/a?b=1`.
 
 use std::cmp::Ordering;
 
@@ -32,6 +33,7 @@ const OPERATORS: [(&str, Test); 11] = [
     (">", Test::Order(Ordering::is_gt)),
     ("~", Test::Contains),
 ];
+const SIGNS: [char; 4] = ['=', '<', '>', '~'];
 const MISSPELLINGS: [(&str, &str); 3] = [
     ("=>", "write >= in place of =>"),
     ("=<", "write <= in place of =<"),
@@ -114,7 +116,7 @@ impl Parser<'_> {
             return Err(advice);
         }
         let (test, operand) = match OPERATORS.iter().find(|(sign, _)| self.take(sign)) {
-            Some((_, test)) => (*test, self.operand()?),
+            Some((_, test)) => (*test, self.operand(*test)?),
             None => (Test::Exists, Operand::default()),
         };
         Ok(Comparison {
@@ -176,7 +178,7 @@ impl Parser<'_> {
         }
     }
 
-    fn operand(&mut self) -> Parsed<Operand> {
+    fn operand(&mut self, test: Test) -> Parsed<Operand> {
         self.rest = self.rest.trim_start();
         if let Some(text) = self.quoted()? {
             return Ok(Operand {
@@ -188,19 +190,10 @@ impl Parser<'_> {
         let text;
         (text, self.rest) = self.rest.split_at(self.unquoted_length()?);
         let text = text.trim_end();
-        let is_path = |word: &str| {
-            ["key.", "key[", "value.", "value["]
-                .iter()
-                .any(|start| word.starts_with(start))
-        };
-        let has_lone_sign = self.rest.starts_with(['&', '|']) && !starts_with_connective(self.rest);
-        if has_lone_sign
-            || text.contains(['=', '<', '>', '~'])
-            || text.split([' ', ',']).any(is_path)
-        {
+        if looks_like_syntax(text, test) {
             return Err(
-                "join comparisons with 'and' or 'or', and put a text in quotes if it has = < > ~ & or |, or looks \
-                 like a field",
+                "join comparisons with 'and' or 'or', and put a text in quotes if it looks like a field or a \
+                 comparison",
             );
         }
         if text.starts_with(['“', '„', '‘', '`']) {
@@ -219,7 +212,10 @@ impl Parser<'_> {
         for (at, c) in self.rest.char_indices() {
             let is_before_word =
                 c.is_whitespace() && starts_with_connective(&self.rest[at + c.len_utf8()..]);
-            if is_before_word || matches!((c, open_count), ('&' | '|', _) | (')', 0)) {
+            let is_sign = [AND.0, OR.0]
+                .iter()
+                .any(|sign| self.rest[at..].starts_with(sign));
+            if is_before_word || is_sign || (c, open_count) == (')', 0) {
                 length = at;
                 break;
             }
@@ -253,6 +249,35 @@ impl Parser<'_> {
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
+}
+
+/// Whether an operand without quotes is more likely a slip than a text.
+fn looks_like_syntax(text: &str, test: Test) -> bool {
+    let is_path = |word: &str| {
+        ["key.", "key[", "value.", "value["]
+            .iter()
+            .any(|start| word.trim_start_matches(['(', '!']).starts_with(start))
+    };
+    if text
+        .split(|c: char| c.is_whitespace() || ",;&|".contains(c))
+        .any(is_path)
+    {
+        return true;
+    }
+    // Angle brackets in pairs are text, as in `Ann <ann@example.com>`.
+    let has_brackets = text.contains('<') && text.ends_with('>');
+    let is_sign = |c: char| SIGNS.contains(&c) && !(has_brackets && "<>".contains(c));
+    let Some((before, after)) = text.split_once(is_sign) else {
+        return false;
+    };
+    let is_range = matches!(test, Test::Order(accepts) if accepts(Ordering::Less) || accepts(Ordering::Greater));
+    // These are like `a>>1`, `a>1<5`, `a=1&b=2`, and `a=YQ== b=2`.
+    before.is_empty()
+        || is_range && Decimal::parse(before).is_some()
+        || before.contains(|c: char| c.is_whitespace() || ",&|".contains(c))
+        || after
+            .split_once(char::is_whitespace)
+            .is_some_and(|(_, later)| later.contains(is_sign))
 }
 
 fn starts_with_connective(text: &str) -> bool {
