@@ -24,6 +24,7 @@ import {
   tile,
   visit,
 } from "./browser";
+import { queueSteps } from "./queues";
 
 const menu = page.locator("aside");
 const consume = () =>
@@ -99,6 +100,18 @@ await step("reset a group", async () => {
   assert.equal(await consume(), "97\n98\n99\n");
 });
 
+await step("make retention wait for groups, and lift the hold", async () => {
+  await visit("topics/orders?tab=configs&search=hold.groups");
+  await button("Edit").click();
+  await submit("Save", { Value: "billing,audit" });
+  await sees(/10 GiB\.\s*audit: no valid offset in 1 of 1 partition\s*billing: 0 offsets behind/, main);
+  await button("Edit").click();
+  await fill({ Value: "" });
+  await button("Save", dialog).click();
+  await sees("from billing,audit to none can delete records", dialog);
+  await submit("Save anyway");
+});
+
 await step("move a partition, and look at the tier", async () => {
   await createTopic("moving", { assignments: [[1]] });
   await visit("topics/moving?tab=partitions");
@@ -149,6 +162,15 @@ await step("delete a topic only by its name", async () => {
   await sees("The name is not", dialog);
   await submit("Delete", { "Type its name to confirm": "moving" });
   await sees("1 topic");
+});
+
+await queueSteps();
+
+await step("end the sessions of a user", async () => {
+  await follow("Users", menu);
+  await button("End a user's sessions").click();
+  await submit("End sessions", { Name: "admin" });
+  await seesSoon("Log in");
 });
 
 await harness("finish");

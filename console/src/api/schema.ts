@@ -292,6 +292,17 @@ export interface components {
       process?: components["schemas"]["ProcessUsage"] | null;
       requests_per_second?: number | null;
     };
+    GroupConfig: {
+      brokers_may_differ: boolean;
+      documentation: string;
+      has_effect: boolean;
+      name: string;
+      source: string;
+      value: string;
+    };
+    GroupConfigList: {
+      configs: components["schemas"]["GroupConfig"][];
+    };
     GroupDetails: {
       assignor?: string | null;
       coordinator: number;
@@ -386,6 +397,11 @@ export interface components {
       serves_records?: boolean;
       source?: string | null;
       without_controller?: boolean;
+    };
+    LetterRange: {
+      end_offset: Int;
+      partition: number;
+      start_offset: Int;
     };
     MayStop: {
       may_stop: boolean;
@@ -591,6 +607,14 @@ export interface components {
       value_format?: components["schemas"]["RecordFormat"] | null;
       value_schema?: components["schemas"]["SchemaChoice"] | null;
     };
+    NewResend: {
+      dry_run?: boolean;
+      end_offset: Int;
+      group?: string | null;
+      partition: number;
+      start_offset: Int;
+      topic_id?: string | null;
+    };
     NewSession: {
       name: string;
       password: string;
@@ -731,7 +755,10 @@ export interface components {
       | "broker-ports-unbound"
       | "oauth-keys-missing"
       | "oauth-keys-outdated"
-      | "oauth-keys-unknown";
+      | "oauth-keys-unknown"
+      | "dead-letters-failing"
+      | "retention-holds-near-limit"
+      | "retention-holds-exceeded";
     ProcessUsage: {
       certificate_expiry_ms?: Int | null;
       clock_offset_ms?: Int | null;
@@ -897,6 +924,17 @@ export interface components {
       copy?: components["schemas"]["CopyProgress"] | null;
       lag_entries?: Int | null;
     };
+    ResentLetters: {
+      error?: string | null;
+      next_offset: Int;
+      skipped: components["schemas"]["SkippedLetter"][];
+      topics: components["schemas"]["ResentTopic"][];
+    };
+    ResentTopic: {
+      copy_count: Int;
+      original_count: Int;
+      topic: string;
+    };
     ResetPartition: {
       clamped: boolean;
       end_offset: Int;
@@ -954,6 +992,12 @@ export interface components {
         };
       };
       "DELETE /v1/users/{name}": {
+        answer: null;
+        path: {
+          name: string;
+        };
+      };
+      "DELETE /v1/users/{name}/sessions": {
         answer: null;
         path: {
           name: string;
@@ -1070,6 +1114,15 @@ export interface components {
       };
       "GET /v1/groups/{group_id}": {
         answer: components["schemas"]["GroupDetails"];
+        path: {
+          group_id: string;
+        };
+        query?: {
+          id?: string;
+        };
+      };
+      "GET /v1/groups/{group_id}/configs": {
+        answer: components["schemas"]["GroupConfigList"];
         path: {
           group_id: string;
         };
@@ -1226,6 +1279,15 @@ export interface components {
           read_uncommitted?: boolean;
         };
       };
+      "GET /v1/topics/{name}/records/dead-letters": {
+        answer: components["schemas"]["WaitingLetters"];
+        path: {
+          name: string;
+        };
+        query?: {
+          group?: string;
+        };
+      };
       "GET /v1/topics/{name}/schemas": {
         answer: components["schemas"]["TopicSchemas"];
         path: {
@@ -1273,6 +1335,16 @@ export interface components {
       "PATCH /v1/cluster/settings": {
         answer: components["schemas"]["ClusterSettings"];
         body: components["schemas"]["ClusterSettingsChange"];
+      };
+      "PATCH /v1/groups/{group_id}/configs": {
+        answer: components["schemas"]["GroupConfigList"];
+        body: components["schemas"]["ConfigChanges"];
+        path: {
+          group_id: string;
+        };
+        query?: {
+          id?: string;
+        };
       };
       "PATCH /v1/mirrors/{name}": {
         answer: components["schemas"]["Mirror"];
@@ -1406,6 +1478,13 @@ export interface components {
           name: string;
         };
       };
+      "POST /v1/topics/{name}/records/dead-letters": {
+        answer: components["schemas"]["ResentLetters"];
+        body: components["schemas"]["NewResend"];
+        path: {
+          name: string;
+        };
+      };
       "POST /v1/topics/{name}/records/delete": {
         answer: components["schemas"]["DeletedRecords"];
         body: components["schemas"]["RecordDeletion"];
@@ -1493,6 +1572,11 @@ export interface components {
     };
     SignOnRedirect: {
       url: string;
+    };
+    SkippedLetter: {
+      offset: Int;
+      partition: number;
+      reason: string;
     };
     Stats: {
       brokers: components["schemas"]["BrokerStats"][];
@@ -1653,6 +1737,11 @@ export interface components {
     Users: {
       next_page_token?: string | null;
       users: components["schemas"]["User"][];
+    };
+    WaitingLetters: {
+      progress_group: string;
+      ranges: components["schemas"]["LetterRange"][];
+      topic_id: string;
     };
   };
   responses: never;

@@ -25,6 +25,7 @@ import {
 import { type Column, Filters, LongTable, SwitchFilter, TextFilter } from "../ui/table";
 import { CopyOffsets, DeleteOffsets, ResetOffsets } from "./group-offsets";
 import { groupState } from "./groups";
+import { Queue } from "./queue";
 
 export function partitionsByTopic(topics?: Api["TopicPartitions"][] | null) {
   return topics?.map(({ topic, partitions }) => (
@@ -151,6 +152,7 @@ export function Group({ id }: { id: string }) {
             <Notice tone="warn">
               {group.lag_incomplete && `The lag is incomplete. Possible causes: ${WHY_INCOMPLETE}`}
             </Notice>
+            {has("read") && group.group_type === "share" && <Queue id={id} />}
             {has("read") && <Charts of={{ group: id }} kinds={["lag", "consumed"]} />}
             <Tabs
               views={{

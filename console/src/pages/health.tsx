@@ -39,6 +39,8 @@ export function HealthBadge() {
   );
 }
 
+export const useProblems = () => useStore(health).data?.problems;
+
 export function Problems({ of, tone }: { of?: Api["HealthProblem"][]; tone: Tone }) {
   if (!of?.length) return null;
   return (

@@ -69,12 +69,12 @@ function LogOutUser() {
     return `Logged out ${name}.`;
   };
   return (
-    <FormDialog title="End a user's sessions" submit="End sessions" action={action}>
+    <FormDialog title="End a user's sessions" submit="End sessions" danger action={action}>
       <p>
         All sessions of this name end, and its present tokens are refused. New logins still work, so disable the account
         at the identity provider first.
       </p>
-      <Field label="Name" name="name" hint="As tokens name it. It need not be a stored user." required />
+      <Field label="Name" name="name" hint="A stored user, or the name in a person's tokens." required />
     </FormDialog>
   );
 }

@@ -171,32 +171,11 @@ pub async fn alter_configs(
     PathOf(name): PathOf<String>,
     JsonBody(changes): JsonBody<dto::ConfigChanges>,
 ) -> Result<Json<dto::Topic>, ApiError> {
-    use v1::config_change::Operation;
-    let change = |name: String, operation: Operation, value: String| v1::ConfigChange {
-        name,
-        operation: operation.into(),
-        value,
-    };
-    let set = changes
-        .configs
-        .into_iter()
-        .map(|(name, value)| match value {
-            Some(value) => change(name, Operation::Set, value),
-            None => change(name, Operation::Delete, String::new()),
-        });
-    let append = changes
-        .append
-        .into_iter()
-        .map(|(n, value)| change(n, Operation::Append, value));
-    let subtract = changes
-        .subtract
-        .into_iter()
-        .map(|(n, value)| change(n, Operation::Subtract, value));
     let request = v1::AlterTopicConfigsRequest {
         validate_only: changes.validate_only,
         topics: vec![v1::TopicConfigChanges {
             name: name.clone(),
-            changes: set.chain(append).chain(subtract).collect(),
+            changes: config_changes(changes),
         }],
     };
     let response = api.admin.alter_topic_configs(Request::new(request)).await?;
@@ -229,6 +208,31 @@ pub async fn add_partitions(
     let image = api.image_after(&response).await;
     done(response.into_inner())?;
     topic_in(&*image?, &name)
+}
+
+pub fn config_changes(changes: dto::ConfigChanges) -> Vec<v1::ConfigChange> {
+    use v1::config_change::Operation;
+    let change = |name: String, operation: Operation, value: String| v1::ConfigChange {
+        name,
+        operation: operation.into(),
+        value,
+    };
+    let set = changes
+        .configs
+        .into_iter()
+        .map(|(name, value)| match value {
+            Some(value) => change(name, Operation::Set, value),
+            None => change(name, Operation::Delete, String::new()),
+        });
+    let append = changes
+        .append
+        .into_iter()
+        .map(|(n, value)| change(n, Operation::Append, value));
+    let subtract = changes
+        .subtract
+        .into_iter()
+        .map(|(n, value)| change(n, Operation::Subtract, value));
+    set.chain(append).chain(subtract).collect()
 }
 
 fn broker_lists(assignments: Vec<Vec<i32>>) -> Vec<v1::BrokerList> {

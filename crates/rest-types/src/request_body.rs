@@ -46,6 +46,7 @@ request_bodies! {
     NewRebalance,
     NewRecordCommit,
     NewRecords,
+    NewResend,
     NewRestore,
     NewSession,
     NewSignOn,

@@ -28,6 +28,8 @@ const THREADS: usize = 2;
 /// Most requests that hold records at a time. A search that waits for new records does not count.
 const READS_MAX: usize = 8;
 const WRITES_MAX: usize = 4;
+/// One at a time, so that a second run sees the progress of the first.
+const RESENDS_MAX: usize = 1;
 const TURN_WAIT: Duration = Duration::from_secs(10);
 
 /// What the routes share.
@@ -39,6 +41,7 @@ pub struct RouteState {
     threads: Arc<Semaphore>,
     pub reads: Arc<Semaphore>,
     pub writes: Arc<Semaphore>,
+    pub resends: Arc<Semaphore>,
 }
 
 /// A request that has passed ACLs and quotas.
@@ -55,8 +58,8 @@ impl RouteState {
         metrics: Arc<RecordMetrics>,
         registry: Option<CachedRegistry>,
     ) -> Self {
-        let [threads, reads, writes] =
-            [THREADS, READS_MAX, WRITES_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        let [threads, reads, writes, resends] = [THREADS, READS_MAX, WRITES_MAX, RESENDS_MAX]
+            .map(|count| Arc::new(Semaphore::new(count)));
         Self {
             gateway: gateway.clone(),
             metrics,
@@ -65,6 +68,7 @@ impl RouteState {
             threads,
             reads,
             writes,
+            resends,
         }
     }
 

@@ -94,20 +94,11 @@ async fn plan(
         read_committed: false,
     };
     let indexes = Vec::from_iter(cuts.keys().copied());
-    let mut starts = reader.offsets(&indexes, EARLIEST).await;
-    let mut ends = reader.offsets(&indexes, LATEST).await;
+    let starts = reader.known_offsets(&indexes, EARLIEST).await?;
+    let ends = reader.known_offsets(&indexes, LATEST).await?;
     let mut ranges = Vec::new();
     for (&partition, &before) in cuts {
-        let known = |offset: Option<Result<i64, String>>| match offset {
-            Some(offset) => {
-                offset.map_err(|why| ApiError::unavailable(format!("partition {partition}: {why}")))
-            }
-            None => Err(ApiError::unknown_topic(&admitted.topic.name)),
-        };
-        let (start, end) = (
-            known(starts.remove(&partition))?,
-            known(ends.remove(&partition))?,
-        );
+        let (start, end) = (starts[&partition], ends[&partition]);
         if before > end {
             return Err(ApiError::invalid_request(format!(
                 "offset {before} is beyond the end of partition {partition}, which is {end}"

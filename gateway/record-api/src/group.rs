@@ -48,26 +48,45 @@ pub async fn commit_records(
         .group
         .ok_or_else(|| ApiError::invalid_request("the cursor is of a search without a group"))?;
     authorize(&context, &group)?;
-    let mut offsets = Vec::new();
-    for (partition, left) in cursor.left {
-        offsets.extend(left.map(|left| v1::OffsetToCommit {
-            topic_id: chronik_proto::uuid_bytes(admitted.topic.topic_id.0),
-            topic: name.clone(),
-            partition,
-            offset: left.start,
-            leader_epoch: -1,
-            metadata: String::new(),
-        }));
-    }
+    let positions = cursor.left.into_iter();
+    let offsets =
+        Vec::from_iter(positions.filter_map(|(partition, left)| Some((partition, left?.start))));
     if !offsets.is_empty() {
-        admitted
-            .shared
-            .gateway
-            .commit_offsets(&group, offsets)
-            .await
-            .map_err(|code| failure(code, &group))?;
+        commit(&admitted, &group, offsets).await?;
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Commits an offset for each of these partitions of the request's topic.
+pub async fn commit(
+    admitted: &AdmittedRequest,
+    group: &str,
+    offsets: Vec<(i32, i64)>,
+) -> Result<(), ApiError> {
+    let to_commit = |(partition, offset)| v1::OffsetToCommit {
+        topic_id: chronik_proto::uuid_bytes(admitted.topic.topic_id.0),
+        topic: admitted.topic.name.to_string(),
+        partition,
+        offset,
+        leader_epoch: -1,
+        metadata: String::new(),
+    };
+    let offsets = offsets.into_iter().map(to_commit).collect();
+    let committed = admitted.shared.gateway.commit_offsets(group, offsets).await;
+    committed.map_err(|code| failure(code, group))
+}
+
+pub async fn fetch(
+    admitted: &AdmittedRequest,
+    group: &str,
+    partitions: &[i32],
+) -> Result<Vec<v1::CommittedOffset>, ApiError> {
+    let wanted = v1::TopicPartitions {
+        topic: admitted.topic.name.to_string(),
+        partitions: partitions.to_vec(),
+    };
+    let found = admitted.shared.gateway.fetch_offsets(group, wanted).await;
+    found.map_err(|code| failure(code, group))
 }
 
 /// The committed offsets of those partitions that have one. Empty for a search without a group.
@@ -82,12 +101,7 @@ pub async fn offsets(
         return Ok(offsets);
     };
     authorize(context, &group)?;
-    let wanted = v1::TopicPartitions {
-        topic: admitted.topic.name.to_string(),
-        partitions: partitions.to_vec(),
-    };
-    let found = admitted.shared.gateway.fetch_offsets(&group, wanted).await;
-    for one in found.map_err(|code| failure(code, &group))? {
+    for one in fetch(admitted, &group, partitions).await? {
         if one.unstable {
             let detail = "an open transaction may replace the group's offset".to_owned();
             scan.fail(one.partition, detail, true);
@@ -98,7 +112,7 @@ pub async fn offsets(
     Ok(offsets)
 }
 
-fn authorize(context: &ClientContext, group: &str) -> Result<(), ApiError> {
+pub fn authorize(context: &ClientContext, group: &str) -> Result<(), ApiError> {
     for need in [COMMIT_FOR_GROUP, FETCH_OFFSETS_OF_GROUP] {
         if context.authorize(need, group).is_err() {
             let (user, operation) = (context.principal().as_str(), need.right().operation.name());

@@ -1,9 +1,11 @@
-//! The gateway's record API: the REST routes that search, download, produce and delete records, and show their schemas.
+//! The gateway's record API: the REST routes that search, download, produce and delete records, show their schemas,
+//! and send dead letters back.
 //!
 //! Invariants: the caller's ACLs and quotas decide, as for Fetch and Produce. Records are parsed on a few
 //! blocking threads, never on those that serve Kafka's clients. Nothing is kept between requests but schemas and
 //! producer ids.
 
+mod dead_letters;
 mod deletion;
 mod download;
 mod group;
@@ -90,11 +92,15 @@ impl Feature for RecordApi {
             .routes(routes!(topics::list_readable_topics))
             .routes(routes!(download::download_record))
             .routes(routes!(deletion::delete_records))
+            .routes(routes!(
+                dead_letters::list_dead_letters,
+                dead_letters::resend_dead_letters
+            ))
             .routes(routes!(schemas::describe_topic_schemas))
             .with_state(Arc::new(shared));
         Ok(RestRoutes {
             router,
-            audited_bodies: vec![deletion::DELETION_ROUTE],
+            audited_bodies: vec![deletion::DELETION_ROUTE, dead_letters::RESEND_ROUTE],
         })
     }
 }

@@ -9,6 +9,8 @@ pub struct RecordMetrics {
     pub produced: Counter,
     pub unknown_outcomes: Counter,
     pub deleted_offsets: Counter,
+    pub resent_letters: Counter,
+    pub skipped_letters: Counter,
     pub decoded: Counter,
     pub undecoded: Counter,
 }
@@ -34,6 +36,16 @@ impl RecordMetrics {
             "chronik_gateway_record_deleted_offsets",
             "Offsets whose records were deleted through REST",
             self.deleted_offsets.clone(),
+        );
+        registry.register(
+            "chronik_gateway_dead_letters_resent",
+            "Dead letters whose records were sent back to their topics",
+            self.resent_letters.clone(),
+        );
+        registry.register(
+            "chronik_gateway_dead_letters_skipped",
+            "Dead letters that could not be sent back, and were passed over",
+            self.skipped_letters.clone(),
         );
         registry.register(
             "chronik_gateway_schema_decodes",

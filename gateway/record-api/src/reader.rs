@@ -12,6 +12,7 @@ use chronik_client::CallError;
 use chronik_gateway_core::PartitionRequest;
 use chronik_gateway_core::feature::FetchOptions;
 use chronik_proto::v1::{self, PartitionError};
+use chronik_rest::error::ApiError;
 use chronik_types::record_batch::{BatchHeader, batches};
 use tokio_util::sync::CancellationToken;
 
@@ -79,6 +80,23 @@ impl Reader<'_> {
             .into_iter()
             .map(|(index, group)| (index, offset(group)))
             .collect()
+    }
+
+    /// Like `offsets`, but fails unless every partition has one.
+    pub async fn known_offsets(
+        &self,
+        partitions: &[i32],
+        timestamp: i64,
+    ) -> Result<BTreeMap<i32, i64>, ApiError> {
+        let mut offsets = self.offsets(partitions, timestamp).await;
+        let known = |&partition: &i32| match offsets.remove(&partition) {
+            Some(Ok(offset)) => Ok((partition, offset)),
+            Some(Err(why)) => Err(ApiError::unavailable(format!(
+                "partition {partition}: {why}"
+            ))),
+            None => Err(ApiError::unknown_topic(&self.admitted.topic.name)),
+        };
+        partitions.iter().map(known).collect()
     }
 
     /// The batches at the start of `offsets`, which must exist.

@@ -1,6 +1,8 @@
 //! `chronik group` commands.
 
+mod configs;
 mod offsets_file;
+mod resend;
 mod reset;
 mod views;
 
@@ -20,7 +22,7 @@ use crate::rest::with_query;
 use crate::watch::Reading;
 pub(super) use views::partitions;
 
-const GROUPS: &str = "/v1/groups";
+pub(super) const GROUPS: &str = "/v1/groups";
 
 #[derive(Subcommand)]
 pub enum GroupCommand {
@@ -38,6 +40,12 @@ pub enum GroupCommand {
         #[command(flatten)]
         reading: Reading,
     },
+    /// Show a group's configs, also those that are not set for it.
+    Configs(configs::ShowConfigs),
+    /// Change configs of a group, such as a share group's dead-letter topic and delays.
+    AlterConfig(configs::AlterConfig),
+    /// Send the dead letters of share groups back to their topics.
+    Resend(resend::Resend),
     /// Set the offsets at which a group continues, or copy them from another group. Stop its members first.
     Reset(Box<reset::Reset>),
     /// Delete a group that has no members, and its offsets.
@@ -73,6 +81,9 @@ pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
         GroupCommand::Describe { group, reading } => {
             read(&reading, &any_id::path(GROUPS, &group, ""), views::details).await
         }
+        GroupCommand::Configs(command) => command.run().await,
+        GroupCommand::AlterConfig(command) => command.run().await,
+        GroupCommand::Resend(command) => command.run().await,
         GroupCommand::Reset(reset) => reset.run().await,
         GroupCommand::Delete {
             group,

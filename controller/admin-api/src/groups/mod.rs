@@ -1,6 +1,7 @@
 //! Routes for one group. They ask its coordinator and the leaders of its partitions, so they are always up to date.
 
 mod assignment;
+pub mod configs;
 mod coordinator;
 mod plan;
 mod progress;

@@ -2,6 +2,7 @@
 
 mod access;
 mod reading;
+mod resend;
 mod schemas;
 mod writing;
 

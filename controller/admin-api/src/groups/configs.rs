@@ -1,0 +1,76 @@
+//! Routes for the configs of a group. As in Apache Kafka, a group that does not exist yet can have configs.
+
+use axum::Json;
+use axum::extract::State;
+use chronik_proto::v1;
+use chronik_proto::v1::admin_server::Admin;
+use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest_types as dto;
+use chronik_rest_types::IdQuery;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::group_config::{ConfigOrigin, GROUP_CONFIGS, GroupConfigKey, Kind, effective};
+use chronik_types::resource_configs::ResourceKind;
+use tonic::Request;
+
+use crate::api::Api;
+use crate::parameters::AnyId;
+use crate::topics::config_changes;
+
+/// All configs of a group, with their values and where those come from.
+#[utoipa::path(get, path = "/v1/groups/{group_id}/configs", tag = "groups",
+    params(("group_id" = String, Path, description = "Group id"), IdQuery),
+    responses((status = 200, body = dto::GroupConfigList)))]
+pub async fn describe_group_configs(
+    State(api): State<Api>,
+    AnyId(id): AnyId,
+) -> Json<dto::GroupConfigList> {
+    configs_in(&api.controller.image(), &id)
+}
+
+/// Changes configs of a group.
+#[utoipa::path(patch, path = "/v1/groups/{group_id}/configs", tag = "groups",
+    params(("group_id" = String, Path, description = "Group id"), IdQuery), request_body = dto::ConfigChanges,
+    responses((status = 200, body = dto::GroupConfigList)))]
+pub async fn alter_group_configs(
+    State(api): State<Api>,
+    AnyId(id): AnyId,
+    JsonBody(changes): JsonBody<dto::ConfigChanges>,
+) -> Result<Json<dto::GroupConfigList>, ApiError> {
+    let request = v1::AlterResourceConfigsRequest {
+        kind: v1::ResourceKind::Group.into(),
+        name: id.clone(),
+        validate_only: changes.validate_only,
+        changes: config_changes(changes),
+    };
+    let response = api
+        .admin
+        .alter_resource_configs(Request::new(request))
+        .await?;
+    let image = api.image_after(&response).await;
+    let result = response.into_inner();
+    if let Some(problem) = ApiError::of_result(result.error(), result.error_message) {
+        return Err(problem);
+    }
+    Ok(configs_in(&*image?, &id))
+}
+
+fn configs_in(image: &ClusterImage, id: &str) -> Json<dto::GroupConfigList> {
+    let own = image.resource_configs.get(ResourceKind::Group, id);
+    let describe = |key: &GroupConfigKey| {
+        let is_own = own.contains_key(key.name);
+        let has_effect = !key.documentation.starts_with("No effect");
+        let has_setting =
+            matches!(key.kind, Kind::Number(..)) && key.origin != ConfigOrigin::Chronik;
+        dto::GroupConfig {
+            name: key.name.to_owned(),
+            value: effective(own, key.name).to_owned(),
+            source: if is_own { "group" } else { "default" }.to_owned(),
+            brokers_may_differ: !is_own && has_effect && has_setting,
+            has_effect,
+            documentation: key.documentation.to_owned(),
+        }
+    };
+    Json(dto::GroupConfigList {
+        configs: GROUP_CONFIGS.iter().map(describe).collect(),
+    })
+}

@@ -1,0 +1,121 @@
+//! Reads dead letters from their batches. Pure.
+
+use std::io;
+use std::ops::Range;
+
+use chronik_records::edit::{Record, body_of, take_record};
+use chronik_types::{dead_letter, topic_name};
+
+use super::progress::SHARE_GROUP_BYTES_MAX;
+use crate::admission::CHUNK_BYTES;
+use crate::reader::Chunk;
+
+/// Most letters of one step.
+const LETTERS_MAX: usize = 1_000;
+
+/// A record of a dead-letter topic.
+pub struct Letter {
+    pub offset: i64,
+    pub timestamp: i64,
+    /// `None` if that header is missing or malformed. The same goes for `origin`.
+    pub group: Option<String>,
+    pub origin: Option<Origin>,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+}
+
+/// The place of the record that a letter stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+impl Letter {
+    pub fn has_copy(&self) -> bool {
+        self.key.is_some() || self.value.is_some()
+    }
+
+    fn of(record: &Record<'_>, offset: i64, timestamp: i64) -> Self {
+        let text = |name: &str| {
+            let mut headers = record.headers();
+            let header = headers.find(|header| header.name == name.as_bytes())?;
+            str::from_utf8(header.value?).ok()
+        };
+        let origin = || {
+            let topic = text(dead_letter::TOPIC).filter(|name| topic_name::check(name).is_ok())?;
+            let origin = Origin {
+                topic: topic.to_owned(),
+                partition: text(dead_letter::PARTITION)?.parse().ok()?,
+                offset: text(dead_letter::OFFSET)?.parse().ok()?,
+            };
+            (origin.partition >= 0 && origin.offset >= 0).then_some(origin)
+        };
+        let group = text(dead_letter::GROUP).filter(|id| id.len() <= SHARE_GROUP_BYTES_MAX);
+        Self {
+            offset,
+            timestamp,
+            group: group.map(str::to_owned),
+            origin: origin(),
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        let copy = self.key.iter().chain(&self.value).map(Vec::len);
+        copy.chain(self.group.iter().map(String::len)).sum()
+    }
+}
+
+/// The first letters with these offsets, and the offset at which the next step goes on.
+pub fn first_of(chunk: &Chunk, offsets: Range<i64>) -> io::Result<(Vec<Letter>, i64)> {
+    let (mut letters, mut size_bytes) = (Vec::new(), 0);
+    for (header, bytes) in chunk
+        .batches
+        .iter()
+        .filter(|(header, _)| !header.is_control())
+    {
+        let body = body_of(header, bytes)?;
+        let mut rest = &body[..];
+        for _ in 0..header.record_count {
+            let record = take_record(header, &mut rest)?;
+            let offset = record.offset(header);
+            if !offsets.contains(&offset) {
+                continue;
+            }
+            if letters.len() == LETTERS_MAX || size_bytes >= CHUNK_BYTES {
+                return Ok((letters, offset));
+            }
+            let letter = Letter::of(&record, offset, record.timestamp(header));
+            size_bytes += letter.size_bytes();
+            letters.push(letter);
+        }
+    }
+    Ok((letters, chunk.offsets.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_records::NewBatch;
+    use chronik_types::record_batch::Compression;
+
+    use super::*;
+
+    #[test]
+    fn a_step_is_bounded_in_letters_and_in_decompressed_bytes() {
+        for (value_bytes, count, expected) in
+            [(1, 1_200, 1_002), (CHUNK_BYTES / 2, 6, 4), (1, 9, 9)]
+        {
+            let mut batch = NewBatch::default();
+            for _ in 0..count {
+                batch.push(1, None, Some(&vec![0; value_bytes]), &[]);
+            }
+            let chunk = Chunk::of(&[batch.encode(Compression::Lz4).unwrap()], 2..count).unwrap();
+            let (letters, next_offset) = first_of(&chunk, 2..count).unwrap();
+            assert_eq!(next_offset, expected);
+            assert!(letters.iter().map(|letter| letter.offset).eq(2..expected));
+        }
+    }
+}

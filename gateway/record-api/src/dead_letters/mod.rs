@@ -1,0 +1,147 @@
+//! The routes that send the dead letters of share groups back to their topics.
+//!
+//! Invariant: a letter's headers are only data, so the caller needs the rights on every topic that they name.
+
+mod letter;
+mod original;
+mod progress;
+mod step;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use chronik_gateway_core::feature::rights::FETCH_FROM_TOPIC;
+use chronik_rest::Caller;
+use chronik_rest::error::{ApiError, JsonBody, PathOf, QueryOf};
+use chronik_rest_types::{
+    DeadLetterQuery, LetterRange, NewResend, Problem, ResentLetters, WaitingLetters,
+};
+
+use crate::admission::{AdmittedRequest, RouteState, check_partition, turn};
+use crate::reader::{EARLIEST, LATEST, Reader};
+use progress::Progress;
+
+/// The guard puts the body of this route into the audit log.
+pub const RESEND_ROUTE: &str = "/v1/topics/{name}/records/dead-letters";
+
+/// The offsets of a dead-letter topic that were not sent back yet. Needs the ACL READ on the topic and on the progress
+/// group. Only on gateways.
+#[utoipa::path(get, path = "/v1/topics/{name}/records/dead-letters", tag = "records",
+    params(("name" = String, Path), DeadLetterQuery),
+    responses((status = 200, body = WaitingLetters),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 429, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn list_dead_letters(
+    State(shared): State<Arc<RouteState>>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+    QueryOf(query): QueryOf<DeadLetterQuery>,
+) -> Result<Json<WaitingLetters>, ApiError> {
+    let letters = shared
+        .admit(caller.clone(), FETCH_FROM_TOPIC, &name)
+        .await?;
+    let progress = Progress::open(&letters, caller, query.group.as_deref())?;
+    let partitions = Vec::from_iter(0..letters.topic.partitions.len() as i32);
+    let offsets = waiting(&letters, &progress, &partitions).await?;
+    let ranges = partitions.into_iter().zip(offsets);
+    let ranges = ranges.filter(|(_, offsets)| !offsets.is_empty());
+    Ok(Json(WaitingLetters {
+        topic_id: letters.topic.topic_id.0.to_string(),
+        progress_group: progress.group,
+        ranges: Vec::from_iter(ranges.map(|(partition, offsets)| LetterRange {
+            partition,
+            start_offset: offsets.start,
+            end_offset: offsets.end,
+        })),
+    }))
+}
+
+/// Sends some dead letters back to their topics. Needs the ACL READ on this topic and on the progress group, and READ
+/// and WRITE on the topics that the letters name. Only on gateways.
+#[utoipa::path(post, path = "/v1/topics/{name}/records/dead-letters", tag = "records", request_body = NewResend,
+    params(("name" = String, Path)),
+    responses((status = 200, body = ResentLetters),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 429, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn resend_dead_letters(
+    State(shared): State<Arc<RouteState>>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+    JsonBody(request): JsonBody<NewResend>,
+) -> Result<Json<ResentLetters>, ApiError> {
+    let letters = shared
+        .admit(caller.clone(), FETCH_FROM_TOPIC, &name)
+        .await?;
+    if let Some(id) = &request.topic_id
+        && *id != letters.topic.topic_id.0.to_string()
+    {
+        return Err(ApiError::not_found(format!(
+            "there is no topic '{name}' with the id {id}"
+        )));
+    }
+    check_partition(&letters.topic, request.partition).map_err(ApiError::invalid_request)?;
+    if !(0..=request.end_offset).contains(&request.start_offset) {
+        return Err(ApiError::invalid_request(
+            "start_offset must be from 0 to end_offset",
+        ));
+    }
+    let progress = Progress::open(&letters, caller.clone(), request.group.as_deref())?;
+    let turn = turn(&letters.shared.resends).await?;
+    // If the client disconnects, the progress of what was written must still be committed.
+    let task = tokio::spawn(async move {
+        let _turn = turn;
+        let left = waiting(&letters, &progress, &[request.partition]).await?;
+        let Range { start, end } = left[0];
+        if request.end_offset > end {
+            return Err(ApiError::invalid_request(format!(
+                "end_offset is beyond the end of partition {}, which is {end}",
+                request.partition
+            )));
+        }
+        let offsets = start.max(request.start_offset)..request.end_offset;
+        step::run(&letters, &progress, &caller, &request, offsets).await
+    });
+    let stopped = |_| ApiError::internal("the step has stopped, and letters may have been sent");
+    task.await.map_err(stopped)?.map(Json)
+}
+
+/// The offsets after the progress, for each of the partitions.
+async fn waiting(
+    letters: &AdmittedRequest,
+    progress: &Progress,
+    partitions: &[i32],
+) -> Result<Vec<Range<i64>>, ApiError> {
+    let reader = Reader {
+        admitted: letters,
+        read_committed: true,
+    };
+    // The ends come last, so that a run at another gateway cannot put the progress beyond them.
+    let done = progress.offsets(letters, partitions).await?;
+    let starts = reader.known_offsets(partitions, EARLIEST).await?;
+    let ends = reader.known_offsets(partitions, LATEST).await?;
+    let range = |partition: &i32| {
+        let (done, end) = (done.get(partition).copied().unwrap_or(0), ends[partition]);
+        if done > end {
+            let detail = format!(
+                "the progress in partition {partition} is {done}, but its end is {end}; reset the group '{}'",
+                progress.group
+            );
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                "progress-beyond-end",
+                "The progress is beyond the end",
+                detail,
+            ));
+        }
+        Ok(done.max(starts[partition]).min(end)..end)
+    };
+    partitions.iter().map(range).collect()
+}

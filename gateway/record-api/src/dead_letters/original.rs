@@ -1,0 +1,291 @@
+//! Finds the record that a letter stands for: in its topic, or else in the letter's copy.
+//!
+//! Invariant: a letter names its topic without an id. So the record at its offset counts as the original only if it
+//! equals the copy or, without a copy, is not newer than the letter.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io;
+
+use bytes::Bytes;
+use chronik_gateway_core::MemoryReservation;
+use chronik_records::NewBatch;
+use chronik_records::edit::{Header, body_of, take_record};
+use chronik_rest::error::ApiError;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::Topic;
+use chronik_types::id::TopicId;
+use chronik_types::record_batch::BatchHeader;
+
+use super::letter::{Letter, Origin};
+use crate::admission::AdmittedRequest;
+use crate::reader::{LATEST, ReadError, Reader};
+
+/// How far a producer's clock may be ahead, as with the default of `message.timestamp.after.max.ms`.
+const CLOCK_AHEAD_MAX_MS: i64 = 3_600_000;
+/// More than the lengths and deltas of a record take, and those of one header.
+const OVERHEAD_BYTES: usize = 32;
+
+/// A record to send.
+#[derive(Clone)]
+pub struct Content {
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<(Bytes, Option<Bytes>)>,
+    pub is_copy: bool,
+}
+
+/// Reads originals for one step.
+#[derive(Default)]
+pub struct Originals {
+    /// High watermarks.
+    ends: HashMap<(TopicId, i32), i64>,
+    /// The next letter often stands for a record of the same batch.
+    last: Option<OpenBatch>,
+}
+
+struct OpenBatch {
+    place: (TopicId, i32),
+    header: BatchHeader,
+    body: Bytes,
+    is_aborted: bool,
+    _memory: MemoryReservation,
+}
+
+/// What a topic has at an offset.
+enum Stored {
+    Record { content: Content, timestamp: i64 },
+    Aborted,
+    Nothing,
+}
+
+impl Content {
+    pub fn add_to(&self, batch: &mut NewBatch) {
+        let headers = Vec::from_iter(self.headers.iter().map(|(name, value)| Header {
+            name,
+            value: value.as_deref(),
+        }));
+        batch.push(
+            now_ms(),
+            self.key.as_deref(),
+            self.value.as_deref(),
+            &headers,
+        );
+    }
+
+    /// At least its size in a batch.
+    pub fn size_bytes(&self) -> usize {
+        let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        let headers = self.headers.iter();
+        let headers = headers.map(|(name, value)| OVERHEAD_BYTES + name.len() + length(value));
+        OVERHEAD_BYTES + length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+}
+
+impl Originals {
+    /// The inner error says why the letter has no record to send.
+    pub async fn find(
+        &mut self,
+        source: &AdmittedRequest,
+        letter_topic: &Topic,
+        letter: Letter,
+        origin: &Origin,
+    ) -> Result<Result<Content, String>, ApiError> {
+        // Ids of Raft groups rise, so a topic with a lower one was not created after any letter.
+        let age = |topic: &Topic| topic.partitions.iter().map(|one| one.raft_group_id).min();
+        let is_older_topic = age(&source.topic) < age(letter_topic);
+        let stored = self.read(source, origin).await?;
+        Ok(choose(letter, stored, is_older_topic).map_err(|why| {
+            format!(
+                "{}-{} at offset {}: {why}",
+                origin.topic, origin.partition, origin.offset
+            )
+        }))
+    }
+
+    async fn read(
+        &mut self,
+        source: &AdmittedRequest,
+        origin: &Origin,
+    ) -> Result<Stored, ApiError> {
+        let (place, offset) = ((source.topic.topic_id, origin.partition), origin.offset);
+        let covers = |last: &OpenBatch| {
+            let offsets = last.header.base_offset.0..last.header.next_offset().0;
+            last.place == place && offsets.contains(&offset)
+        };
+        if !self.last.as_ref().is_some_and(covers) {
+            self.last = None;
+            self.last = self.open(source, origin).await?;
+        }
+        let Some(last) = &self.last else {
+            return Ok(Stored::Nothing);
+        };
+        if last.is_aborted {
+            return Ok(Stored::Aborted);
+        }
+        let (header, body) = (last.header, last.body.clone());
+        let found = source.compute(move || record_at(&header, &body, offset));
+        found.await?.map_err(unreadable)
+    }
+
+    async fn open(
+        &mut self,
+        source: &AdmittedRequest,
+        origin: &Origin,
+    ) -> Result<Option<OpenBatch>, ApiError> {
+        let place = (source.topic.topic_id, origin.partition);
+        let reader = |read_committed| Reader {
+            admitted: source,
+            read_committed,
+        };
+        if let Entry::Vacant(unknown) = self.ends.entry(place) {
+            let ends = reader(false)
+                .known_offsets(&[origin.partition], LATEST)
+                .await?;
+            unknown.insert(ends[&origin.partition]);
+        }
+        if origin.offset >= self.ends[&place] {
+            return Ok(None);
+        }
+        let Some((header, bytes)) = batch_at(&reader(false), origin).await? else {
+            return Ok(None);
+        };
+        // By default, a share group also gets aborted records. Sending one again would commit it.
+        let is_aborted =
+            header.is_transactional() && batch_at(&reader(true), origin).await?.is_none();
+        let body = source.compute(move || body_of(&header, &bytes));
+        let body = body.await?.map_err(unreadable)?;
+        Ok(Some(OpenBatch {
+            place,
+            header,
+            is_aborted,
+            // The batch, and the two that a record of it is copied into.
+            _memory: source.shared.gateway.count_request_memory(3 * body.len()),
+            body,
+        }))
+    }
+}
+
+/// The batch that spans the offset, if it has records.
+async fn batch_at(
+    reader: &Reader<'_>,
+    origin: &Origin,
+) -> Result<Option<(BatchHeader, Bytes)>, ApiError> {
+    let Origin {
+        topic,
+        partition,
+        offset,
+    } = origin;
+    let mut chunk = match reader.forwards(*partition, *offset..offset + 1, 1).await {
+        Ok(chunk) => chunk,
+        Err(ReadError::OutOfRange(_)) => return Ok(None),
+        Err(ReadError::Unavailable(why)) => {
+            return Err(ApiError::unavailable(format!("{topic}-{partition}: {why}")));
+        }
+    };
+    let batch = chunk.batches.pop();
+    Ok(batch.filter(|(header, _)| header.record_count > 0 && !header.is_control()))
+}
+
+fn record_at(header: &BatchHeader, body: &Bytes, offset: i64) -> io::Result<Stored> {
+    let (mut rest, own) = (&body[..], |part: &[u8]| body.slice_ref(part));
+    for _ in 0..header.record_count {
+        let record = take_record(header, &mut rest)?;
+        if record.offset(header) == offset {
+            let headers = record.headers();
+            let content = Content {
+                key: record.key.map(own),
+                value: record.value.map(own),
+                headers: headers
+                    .map(|one| (own(one.name), one.value.map(own)))
+                    .collect(),
+                is_copy: false,
+            };
+            let timestamp = record.timestamp(header);
+            return Ok(Stored::Record { content, timestamp });
+        }
+    }
+    Ok(Stored::Nothing)
+}
+
+pub fn unreadable(error: io::Error) -> ApiError {
+    ApiError::internal(format!("a batch is unreadable: {error}"))
+}
+
+/// `is_older_topic`: the record's topic is older than the dead-letter topic, so a clock may explain a later time.
+fn choose(letter: Letter, stored: Stored, is_older_topic: bool) -> Result<Content, &'static str> {
+    let is_original = |content: &Content, timestamp: i64| {
+        if letter.has_copy() {
+            content.key.as_deref() == letter.key.as_deref()
+                && content.value.as_deref() == letter.value.as_deref()
+        } else if is_older_topic {
+            timestamp <= letter.timestamp.saturating_add(CLOCK_AHEAD_MAX_MS)
+        } else {
+            (0..=letter.timestamp).contains(&timestamp)
+        }
+    };
+    match stored {
+        Stored::Record { content, timestamp } if is_original(&content, timestamp) => Ok(content),
+        Stored::Aborted => Err("the record's transaction was aborted"),
+        _ if letter.has_copy() => Ok(Content {
+            key: letter.key.map(Bytes::from),
+            value: letter.value.map(Bytes::from),
+            headers: Vec::new(),
+            is_copy: true,
+        }),
+        Stored::Record { .. } => Err(
+            "the record is not older than the letter, so the topic may have been created again, and the letter has \
+             no copy",
+        ),
+        Stored::Nothing => Err("the record is gone, and the letter has no copy"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_the_original_only_if_the_copy_or_the_time_says_so() {
+        let stored = |timestamp| Stored::Record {
+            content: Content {
+                key: None,
+                value: Some("a".into()),
+                headers: Vec::new(),
+                is_copy: false,
+            },
+            timestamp,
+        };
+        let (original, copy) = (Some(false), Some(true));
+        for (index, (value, stored, is_older_topic, expected)) in [
+            (None, stored(100), false, original),
+            (None, stored(101), false, None),
+            (None, stored(-1), false, None),
+            (None, stored(101), true, original),
+            (None, stored(101 + CLOCK_AHEAD_MAX_MS), true, None),
+            (None, Stored::Nothing, true, None),
+            (Some("a"), stored(101), false, original),
+            (Some("b"), stored(1), true, copy),
+            (Some("b"), Stored::Nothing, true, copy),
+            (Some("a"), Stored::Aborted, true, None),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let letter = Letter {
+                offset: 0,
+                timestamp: 100,
+                group: None,
+                origin: None,
+                key: None,
+                value: value.map(Vec::from),
+            };
+            let chosen = choose(letter, stored, is_older_topic).ok();
+            assert_eq!(
+                chosen.map(|content| content.is_copy),
+                expected,
+                "case {index}"
+            );
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! How far letters were sent back, as committed offsets in the dead-letter topic.
+//!
+//! Invariant: a letter is done if it is below the offset of the common progress group, or below that of its share
+//! group's own one. So runs for one share group and for all of them can follow each other in any order.
+
+use std::collections::BTreeMap;
+
+use chronik_proto::v1;
+use chronik_rest::Caller;
+use chronik_rest::error::ApiError;
+
+use crate::admission::AdmittedRequest;
+use crate::group;
+
+const COMMON_GROUP: &str = "chronik-resend";
+/// With the prefix of its progress group, an id must fit into Kafka's strings.
+pub const SHARE_GROUP_BYTES_MAX: usize = 32_000;
+
+/// The progress of one run, which the caller may commit.
+pub struct Progress {
+    pub group: String,
+}
+
+impl Progress {
+    pub fn open(
+        letters: &AdmittedRequest,
+        caller: Caller,
+        share_group: Option<&str>,
+    ) -> Result<Self, ApiError> {
+        if share_group.is_some_and(|id| id.len() > SHARE_GROUP_BYTES_MAX) {
+            return Err(ApiError::invalid_request(format!(
+                "group has at most {SHARE_GROUP_BYTES_MAX} bytes"
+            )));
+        }
+        let group = share_group.map_or(COMMON_GROUP.to_owned(), own_group);
+        group::authorize(&letters.shared.context(caller), &group)?;
+        Ok(Self { group })
+    }
+
+    /// Where the run goes on, in the partitions that have any progress.
+    pub async fn offsets(
+        &self,
+        letters: &AdmittedRequest,
+        partitions: &[i32],
+    ) -> Result<BTreeMap<i32, i64>, ApiError> {
+        let mut offsets = committed(letters, COMMON_GROUP, partitions).await?;
+        if self.group != COMMON_GROUP {
+            for (partition, own) in committed(letters, &self.group, partitions).await? {
+                let offset = offsets.entry(partition).or_default();
+                *offset = own.max(*offset);
+            }
+        }
+        Ok(offsets)
+    }
+
+    pub async fn commit(
+        &self,
+        letters: &AdmittedRequest,
+        partition: i32,
+        offset: i64,
+    ) -> Result<(), ApiError> {
+        group::commit(letters, &self.group, vec![(partition, offset)]).await
+    }
+}
+
+/// How far the runs for only this share group have come.
+pub async fn of_share_group(
+    letters: &AdmittedRequest,
+    share_group: &str,
+    partition: i32,
+) -> Result<i64, ApiError> {
+    let offsets = committed(letters, &own_group(share_group), &[partition]).await?;
+    Ok(offsets.get(&partition).copied().unwrap_or(0))
+}
+
+fn own_group(share_group: &str) -> String {
+    format!("{COMMON_GROUP}.{share_group}")
+}
+
+async fn committed(
+    letters: &AdmittedRequest,
+    group: &str,
+    partitions: &[i32],
+) -> Result<BTreeMap<i32, i64>, ApiError> {
+    let found = group::fetch(letters, group, partitions).await?;
+    if found.iter().any(|one| one.unstable) {
+        return Err(ApiError::unavailable(format!(
+            "an open transaction may replace an offset of the group '{group}'"
+        )));
+    }
+    let known = |one: v1::CommittedOffset| (one.offset >= 0).then_some((one.partition, one.offset));
+    Ok(found.into_iter().filter_map(known).collect())
+}
