@@ -26,6 +26,7 @@ pub fn metric_examples() -> prometheus_client::registry::Registry {
     disks::register_examples(&mut registry);
     chronik_broker_tier::register_metric_examples(&mut registry);
     chronik_broker_dead_letters::DeadLetterMetrics::register(&mut registry);
+    chronik_broker_retention_hold::RetentionHolds::register_metric_examples(&mut registry);
     chronik_broker_mirror::register_metric_examples(&mut registry);
     registry
 }

@@ -21,7 +21,11 @@ const SIZE_UNITS: Record<string, number> = { b: 1 };
 const PART = /(\d+(?:\.\d+)?)\s*([a-z]+)\s*/gi;
 const isInteger = (text: string) => /^[+-]?\d+$/.test(text);
 const isLimit = (name: string) => name === "retention.ms" || name === "retention.bytes";
+const LOWER_DELETES = ["retention.hold.bytes", "min.compaction.lag.ms", "delete.retention.ms"];
 const isTrue = (text: string) => text.toLowerCase() === "true";
+
+/** The items of a list, such as the groups in `retention.hold.groups`. */
+export const itemsOf = (list: string) => list.split(",").flatMap((item) => item.trim() || []);
 
 /** Replaces a time or a size that has a unit by the number that Kafka's configs have. */
 export function plainValue(name: string, typed: string): string {
@@ -47,6 +51,8 @@ export function meaning(name: string, value: string): string | undefined {
 /** Both values are plain. */
 export function canDelete(name: string, old: string, wanted: string): boolean {
   if (isLimit(name)) return BigInt(wanted) >= 0n && (BigInt(old) < 0n || BigInt(wanted) < BigInt(old));
+  if (LOWER_DELETES.includes(name)) return BigInt(wanted) < BigInt(old);
+  if (name === "retention.hold.groups") return itemsOf(old).some((group) => !itemsOf(wanted).includes(group));
   if (name === "cleanup.policy") return wanted.split(",").some((policy) => !old.includes(policy.trim()));
   if (name === "remote.storage.enable") return isTrue(old) && !isTrue(wanted);
   return name === "remote.log.delete.on.disable" && !isTrue(old) && isTrue(wanted);

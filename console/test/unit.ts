@@ -246,6 +246,16 @@ void test("configs take units, and a change that can delete records is recognize
   assert.equal(meaning("retention.ms", "30"), "30 ms");
   const deletes = ["30", "604800000", "-1"].map((wanted) => canDelete("retention.ms", "604800000", wanted));
   assert.deepEqual(deletes, [true, false, false]);
+  assert.equal(canDelete("min.compaction.lag.ms", "60000", "0"), true);
   assert.equal(canDelete("cleanup.policy", "compact", "compact,delete"), true);
   assert.equal(canDelete("cleanup.policy", "compact,delete", "compact"), false);
+  const lifts = ["", "audit", "bill,audit", "audit, billing,new"].map((wanted) =>
+    canDelete("retention.hold.groups", "billing,audit", wanted),
+  );
+  assert.deepEqual(lifts, [true, true, true, false]);
+  assert.equal(canDelete("retention.hold.groups", "", "billing"), false);
+  assert.deepEqual(
+    ["99", "101"].map((wanted) => canDelete("retention.hold.bytes", "100", wanted)),
+    [true, false],
+  );
 });

@@ -8,6 +8,7 @@ pub mod reconcile;
 pub mod reporter;
 pub mod upkeep;
 
+pub mod coordinator_calls;
 mod coordinator_log;
 #[cfg(test)]
 mod coordinator_log_test;

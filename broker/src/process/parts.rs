@@ -45,6 +45,7 @@ use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::rpc::data::DataService;
 use chronik_broker_replication::rpc::{self, ServerOptions};
 use chronik_broker_replication::throttle::Throttle;
+use chronik_broker_retention_hold::{HoldOptions, RetentionHolds};
 use chronik_broker_tier::{TierOptions, TieredStorage};
 use chronik_client::names::Names;
 use chronik_client::{SecurityReporter, SessionThread};
@@ -106,6 +107,7 @@ pub(super) struct Parts {
     pub(super) coordinator_resources: CoordinatorResources,
     groups: Arc<ConsumerGroups>,
     shares: Arc<SharePartitions>,
+    holds: Arc<RetentionHolds>,
     tier: TieredStorage,
     mirrors: Mirrors,
     pub(super) transactions: Arc<Transactions>,
@@ -220,10 +222,21 @@ impl Parts {
             series_max,
         };
         gauges.register(&mut registry);
+        let retention_interval = Duration::from_millis(config.log.retention_check_interval_ms);
+        let hold_options = HoldOptions {
+            broker_id,
+            replicas: &replicas,
+            image: image.clone(),
+            client: &client,
+            retention_interval,
+            retention_runs: metrics.retention_runs.clone(),
+        };
+        let holds = RetentionHolds::new(hold_options, &mut registry);
         let tier_options = TierOptions {
             bucket: &config.bucket,
             settings: config.tier.clone(),
-            retention_interval: Duration::from_millis(config.log.retention_check_interval_ms),
+            retention_interval,
+            hold: holds.clone(),
             memory: &memory,
             replicas: replicas.clone(),
             image: image.clone(),
@@ -333,6 +346,7 @@ impl Parts {
             coordinator_resources,
             groups,
             shares,
+            holds,
             tier,
             mirrors,
             transactions,
@@ -387,7 +401,7 @@ impl Parts {
     }
 
     fn health_service(&self) -> HealthService {
-        let shares = self.shares.clone();
+        let (shares, holds) = (self.shares.clone(), self.holds.clone());
         HealthService {
             broker_id: self.broker_id,
             incarnation: self.incarnation,
@@ -396,7 +410,10 @@ impl Parts {
             view: self.client.view(),
             links: self.peers.links(),
             memory: self.meter.clone(),
-            features: vec![Arc::new(move || shares.findings())],
+            features: vec![
+                Arc::new(move || shares.findings()),
+                Arc::new(move || holds.findings()),
+            ],
         }
     }
 
@@ -495,6 +512,7 @@ impl Parts {
             compaction_check_interval: Duration::from_millis(
                 config.log.compaction_check_interval_ms,
             ),
+            hold: self.holds.clone(),
             compaction: CompactionLimits {
                 broker_id: self.broker_id,
                 bytes_per_second: NonZeroU64::new(config.log.compaction_bytes_per_second),
@@ -509,6 +527,8 @@ impl Parts {
         }
         tasks.spawn(named("catch-up", run_catch_up(catch_up)));
         tasks.spawn(named("log life", run_log_maintenance(log_life)));
+        let holds = self.holds.into_task(self.stop.clone());
+        tasks.spawn(named("retention holds", holds));
         if let Some(tier) = self.tier.into_task(self.stop.clone()) {
             tasks.spawn(named("tier", tier));
         }

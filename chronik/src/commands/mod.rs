@@ -45,6 +45,7 @@ mod any_id;
 pub mod arguments;
 mod backup;
 mod retention;
+mod retention_hold;
 mod security;
 
 fn client(access: &Access) -> anyhow::Result<RestClient> {

@@ -3,11 +3,13 @@
 //! Invariant: a change counts as harmless only if both its old and its new value are known.
 
 use chronik_rest_types::{ConfigChanges, TopicConfig, TopicConfigList};
+use chronik_types::resource_configs::words;
 use chronik_types::topic_config::tier::AS_THE_WHOLE;
 use chronik_types::topic_config::{
     CLEANUP_POLICY, DELETE_RETENTION_MS, LOCAL_RETENTION_BYTES, LOCAL_RETENTION_MS,
     MESSAGE_TIMESTAMP_TYPE, MIN_COMPACTION_LAG_MS, REMOTE_LOG_DELETE_ON_DISABLE,
-    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS,
+    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_HOLD_BYTES, RETENTION_HOLD_GROUPS,
+    RETENTION_MS,
 };
 
 use super::cell;
@@ -16,9 +18,10 @@ use crate::rest::RestClient;
 use crate::units;
 
 /// The configs that keep records for longer, the higher they are.
-const LIMITS: [&str; 6] = [
+const LIMITS: [&str; 7] = [
     RETENTION_MS,
     RETENTION_BYTES,
+    RETENTION_HOLD_BYTES,
     LOCAL_RETENTION_MS,
     LOCAL_RETENTION_BYTES,
     MIN_COMPACTION_LAG_MS,
@@ -48,10 +51,14 @@ impl Retention {
     /// The changes that can delete records, such as "retention.ms from 7 days to 30 ms".
     pub fn deleting(&self, changes: &ConfigChanges) -> Vec<String> {
         let tier = turns_tier_off(changes).then_some(REMOTE_STORAGE_ENABLE);
-        let names = [CLEANUP_POLICY].into_iter().chain(LIMITS);
+        let names = [CLEANUP_POLICY, RETENTION_HOLD_GROUPS]
+            .into_iter()
+            .chain(LIMITS);
         (names.chain([REMOTE_LOG_DELETE_ON_DISABLE]).chain(tier))
             .filter(|name| {
-                changes.configs.contains_key(*name) || changes.append.contains_key(*name)
+                changes.configs.contains_key(*name)
+                    || changes.append.contains_key(*name)
+                    || *name == RETENTION_HOLD_GROUPS && changes.subtract.contains_key(*name)
             })
             .filter(|name| self.may_apply(name, changes) && !self.is_harmless(name, changes))
             .map(|name| self.describe(name, self.after(name, changes).as_deref()))
@@ -70,6 +77,10 @@ impl Retention {
             MIN_COMPACTION_LAG_MS | DELETE_RETENTION_MS => {
                 after(CLEANUP_POLICY).is_none_or(|policy| policy.contains("compact"))
             }
+            // A first hold only keeps more.
+            RETENTION_HOLD_GROUPS | RETENTION_HOLD_BYTES => {
+                self.value(RETENTION_HOLD_GROUPS) != Some("")
+            }
             _ => true,
         }
     }
@@ -80,6 +91,7 @@ impl Retention {
         };
         match name {
             CLEANUP_POLICY => new.split(',').all(|policy| old.contains(policy.trim())),
+            RETENTION_HOLD_GROUPS => words(old).iter().all(|group| words(&new).contains(group)),
             REMOTE_STORAGE_ENABLE => !is_true(old),
             REMOTE_LOG_DELETE_ON_DISABLE => is_true(old) || !is_true(&new),
             _ => (self.limit(name, &ConfigChanges::default()))
@@ -103,7 +115,12 @@ impl Retention {
         match (changes.configs.get(name), changes.append.get(name)) {
             (Some(new), _) => new.clone(),
             (None, Some(added)) => Some(old.map_or(added.clone(), |old| format!("{old},{added}"))),
-            (None, None) => old.map(str::to_owned),
+            (None, None) => {
+                let removed = words(changes.subtract.get(name).map_or("", String::as_str));
+                let mut items = words(old?);
+                items.retain(|item| !removed.contains(item));
+                Some(items.join(","))
+            }
         }
     }
 
@@ -122,6 +139,7 @@ impl Retention {
     pub fn shown(name: &str, value: &str) -> String {
         let limit = value.trim().parse::<i64>().ok();
         match (name, limit.filter(|_| LIMITS.contains(&name))) {
+            (RETENTION_HOLD_GROUPS, _) if value.is_empty() => "none".to_owned(),
             (_, None) => cell(&value),
             (LOCAL_RETENTION_MS | LOCAL_RETENTION_BYTES, Some(AS_THE_WHOLE)) => {
                 "the total retention".to_owned()
@@ -241,6 +259,45 @@ mod tests {
             json!({"configs": {RETENTION_MS: "60000"}}),
         );
         assert_eq!(unknown, "retention.ms to 1 minute");
+    }
+
+    #[test]
+    fn only_a_weaker_hold_can_delete() {
+        let held = |groups: &str| {
+            let config = |(name, value): (&str, &str)| TopicConfig {
+                name: name.to_owned(),
+                value: value.to_owned(),
+                ..week("delete").0.remove(0)
+            };
+            Retention(
+                [
+                    (RETENTION_HOLD_GROUPS, groups),
+                    (RETENTION_HOLD_BYTES, "2048"),
+                ]
+                .map(config)
+                .into(),
+            )
+        };
+        let set = |name: &str, value: &str| json!({"configs": {name: value}});
+        let list =
+            |how: &str, group: &str| json!({"configs": {}, how: {RETENTION_HOLD_GROUPS: group}});
+        for (changes, expected) in [
+            (
+                set(RETENTION_HOLD_GROUPS, ""),
+                "retention.hold.groups from a,b to none",
+            ),
+            (list("subtract", "a"), "retention.hold.groups from a,b to b"),
+            (
+                set(RETENTION_HOLD_BYTES, "1024"),
+                "retention.hold.bytes from 2.0KiB to 1.0KiB",
+            ),
+            (set(RETENTION_HOLD_GROUPS, "c, b,a"), ""),
+            (set(RETENTION_HOLD_BYTES, "4096"), ""),
+            (list("append", "c"), ""),
+        ] {
+            assert_eq!(deleting(&held("a,b"), changes.clone()), expected);
+            assert_eq!(deleting(&held(""), changes), "");
+        }
     }
 
     #[test]

@@ -215,11 +215,16 @@ async fn describe(command: DescribeTopic) -> anyhow::Result<()> {
 }
 
 async fn describe_one(access: &Access, name: &str) -> anyhow::Result<()> {
-    let topic = client(access)?
+    let client = client(access)?;
+    let topic = client
         .get::<Topic>(&topic_path(name)?)
         .await
         .with_context(|| format!("cannot describe topic '{name}'"))?;
-    show(access, &topic, render_topic)
+    let hold = match access.output {
+        OutputFormat::Table => super::retention_hold::render(&client, &topic).await,
+        OutputFormat::Json => String::new(),
+    };
+    show(access, &topic, |topic| render_topic(topic) + &hold)
 }
 
 /// Spreads a topic over the given brokers round-robin, so that each holds and leads its share.
@@ -417,7 +422,7 @@ fn string_map(pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, 
 }
 
 /// The request body of a config change. Null resets a config to its default.
-fn config_changes(
+pub(super) fn config_changes(
     set: Vec<(String, String)>,
     delete: Vec<String>,
     append: Vec<(String, String)>,

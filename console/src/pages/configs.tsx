@@ -32,7 +32,7 @@ function Edit({ topic, config }: { topic: string; config: Config }) {
   const { name } = config;
   const [typed, setTyped] = useState(config.value);
   const [risk, setRisk] = useState<string>();
-  const shown = (value: string) => meaning(name, value) ?? value;
+  const shown = (value: string) => meaning(name, value) ?? (value || "none");
   const action = async () => {
     const value = plainValue(name, typed);
     if (!risk && canDelete(name, config.value.trim(), value)) {

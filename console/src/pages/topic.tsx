@@ -14,6 +14,7 @@ import { Configs, Retention } from "./configs";
 import { RecentEvents } from "./events";
 import { GroupList } from "./groups";
 import { TopicPartitions } from "./partitions";
+import { RetentionHold } from "./retention-hold";
 import { sizeOf, topicBadges } from "./topics";
 
 function Actions({ topic: { name, partition_count } }: { topic: Api["TopicStats"] }) {
@@ -97,6 +98,7 @@ export function Topic({ id }: { id: string }) {
           "Highest lag": topic && lagOf(topic),
         }}
       />
+      {topic && <RetentionHold topic={topic} />}
       <Tabs
         views={{
           Records: <Records topic={id} />,

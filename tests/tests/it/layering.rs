@@ -224,6 +224,17 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "broker-retention-hold",
+        &[
+            "broker-core",
+            "broker-replication",
+            "client",
+            "proto",
+            "telemetry",
+            "types",
+        ],
+    ),
+    (
         "broker-tier",
         &[
             "broker-core",
@@ -245,6 +256,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "broker-dead-letters",
             "broker-mirror",
             "broker-replication",
+            "broker-retention-hold",
             "broker-tier",
             "client",
             "coordinator",
@@ -333,6 +345,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const FEATURES: &[&str] = &[
     "broker-dead-letters",
     "broker-mirror",
+    "broker-retention-hold",
     "broker-tier",
     "controller-mirror",
     "controller-tier",

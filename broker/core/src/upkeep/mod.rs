@@ -2,5 +2,6 @@
 //! replicas for logs that are far behind or damaged (`catch_up`).
 
 pub mod catch_up;
+pub mod deletion;
 pub mod log_life;
 pub mod retention;

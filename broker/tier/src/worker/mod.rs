@@ -54,6 +54,7 @@ pub use metrics::TierMetrics;
 pub use rules::total_bytes;
 
 use chronik_broker_core::controller_client::{BrokerRegistration, ControllerClient};
+use chronik_broker_core::upkeep::deletion::RetentionHold;
 use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replicas::Replicas;
@@ -84,6 +85,7 @@ pub struct TierOptions<'a> {
     pub settings: TierSettings,
     /// Time between two checks of a partition's retention.
     pub retention_interval: Duration,
+    pub hold: Arc<dyn RetentionHold>,
     pub memory: &'a MemoryPools,
     pub replicas: Replicas,
     pub image: Arc<ArcSwap<ClusterImage>>,
@@ -104,6 +106,7 @@ pub struct Tier {
     pub reads: Arc<TierReads>,
     settings: TierSettings,
     retention_interval: Duration,
+    hold: Arc<dyn RetentionHold>,
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
     registration: Arc<BrokerRegistration>,
@@ -149,6 +152,7 @@ impl Tier {
             bucket,
             settings,
             retention_interval,
+            hold,
             memory,
             replicas,
             image,
@@ -171,6 +175,7 @@ impl Tier {
                 metrics.read_bytes.clone(),
             )),
             retention_interval,
+            hold,
             replicas,
             image,
             registration: client.registration(),
@@ -376,7 +381,8 @@ impl Tier {
         let work = Work {
             upload_until: waiting.upload_until(self.settings.object_bytes, is_late),
             retains: led.next_retention <= now
-                && rules::may_expire(replica, waiting.size_bytes, now_ms()),
+                && (rules::may_expire(replica, waiting.size_bytes, now_ms())
+                    || rules::is_wanted_by(&*self.hold, replica)),
             cleans: led.next_cleaning <= now && replica.tier_state().is_some(),
             releases: led.next_release <= now && state.is_closed && state.relies_on_bucket(),
             shrinks: uploads

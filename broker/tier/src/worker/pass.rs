@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_core::upkeep::retention::Retention;
+use chronik_broker_core::upkeep::deletion::unheld_target;
 use chronik_broker_replication::replica::{AppendError, LogStartError, Replica, TierState};
 use chronik_storage::StorageError;
 use chronik_telemetry::step::Step;
@@ -305,11 +305,11 @@ impl Pass {
         Ok(())
     }
 
-    /// Applies the retention of the whole log.
+    /// Applies the retention of the whole log. A hold raises the log start later, and the next pass follows it.
     async fn retain(&self, writer: &Writer, tier: &Tier) -> Result<(), PassError> {
-        let segments = writer.oldest_first().await?;
-        let retention = Retention::of(&self.replica.log_config());
-        if let Some(target) = rules::retention_target(&self.replica, retention, &segments, now_ms())
+        let in_bucket = writer.oldest_first().await?;
+        if let Some(segments) = rules::whole_log(&self.replica, &in_bucket)
+            && let Some(target) = unheld_target(&self.replica, segments, &*tier.hold)
         {
             let log_start_offset = self.raise_log_start(target).await?;
             tier.metrics.retention_runs.inc();

@@ -2,6 +2,7 @@
 //!
 //! Invariant: only records below the last stable offset are uploaded, so every transaction in the bucket has ended.
 
+use chronik_broker_core::upkeep::deletion::RetentionHold;
 use chronik_broker_core::upkeep::retention::{Retention, SegmentExtent};
 use chronik_broker_replication::replica::{ReadLimits, Replica};
 use chronik_storage::{SegmentState, SegmentSummary};
@@ -156,13 +157,15 @@ pub fn may_expire(replica: &Replica, waiting_bytes: u64, now_ms: i64) -> bool {
         })
 }
 
-/// Where `retention` lets the whole log start: the bucket's segments, and the local ones after them.
-pub fn retention_target(
-    replica: &Replica,
-    retention: Retention,
-    in_bucket: &[Segment],
-    now_ms: i64,
-) -> Option<Offset> {
+/// Whether the hold has to see a log that the tier's retention is responsible for.
+pub fn is_wanted_by(hold: &dyn RetentionHold, replica: &Replica) -> bool {
+    let state = replica.tier_state();
+    state.is_some_and(|state| state.relies_on_bucket())
+        && hold.wants_check(replica, total_bytes(replica))
+}
+
+/// The whole log: the bucket's segments, and the local ones after them. `None` if the bucket has none.
+pub fn whole_log(replica: &Replica, in_bucket: &[Segment]) -> Option<Vec<SegmentExtent>> {
     let extent = |segment: &Segment| SegmentExtent {
         next_offset: Offset(segment.end_offset),
         size_bytes: segment.size_bytes,
@@ -170,17 +173,8 @@ pub fn retention_target(
     };
     let local = replica.log().segments();
     let from = Offset(in_bucket.last()?.end_offset);
-    let all: Vec<SegmentExtent> = in_bucket
-        .iter()
-        .map(extent)
-        .chain(extents(&local, from, Offset(i64::MAX)))
-        .collect();
-    retention.target(
-        &all,
-        now_ms,
-        replica.log_start_offset(),
-        replica.high_watermark(),
-    )
+    let after = extents(&local, from, Offset(i64::MAX));
+    Some(in_bucket.iter().map(extent).chain(after).collect())
 }
 
 /// Whether the bucket or the Raft log has to follow a change, whatever waits for its upload.

@@ -121,7 +121,8 @@ async fn give_up_cold_records(pass: &Pass, tier: &Tier, own: Manifest) -> Result
     loop {
         pass.follow_log_start(&mut writer).await?;
         let (segments, first) = (writer.oldest_first().await?, replica.log_start_offset());
-        let expired_end = rules::retention_target(replica, retention, &segments, now_ms());
+        let segments = rules::whole_log(replica, &segments).unwrap_or_default();
+        let expired_end = retention.target(&segments, now_ms(), first, replica.high_watermark());
         let end = expired_end.unwrap_or_default().min(first_on_disk);
         if end <= first {
             return Ok(());

@@ -3,6 +3,7 @@
 //! The slowest tests are in `long/bucket`.
 
 mod faults;
+mod holds;
 mod keeping;
 mod metrics;
 mod reading;

@@ -12,6 +12,8 @@ const TESTS: [(&str, &[&str]); 6] = [
         &[
             "tests/tests/it/budgets.rs",
             "tests/tests/it/metrics/brokers.rs",
+            "tests/tests/it/share_groups.rs",
+            "tests/tests/it/tier/holds.rs",
             "tests/tests/it/tier/metrics.rs",
             "tests/tests/long/upgrade/wal_folder.rs",
         ],
@@ -70,6 +72,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "tests/tests/it/memory.rs",
             "tests/tests/it/paused.rs",
             "tests/tests/it/records/reading.rs",
+            "tests/tests/it/records/resend.rs",
             "tests/tests/it/records/schemas.rs",
             "tests/tests/it/records/writing.rs",
             "tests/tests/it/security/listeners.rs",

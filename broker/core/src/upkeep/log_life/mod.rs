@@ -22,21 +22,20 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 pub use self::compaction_queue::COMPACTIONS_MAX;
 use chronik_broker_replication::metrics::BrokerMetrics;
-use chronik_broker_replication::replica::{LogStartError, Replica};
+use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
 
 use self::compaction_queue::{CompactionQueue, DueLog};
-use super::retention::{Retention, SegmentExtent};
+use super::deletion::{RetentionHold, delete_below, unheld_target};
+use super::retention::SegmentExtent;
 
-/// How long a new log start offset may take to be committed.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replicas whose logs get upkeep at the same time.
 const PARALLEL_MAX: usize = 16;
 
@@ -51,6 +50,7 @@ pub struct LogMaintenanceOptions {
     pub check_interval: Duration,
     /// How often the replicas of compacted topics are checked besides.
     pub compaction_check_interval: Duration,
+    pub hold: Arc<dyn RetentionHold>,
     pub compaction: CompactionLimits,
     /// Runs the compactions, and has a thread for each of `COMPACTIONS_MAX`.
     pub background: ThreadPool,
@@ -72,6 +72,7 @@ pub struct CompactionLimits {
 struct Shared {
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
+    hold: Arc<dyn RetentionHold>,
     limits: CompactionLimits,
     throttle: Throttle,
     background: ThreadPool,
@@ -91,6 +92,7 @@ async fn maintain_until_stopped(options: LogMaintenanceOptions) {
         mut wanted,
         check_interval,
         compaction_check_interval,
+        hold,
         compaction,
         background,
         metrics,
@@ -99,6 +101,7 @@ async fn maintain_until_stopped(options: LogMaintenanceOptions) {
     let shared = Arc::new(Shared {
         replicas,
         image,
+        hold,
         limits: compaction,
         throttle: Throttle::of(None),
         background,
@@ -272,24 +275,8 @@ async fn retain(shared: &Shared, replica: &Arc<Replica>) {
         .iter()
         .map(SegmentExtent::from)
         .collect();
-    let target = Retention::of(&replica.log_config()).target(
-        &segments,
-        now_ms(),
-        replica.log_start_offset(),
-        replica.high_watermark(),
-    );
-    let Some(target) = target else { return };
-    let partition = replica.log().name();
-    let deadline = Instant::now() + PROPOSE_TIMEOUT;
-    match replica.raise_log_start(Some(target), deadline).await {
-        Ok(log_start_offset) => {
-            shared.metrics.retention_runs.inc();
-            info!(%partition, %log_start_offset, "partition retention deleted old records");
-        }
-        // The new leader takes care of it, or the next check here does.
-        Err(error @ (LogStartError::NotProposed(_) | LogStartError::OutOfRange { .. })) => {
-            debug!(%partition, %error, "partition retention postponed");
-        }
+    if let Some(target) = unheld_target(replica, segments, &*shared.hold) {
+        delete_below(replica, target, &shared.metrics.retention_runs).await;
     }
 }
 

@@ -1,0 +1,72 @@
+//! Carries out the retention of a whole log, and lets a feature hold it back.
+//!
+//! Invariant: retention deletes nothing before it has offered the log to the hold.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_broker_replication::replica::{LogConfig, LogStartError, Replica};
+use chronik_types::clock::now_ms;
+use chronik_types::offset::Offset;
+use futures::future::BoxFuture;
+use prometheus_client::metrics::counter::Counter;
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::retention::{Retention, SegmentExtent};
+
+/// How long a new log start offset may take to be committed.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Keeps records that retention would delete. One per broker. Both functions return at once.
+pub trait RetentionHold: Send + Sync {
+    /// Whether a log of this size is to be offered even if nothing in it can have expired.
+    fn wants_check(&self, replica: &Replica, size_bytes: u64) -> bool;
+
+    /// Offers a log that this broker leads. By `config`, it should start at `target`. If this returns true, the caller
+    /// deletes nothing, and the hold deletes what it allows.
+    fn take_over(
+        &self,
+        replica: &Arc<Replica>,
+        config: &LogConfig,
+        segments: Vec<SegmentExtent>,
+        target: Option<Offset>,
+    ) -> bool;
+}
+
+/// The offset to which the caller is to raise the log start. `segments` are the whole log, with those in the bucket.
+pub fn unheld_target(
+    replica: &Arc<Replica>,
+    segments: Vec<SegmentExtent>,
+    hold: &dyn RetentionHold,
+) -> Option<Offset> {
+    let config = replica.log_config();
+    let (start, end) = (replica.log_start_offset(), replica.high_watermark());
+    let target = Retention::of(&config).target(&segments, now_ms(), start, end);
+    let is_held = hold.take_over(replica, &config, segments, target);
+    target.filter(|_| !is_held)
+}
+
+/// Raises the log start, and counts that in `runs`. Returns whether it is known to be committed.
+pub fn delete_below<'a>(
+    replica: &'a Arc<Replica>,
+    target: Offset,
+    runs: &'a Counter,
+) -> BoxFuture<'a, bool> {
+    Box::pin(async move {
+        let partition = replica.log().name();
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        match replica.raise_log_start(Some(target), deadline).await {
+            Ok(log_start_offset) => {
+                runs.inc();
+                info!(%partition, %log_start_offset, "partition retention deleted old records");
+                true
+            }
+            // The new leader takes care of it, or the next check here does.
+            Err(error @ (LogStartError::NotProposed(_) | LogStartError::OutOfRange { .. })) => {
+                debug!(%partition, %error, "partition retention postponed");
+                false
+            }
+        }
+    })
+}

@@ -1,0 +1,224 @@
+//! Asks the coordinators how far groups have read. One lookup serves all partitions that need it at about that time.
+//!
+//! Invariant: a lookup that fails gives unknown progress, never an earlier result.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use chronik_broker_core::coordinator_calls::CoordinatorCalls;
+use chronik_broker_replication::replica::TopicIdPartition;
+use chronik_client::rpc::{self, Channel, OwnCluster};
+use chronik_proto::uuid;
+use chronik_proto::v1::{self, GroupError};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{PartitionIndex, TopicId};
+use chronik_types::offset::Offset;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+/// Long enough for a coordinator's failover.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A result is not used for longer, because an operator may reset the group to earlier offsets.
+const SHARED_MAX: Duration = Duration::from_secs(5);
+
+type Offsets = HashMap<(TopicId, PartitionIndex), Offset>;
+type Lookup = Shared<BoxFuture<'static, Result<Arc<Offsets>, Unknown>>>;
+
+/// Where a group is in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// Its committed offset, or the start offset of a share group.
+    At(Offset),
+    Unknown(Unknown),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unknown {
+    NoOffset,
+    /// Its consumers may start again from the first record.
+    BeyondEnd,
+    NoCoordinator,
+    Restoring,
+}
+
+/// The offsets of one group in all topics.
+pub struct GroupOffsets(Result<Arc<Offsets>, Unknown>);
+
+/// One per broker.
+pub struct Lookups {
+    image: Arc<ArcSwap<ClusterImage>>,
+    coordinators: Arc<CoordinatorCalls>,
+    shared_for: Duration,
+    /// By group, each with the time of its start.
+    recent: Mutex<HashMap<String, (Instant, Lookup)>>,
+}
+
+impl Progress {
+    /// The first offset that the group may still need.
+    pub fn first_unread(self, log_start: Offset) -> Offset {
+        match self {
+            Progress::At(offset) => offset.max(log_start),
+            Progress::Unknown(_) => log_start,
+        }
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Progress::At(offset) => return write!(f, "it is at offset {offset}"),
+            Progress::Unknown(Unknown::NoOffset) => "it has no offset",
+            Progress::Unknown(Unknown::BeyondEnd) => "its offset is beyond the end",
+            Progress::Unknown(Unknown::NoCoordinator) => "its coordinator is not available",
+            Progress::Unknown(Unknown::Restoring) => "its offsets are being restored",
+        })
+    }
+}
+
+impl GroupOffsets {
+    pub fn progress(&self, place: TopicIdPartition, high_watermark: Offset) -> Progress {
+        let offsets = self.0.as_ref();
+        match offsets.map(|all| all.get(&(place.topic_id, place.partition))) {
+            Ok(Some(offset)) if *offset > high_watermark => Progress::Unknown(Unknown::BeyondEnd),
+            Ok(Some(offset)) if *offset >= Offset::ZERO => Progress::At(*offset),
+            Ok(_) => Progress::Unknown(Unknown::NoOffset),
+            Err(cause) => Progress::Unknown(*cause),
+        }
+    }
+}
+
+impl Lookups {
+    pub fn new(
+        image: Arc<ArcSwap<ClusterImage>>,
+        cluster: OwnCluster,
+        check_interval: Duration,
+    ) -> Self {
+        Self {
+            coordinators: Arc::new(CoordinatorCalls::new(image.clone(), cluster)),
+            image,
+            shared_for: SHARED_MAX.min(check_interval / 2),
+            recent: Mutex::default(),
+        }
+    }
+
+    pub async fn offsets(&self, group: &str) -> GroupOffsets {
+        GroupOffsets(self.join_or_start(group).await)
+    }
+
+    /// Frees the results that are too old to be used.
+    pub fn forget_old(&self) {
+        self.recent.lock().retain(|_, one| self.is_usable(one));
+    }
+
+    fn join_or_start(&self, group: &str) -> Lookup {
+        let mut recent = self.recent.lock();
+        if let Some((_, lookup)) = recent.get(group).filter(|one| self.is_usable(one)) {
+            return lookup.clone();
+        }
+        let (image, coordinators) = (self.image.clone(), self.coordinators.clone());
+        let lookup = look_up(image, coordinators, group.to_owned());
+        let lookup = lookup.boxed().shared();
+        recent.insert(group.to_owned(), (Instant::now(), lookup.clone()));
+        lookup
+    }
+
+    fn is_usable(&self, (started, lookup): &(Instant, Lookup)) -> bool {
+        lookup.peek().is_none() || started.elapsed() < self.shared_for
+    }
+}
+
+async fn look_up(
+    image: Arc<ArcSwap<ClusterImage>>,
+    coordinators: Arc<CoordinatorCalls>,
+    group: String,
+) -> Result<Arc<Offsets>, Unknown> {
+    let check_restore = || match image.load().is_restoring_offsets(&group) {
+        true => Err(Unknown::Restoring),
+        false => Ok(()),
+    };
+    check_restore()?;
+    let (mut coordinator, request) = (None, |channel, group| {
+        fetch(image.load_full(), channel, group)
+    });
+    let call = coordinators.call(&group, &mut coordinator, request);
+    let response = timeout(LOOKUP_TIMEOUT, call).await;
+    check_restore()?;
+    match response {
+        Ok(Ok(offsets)) => Ok(Arc::new(offsets)),
+        Ok(Err(GroupError::UnknownGroup)) => Err(Unknown::NoOffset),
+        Ok(Err(_)) | Err(_) => Err(Unknown::NoCoordinator),
+    }
+}
+
+/// Tries a share group first: for that call, a majority confirms that the broker still coordinates the group.
+async fn fetch(
+    image: Arc<ClusterImage>,
+    channel: Channel,
+    group: v1::GroupRef,
+) -> Result<(GroupError, Offsets), Status> {
+    let mut client = rpc::assigned_groups(channel.clone());
+    let shares = client.describe_share_offsets(group.clone()).await?;
+    let shares = shares.into_inner();
+    if shares.error() != GroupError::None || !shares.offsets.is_empty() {
+        let offsets = shares.offsets.iter().filter_map(|one| {
+            let topic_id = TopicId(uuid("topic_id", &one.topic_id).ok()?);
+            let partition = PartitionIndex(one.partition);
+            Some(((topic_id, partition), Offset(one.start_offset)))
+        });
+        return Ok((shares.error(), offsets.collect()));
+    }
+    let request = v1::FetchOffsetsRequest {
+        groups: vec![v1::GroupOffsetsRequest {
+            raft_group_id: group.raft_group_id,
+            consumer_group: group.consumer_group,
+            member_epoch: -1,
+            all_topics: true,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = rpc::groups(channel).fetch_offsets(request).await?;
+    let committed = response.into_inner().groups.pop().unwrap_or_default();
+    let offsets = committed.offsets.iter().filter_map(|one| {
+        let topic_id = *image.topic_ids.get(one.topic.as_str())?;
+        let partition = PartitionIndex(one.partition);
+        Some(((topic_id, partition), Offset(one.offset)))
+    });
+    Ok((committed.error(), offsets.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_progress_keeps_the_whole_log() {
+        let place = TopicIdPartition::default();
+        let at = |partition, offset| {
+            let key = (place.topic_id, PartitionIndex(partition));
+            Ok(Arc::new(Offsets::from([(key, Offset(offset))])))
+        };
+        for (offsets, unread, text) in [
+            (at(0, 100), 100, "it is at offset 100"),
+            (at(0, 3), 10, "it is at offset 3"),
+            (at(0, 101), 10, "its offset is beyond the end"),
+            (at(0, -1), 10, "it has no offset"),
+            (at(1, 50), 10, "it has no offset"),
+            (
+                Err(Unknown::Restoring),
+                10,
+                "its offsets are being restored",
+            ),
+        ] {
+            let progress = GroupOffsets(offsets).progress(place, Offset(100));
+            assert_eq!(progress.first_unread(Offset(10)), Offset(unread), "{text}");
+            assert_eq!(progress.to_string(), text);
+        }
+    }
+}

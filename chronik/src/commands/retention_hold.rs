@@ -1,0 +1,80 @@
+//! The groups for which a topic's retention waits, as `topic describe` shows them.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use chronik_rest_types::{GroupDetails, GroupPartition, Topic};
+use chronik_types::resource_configs::words;
+use chronik_types::topic_config::{
+    RETENTION_HOLD_BYTES, RETENTION_HOLD_GROUPS, effective, effective_number,
+};
+use reqwest::StatusCode;
+use tokio::time::timeout;
+
+use super::group::GROUPS;
+use super::{Column, any_id, cell, table};
+use crate::output::counted;
+use crate::rest::{RestClient, RestError};
+use crate::units;
+
+/// A coordinator that is down must not keep the topic from being described.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Ordered by how much retention keeps for the group.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Lag {
+    Offsets(u64),
+    Unknown,
+    /// Retention keeps all records of so many partitions.
+    WithoutOffset(usize),
+}
+
+/// A table with the slowest group first. Empty if the topic has no hold.
+pub async fn render(client: &RestClient, topic: &Topic) -> String {
+    let mut rows = Vec::new();
+    for group in words(effective(&topic.configs, RETENTION_HOLD_GROUPS)) {
+        let path = any_id::path(GROUPS, group, "");
+        let lag = match timeout(LOOKUP_TIMEOUT, client.get::<GroupDetails>(&path)).await {
+            Ok(Ok(details)) => Lag::of(topic, &details.partitions),
+            Ok(Err(RestError::Refused {
+                status: StatusCode::NOT_FOUND,
+                ..
+            })) => Lag::of(topic, &[]),
+            Ok(Err(_)) | Err(_) => Lag::Unknown,
+        };
+        rows.push((Reverse(lag), group.to_owned()));
+    }
+    if rows.is_empty() {
+        return String::new();
+    }
+    rows.sort_unstable();
+    let columns: &[Column<(Reverse<Lag>, String)>] = &[
+        ("GROUP", |(_, group)| cell(group)),
+        ("LAG", |(Reverse(lag), _)| match lag {
+            Lag::Offsets(count) => count.to_string(),
+            Lag::Unknown => "unknown".to_owned(),
+            Lag::WithoutOffset(count) => {
+                format!("no valid offset in {}", counted(*count, "partition"))
+            }
+        }),
+    ];
+    let limit = units::bytes(effective_number(&topic.configs, RETENTION_HOLD_BYTES).unsigned_abs());
+    format!(
+        "\nRetention waits for these groups, up to {limit} in each partition:\n{}",
+        table(columns, &rows)
+    )
+}
+
+impl Lag {
+    fn of(topic: &Topic, partitions: &[GroupPartition]) -> Lag {
+        let is_valid = |one: &&GroupPartition| {
+            one.topic == topic.name && one.offset.is_some() && !one.beyond_end
+        };
+        let valid = Vec::from_iter(partitions.iter().filter(is_valid));
+        if valid.len() < topic.partition_count {
+            return Lag::WithoutOffset(topic.partition_count - valid.len());
+        }
+        let sum: Option<u64> = valid.iter().map(|one| one.lag).sum();
+        sum.map_or(Lag::Unknown, Lag::Offsets)
+    }
+}
