@@ -100,3 +100,48 @@ tests:
               summary: "Partitions on b1 with a hanging transaction: 1."
               runbook: docs/runbooks.md#chroniktransactionhanging
       - { alertname: ChronikTransactionHanging, eval_time: 25m }
+
+  # The few failures while a target is created do not fire it.
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_broker_dead_letter_failures_total{instance="b1"}', values: 0x4 12+12x9 120x9 }
+      - { series: 'chronik_broker_dead_letter_failures_total{instance="b2"}', values: 0x4 3x19 }
+    alert_rule_test:
+      - { alertname: ChronikDeadLettersFailing, eval_time: 9m }
+      - alertname: ChronikDeadLettersFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: b1 }
+            exp_annotations:
+              summary: "A share group is held back, because b1 cannot write its dead letters."
+              runbook: docs/runbooks.md#chronikdeadlettersfailing
+      - { alertname: ChronikDeadLettersFailing, eval_time: 18m }
+
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_broker_retention_holds_near_limit{instance="b1"}', values: 0x4 1x9 0x9 }
+      - { series: 'chronik_broker_retention_holds_near_limit{instance="b2"}', values: 0x4 2x9 0x9 }
+    alert_rule_test:
+      - { alertname: ChronikRetentionHoldNearLimit, eval_time: 5m }
+      - alertname: ChronikRetentionHoldNearLimit
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Partitions in which retention cannot wait much longer for a group: 3."
+              runbook: docs/runbooks.md#chronikretentionholdnearlimit
+      - { alertname: ChronikRetentionHoldNearLimit, eval_time: 15m }
+
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_broker_retention_hold_records_given_up_total{instance="b1"}', values: 0x4 900x40 }
+    alert_rule_test:
+      - { alertname: ChronikRetentionHoldExceeded, eval_time: 4m }
+      - alertname: ChronikRetentionHoldExceeded
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: b1 }
+            exp_annotations:
+              summary: "Retention on b1 has deleted records that it was holding for a group."
+              runbook: docs/runbooks.md#chronikretentionholdexceeded
+      - { alertname: ChronikRetentionHoldExceeded, eval_time: 36m }

@@ -58,3 +58,27 @@ groups:
         annotations:
           summary: "Partitions on {{ $labels.instance }} with a hanging transaction: {{ $value }}."
           runbook: docs/runbooks.md#chroniktransactionhanging
+
+      # A broker retries every few seconds, so this window stays filled while the failure lasts.
+      - alert: ChronikDeadLettersFailing
+        expr: rate(chronik_broker_dead_letter_failures_total[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A share group is held back, because {{ $labels.instance }} cannot write its dead letters."
+          runbook: docs/runbooks.md#chronikdeadlettersfailing
+
+      - alert: ChronikRetentionHoldNearLimit
+        expr: sum by (cluster) (chronik_broker_retention_holds_near_limit) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Partitions in which retention cannot wait much longer for a group: {{ $value }}."
+          runbook: docs/runbooks.md#chronikretentionholdnearlimit
+
+      - alert: ChronikRetentionHoldExceeded
+        expr: increase(chronik_broker_retention_hold_records_given_up_total[30m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Retention on {{ $labels.instance }} has deleted records that it was holding for a group."
+          runbook: docs/runbooks.md#chronikretentionholdexceeded
