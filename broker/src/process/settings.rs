@@ -8,6 +8,14 @@ pub fn service(config: &Config) -> SettingsService {
     SettingsService(settings(config, SETTINGS))
 }
 
+/// Empty if there is no limit.
+fn limit(bytes_per_second: u64) -> String {
+    match bytes_per_second {
+        0 => String::new(),
+        rate => rate.to_string(),
+    }
+}
+
 const SETTINGS: &[SettingOf<Config>] = &[
     ("group.consumer.assignment.interval.ms", |config| {
         config
@@ -88,6 +96,16 @@ const SETTINGS: &[SettingOf<Config>] = &[
     ("group.share.session.timeout.ms", |config| {
         config.consumer_groups.share_session_timeout_ms.to_string()
     }),
+    ("log.cleaner.backoff.ms", |config| {
+        config.log.compaction_check_interval_ms.to_string()
+    }),
+    ("log.cleaner.dedupe.buffer.size", |config| {
+        let bytes = config.log.compaction_map_max_bytes;
+        bytes.map(|bytes| bytes.to_string()).unwrap_or_default()
+    }),
+    ("log.cleaner.io.max.bytes.per.second", |config| {
+        limit(config.log.compaction_bytes_per_second)
+    }),
     ("log.dirs", |config| config.data_dir.display().to_string()),
     ("log.retention.check.interval.ms", |config| {
         config.log.retention_check_interval_ms.to_string()
@@ -105,6 +123,15 @@ const SETTINGS: &[SettingOf<Config>] = &[
     ("offsets.retention.minutes", |config| {
         let seconds = config.consumer_groups.offsets_retention_seconds;
         seconds.div_ceil(60).to_string()
+    }),
+    ("remote.log.manager.copy.max.bytes.per.second", |config| {
+        limit(config.tier.upload_bytes_per_second)
+    }),
+    ("remote.log.manager.task.interval.ms", |config| {
+        config.tier.check_interval_ms.to_string()
+    }),
+    ("remote.log.storage.system.enable", |config| {
+        config.bucket.url.is_some().to_string()
     }),
     ("replica.lag.time.max.ms", |config| {
         config.replication.replica_lag_time_max_ms.to_string()

@@ -21,7 +21,7 @@ use crate::protocol::fetch::{FetchResponse, PartitionFetched};
 use crate::protocol::produce::TopicKey;
 
 /// A gateway accepts as many connections by default.
-const SESSIONS_MAX: usize = 10_000;
+pub const SESSIONS_MAX: usize = 10_000;
 /// Most partitions in all sessions together: about 70 MB, with the copies of what the brokers keep.
 const PARTITIONS_MAX: usize = 500_000;
 /// A new session may replace one that was not used for this long, or a smaller one that

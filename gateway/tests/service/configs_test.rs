@@ -116,7 +116,7 @@ async fn configs_are_changed_and_described_in_every_version() {
         let (value, source) = (retention.value.as_deref(), retention.config_source);
         assert_eq!((value, source), (Some("1234"), 1));
         assert_eq!(retention.synonyms.len(), 2);
-        assert_eq!(topic.configs.len(), 33);
+        assert_eq!(topic.configs.len(), 36);
         config(broker, "message.max.bytes");
         assert_eq!(none.error_code, ErrorCode::UnknownTopicOrPartition.code());
         assert_eq!(invalid.error_code, ErrorCode::InvalidTopic.code());
@@ -168,8 +168,8 @@ async fn an_empty_list_of_keys_means_all() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     for (keys, count) in [
-        (None, 33),
-        (Some(&[][..]), 33),
+        (None, 36),
+        (Some(&[][..]), 36),
         (Some(&["segment.ms", "x"]), 1),
     ] {
         let described = describe(&mut client, TOPIC, "t", keys).await;
@@ -268,7 +268,7 @@ async fn groups_are_described_with_their_defaults() {
     let invalid = ErrorCode::InvalidRequest.code();
     let name = "consumer.session.timeout.ms";
     let described = describe(&mut client, GROUP, "any", None).await;
-    assert_eq!(described.configs.len(), 17);
+    assert_eq!(described.configs.len(), 21);
     assert_eq!(config(&described, name).value.as_deref(), Some("45000"));
     for kind in [GROUP, CLIENT_METRICS] {
         let nameless = describe(&mut client, kind, "", None).await;

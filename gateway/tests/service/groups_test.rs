@@ -198,7 +198,7 @@ async fn groups_and_offsets_are_deleted_in_every_version() {
         ("missing", ErrorCode::GroupIdNotFound),
         ("on-an-old-broker", ErrorCode::UnsupportedVersion),
     ];
-    for version in 0..=2 {
+    for version in 0..=3 {
         let mut request = k::DeleteGroupsRequest::default();
         request.groups_names = expected.iter().map(|(name, _)| (*name).into()).collect();
         request.groups_names.push("g".into());

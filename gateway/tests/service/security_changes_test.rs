@@ -110,6 +110,10 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
         let created = client.call(&request, version).await.results;
         let codes: Vec<_> = created.iter().map(|one| one.error_code).collect();
         assert_eq!(codes, [invalid, 0, invalid, 0, 0, 0]);
+        let mut without_host = create(&[("orders", LITERAL, "User:other")]);
+        without_host.creations[0].host = "".into();
+        let refused = client.call(&without_host, version).await.results;
+        assert_eq!(refused[0].error_code, invalid);
         assert_eq!(covering(&mut client, version).await, ["orders 2", "ord 1"]);
 
         let filters = [99, ANY].map(|operation| {

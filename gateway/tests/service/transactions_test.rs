@@ -282,7 +282,7 @@ async fn offsets_are_committed_with_a_transaction_in_every_version() {
         partition
     };
     let mut topic = k::txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
-    topic.name = "t".into();
+    (topic.name, topic.topic_id) = ("t".into(), cluster.topic_id());
     topic.partitions = [0, 77].map(partition).to_vec();
     let mut request = k::TxnOffsetCommitRequest::default();
     request.transactional_id = ID.into();
@@ -299,7 +299,7 @@ async fn offsets_are_committed_with_a_transaction_in_every_version() {
     // Nothing has added the group's partition yet.
     assert_eq!(commit(3).await, ErrorCode::InvalidTxnState.code());
     assert_eq!(commit(4).await, ErrorCode::TransactionAbortable.code());
-    assert_eq!(commit(5).await, 0);
+    assert_eq!((commit(5).await, commit(6).await), (0, 0));
     for version in 0..=4 {
         assert_eq!(commit(version).await, 0, "{version}");
     }
@@ -309,6 +309,13 @@ async fn offsets_are_committed_with_a_transaction_in_every_version() {
         ErrorCode::CoordinatorNotAvailable.code(),
     );
     assert_eq!((commit(1).await, commit(2).await), (absent, loading));
+    let other_id = kafka_wire_core::Uuid::from_bytes([9; 16]);
+    request.topics[0].topic_id = other_id;
+    let unknown = client.call(&request, 6).await.topics.remove(0);
+    assert_eq!(
+        (unknown.topic_id, unknown.partitions[0].error_code),
+        (other_id, ErrorCode::UnknownTopicId.code())
+    );
     let coordinator = cluster.coordinator();
     let committed = coordinator.committed.iter();
     let markers: Vec<_> = committed.filter_map(|c| c.confirmation).collect();
@@ -316,7 +323,7 @@ async fn offsets_are_committed_with_a_transaction_in_every_version() {
     let verified = Some(17);
     assert_eq!(
         markers,
-        [None, verified, verified, verified, verified, verified]
+        [None, None, verified, verified, verified, verified, verified]
     );
 }
 

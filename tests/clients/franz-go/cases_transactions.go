@@ -110,6 +110,13 @@ func (s *session) pendingOffsetCases(version int16) {
 		try("unknown member", member.and(with{"MemberID": unknownMember}))
 		try("old generation", member.and(with{"Generation": 0}))
 		try("instance of another member", member.and(with{"MemberID": unknownMember, "InstanceID": "instance"}))
+		consumers, unknownGroup := s.group("consumers"), s.group("unknown")
+		consumer, _ := s.assigned(kmsg.ConsumerGroupHeartbeat, s.newConsumer(consumers, topic.name))
+		for _, other := range []string{consumers, unknownGroup} {
+			s.prepare(kmsg.AddOffsetsToTxn, producer.and(with{"Group": other}))
+		}
+		try("consumer, future epoch", with{"Group": consumers, "MemberID": consumer["MemberID"], "Generation": 100})
+		try("member of an unknown group", member.and(with{"Group": unknownGroup}))
 	}
 	fetch("open transaction")
 	s.prepare(kmsg.EndTxn, producer.and(with{"Commit": true}))

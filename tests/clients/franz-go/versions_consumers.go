@@ -79,6 +79,8 @@ func (s *session) consumerLife(int16) {
 	expect(s, left, "epoch", firstOf[int32](left, "MemberEpoch"), leaveEpoch)
 	described = s.call(kmsg.ConsumerGroupDescribe, with{"Groups": group})
 	expect(s, described, "state", firstOf[string](described, "State"), "Empty")
+	expect(s, described, "epoch of the assignment", firstOf[int32](described, "AssignmentEpoch"),
+		firstOf[int32](described, "Epoch"))
 }
 
 // checkMember expects the description of a stable group whose only member reads `topic`.

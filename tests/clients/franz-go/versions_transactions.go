@@ -3,12 +3,14 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
 	concurrentTransactions int16 = 51
+	illegalGeneration      int16 = 22
 	invalidUpdateVersion   int16 = 95
 	transactionKeyType     int8  = 1
 	// Other scenarios count the records of partition 0.
@@ -101,18 +103,32 @@ func (s *session) addPartitions(id string, producer int64, epoch, version int16)
 
 func (s *session) commitInTransaction(id, group string, producer int64, epoch, version int16) {
 	request := kmsg.NewPtrTxnOffsetCommitRequest()
-	request.TransactionalID, request.Group, request.Generation = id, group, -1
+	request.TransactionalID, request.Group = id, group
 	request.ProducerID, request.ProducerEpoch = producer, epoch
 	topic := kmsg.NewTxnOffsetCommitRequestTopic()
-	topic.Topic = mainTopic
+	topic.Topic, topic.TopicID = mainTopic, s.topicID
 	partition := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	partition.Partition, partition.Offset = 1, 7
 	topic.Partitions = append(topic.Partitions, partition)
 	request.Topics = append(request.Topics, topic)
+	if version >= 3 {
+		request.Generation = 5
+		refused := ask[*kmsg.TxnOffsetCommitResponse](s, request, version)
+		expected := illegalGeneration
+		if version >= 6 {
+			expected = groupIDNotFound
+		}
+		expect(s, refused, "error for a member of an unknown group", slices.Contains(errorCodes(refused), expected), true)
+	}
+	request.Generation = -1
 	response := ask[*kmsg.TxnOffsetCommitResponse](s, request, version)
 	expect(s, response, "number of topics", len(response.Topics), 1)
 	for _, topic := range response.Topics {
-		expect(s, response, "topic", topic.Topic, mainTopic)
+		if version >= 6 {
+			expect(s, response, "topic id", topic.TopicID, s.topicID)
+		} else {
+			expect(s, response, "topic", topic.Topic, mainTopic)
+		}
 		expect(s, response, "number of partitions", len(topic.Partitions), 1)
 		for _, told := range topic.Partitions {
 			expect(s, response, "partition", told.Partition, 1)

@@ -2,9 +2,36 @@
 
 use chronik_controller_metadata::config::Config;
 use chronik_proto::settings::{SettingOf, SettingsService, settings};
+use chronik_proto::v1;
+use chronik_types::group_config::{GROUP_CONFIGS, GroupConfigKey, Kind};
 
 pub fn service(config: &Config) -> SettingsService {
-    SettingsService(settings(config, SETTINGS))
+    let mut all = settings(config, SETTINGS);
+    let ranges = GROUP_CONFIGS.iter().filter_map(|key| range_of(config, key));
+    all.extend(ranges.flatten());
+    SettingsService(all)
+}
+
+/// The lowest and the highest value of a group's config, such as `group.share.min.session.timeout.ms`.
+fn range_of(config: &Config, key: &GroupConfigKey) -> Option<[v1::Setting; 2]> {
+    let Kind::Number(usual, wide) = &key.kind else {
+        return None;
+    };
+    let range = if config.wide_group_configs {
+        wide
+    } else {
+        usual
+    };
+    let (protocol, name) = key.name.split_once('.')?;
+    let setting = |end: &str, value: &u32, default: &u32| v1::Setting {
+        name: format!("group.{protocol}.{end}.{name}"),
+        value: value.to_string(),
+        default_value: default.to_string(),
+    };
+    Some([
+        setting("min", range.start(), usual.start()),
+        setting("max", range.end(), usual.end()),
+    ])
 }
 
 const SETTINGS: &[SettingOf<Config>] = &[

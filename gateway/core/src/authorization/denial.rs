@@ -141,6 +141,7 @@ impl Deniable for m::TxnOffsetCommitRequest {
             });
             message!(TxnOffsetCommitResponseTopic {
                 name: topic.name.clone(),
+                topic_id: topic.topic_id,
                 partitions: partitions.collect()
             })
         });

@@ -22,11 +22,9 @@ use crate::error::ErrorCode;
 use crate::handlers::api_versions;
 use crate::protocol::messages::{self as m, KafkaEncode};
 use crate::protocol::{Api, ErrorCodes, MalformedRequest, RequestHeader, Response};
-use crate::sasl::{Exchange, Failure, Login, Mechanism, Step};
+use crate::sasl::{Exchange, FAILURE_DELAY, Failure, Login, Mechanism, Step};
 use crate::services::{ClientConnection, RequestContext, Services};
 
-/// The default of Kafka's `connection.failed.authentication.delay.ms`.
-const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// How long a client has to read why its login failed, before the connection is closed.
 const FAILURE_LINGER: Duration = Duration::from_millis(500);
 /// Least time between two re-authentications, as in Kafka.

@@ -76,6 +76,7 @@ pub fn features(image: &ClusterImage) -> [Feature; 4] {
         present,
     };
     let groups = i16::from(image.level() >= ClusterLevel::V0_1);
+    let dead_letters = i16::from(image.level() >= ClusterLevel::V0_4);
     [
         feature("group.version", 1, groups),
         Feature {
@@ -86,7 +87,7 @@ pub fn features(image: &ClusterImage) -> [Feature; 4] {
                 groups * METADATA_VERSION,
             )
         },
-        feature("share.version", 1, groups),
+        feature("share.version", 2, groups + dead_letters),
         feature(
             "transaction.version",
             level(TRANSACTION_VERSION),

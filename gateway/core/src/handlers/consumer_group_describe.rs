@@ -25,6 +25,11 @@ pub async fn handle(
     for group_id in request.group_ids {
         let mut group = match describe(&context, &group_id, v1::GroupKind::Consumer, needs).await {
             Ok((group, snapshot)) => {
+                // A group without members has no assignment to wait for.
+                let assignment_epoch = match group.members.is_empty() {
+                    true => group.group_epoch,
+                    false => group.assignment_epoch,
+                };
                 let members = group
                     .members
                     .into_iter()
@@ -32,7 +37,7 @@ pub async fn handle(
                 message!(DescribedGroup {
                     group_state: group.state.into(),
                     group_epoch: group.group_epoch,
-                    assignment_epoch: group.assignment_epoch,
+                    assignment_epoch: assignment_epoch,
                     assignor_name: group.assignor.into(),
                     members: members.collect(),
                 })

@@ -5,6 +5,7 @@ use chronik_security::change::Change;
 
 use super::acl_requests::{check_enabled, decode};
 use super::security_changes::{Failed, submit};
+use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::create_acls_request::AclCreation;
 use crate::protocol::messages::create_acls_response::AclCreationResult;
@@ -31,6 +32,10 @@ pub async fn handle(
 }
 
 fn change(wire: AclCreation) -> Result<Change, Failed> {
+    if wire.host.is_empty() {
+        let why = "the host is empty: use an IP address, or * for all hosts";
+        return Err(Failed::new(ErrorCode::InvalidRequest, why));
+    }
     Ok(Change::AddAcl(Acl {
         resource_type: decode("resource type", wire.resource_type, ResourceType::from_code)?,
         pattern_type: decode(

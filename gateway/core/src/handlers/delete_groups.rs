@@ -1,4 +1,4 @@
-//! DeleteGroups, versions 0 to 2.
+//! DeleteGroups, versions 0 to 3. The message of version 3 stays empty, because each error code has one cause.
 
 use std::collections::HashSet;
 

@@ -7,6 +7,7 @@ mod broker;
 mod client_metrics;
 mod group;
 mod listener;
+mod read_only;
 
 use chronik_security::acl::CLUSTER;
 use chronik_types::cluster_image::{ClusterImage, Topic};

@@ -20,7 +20,7 @@ use crate::protocol::messages::describe_topic_partitions_response::{
 use crate::services::{RequestContext, Services};
 
 /// Most partitions of one answer, whatever the client requests: Kafka's `max.request.partition.size.limit`.
-const PARTITIONS_MAX: usize = 2000;
+pub(super) const PARTITIONS_MAX: usize = 2000;
 
 pub async fn handle(
     context: RequestContext,

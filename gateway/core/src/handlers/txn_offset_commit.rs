@@ -1,15 +1,15 @@
-//! TxnOffsetCommit, versions 0 to 5: commits offsets of a group with a transaction. From version 5 on, the request adds
-//! the group's partition to the transaction itself (KIP-890).
+//! TxnOffsetCommit, versions 0 to 6: commits offsets of a group with a transaction. From version 5 on, the request adds
+//! the group's partition to the transaction itself (KIP-890). Version 6 names topics by id (KIP-1319).
 
 use std::collections::HashMap;
 
 use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
-use chronik_types::cluster_image::Partition;
+use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::coordinator::partition_of_group;
-use super::resolve::has_partition;
+use super::resolve;
 use super::transaction_coordinator::{Confirming, ask, check_support, confirm};
 use crate::authorization::needs::txn_offset_commit::READ_TOPIC;
 use crate::error::{ErrorCode, group_error};
@@ -19,49 +19,55 @@ use crate::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest
 use crate::protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
+use crate::protocol::produce::TopicKey;
 use crate::services::RequestContext;
 
 /// First version that adds the group's partition to the transaction.
 const ADDS_FROM: i16 = 5;
 /// First version whose clients expect COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING_FROM: i16 = 2;
+/// First version with the errors of KIP-848.
+const MEMBER_EPOCHS_FROM: i16 = 6;
+const TOPIC_IDS_FROM: i16 = 6;
 
 /// Outcomes by topic and partition.
 type Results = HashMap<(String, i32), ErrorCode>;
 
 pub async fn handle(
     context: RequestContext,
-    mut request: m::TxnOffsetCommitRequest,
+    request: m::TxnOffsetCommitRequest,
 ) -> m::TxnOffsetCommitResponse {
-    let denied = context.take_denied(READ_TOPIC, &mut request.topics, |topic| &topic.name);
     let snapshot = context.services.cache.load();
-    let offsets: Vec<v1::OffsetToCommit> = request
+    let find = |topic: &TxnOffsetCommitRequestTopic| {
+        let key = match context.version >= TOPIC_IDS_FROM {
+            true => TopicKey::Id(m::uuid(topic.topic_id)),
+            false => TopicKey::Name(topic.name.clone()),
+        };
+        resolve::authorized_topic(&context, READ_TOPIC, &snapshot, &key).map(AsRef::as_ref)
+    };
+    let topics: Vec<_> = request
         .topics
         .iter()
-        .flat_map(|topic| known_offsets(&snapshot, topic))
+        .map(|topic| (topic, find(topic)))
+        .collect();
+    let offsets: Vec<v1::OffsetToCommit> = topics
+        .iter()
+        .filter_map(|(topic, known)| Some(known_offsets(topic, known.ok()?)))
+        .flatten()
         .collect();
     let results = match offsets.is_empty() {
         true => Ok(Results::new()),
         false => commit(&context, &snapshot, &request, offsets).await,
     };
-    let topics = request.topics.into_iter();
-    let topics = topics.map(|topic| respond(context.version, &snapshot, topic, &results));
-    let denied = denied
-        .iter()
-        .map(|topic| with_codes(topic, |_| ErrorCode::TopicAuthorizationFailed));
+    let topics = topics.into_iter();
+    let topics = topics.map(|(topic, known)| respond(context.version, topic, known, &results));
     message!(m::TxnOffsetCommitResponse {
-        topics: denied.chain(topics).collect()
+        topics: topics.collect()
     })
 }
 
 /// The offsets of a topic, without those of partitions that do not exist.
-fn known_offsets(
-    snapshot: &Snapshot,
-    topic: &TxnOffsetCommitRequestTopic,
-) -> Vec<v1::OffsetToCommit> {
-    let Some(known) = snapshot.image.topic_by_name(&topic.name) else {
-        return Vec::new();
-    };
+fn known_offsets(topic: &TxnOffsetCommitRequestTopic, known: &Topic) -> Vec<v1::OffsetToCommit> {
     let partitions = topic.partitions.iter();
     partitions
         .filter(|partition| known.partition(partition.partition_index.into()).is_some())
@@ -170,41 +176,43 @@ fn results(answer: v1::CommitTransactionOffsetsResponse) -> Results {
 
 fn respond(
     version: i16,
-    snapshot: &Snapshot,
-    topic: TxnOffsetCommitRequestTopic,
+    topic: &TxnOffsetCommitRequestTopic,
+    known: Result<&Topic, ErrorCode>,
     results: &Result<Results, ErrorCode>,
 ) -> TxnOffsetCommitResponseTopic {
-    let code = |index: i32| match results {
-        _ if !has_partition(snapshot, &topic.name, index) => ErrorCode::UnknownTopicOrPartition,
-        Ok(results) => {
-            let result = results.get(&(topic.name.to_string(), index));
-            // Sent, but missing in the answer.
-            result.copied().unwrap_or(ErrorCode::RequestTimedOut)
-        }
-        Err(code) => *code,
+    let outcome = |index: i32| {
+        let known = known?;
+        resolve::partition(known, index)?;
+        let results = results.as_ref().map_err(|code| *code)?;
+        let result = results.get(&(known.name.to_string(), index));
+        // Sent, but missing in the answer.
+        result.copied().ok_or(ErrorCode::RequestTimedOut)
     };
-    let code = |index| match code(index) {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let (Ok(code) | Err(code)) = outcome(partition.partition_index);
+        message!(TxnOffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: in_version(code, version).code(),
+        })
+    });
+    message!(TxnOffsetCommitResponseTopic {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        partitions: partitions.collect(),
+    })
+}
+
+/// Replaces an error that the clients of a version do not expect.
+fn in_version(code: ErrorCode, version: i16) -> ErrorCode {
+    match code {
         ErrorCode::CoordinatorLoadInProgress if version < LOADING_FROM => {
             ErrorCode::CoordinatorNotAvailable
         }
+        ErrorCode::GroupIdNotFound | ErrorCode::StaleMemberEpoch
+            if version < MEMBER_EPOCHS_FROM =>
+        {
+            ErrorCode::IllegalGeneration
+        }
         code => code,
-    };
-    with_codes(&topic, code)
-}
-
-fn with_codes(
-    topic: &TxnOffsetCommitRequestTopic,
-    code: impl Fn(i32) -> ErrorCode,
-) -> TxnOffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().map(|partition| {
-        message!(TxnOffsetCommitResponsePartition {
-            partition_index: partition.partition_index,
-            error_code: code(partition.partition_index).code(),
-        })
-    });
-    let partitions = partitions.collect();
-    message!(TxnOffsetCommitResponseTopic {
-        name: topic.name.clone(),
-        partitions: partitions,
-    })
+    }
 }

@@ -63,7 +63,9 @@ macro_rules! kafka_apis {
             CreateTopics (19, 2..=7, flexible 5) create_topics []
                 {; CREATE_TOPIC, CREATE_CLUSTER "in place of that", DESCRIBE_CONFIGS_TOPIC "to see its configs"} "";
             DeleteTopics (20, 1..=6, flexible 4) delete_topics []
-                {; DESCRIBE_TOPIC "to use or see its name", DELETE_TOPIC, DELETE_CLUSTER "in place of both"} "";
+                {; DESCRIBE_TOPIC "to use or see its name", DELETE_TOPIC, DELETE_CLUSTER "in place of both"}
+                "`delete.topic.enable` can be changed while the cluster runs, and the topic config \
+                `delete.protection.enable` protects one topic.";
             DeleteRecords (21, 0..=2, flexible 2) delete_records []
                 {; DELETE_TOPIC}
                 "Succeeds once a majority has the new log start offset on disk.";
@@ -82,7 +84,7 @@ macro_rules! kafka_apis {
                 remains](transactions.md#what-kafkas-protocol-leaves-open).";
             WriteTxnMarkers (27, 1..=2, flexible 1) write_txn_markers []
                 {; CLUSTER_ACTION, ALTER_CLUSTER "in place of that"} "";
-            TxnOffsetCommit (28, 0..=5, flexible 3) txn_offset_commit []
+            TxnOffsetCommit (28, 0..=6, flexible 3) txn_offset_commit []
                 {WRITE_TRANSACTIONAL_ID(transactional_id), READ_GROUP(group_id); READ_TOPIC} "";
             DescribeAcls (29, 1..=3, flexible 2) describe_acls [DescribeAclsResponse]
                 {DESCRIBE_CLUSTER}
@@ -111,7 +113,7 @@ macro_rules! kafka_apis {
                 "The connections of a deleted user end. A bad OAUTHBEARER token fails at once, with its cause.";
             CreatePartitions (37, 0..=3, flexible 2) create_partitions []
                 {; ALTER_TOPIC} "";
-            DeleteGroups (42, 0..=2, flexible 2) delete_groups []
+            DeleteGroups (42, 0..=3, flexible 2) delete_groups []
                 {; DELETE_GROUP} "";
             ElectLeaders (43, 0..=2, flexible 2) elect_leaders [ElectLeadersResponse since 1]
                 {ALTER_CLUSTER}

@@ -7,6 +7,7 @@ mod plain;
 mod scram;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_oauth::{KeyPrint, Provider};
 use chronik_security::credential::{Credential, ScramMechanism};
@@ -21,6 +22,8 @@ use tokio::sync::Semaphore;
 const CHECKS_MAX: usize = 2;
 /// Longest message of PLAIN and SCRAM.
 const PASSWORD_MESSAGE_SIZE_MAX: usize = 4096;
+/// The default of Kafka's `connection.failed.authentication.delay.ms`.
+pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mechanism {

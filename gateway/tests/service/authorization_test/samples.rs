@@ -125,7 +125,7 @@ samples! {
         r.transactional_id = "x".into();
         r.group_id = "g".into();
         let topic = add(&mut r.topics);
-        topic.name = "t".into();
+        if version < 6 { topic.name = "t".into() } else { topic.topic_id = T }
         add(&mut topic.partitions);
     }
     CreateAclsRequest { add(&mut r.creations); }

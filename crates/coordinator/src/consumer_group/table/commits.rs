@@ -4,6 +4,7 @@
 //! under which it was committed.
 
 use chronik_proto::v1;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use uuid::Uuid;
 
@@ -129,7 +130,7 @@ impl GroupTable {
             }
             Some(Group::Assigned(group)) => check_assigned(group, who, &offsets),
             None if who.generation < 0 => Ok(()),
-            None => Err(GroupError::IllegalGeneration),
+            None => Err(GroupError::UnknownGroup),
         };
         match checked.and_then(|()| self.check_offsets(id, &offsets)) {
             Ok(()) => {
@@ -139,8 +140,10 @@ impl GroupTable {
                     answer: Ok(outcomes),
                 }
             }
-            // Producers do not know this error.
-            Err(GroupError::StaleMemberEpoch) => {
+            // Older producers do not know these errors, and only gateways from 0.4 on replace them.
+            Err(GroupError::StaleMemberEpoch | GroupError::UnknownGroup)
+                if self.view.load().image.level() < ClusterLevel::V0_4 =>
+            {
                 Decision::answer(Err(GroupError::IllegalGeneration))
             }
             Err(error) => Decision::answer(Err(error)),

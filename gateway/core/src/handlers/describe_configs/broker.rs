@@ -18,248 +18,31 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::debug;
 
+use super::read_only::READ_ONLY;
 use super::{
     ALL_BROKERS_SOURCE, BROKER_SOURCE, Config, Configs, DEFAULT_SOURCE, STATIC_BROKER_SOURCE, Type,
     invalid, listener,
 };
+use crate::client_metrics::METRICS_PUSH_BYTES_MAX;
 use crate::config::Config as GatewayConfig;
 use crate::handlers::api_versions::KAFKA_RELEASE;
+use crate::handlers::describe_topic_partitions;
 use crate::metadata_cache::Snapshot;
 use crate::services::{COORDINATOR_SEGMENT_BYTES, RequestContext, Services, TRANSACTIONS_MIN_ISR};
+use crate::{fetch_sessions, sasl};
 
 /// Settings of a service that does not answer within this time are left out.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Name, type and documentation of the configs, ordered by name. Those that clients can change are added to them.
-const KNOWN: &[(&str, Type, &str)] = &[
-    (
-        "advertised.listeners",
-        Type::List,
-        "Address at which clients reach this broker: an endpoint of a gateway",
-    ),
-    (
-        "auto.create.topics.enable",
-        Type::Boolean,
-        "Whether a missing topic is created when a client requests it",
-    ),
-    (
-        "auto.leader.rebalance.enable",
-        Type::Boolean,
-        "Whether leadership returns to the preferred replicas automatically",
-    ),
-    (
-        "broker.heartbeat.interval.ms",
-        Type::Int,
-        "Milliseconds between two heartbeats of a broker to the controllers",
-    ),
-    ("broker.id", Type::Int, "Id of this broker"),
-    (
-        "broker.rack",
-        Type::String,
-        "Rack of this broker; replicas of a partition are spread over racks",
-    ),
-    (
-        "broker.session.timeout.ms",
-        Type::Int,
-        "Milliseconds without a heartbeat after which a broker is fenced",
-    ),
-    (
-        "connections.max.idle.ms",
-        Type::Long,
-        "Milliseconds after which an idle connection of a client is closed",
-    ),
-    (
-        "default.replication.factor",
-        Type::Int,
-        "Replicas of a topic that is created without a replication factor",
-    ),
-    (
-        "fetch.max.bytes",
-        Type::Int,
-        "Maximum number of bytes that one fetch returns",
-    ),
-    (
-        "group.consumer.assignment.interval.ms",
-        Type::Int,
-        "Default of a group's consumer.assignment.interval.ms",
-    ),
-    (
-        "group.consumer.heartbeat.interval.ms",
-        Type::Int,
-        "Default of a group's consumer.heartbeat.interval.ms",
-    ),
-    (
-        "group.consumer.max.size",
-        Type::Int,
-        "Maximum number of members of a group with the consumer protocol",
-    ),
-    (
-        "group.consumer.migration.policy",
-        Type::String,
-        "In which directions a group with members changes between the classic and the consumer protocol",
-    ),
-    (
-        "group.consumer.session.timeout.ms",
-        Type::Int,
-        "Default of a group's consumer.session.timeout.ms",
-    ),
-    (
-        "group.initial.rebalance.delay.ms",
-        Type::Int,
-        "Milliseconds for which an empty group waits for more members",
-    ),
-    (
-        "group.max.session.timeout.ms",
-        Type::Int,
-        "Longest session timeout that a member may request, in milliseconds",
-    ),
-    (
-        "group.max.size",
-        Type::Int,
-        "Maximum number of members of a group",
-    ),
-    (
-        "group.min.session.timeout.ms",
-        Type::Int,
-        "Shortest session timeout that a member may request, in milliseconds",
-    ),
-    (
-        "group.share.assignment.interval.ms",
-        Type::Int,
-        "Default of a group's share.assignment.interval.ms",
-    ),
-    (
-        "group.share.delivery.count.limit",
-        Type::Int,
-        "Default of a group's share.delivery.count.limit",
-    ),
-    (
-        "group.share.heartbeat.interval.ms",
-        Type::Int,
-        "Default of a group's share.heartbeat.interval.ms",
-    ),
-    (
-        "group.share.max.size",
-        Type::Int,
-        "Maximum number of members of a share group",
-    ),
-    (
-        "group.share.partition.max.record.locks",
-        Type::Int,
-        "Default of a group's share.partition.max.record.locks",
-    ),
-    (
-        "group.share.record.lock.duration.ms",
-        Type::Int,
-        "Default of a group's share.record.lock.duration.ms",
-    ),
-    (
-        "group.share.session.timeout.ms",
-        Type::Int,
-        "Default of a group's share.session.timeout.ms",
-    ),
-    (
-        "inter.broker.protocol.version",
-        Type::String,
-        "The release of Apache Kafka that consoles may assume. Brokers do not use Kafka's protocol among themselves",
-    ),
-    ("log.dirs", Type::List, "Data folder of this broker"),
-    (
-        "log.retention.check.interval.ms",
-        Type::Long,
-        "Milliseconds between two checks for segments that can be deleted",
-    ),
-    (
-        "log.retention.hours",
-        Type::Int,
-        "Age in hours above which segments are deleted; log.retention.ms takes precedence",
-    ),
-    (
-        "log.roll.hours",
-        Type::Int,
-        "Age in hours at which a segment is closed; log.roll.ms takes precedence",
-    ),
-    ("node.id", Type::Int, "Id of this broker"),
-    (
-        "num.partitions",
-        Type::Int,
-        "Partitions of a topic that is created without a number of partitions",
-    ),
-    (
-        "offset.metadata.max.bytes",
-        Type::Int,
-        "Longest metadata of a committed offset, in bytes",
-    ),
-    (
-        "offsets.commit.timeout.ms",
-        Type::Int,
-        "Milliseconds that an offset commit may take",
-    ),
-    (
-        "offsets.retention.check.interval.ms",
-        Type::Long,
-        "Milliseconds between two checks for expired offsets",
-    ),
-    (
-        "offsets.retention.minutes",
-        Type::Int,
-        "Minutes for which committed offsets are kept while no member of the group needs them",
-    ),
-    (
-        "offsets.topic.num.partitions",
-        Type::Int,
-        "Partitions of __consumer_offsets when it is created",
-    ),
-    (
-        "offsets.topic.replication.factor",
-        Type::Short,
-        "Replicas of __consumer_offsets when it is created",
-    ),
-    (
-        "offsets.topic.segment.bytes",
-        Type::Int,
-        "Size in bytes at which a segment of __consumer_offsets is closed",
-    ),
-    (
-        "process.roles",
-        Type::List,
-        "Roles of this node, as clients see it",
-    ),
-    (
-        "replica.lag.time.max.ms",
-        Type::Long,
-        "Milliseconds behind the log end after which a replica leaves the ISR",
-    ),
-    (
-        "socket.request.max.bytes",
-        Type::Int,
-        "Largest request, in bytes",
-    ),
-    (
-        "transaction.state.log.min.isr",
-        Type::Int,
-        "In-sync replicas that a write to __transaction_state needs",
-    ),
-    (
-        "transaction.state.log.num.partitions",
-        Type::Int,
-        "Partitions of __transaction_state when it is created",
-    ),
-    (
-        "transaction.state.log.replication.factor",
-        Type::Short,
-        "Replicas of __transaction_state when it is created",
-    ),
-    (
-        "transaction.state.log.segment.bytes",
-        Type::Int,
-        "Size in bytes at which a segment of __transaction_state is closed",
-    ),
-];
-
 const OF_GATEWAY: &[SettingOf<GatewayConfig>] = &[
+    ("allow.everyone.if.no.acl.found", |config| {
+        config.security.allow_everyone_if_no_acl_found.to_string()
+    }),
     ("auto.create.topics.enable", |config| {
         config.auto_create_topics_enable.to_string()
+    }),
+    ("connection.failed.authentication.delay.ms", |_| {
+        sasl::FAILURE_DELAY.as_millis().to_string()
     }),
     ("connections.max.idle.ms", |config| {
         config.limits.connections_max_idle_ms.to_string()
@@ -270,13 +53,31 @@ const OF_GATEWAY: &[SettingOf<GatewayConfig>] = &[
     ("max.connections", |config| {
         config.limits.max_connections.to_string()
     }),
+    ("max.incremental.fetch.session.cache.slots", |_| {
+        fetch_sessions::SESSIONS_MAX.to_string()
+    }),
+    ("max.request.partition.size.limit", |_| {
+        describe_topic_partitions::PARTITIONS_MAX.to_string()
+    }),
+    ("queued.max.request.bytes", |config| {
+        let bytes = config.limits.queued_max_request_bytes;
+        bytes.map(|bytes| bytes.to_string()).unwrap_or_default()
+    }),
+    ("sasl.server.max.receive.size", |config| {
+        config.limits.sasl_max_receive_bytes.to_string()
+    }),
     ("socket.request.max.bytes", |config| {
         config.limits.socket_request_max_bytes.to_string()
+    }),
+    ("telemetry.max.bytes", |_| {
+        METRICS_PUSH_BYTES_MAX.to_string()
     }),
 ];
 
 /// Values that are the same in every cluster of this version.
 const FIXED: &[(&str, &str)] = &[
+    ("group.consumer.assignors", "uniform,range"),
+    ("group.share.assignors", "simple"),
     ("inter.broker.protocol.version", KAFKA_RELEASE),
     ("log.retention.hours", "168"),
     ("log.roll.hours", "168"),
@@ -321,10 +122,7 @@ pub async fn configs(context: &RequestContext, snapshot: &Snapshot, name: &str) 
     values.take(of_image(snapshot, broker));
     values.take(listener::settings(context, snapshot, broker));
     values.take(of_coordinator_topics(services, &values));
-    let own = KNOWN
-        .iter()
-        .chain(listener::KNOWN)
-        .filter_map(|known| values.config(known));
+    let own = READ_ONLY.iter().filter_map(|known| values.config(known));
     let mut configs: Vec<Config> = own
         .chain(changeable(&snapshot.image, Some(broker.broker_id), &values))
         .collect();
@@ -445,6 +243,7 @@ fn changeable(image: &ClusterImage, broker: Option<BrokerId>, values: &Values) -
     let configs = shown.map(move |(name, key)| {
         let mut synonyms = synonyms(image, broker, name, key);
         if let Some(own) = values.0.get(name)
+            && !own.value.is_empty()
             && own.value != key.default
         {
             let own = (name.to_owned(), own.value.clone(), STATIC_BROKER_SOURCE);

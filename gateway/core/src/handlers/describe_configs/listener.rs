@@ -2,36 +2,29 @@
 //!
 //! Invariant: a client sees only its own listener. The addresses of others may be internal.
 
+use chronik_proto::settings::SettingOf;
 use chronik_proto::v1;
 use chronik_types::cluster_image::Broker;
 
-use super::Type;
 use super::broker::setting;
+use crate::config::OauthConfig;
 use crate::metadata_cache::Snapshot;
+use crate::sasl::Mechanism;
 use crate::services::RequestContext;
 
-/// Name, type and documentation of the configs that only named listeners have.
-pub(super) const KNOWN: &[(&str, Type, &str)] = &[
-    (
-        "connections.max.reauth.ms",
-        Type::Long,
-        "Time within which SASL clients must log in again; 0: no limit",
-    ),
-    (
-        "listener.security.protocol.map",
-        Type::String,
-        "Name and protocol of the listener that the client uses",
-    ),
-    (
-        "sasl.enabled.mechanisms",
-        Type::List,
-        "SASL mechanisms of the listener that the client uses",
-    ),
-    (
-        "ssl.client.auth",
-        Type::String,
-        "Whether the listener that the client uses asks for a certificate",
-    ),
+const OF_PROVIDER: &[SettingOf<OauthConfig>] = &[
+    ("sasl.oauthbearer.expected.audience", |oauth| {
+        oauth.audience.clone()
+    }),
+    ("sasl.oauthbearer.expected.issuer", |oauth| {
+        oauth.issuer.clone()
+    }),
+    ("sasl.oauthbearer.jwks.endpoint.url", |oauth| {
+        oauth.jwks_url.clone().unwrap_or_default()
+    }),
+    ("sasl.oauthbearer.sub.claim.name", |oauth| {
+        oauth.subject_claim.clone()
+    }),
 ];
 
 pub fn settings(
@@ -50,19 +43,26 @@ pub fn settings(
     if let Some((_, listener)) = named {
         let lifetime = config.security.connections_max_reauth_ms.to_string();
         let protocol = format!("{name}:{}", endpoint.protocol());
-        let mechanisms: Vec<_> = listener
-            .mechanisms()
-            .iter()
-            .flatten()
-            .map(|one| one.name())
-            .collect();
+        let mechanisms = listener.mechanisms().unwrap_or_default();
+        let names: Vec<_> = mechanisms.iter().map(|one| one.name()).collect();
         let client_auth = format!("{:?}", listener.client_auth).to_lowercase();
         settings.extend([
             setting("connections.max.reauth.ms", &lifetime, "0"),
             setting("listener.security.protocol.map", &protocol, ""),
-            setting("sasl.enabled.mechanisms", &mechanisms.join(","), ""),
+            setting("sasl.enabled.mechanisms", &names.join(","), ""),
             setting("ssl.client.auth", &client_auth, "none"),
+            setting(
+                "ssl.principal.mapping.rules",
+                &listener.principal_rules,
+                "DEFAULT",
+            ),
         ]);
+        if mechanisms.contains(&Mechanism::OauthBearer) {
+            settings.extend(chronik_proto::settings::settings(
+                &config.oauth,
+                OF_PROVIDER,
+            ));
+        }
     }
     settings
 }
