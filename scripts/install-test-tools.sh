@@ -369,7 +369,7 @@ install_avro() {
 # Into a folder of its own, with all jars that they need: `make test` does without the 70 MB of RocksDB.
 install_apps() {
     local hash source=$clients/java/applications folder=$cache/applications
-    hash=$(hash_of "$clients/java/pom.xml" "$source/pom.xml" "$source"/*.java)
+    hash=$(hash_of "$clients/java/pom.xml" "$source/pom.xml" "$source/connect/pom.xml" "$source"/*.java)
     if ! stamped applications "$hash" || [ ! -f "$folder/classes/RunningSums.class" ]; then
         need_command mvn maven
         need_command javac default-jdk-headless
@@ -377,9 +377,10 @@ install_apps() {
         rm -rf "$folder"
         mkdir -p "$folder/classes"
         retry mvn --batch-mode --quiet -f "$source/pom.xml" dependency:copy-dependencies \
-            -DincludeScope=runtime -DoutputDirectory="$folder/libs" >&2 ||
-            fail "mvn could not fetch Kafka Streams and Kafka Connect"
-        javac --release 17 -proc:none -cp "$folder/libs/*" -d "$folder/classes" "$source"/*.java ||
+            -DincludeScope=runtime -DoutputDirectory="$folder/streams" >&2 || fail "mvn could not fetch Kafka Streams"
+        retry mvn --batch-mode --quiet -f "$source/connect/pom.xml" dependency:copy-dependencies \
+            -DincludeScope=runtime -DoutputDirectory="$folder/libs" >&2 || fail "mvn could not fetch Kafka Connect"
+        javac --release 17 -proc:none -cp "$folder/streams/*" -d "$folder/classes" "$source"/*.java ||
             fail "the application for Kafka Streams does not compile"
         stamp applications "$hash"
     fi

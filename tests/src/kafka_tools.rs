@@ -12,7 +12,7 @@ use crate::tools::{Finished, kafka_tool};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-pub const CONFIGS: &str = "kafka.admin.ConfigCommand";
+pub const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 pub const CONSOLE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 pub const CONSOLE_PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 pub const CONSUMER_GROUPS: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";

@@ -78,15 +78,24 @@ pub fn kafka_tool(class: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// A JVM with Kafka Streams and Kafka Connect. The caller adds options, the main class and its arguments.
-pub fn java_with_applications() -> Command {
+/// A JVM with Kafka Streams. The caller adds options, the main class and its arguments.
+pub fn java_with_streams() -> Command {
+    java_with_applications("streams")
+}
+
+/// The same with Kafka Connect.
+pub fn java_with_connect() -> Command {
+    java_with_applications("libs")
+}
+
+fn java_with_applications(jars: &str) -> Command {
     let folder = cache_dir().join("applications");
     assert!(
         folder.exists(),
         "{} is missing: run scripts/install-test-tools.sh apps",
         folder.display()
     );
-    java(&folder.join("classes"), &folder.join("libs"))
+    java(&folder.join("classes"), &folder.join(jars))
 }
 
 pub(crate) fn java(classes: &Path, jars: &Path) -> Command {

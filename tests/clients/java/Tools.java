@@ -4,7 +4,7 @@
 // Commands are lines of JSON on standard input, answers are lines of JSON on standard output:
 //
 //	{"class": "org.apache.kafka.tools.TopicCommand", "arguments": ["--version"], "stdin": ""}
-//	{"exit": 0, "stdout": "4.3.1\n", "stderr": ""}
+//	{"exit": 0, "stdout": "4.4.0\n", "stderr": ""}
 
 import java.io.BufferedReader;
 import java.io.ByteArrayInputStream;

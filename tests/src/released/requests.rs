@@ -152,6 +152,15 @@ pub fn delete_records(
     answer.error()
 }
 
+/// Deletes a topic with a version from 1 to 3.
+pub fn delete_topic(address: &str, topic: &str, version: i16) -> Result<(), Refused> {
+    let body = Fields::default().i32(1).string(topic).i32(TIMEOUT_MS);
+    let mut answer = ask(address, 20, version, body);
+    answer.i32();
+    assert_eq!((answer.i32(), answer.string().as_str()), (1, topic));
+    answer.error()
+}
+
 /// A new producer id and its epoch.
 pub fn init_producer_id(address: &str) -> Result<(i64, i16), Refused> {
     let mut answer = ask(address, 22, 0, Fields::default().i16(-1).i32(TIMEOUT_MS));

@@ -1,4 +1,4 @@
-//! Configs and new topics, as Apache Kafka's own tools and a Python client see them.
+//! Configs, new topics and the protection from deletion, as Apache Kafka's own tools and a Python client see them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,12 +6,15 @@ use std::time::Duration;
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools, TOPICS};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::tools::{python, run_ok, words};
+use chronik_tests::operator::Operator;
+use chronik_tests::released::requests::{Refused, delete_topic};
+use chronik_tests::tools::{python, run, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
+use reqwest::Method;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Every topic config of Apache Kafka 4.3, with a value that Kafka accepts, mostly the default.
+/// Every topic config of Apache Kafka 4.4, with a value that Kafka accepts, mostly the default.
 const TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
     ("compression.gzip.level", "-1"),
@@ -19,6 +22,7 @@ const TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("compression.type", "zstd"),
     ("compression.zstd.level", "3"),
     ("delete.retention.ms", "86400000"),
+    ("errors.deadletterqueue.group.enable", "false"),
     ("file.delete.delay.ms", "60000"),
     ("flush.messages", "1"),
     ("flush.ms", "1000"),
@@ -34,6 +38,8 @@ const TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("min.compaction.lag.ms", "0"),
     ("min.insync.replicas", "2"),
     ("preallocate", "false"),
+    ("remote.copy.lag.bytes", "-1"),
+    ("remote.copy.lag.ms", "0"),
     ("remote.log.copy.disable", "false"),
     ("remote.log.delete.on.disable", "false"),
     ("remote.storage.enable", "false"),
@@ -67,6 +73,7 @@ fn configs_and_new_topics_are_shown_at_once() {
     a_topic_is_shown_with_its_leaders_on_first_use(&cluster);
     kafkas_tools_set_and_read_every_config(&cluster);
     a_default_applies_to_topics_without_a_value_of_their_own(&cluster);
+    protected_topics_cannot_be_deleted(&cluster);
     cluster.assert_sound();
     cluster.stop();
 }
@@ -132,6 +139,9 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
     assert_eq!(broker["default.replication.factor"], "3");
     assert_eq!(broker["offsets.retention.minutes"], "10080");
     assert!(broker["log.dirs"].ends_with("broker-1"));
+    assert_eq!(broker["group.share.max.delivery.count.limit"], "10");
+    assert_eq!(broker["transaction.max.timeout.ms"], "900000");
+    a_broker_shows_the_configs_that_the_settings_name(cluster, &tools, &broker);
     let port = broker["advertised.listeners"].trim_start_matches("PLAINTEXT://");
     assert!(
         bootstrap.split(',').any(|endpoint| endpoint == port),
@@ -152,6 +162,88 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
         let output = tools.ok(CONFIGS, &[&one[..], &["--all"]].concat());
         assert!(described(&output).len() >= 3, "{output}");
     }
+}
+
+/// The help of a setting names its counterpart among Kafka's broker configs.
+fn a_broker_shows_the_configs_that_the_settings_name(
+    cluster: &Cluster,
+    tools: &KafkaTools,
+    shown: &BTreeMap<&str, &str>,
+) {
+    // A listener without a name has no logins.
+    const OF_NAMED_LISTENERS: [&str; 3] = [
+        "connections.max.reauth.ms",
+        "ssl.client.auth",
+        "ssl.principal.mapping.rules",
+    ];
+    let kafkas_manual = tools.ok("kafka.server.KafkaConfig", &[]);
+    let is_kafkas = |word: &&str| {
+        word.contains('.') && kafkas_manual.contains(&format!("\"brokerconfigs_{word}\""))
+    };
+    for service in ["controller", "broker", "gateway"] {
+        let help = Operator::of(cluster)
+            .run(&format!("{service} --help"))
+            .output_of_success(service);
+        let words = help.split(|c: char| !c.is_ascii_alphanumeric() && c != '.');
+        let mut named: Vec<&str> = words
+            .map(|word| word.trim_matches('.'))
+            .filter(is_kafkas)
+            .collect();
+        assert!(!named.is_empty(), "{help}");
+        named.retain(|name| !shown.contains_key(name) && !OF_NAMED_LISTENERS.contains(name));
+        assert!(
+            named.is_empty(),
+            "DescribeConfigs lacks {named:?} of a {service}"
+        );
+    }
+}
+
+fn protected_topics_cannot_be_deleted(cluster: &Cluster) {
+    const INVALID_REQUEST: Refused = Refused(42);
+    const TOPIC_DELETION_DISABLED: Refused = Refused(73);
+    const PROTECTION: &str = "delete.protection.enable";
+    let (tools, operator) = (KafkaTools::start(cluster), Operator::of(cluster));
+    let delete = words("--delete --topic kept");
+    let assert_kept = |cause: &str| {
+        let refused = tools.run(TOPICS, &delete);
+        let told = refused.stdout + &refused.stderr;
+        assert!(
+            told.contains("TopicDeletionDisabledException") && told.contains(cause),
+            "{told}"
+        );
+        let in_version = |version| delete_topic(&cluster.kafka()[0], "kept", version);
+        assert_eq!(
+            [2, 3].map(in_version),
+            [Err(INVALID_REQUEST), Err(TOPIC_DELETION_DISABLED)]
+        );
+        operator.assert_fails("topic delete kept", cause);
+        let answer = cluster
+            .rest()
+            .ask(Method::DELETE, "/v1/topics/kept", None)
+            .expect("a controller responds");
+        assert_eq!(answer.status, 409, "{answer:?}");
+    };
+    // kafka-topics itself refuses a config that Kafka does not have.
+    tools.ok(TOPICS, &words("--create --topic kept"));
+    let protect = format!("--topic kept --alter --add-config {PROTECTION}=true");
+    tools.ok(CONFIGS, &words(&protect));
+    let replace_all = [&cluster.bootstrap(), "kept", "segment.ms=70000"];
+    let replaced = run(&mut python("alter_configs.py", &replace_all), "", DEADLINE);
+    assert!(
+        !replaced.success && replaced.stderr.contains(PROTECTION),
+        "{replaced:?}"
+    );
+    assert_kept(PROTECTION);
+
+    operator.chronik(&format!("topic alter-config kept --delete {PROTECTION}"));
+    let of_all_brokers = |change: &str| {
+        let line = format!("--entity-type brokers --entity-default --alter {change}");
+        tools.ok(CONFIGS, &words(&line));
+    };
+    of_all_brokers("--add-config delete.topic.enable=false");
+    assert_kept("delete.topic.enable");
+    of_all_brokers("--delete-config delete.topic.enable");
+    tools.ok(TOPICS, &delete);
 }
 
 fn a_default_applies_to_topics_without_a_value_of_their_own(cluster: &Cluster) {

@@ -80,7 +80,7 @@ fn compaction_keeps_to_its_rate_and_writers_do_not_wait_for_it() {
         "--add-config",
         "min.compaction.lag.ms=0",
     ];
-    let mut alter = kafka_tool("kafka.admin.ConfigCommand", &alter);
+    let mut alter = kafka_tool("org.apache.kafka.tools.ConfigCommand", &alter);
     run_ok(&mut alter, "", DEADLINE);
     for broker in BROKERS {
         wait_for(&format!("{broker} to compact"), DEADLINE, || {

@@ -10,8 +10,8 @@ const INTRODUCTION: &str = "\
 The APIs of the Kafka protocol that gateways serve, with their versions, and what differs from Apache Kafka. Made from
 the code: do not edit.
 
-Version ranges are those of Apache Kafka 4.3; version 5 of ApiVersions is of 4.4. An API without a remark behaves as
-there. [Rights](#rights) lists what each API needs where ACLs are enforced.
+Version ranges are those of Apache Kafka 4.4. An API without a remark behaves as there.
+[Rights](#rights) lists what each API needs where ACLs are enforced.
 [Compatibility](compatibility.md) says how this is checked, and where the smaller differences are listed.
 
 ";

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Adds Kafka Streams and MirrorMaker's connector to the jars of ../pom.xml. Only the long tests need them. -->
+<!-- Adds Kafka Streams to the jars of ../pom.xml. Only the long tests need them. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>chronik</groupId>
@@ -15,11 +15,6 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-streams</artifactId>
-      <version>${kafka.version}</version>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-mirror</artifactId>
       <version>${kafka.version}</version>
     </dependency>
   </dependencies>

@@ -3,6 +3,7 @@
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
+use chronik_tests::released::requests;
 use chronik_tests::serializers::{Client, assert_stored, framed, produce, store, transact};
 use chronik_tests::subjects::Subjects;
 use chronik_tests::wire::put_varint;
@@ -43,6 +44,12 @@ fn serializers_need_only_the_url_and_topics_refuse_invalid_records() {
     a_producer_goes_on_in_order_after_refusals(&cluster, id, foreign_id);
     a_transaction_with_a_refused_record_can_be_aborted(&cluster, id);
     Operator::of(&cluster).assert_fails("topic delete _schemas", "schema.registry.store");
+    let deleted = requests::delete_topic(&cluster.kafka()[0], "_schemas", 3);
+    assert_eq!(
+        deleted,
+        Err(requests::Refused(73)),
+        "TOPIC_DELETION_DISABLED"
+    );
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -3,7 +3,7 @@
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::rest::Rest;
-use chronik_tests::tools::java_with_applications;
+use chronik_tests::tools::java_with_connect;
 use chronik_tests::wait::{holds, wait_for};
 use reqwest::Method;
 use serde_json::json;
@@ -37,7 +37,7 @@ fn worker(cluster: &Cluster, name: &str) -> Client {
     ];
     let properties = properties(cluster, name, &settings);
     Client::start(cluster, name, move |_| {
-        let mut command = java_with_applications();
+        let mut command = java_with_connect();
         // For the line with the worker's address.
         command.arg(
             "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.connect.runtime.rest.RestServer=info",

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use chronik_tests::cluster::Cluster;
-use chronik_tests::tools::java_with_applications;
+use chronik_tests::tools::java_with_streams;
 
 use super::client::{Client, properties, text_of};
 use super::kills::{self, Kills, wait_for_transactions};
@@ -28,7 +28,7 @@ fn instance(cluster: &Cluster, name: &str) -> Client {
     ];
     let properties = properties(cluster, name, &settings);
     Client::start(cluster, name, move |_| {
-        let mut command = java_with_applications();
+        let mut command = java_with_streams();
         // RocksDB unpacks its library there, and a killed process leaves it behind.
         command.arg(format!("-Djava.io.tmpdir={folder}"));
         command.args(["RunningSums", &properties, INPUT, OUTPUT]);
