@@ -172,6 +172,8 @@ class Chart(unittest.TestCase):
         [volume] = [one for one in pod(objects, "gateway")["volumes"] if one["name"] == "oauth"]
         self.assertIn({"serviceAccountToken": {"path": "token"}}, volume["projected"]["sources"])
         self.assertIn("security.enabled", refusal(lambda: render({"security": {"oauth": own}})))
+        of_0_3 = render({"security": ON | {"oauth": own, "sso": SSO}}, upgrade=True)
+        self.assertIn("oauth.jwks-token-file", config(of_0_3, "controller"))
 
     def test_only_controllers_get_the_secret_of_single_sign_on(self) -> None:
         sso = SSO | {"existingSecret": "sso"}

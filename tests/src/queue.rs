@@ -37,7 +37,7 @@ impl Queue {
     pub fn run(&mut self, command: &str) -> Vec<String> {
         self.program.say(&format!("{command}\n"));
         self.program.wait_for_line(command, DEADLINE, |line| {
-            let items = line.strip_prefix("done ")?.split_terminator(';');
+            let items = line.strip_prefix("done")?.trim().split_terminator(';');
             Some(items.map(str::to_owned).collect())
         })
     }

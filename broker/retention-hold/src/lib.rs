@@ -51,8 +51,6 @@ pub struct HoldOptions<'a> {
     pub replicas: &'a Replicas,
     pub image: Arc<ArcSwap<ClusterImage>>,
     pub client: &'a ControllerClient,
-    /// Time between two checks of a partition's retention.
-    pub retention_interval: Duration,
     /// The counter that retention without a hold uses too.
     pub retention_runs: Counter,
 }
@@ -94,7 +92,7 @@ impl RetentionHolds {
         Arc::new(Self {
             broker_id: options.broker_id,
             view,
-            lookups: Lookups::new(options.image, cluster, options.retention_interval),
+            lookups: Lookups::new(options.image, cluster),
             reports,
             queue: Mutex::default(),
             queued: Notify::new(),

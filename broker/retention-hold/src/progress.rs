@@ -1,6 +1,7 @@
 //! Asks the coordinators how far groups have read. One lookup serves all partitions that need it at about that time.
 //!
-//! Invariant: a lookup that fails gives unknown progress, never an earlier result.
+//! Invariant: a check gets only a lookup that began after it, because an operator may have reset the group. A lookup
+//! that fails gives unknown progress, never an earlier result.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,13 +20,13 @@ use chronik_types::offset::Offset;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 /// Long enough for a coordinator's failover.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A result is not used for longer, because an operator may reset the group to earlier offsets.
-const SHARED_MAX: Duration = Duration::from_secs(5);
+/// A check waits this long for others that can share its lookup.
+const GATHER_TIME: Duration = Duration::from_millis(250);
 
 type Offsets = HashMap<(TopicId, PartitionIndex), Offset>;
 type Lookup = Shared<BoxFuture<'static, Result<Arc<Offsets>, Unknown>>>;
@@ -54,7 +55,6 @@ pub struct GroupOffsets(Result<Arc<Offsets>, Unknown>);
 pub struct Lookups {
     image: Arc<ArcSwap<ClusterImage>>,
     coordinators: Arc<CoordinatorCalls>,
-    shared_for: Duration,
     /// By group, each with the time of its start.
     recent: Mutex<HashMap<String, (Instant, Lookup)>>,
 }
@@ -94,31 +94,28 @@ impl GroupOffsets {
 }
 
 impl Lookups {
-    pub fn new(
-        image: Arc<ArcSwap<ClusterImage>>,
-        cluster: OwnCluster,
-        check_interval: Duration,
-    ) -> Self {
+    pub fn new(image: Arc<ArcSwap<ClusterImage>>, cluster: OwnCluster) -> Self {
         Self {
             coordinators: Arc::new(CoordinatorCalls::new(image.clone(), cluster)),
             image,
-            shared_for: SHARED_MAX.min(check_interval / 2),
             recent: Mutex::default(),
         }
     }
 
     pub async fn offsets(&self, group: &str) -> GroupOffsets {
-        GroupOffsets(self.join_or_start(group).await)
+        let since = Instant::now();
+        sleep(GATHER_TIME).await;
+        GroupOffsets(self.join_or_start(group, since).await)
     }
 
-    /// Frees the results that are too old to be used.
+    /// Frees the results. A check that could have used one starts another lookup.
     pub fn forget_old(&self) {
-        self.recent.lock().retain(|_, one| self.is_usable(one));
+        self.recent.lock().clear();
     }
 
-    fn join_or_start(&self, group: &str) -> Lookup {
+    fn join_or_start(&self, group: &str, since: Instant) -> Lookup {
         let mut recent = self.recent.lock();
-        if let Some((_, lookup)) = recent.get(group).filter(|one| self.is_usable(one)) {
+        if let Some((_, lookup)) = recent.get(group).filter(|(started, _)| *started >= since) {
             return lookup.clone();
         }
         let (image, coordinators) = (self.image.clone(), self.coordinators.clone());
@@ -126,10 +123,6 @@ impl Lookups {
         let lookup = lookup.boxed().shared();
         recent.insert(group.to_owned(), (Instant::now(), lookup.clone()));
         lookup
-    }
-
-    fn is_usable(&self, (started, lookup): &(Instant, Lookup)) -> bool {
-        lookup.peek().is_none() || started.elapsed() < self.shared_for
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the last check has found in each held partition, for the cluster's health and the metrics.
 //!
-//! Invariant: a report counts only while the leadership and the hold are those of its check.
+//! Invariant: a report counts until the next check, unless its leadership ends or the hold is lifted. So a change of the
+//! limit cannot make the cluster look healthy before it is known to be.
 
 use std::collections::HashMap;
 
@@ -115,7 +116,7 @@ impl Reports {
         all.retain(|group, report| {
             self.replicas.get(*group).is_some_and(|replica| {
                 *replica.leadership().borrow() == report.leadership
-                    && Hold::of(&image, &replica.log_config()).as_ref() == Some(&report.hold)
+                    && Hold::of(&image, &replica.log_config()).is_some()
             })
         });
         all

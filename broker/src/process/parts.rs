@@ -228,7 +228,6 @@ impl Parts {
             replicas: &replicas,
             image: image.clone(),
             client: &client,
-            retention_interval,
             retention_runs: metrics.retention_runs.clone(),
         };
         let holds = RetentionHolds::new(hold_options, &mut registry);

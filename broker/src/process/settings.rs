@@ -1,5 +1,6 @@
 //! The broker's settings, under the names that Kafka clients see in a broker's configs.
 
+use chronik_broker_core::share;
 use chronik_proto::settings::{SettingOf, SettingsService, settings};
 
 use crate::config::Config;
@@ -135,6 +136,9 @@ const SETTINGS: &[SettingOf<Config>] = &[
     }),
     ("replica.lag.time.max.ms", |config| {
         config.replication.replica_lag_time_max_ms.to_string()
+    }),
+    ("share.coordinator.write.timeout.ms", |_| {
+        share::STORE_TIMEOUT.as_millis().to_string()
     }),
     ("transaction.max.timeout.ms", |config| {
         config.transactions.timeout_max_ms.to_string()

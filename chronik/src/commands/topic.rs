@@ -42,6 +42,7 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             configs,
             if_not_exists,
         } => {
+            refuse_numbers(&names)?;
             check_names(&names)?;
             let mut topic = NewTopic {
                 partition_count: partitions,
@@ -126,6 +127,16 @@ pub(super) fn marks(is_tiered: bool, mirror: Option<&str>) -> Vec<String> {
         .into_iter()
         .chain(mirror.map(|name| format!("mirror:{name}")))
         .collect()
+}
+
+/// `topic create orders 12` must not create a topic with the name `12`.
+fn refuse_numbers(names: &[String]) -> Result<(), UsageError> {
+    match names.iter().find(|name| name.parse::<u32>().is_ok()) {
+        Some(name) if names.len() > 1 => Err(UsageError(format!(
+            "'{name}' looks like a number: give --partitions {name}, or name that topic alone"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Among several names, a wrong one is often a value that lacks its flag, as in `--config a=1 b=2`. So it must stop the

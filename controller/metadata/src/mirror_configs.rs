@@ -8,7 +8,7 @@ use chronik_types::topic_config as config;
 
 use crate::refused::Refused;
 
-pub const COPIED: [&str; 18] = [
+pub const COPIED: [&str; 20] = [
     config::CLEANUP_POLICY,
     config::COMPRESSION_TYPE,
     config::DELETE_RETENTION_MS,
@@ -19,6 +19,8 @@ pub const COPIED: [&str; 18] = [
     config::MESSAGE_TIMESTAMP_TYPE,
     config::MIN_COMPACTION_LAG_MS,
     config::RETENTION_BYTES,
+    config::RETENTION_HOLD_BYTES,
+    config::RETENTION_HOLD_GROUPS,
     config::RETENTION_MS,
     config::KEY_SCHEMA_VALIDATION,
     config::KEY_SUBJECT_NAME_STRATEGY,

@@ -16,8 +16,11 @@ pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 const COMPACTION_LAGS: [&str; 2] = [config::MIN_COMPACTION_LAG_MS, config::MAX_COMPACTION_LAG_MS];
 
+const HOLD: [&str; 2] = [config::RETENTION_HOLD_BYTES, config::RETENTION_HOLD_GROUPS];
+
 /// The source's configs without those of the registry that have their defaults, which Confluent's brokers report for
-/// every topic. Below level 4, a copy goes without validation, but the registry's own topic is refused.
+/// every topic. Below level 4, a copy goes without validation, but the registry's own topic and a hold of
+/// retention are refused.
 pub fn to_copy(image: &ClusterImage, source: &Configs) -> Result<Configs, LevelTooLow> {
     let mut configs = source.clone();
     for key in config::REGISTRY_CONFIGS.into_iter().filter_map(config::key) {
@@ -27,6 +30,9 @@ pub fn to_copy(image: &ClusterImage, source: &Configs) -> Result<Configs, LevelT
         }
     }
     config::check_registry_level(image, &configs)?;
+    for name in HOLD.into_iter().filter(|name| configs.contains_key(*name)) {
+        image.require_level(ClusterLevel::V0_4, name)?;
+    }
     Ok(configs)
 }
 
@@ -99,7 +105,9 @@ fn merge(configs: &mut Configs, source: &Configs) -> Result<(), InvalidConfig> {
     // Otherwise a pause would not end with a source that does not report them.
     configs.retain(|name, _| !COMPACTION_LAGS.contains(&name.as_str()));
     // A source reports these only where they are set.
-    configs.retain(|name, _| !config::REGISTRY_CONFIGS.contains(&name.as_str()));
+    configs.retain(|name, _| {
+        !config::REGISTRY_CONFIGS.contains(&name.as_str()) && !HOLD.contains(&name.as_str())
+    });
     let mut taken = Ok(());
     for name in COPIED {
         let former = source
@@ -226,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configs_of_the_registry_follow_where_they_are_set_from_level_4_on() {
+    fn the_configs_of_the_registry_and_of_holds_follow_where_they_are_set_from_level_4_on() {
         let copied = |level, source: &str| {
             let mut image = ClusterImage::default();
             image.set_fact(chronik_types::facts::Fact::Level(level));
@@ -249,6 +257,9 @@ mod tests {
         assert_eq!(copied(ClusterLevel::V0_3, store), None);
         let (none, plain) = (ResourceConfigs::default(), "cleanup.policy=delete");
         assert!(follows(&none, store, plain, plain));
+        let held = format!("{plain} retention.hold.groups=billing retention.hold.bytes=5");
+        assert_eq!(copied(ClusterLevel::V0_3, &held), None);
+        assert!(follows(&none, plain, &held, &held) && follows(&none, &held, plain, plain));
         let validated = format!("{plain} {on}");
         assert!(follows(&none, plain, &validated, &validated));
     }

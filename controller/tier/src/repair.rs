@@ -324,7 +324,10 @@ fn cut_back(
     leader: &v1::TierPartition,
 ) -> (Manifest, Vec<String>) {
     // The other cluster's schemas may have records elsewhere, so the next restore must still skip its ids.
-    let ours = Manifest { take_over_count: theirs.take_over_count, ..ours };
+    let ours = Manifest {
+        take_over_count: theirs.take_over_count,
+        ..ours
+    };
     // The log has nothing of its own yet, and the bucket may have the only copy.
     if leader.is_mounting {
         return (

@@ -67,7 +67,8 @@ impl OauthConfig {
         {
             return Err("oauth.required-scope must be one scope, without spaces".to_owned());
         }
-        if (self.name_prefix.as_ref()).is_some_and(|prefix| prefix.ends_with(char::is_alphanumeric)) {
+        if (self.name_prefix.as_ref()).is_some_and(|prefix| prefix.ends_with(char::is_alphanumeric))
+        {
             return Err("oauth.name-prefix must end with a separator, such as ':'".to_owned());
         }
         if self.jwks_token_file.is_some() && self.jwks_url.is_none() {

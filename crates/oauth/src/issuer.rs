@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::iter::once;
 
-use chronik_service::config::{Setting, Settings as _};
 use chronik_security::principal::Principal;
+use chronik_service::config::{Setting, Settings as _};
 use serde_json::Value;
 
 use crate::keys::Keys;
@@ -27,7 +27,7 @@ pub struct Issuer {
 
 impl Issuer {
     /// The provider of `[oauth]`, and then the others.
-    pub fn open_all(
+    pub(crate) fn open_all(
         main: &OauthConfig,
         others: &BTreeMap<String, OauthConfig>,
     ) -> Result<Vec<Self>, String> {
@@ -46,7 +46,9 @@ impl Issuer {
         for (table, config) in &tables {
             let in_table = |why: String| {
                 let names = OauthConfig::SETTINGS.iter().map(Setting::name);
-                names.fold(why, |why, name| why.replace(&format!("{MAIN_TABLE}.{name}"), &format!("{table}.{name}")))
+                names.fold(why, |why, name| {
+                    why.replace(&format!("{MAIN_TABLE}.{name}"), &format!("{table}.{name}"))
+                })
             };
             config.check_values().map_err(in_table)?;
             if let Some(same) = issuers
@@ -68,7 +70,7 @@ impl Issuer {
     }
 
     /// The user and groups of claims that the caller has verified.
-    pub fn identity(&self, claims: &Value) -> Result<Principal, String> {
+    pub(crate) fn identity(&self, claims: &Value) -> Result<Principal, String> {
         let principal = claims::principal(&self.config, claims)?;
         let is_used = |prefix: &&String| {
             (once(principal.name()).chain(principal.groups())).any(|name| name.starts_with(*prefix))

@@ -26,7 +26,7 @@ use tracing::{info, warn};
 use crate::{OauthConfig, read_token};
 
 /// While the provider answers, a key that it has withdrawn is accepted for about this long at most.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+pub const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Time between two reads while they fail.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Tokens with unknown keys cause at most one read in this time.

@@ -31,13 +31,13 @@ pub use config::OauthConfig;
 pub use id_token::{ExpectedIdToken, IdToken, IdTokenError};
 use issuer::Issuer;
 use keys::Key;
-pub use keys::{KeyPrint, KeyStatus, http_client};
+pub use keys::{KeyPrint, KeyStatus, REFRESH_INTERVAL, http_client};
 
 /// Begins the nonce of single sign-on. Such a token is no bearer token, or it would outlast its session's logout.
 pub const SESSION_NONCE: &str = "chronik-session-";
 
 /// The same as in Apache Kafka.
-const CLOCK_SKEW_SECONDS: u64 = 30;
+pub const CLOCK_SKEW_SECONDS: u64 = 30;
 /// Signatures that are checked at the same time, each on a thread that serves no requests.
 const CHECKS_MAX: usize = 2;
 const OTHER_ISSUER: &str = "the token is from another issuer";
@@ -145,7 +145,8 @@ impl Provider {
     /// The user and groups that a token of any audience names. `None` if no trusted provider has signed it, or if it
     /// names no user.
     pub async fn stated_identity(&self, token: &str) -> Result<Option<Principal>, TokenError> {
-        let Some(issuer) = claims::stated_issuer(token).and_then(|stated| self.issuer(&stated)) else {
+        let Some(issuer) = claims::stated_issuer(token).and_then(|stated| self.issuer(&stated))
+        else {
             return Ok(None);
         };
         match self.signed_claims(issuer, token).await {

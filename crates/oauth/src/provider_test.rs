@@ -472,7 +472,10 @@ async fn each_provider_vouches_only_for_its_own_tokens_and_names() {
         (pods.token(of_pod.clone()), "User:pods:billing [pods:shop]"),
         (people.token(of_pod.clone()), "signature is wrong"),
         (pods.token(Value::Null), "signature is wrong"),
-        (Signer::new("two", 3).token(json!({"iss": "third"})), "another issuer"),
+        (
+            Signer::new("two", 3).token(json!({"iss": "third"})),
+            "another issuer",
+        ),
         (
             people.token(json!({"sub": "pods:billing"})),
             "prefix of another",
@@ -492,7 +495,10 @@ async fn each_provider_vouches_only_for_its_own_tokens_and_names() {
             "[provider.pods] has the same issuer as [oauth]",
         ),
         (table(1, "", None), "provider.pods.issuer"),
-        (table(1, "k8s", Some("a")), "provider.pods.name-prefix must end"),
+        (
+            table(1, "k8s", Some("a")),
+            "provider.pods.name-prefix must end",
+        ),
     ] {
         let refused = open(wrong).map(drop).unwrap_err().to_string();
         assert!(refused.contains(cause), "{refused}");

@@ -74,6 +74,8 @@ pub struct RecordHead {
     /// The producer's timestamp in milliseconds; `NO_TIMESTAMP` if there is none.
     pub timestamp: i64,
     pub has_key: bool,
+    /// Size of the record after its length, decompressed.
+    pub size_bytes: u64,
 }
 
 /// Reads the records of the stored batch at the front of `batch` until `visit` breaks, and returns the
@@ -129,7 +131,7 @@ fn walk_source<const IS_STRICT: bool>(
         let length =
             u64::try_from(length).map_err(|_| malformed("a record's length is negative"))?;
         let start = source.position();
-        let record = record::<IS_STRICT>(header, source)?;
+        let record = record::<IS_STRICT>(header, source, length)?;
         if source.position() - start != length {
             return Err(malformed("a record is longer or shorter than it says"));
         }
@@ -148,6 +150,7 @@ fn walk_source<const IS_STRICT: bool>(
 fn record<const IS_STRICT: bool>(
     header: &BatchHeader,
     source: &mut impl RecordReader,
+    size_bytes: u64,
 ) -> Result<RecordHead, Unreadable> {
     // The attributes of a record have no meaning yet.
     source.skip(1)?;
@@ -172,6 +175,7 @@ fn record<const IS_STRICT: bool>(
         // Overflows wrap around, as in Kafka's clients.
         timestamp: header.base_timestamp.wrapping_add(timestamp_delta),
         has_key,
+        size_bytes,
     })
 }
 

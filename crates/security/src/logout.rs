@@ -1,8 +1,9 @@
 //! The sessions that have ended by a logout, and the users that an administrator has logged out, as the image stores
 //! them.
 //!
-//! Invariant: the list is bounded, and no session that has ended becomes valid again. What is dropped from the list
-//! raises a mark, and all sessions that began up to that mark have ended. No clock takes part in this.
+//! Invariant: no session that has ended becomes valid again. The list of sessions is bounded: what is dropped from it
+//! raises a mark, and all sessions that began up to that mark have ended. No clock takes part in this. The mark of an
+//! administrator is a time of the controller's clock, because tokens say only when they were issued. It stays for good.
 
 use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
 use serde::{Deserialize, Serialize};

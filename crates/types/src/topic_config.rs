@@ -106,6 +106,7 @@ pub const LEADER_THROTTLED_REPLICAS: &str = "leader.replication.throttled.replic
 pub const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
+pub const MAX_DECOMPRESSED_MESSAGE_BYTES: &str = "max.decompressed.message.bytes";
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 pub const MESSAGE_TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
@@ -126,9 +127,10 @@ pub const SEGMENT_BYTES: &str = "segment.bytes";
 pub const SEGMENT_MS: &str = "segment.ms";
 
 /// The configs that only releases from 0.4 on know, beside the registry's.
-pub(crate) const NEW_IN_0_4: [&str; 6] = [
+pub(crate) const NEW_IN_0_4: [&str; 7] = [
     DEAD_LETTER_GROUP_ENABLE,
     DELETE_PROTECTION_ENABLE,
+    MAX_DECOMPRESSED_MESSAGE_BYTES,
     REMOTE_COPY_LAG_BYTES,
     REMOTE_COPY_LAG_MS,
     RETENTION_HOLD_BYTES,

@@ -82,6 +82,22 @@ impl RouteState {
         need: RequiredRight,
         name: &str,
     ) -> Result<AdmittedRequest, ApiError> {
+        let principal = caller.principal.clone();
+        let admitted = self.admit_further(caller, need, name).await?;
+        // HTTP has no connection that could be paused, so a request above a quota is refused.
+        match admitted.throttle.time_ms() {
+            0 => Ok(admitted),
+            _ => Err(over_quota(&principal, &admitted.throttle)),
+        }
+    }
+
+    /// For a further topic of an admitted request, whose own work may have used a quota up.
+    pub async fn admit_further(
+        self: Arc<Self>,
+        caller: Caller,
+        need: RequiredRight,
+        name: &str,
+    ) -> Result<AdmittedRequest, ApiError> {
         let context = self.context(caller);
         if context.authorize(need, name).is_err() {
             let (user, operation) = (context.principal().as_str(), need.right().operation.name());
@@ -89,11 +105,7 @@ impl RouteState {
                 "ACLs do not give {user} the right {operation} on the topic '{name}'"
             )));
         }
-        // HTTP has no connection that could be paused, so a request above a quota is refused.
         let throttle = context.throttle(need);
-        if throttle.time_ms() > 0 {
-            return Err(over_quota(context.principal(), &throttle));
-        }
         // A controller may just have created the topic.
         self.gateway.wait_for_topic(name).await;
         if !self.gateway.has_image() {

@@ -116,7 +116,7 @@ async fn configs_are_changed_and_described_in_every_version() {
         let (value, source) = (retention.value.as_deref(), retention.config_source);
         assert_eq!((value, source), (Some("1234"), 1));
         assert_eq!(retention.synonyms.len(), 2);
-        assert_eq!(topic.configs.len(), 36);
+        assert_eq!(topic.configs.len(), 37);
         config(broker, "message.max.bytes");
         assert_eq!(none.error_code, ErrorCode::UnknownTopicOrPartition.code());
         assert_eq!(invalid.error_code, ErrorCode::InvalidTopic.code());
@@ -168,8 +168,8 @@ async fn an_empty_list_of_keys_means_all() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     for (keys, count) in [
-        (None, 36),
-        (Some(&[][..]), 36),
+        (None, 37),
+        (Some(&[][..]), 37),
         (Some(&["segment.ms", "x"]), 1),
     ] {
         let described = describe(&mut client, TOPIC, "t", keys).await;

@@ -30,6 +30,7 @@ const TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("local.retention.bytes", "-2"),
     ("local.retention.ms", "-2"),
     ("max.compaction.lag.ms", "9223372036854775807"),
+    ("max.decompressed.message.bytes", "1000"),
     ("max.message.bytes", "1048588"),
     ("message.timestamp.after.max.ms", "3600000"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
@@ -101,7 +102,17 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
     assert_eq!(described(&output), expected, "{output}");
 
     // acks=all never needs more replicas than the topic has.
-    Kcat::of(cluster, "all", DEADLINE).write("-X acks=all", "record\n");
+    let kcat = Kcat::of(cluster, "all", DEADLINE);
+    kcat.write("-X acks=all", "record\n");
+
+    // Only the records of compressed batches have a limit of their own.
+    let line = |size| "x".repeat(size) + "\n";
+    kcat.write("-z gzip", &line(900));
+    kcat.write("", &line(1001));
+    let refused = kcat.try_write("-z gzip", &line(1002)).stderr;
+    assert!(refused.contains("failed to validate record"), "{refused}");
+    let sizes = kcat.read("-o beginning -f %S,");
+    assert_eq!(sizes, "6,900,1001,");
 
     configs(&[
         "--alter",

@@ -8,17 +8,17 @@ use super::{check_generated, item, sentence};
 const INTRODUCTION: &str = "\
 # Topic configs
 
-Every config of a topic, with its default. Names, defaults and values are those of Apache Kafka 4.3. It lacks
-`leader.racks` and the configs for schemas, so Kafka's tools show those only where they are set. Made from the code: do
-not edit.
+Every config of a topic, with its default. Names, defaults and values are those of Apache Kafka 4.4. It lacks
+`delete.protection.enable`, `leader.racks`, `retention.hold.*` and the configs for schemas, so Kafka's tools show those
+only where they are set. Made from the code: do not edit.
 
 ```
 chronik topic create orders --config retention.ms=1d --config retention.bytes=10GB
 chronik topic alter-config orders --set min.insync.replicas=2 --delete retention.ms
 ```
 
-The commands and the console take units, and ask before a lower `retention.ms` or `retention.bytes`, or a new cleanup
-policy. REST and `kafka-configs` take plain numbers.
+The commands and the console take units, and ask before a lower `retention.ms` or `retention.bytes`, a weaker hold,
+or a new cleanup policy. REST and `kafka-configs` take plain numbers.
 [How it works](how-it-works.md#retention) explains retention and compaction.
 
 ## Defaults

@@ -33,6 +33,7 @@ mod window_test;
 
 pub use dead_letters::{DeadLetterTarget, DeadLetterWriter, DeadLetters};
 pub use partitions::SharePartitions;
+pub use session::STORE_TIMEOUT;
 pub use store::ShareKey;
 pub use stream::ShareService;
 pub use window::DeadRecords;

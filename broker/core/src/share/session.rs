@@ -23,7 +23,7 @@ use super::window::{Acknowledgement, Demand, Holder};
 use super::{ShareError, SharePartitions};
 
 /// How long an answer waits for the coordinator, as Kafka's `share.coordinator.write.timeout.ms`.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub type Acknowledgements = Vec<(Range<i64>, Acknowledgement)>;
 

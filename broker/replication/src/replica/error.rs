@@ -162,6 +162,10 @@ pub enum InvalidRecordReason {
     /// Compaction keeps the last record of each key, so a record without a key has no place.
     #[error("records of a compacted topic need a key")]
     MissingKey,
+    #[error(
+        "it has {size_bytes} bytes after decompression, and max.decompressed.message.bytes is {max_bytes}"
+    )]
+    TooLarge { size_bytes: u64, max_bytes: u64 },
     #[error("timestamp {timestamp} is not between {earliest} and {latest}")]
     Timestamp {
         timestamp: i64,

@@ -16,6 +16,7 @@ use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::BrokerId;
 use chronik_types::offset::Offset;
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
+use chronik_types::topic_config::{RETENTION_HOLD_GROUPS, effective};
 use tokio::time::timeout;
 use tracing::info;
 
@@ -46,7 +47,10 @@ pub async fn follow_configs(
         return Ok(before);
     }
     if state.is_closed && !before.is_closed && before.has_records() {
-        give_up_cold_records(pass, tier, pass.own_manifest(image, topic, before)).await?;
+        // The objects of a held topic stay and are served, until its retention deletes them.
+        if effective(&topic.configs, RETENTION_HOLD_GROUPS).is_empty() {
+            give_up_cold_records(pass, tier, pass.own_manifest(image, topic, before)).await?;
+        }
         state.start_offset = pass.replica.log_start_offset();
     }
     state.is_backup = is_backed_up(image, topic) && !state.has_records();

@@ -97,6 +97,17 @@ pub async fn of(registry: &Registry, subject: &str) -> Result<Option<String>, Re
     Ok(config.and_then(|config| Some(config["compatibilityLevel"].as_str()?.to_owned())))
 }
 
+/// Whether the subject has a mode or a setting, such as `normalize`, that the file cannot hold.
+pub async fn has_other_settings(registry: &Registry, subject: &str) -> Result<bool, RegistryError> {
+    let config = registry
+        .find::<BTreeMap<String, Value>>(&path(subject))
+        .await?;
+    let mode = registry
+        .find::<Value>(&subject_path("/mode", subject))
+        .await?;
+    Ok(mode.is_some() || config.is_some_and(|config| config.len() > 1))
+}
+
 fn path(subject: &str) -> String {
     match subject {
         GLOBAL => "/config".to_owned(),

@@ -72,6 +72,12 @@ pub async fn export(registry: &Registry) -> Result<(Vec<SchemaEntry>, Levels), R
                  it would differ in another cluster; copy them with `chronik schema import`"
             ));
         }
+        if levels::has_other_settings(registry, &subject).await? {
+            output::note(&format!(
+                "warning: the file has only the compatibility level of subject '{subject}', and not its mode or its \
+                 other settings, such as normalize"
+            ));
+        }
         levels.extend(own.map(|level| (subject, level)));
     }
     let entry = |version: SubjectVersion| SchemaEntry {

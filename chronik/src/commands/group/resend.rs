@@ -67,26 +67,41 @@ impl Resend {
         if self.dry_run {
             return self.print(&plan);
         }
-        if plan.sent_count() + plan.skipped_count > 0 {
-            if !self.consent.yes {
-                plan.render().lines().for_each(output::note);
-            }
-            if !plan.topics.is_empty() {
-                let topics = Vec::from_iter(plan.topics.iter().map(|one| cell(&one.topic)));
+        if plan.sent_count() + plan.skipped_count == 0 {
+            if let Some(group) = self.group.as_ref().filter(|_| {
+                waiting
+                    .ranges
+                    .iter()
+                    .any(|one| one.start_offset < one.end_offset)
+            }) {
                 output::note(&format!(
-                    "every group that reads {} gets these records again, not only the share group that gave them up",
-                    topics.join(" or ")
+                    "no waiting letter names the group '{}'",
+                    cell(group)
                 ));
             }
-            let records = counted(plan.sent_count(), "record");
-            self.consent.require(&format!("Send {records} back?"))?;
+            return self.print(&Summary {
+                dry_run: false,
+                ..plan
+            });
         }
+        if !self.consent.yes {
+            plan.render().lines().for_each(output::note);
+        }
+        if !plan.topics.is_empty() {
+            let topics = Vec::from_iter(plan.topics.iter().map(|one| cell(&one.topic)));
+            output::note(&format!(
+                "every group that reads {} gets these records again, not only the share group that gave them up",
+                topics.join(" or ")
+            ));
+        }
+        let records = counted(plan.sent_count(), "record");
+        self.consent.require(&format!("Send {records} back?"))?;
         let (sent, outcome) = self.pass(&client, &path, &waiting, false).await;
         self.print(&sent)?;
         outcome?;
         ensure!(
             sent.skipped_count == 0,
-            "{} could not be sent, and later runs pass over them",
+            "later runs pass over the {} that could not be sent",
             counted(sent.skipped_count, "letter")
         );
         Ok(())

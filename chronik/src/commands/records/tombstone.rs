@@ -13,11 +13,14 @@ use crate::access::Access;
 use crate::rest::RestClient;
 
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+const OTHER_BYTES: &str = "warning: a tombstone deletes only keys with the same bytes, and in this format the same key \
+    can have others, as with another version of its schema. To be sure, take the key from `chronik topic consume \
+    --key-format hex`, and give it with --key-format hex.";
 
 pub struct Targets {
     /// `None` stands for the partition that Java's client chooses. The list is never empty.
     pub partitions: Vec<Option<i32>>,
-    /// Says why the key may be in other partitions too.
+    /// Says why the key may have been missed.
     pub warning: Option<String>,
 }
 
@@ -51,6 +54,17 @@ pub async fn targets(
         )
     });
     let by_hash = (found.is_empty() || warning.is_some()).then_some(None);
+    // The search compares decoded keys, but compaction compares their bytes.
+    let has_many_encodings = matches!(
+        key_format,
+        Some(
+            RecordFormat::Json
+                | RecordFormat::Registry
+                | RecordFormat::Msgpack
+                | RecordFormat::Cbor
+        )
+    );
+    let warning = warning.or_else(|| has_many_encodings.then(|| OTHER_BYTES.to_owned()));
     Targets {
         partitions: found.into_iter().map(Some).chain(by_hash).collect(),
         warning,

@@ -70,7 +70,7 @@ pub fn problems(survey: &BrokerReports) -> Vec<HealthProblem> {
         ),
         (
             ProblemKind::RetentionHoldsExceeded,
-            "partitions above retention.hold.bytes, in which retention deletes records that a group has not read",
+            "partitions above retention.hold.bytes, in which retention may delete records that a group has not read",
             findings(survey, Kind::RetentionHoldExceeded),
         ),
     ];

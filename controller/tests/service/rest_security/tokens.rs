@@ -125,7 +125,13 @@ async fn a_name_without_a_stored_user_is_logged_out() {
     assert_eq!(reply.status, 204, "{reply:?}");
     (secured.with_token(&token(1), "GET /v1/whoami", 401, "logged the user out")).await;
     let now = chronik_types::clock::now_ms().unsigned_abs() / 1000;
-    (secured.with_token(&token(now * 1000), "GET /v1/whoami", 401, "need the claim 'iat'")).await;
+    (secured.with_token(
+        &token(now * 1000),
+        "GET /v1/whoami",
+        401,
+        "need the claim 'iat'",
+    ))
+    .await;
     (secured.with_token(&token(now + 5), "GET /v1/whoami", 200, "billing")).await;
     secured.audited(&["log-out-user", "billing"]).await;
 }

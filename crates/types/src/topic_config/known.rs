@@ -215,6 +215,17 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         "Milliseconds after which a record of a compacted topic must be compacted",
     ),
     acting(
+        MAX_DECOMPRESSED_MESSAGE_BYTES,
+        MAX_DECOMPRESSED_MESSAGE_BYTES,
+        ConfigKind::Int {
+            min: 1,
+            max: 2_147_483_639,
+        },
+        "2147483639",
+        "Size in bytes of the largest record that a producer may send in a compressed batch, after decompression. \
+         Stored records are not affected, and a batch may never have more than 128 MiB of records",
+    ),
+    acting(
         MAX_MESSAGE_BYTES,
         "message.max.bytes",
         int(0),

@@ -20,6 +20,7 @@ leader.replication.throttled.replicas LIST - -
 local.retention.bytes LONG -2 log.local.retention.bytes
 local.retention.ms LONG -2 log.local.retention.ms
 max.compaction.lag.ms LONG 9223372036854775807 log.cleaner.max.compaction.lag.ms
+max.decompressed.message.bytes INT 2147483639 max.decompressed.message.bytes
 max.message.bytes INT 1048588 message.max.bytes
 message.timestamp.after.max.ms LONG 3600000 log.message.timestamp.after.max.ms
 message.timestamp.before.max.ms LONG 9223372036854775807 log.message.timestamp.before.max.ms

@@ -34,7 +34,8 @@
   {{- if and .caSecret .keysFromKubernetes }}
     {{- fail "security.oauth.keysFromKubernetes uses the CA of Kubernetes: remove security.oauth.caSecret" }}
   {{- end }}
-  {{- if and .keysFromKubernetes ($.Values.security.sso).clientId }}
+  {{- /* An upgrade keeps these values of 0.3, with which the tokens of service accounts work. */}}
+  {{- if and $.Release.IsInstall .keysFromKubernetes ($.Values.security.sso).clientId }}
     {{- fail (print "security.sso cannot sign people on at Kubernetes: put your company's provider into "
       "security.oauth.config, and move Kubernetes with keysFromKubernetes to security.oauth.providers.NAME") }}
   {{- end }}

@@ -20,6 +20,7 @@ use self::budgets::Budgets;
 pub use self::gate::QuotaGate;
 pub use self::responses::ThrottleTime;
 pub use self::throttle::QuotaThrottle;
+pub use self::usage::SAMPLES;
 use crate::config::Config;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;

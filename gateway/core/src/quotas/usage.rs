@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use chronik_security::quota::QuotaKey;
 
 /// Kafka's default of `quota.window.num`. Each sample covers a second.
-const SAMPLES: usize = 11;
+pub const SAMPLES: usize = 11;
 
 #[derive(Debug)]
 pub struct Usage {

@@ -226,6 +226,21 @@ mod tests {
     }
 
     #[test]
+    fn a_second_comparison_is_never_taken_for_text() {
+        for text in [
+            "value.id=7;total=250",
+            "value.id=7+value.total=250",
+            "value.id=7 & vip",
+            "value.id=7 | 8",
+            "value.total>100|200",
+            "value.total>=100..<300",
+            "value.total<<300>",
+        ] {
+            assert!(parse::condition(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn a_text_with_signs_needs_no_quotes() {
         for text in [
             "/a?b=1",

@@ -259,9 +259,18 @@ fn looks_like_syntax(text: &str, test: Test) -> bool {
             .any(|start| word.trim_start_matches(['(', '!']).starts_with(start))
     };
     if text
-        .split(|c: char| c.is_whitespace() || ",;&|".contains(c))
+        .split(|c: char| c.is_whitespace() || ",;&|+".contains(c))
         .any(is_path)
     {
+        return true;
+    }
+    // These are like `a>1<5`, `a=7 | 8`, `a>=1..<3` and `a<<3>`.
+    let is_range = matches!(test, Test::Order(accepts) if accepts(Ordering::Less) || accepts(Ordering::Greater));
+    let is_operator = |c: char| SIGNS.contains(&c) || "&|".contains(c);
+    let first = text
+        .split_once(is_operator)
+        .map(|(first, _)| first.trim().trim_end_matches('.'));
+    if first.is_some_and(|first| Decimal::parse(first).is_some() || is_range && first.is_empty()) {
         return true;
     }
     // Angle brackets in pairs are text, as in `Ann <ann@example.com>`.
@@ -270,11 +279,9 @@ fn looks_like_syntax(text: &str, test: Test) -> bool {
     let Some((before, after)) = text.split_once(is_sign) else {
         return false;
     };
-    let is_range = matches!(test, Test::Order(accepts) if accepts(Ordering::Less) || accepts(Ordering::Greater));
-    // These are like `a>>1`, `a>1<5`, `a=1&b=2`, and `a=YQ== b=2`.
+    // These are like `a>>1`, `a=x&b=2`, and `a=YQ== b=2`.
     before.is_empty()
-        || is_range && Decimal::parse(before).is_some()
-        || before.contains(|c: char| c.is_whitespace() || ",&|".contains(c))
+        || before.contains(|c: char| c.is_whitespace() || ",;&|".contains(c))
         || after
             .split_once(char::is_whitespace)
             .is_some_and(|(_, later)| later.contains(is_sign))

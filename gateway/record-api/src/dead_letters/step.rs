@@ -15,7 +15,7 @@ use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_rest_types::{NewResend, ResentLetters, ResentTopic, SkippedLetter};
 use chronik_types::record_batch::{Compression, HEADER_SIZE};
-use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
+use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number, has_cleanup};
 use tokio::time::Instant;
 
 use super::letter::{self, Letter, Origin};
@@ -50,6 +50,7 @@ struct Target {
     reading: AdmittedRequest,
     writing: AdmittedRequest,
     batch_max_bytes: usize,
+    is_compacted: bool,
 }
 
 /// The records of successive letters that go to the same partition.
@@ -111,8 +112,11 @@ pub async fn run(
             .commit(letters, request.partition, next_offset)
             .await
         {
-            response.error.get_or_insert(format!(
-                "the letters from offset {} to below {next_offset} are done, but that may not be recorded: {}",
+            let earlier = response
+                .error
+                .map_or_else(String::new, |of_write| of_write + "; ");
+            response.error = Some(format!(
+                "{earlier}the letters from offset {} to below {next_offset} are done, but that may not be recorded: {}",
                 offsets.start, error.0.detail
             ));
         }
@@ -203,6 +207,12 @@ impl Step<'_> {
                 topic.name
             )));
         }
+        if target.is_compacted {
+            return Ok(Err(format!(
+                "the topic '{}' is compacted, so the record could replace a newer value",
+                topic.name
+            )));
+        }
         if let Err(why) = check_partition(topic, origin.partition) {
             return Ok(Err(why));
         }
@@ -227,7 +237,7 @@ impl Step<'_> {
         if !self.targets.contains_key(name) {
             let admit = async |need| {
                 let shared = self.letters.shared.clone();
-                match shared.admit(self.caller.clone(), need, name).await {
+                match shared.admit_further(self.caller.clone(), need, name).await {
                     Err(error) if error.0.status == 404 => Ok(None),
                     admitted => admitted.map(Some),
                 }
@@ -238,6 +248,7 @@ impl Step<'_> {
                 let configs = image.configs_of(&writing.topic, None);
                 Arc::new(Target {
                     batch_max_bytes: effective_number(&configs, MAX_MESSAGE_BYTES) as usize,
+                    is_compacted: has_cleanup(&configs, "compact"),
                     reading,
                     writing,
                 })

@@ -86,6 +86,14 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
     };
     let mut second = Cluster::start_with("cli-apply-copy", options);
     assert_eq!(text(&Operator::of(&second), "export"), export);
+    text(&Operator::of(&second), "schema mode z-money READONLY");
+    let warned = Operator::of(&second).run("export");
+    assert!(
+        warned
+            .stderr
+            .contains("subject 'z-money', and not its mode"),
+        "{warned:?}"
+    );
     second.stop();
 
     a_plan_with_a_mistake_changes_nothing(&operator);

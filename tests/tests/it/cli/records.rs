@@ -265,6 +265,12 @@ fn a_tombstone_goes_where_librdkafka_has_put_its_key(cluster: &Cluster, operator
             .count(),
         1
     );
+    let decoded = operator.run("topic produce keyed --key [1] --key-format json --tombstone");
+    assert!(
+        decoded.success && decoded.stderr.contains("the same bytes"),
+        "{decoded:?}"
+    );
+    operator.assert_fails("topic create more 12", "--partitions 12");
 }
 
 fn following_outlasts_a_restart_of_the_gateway(cluster: &mut Cluster, operator: &Operator) {

@@ -36,6 +36,14 @@ fn dead_letters_go_back_once_as_originals_or_copies_with_the_callers_rights() {
         admin.chronik(&format!("{RESEND} --dry-run"))["topics"],
         sent(2, 0)
     );
+    admin.chronik("topic alter-config jobs --set cleanup.policy=compact --yes");
+    cluster.wait_until_spread();
+    assert_eq!(
+        admin.chronik(&format!("{RESEND} --dry-run"))["skipped_count"],
+        2
+    );
+    admin.chronik("topic alter-config jobs --delete cleanup.policy --yes");
+    cluster.wait_until_spread();
     admin.assert_fails(
         RESEND,
         "every group that reads jobs gets these records again",

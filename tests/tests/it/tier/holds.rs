@@ -109,6 +109,14 @@ fn retention_waits_for_groups_up_to_the_limit() {
     share_group::consume(&tools, 1_000, &[]);
     wait_for_start(&tiered, "jobs", 3_000);
 
+    let off = "--set remote.storage.enable=false --set remote.log.delete.on.disable=true --yes";
+    tiered.alter("archive", off);
+    wait_for("the tier to be off", DEADLINE, || {
+        let logs = BROKERS.map(|broker| cluster.log(broker)).concat();
+        holds(logs.contains("the tier is off"), "it is on")
+    });
+    assert_eq!(read(cluster, "archive"), Vec::from_iter(2_000..4_000));
+
     tiered.alter("archive", "--delete retention.hold.groups --yes");
     wait_for_start(&tiered, "archive", 4_000);
     wait_for_health(&tiered, true, &[]);

@@ -183,7 +183,10 @@ fn restore(tiered: &mut Tiered, ledger: &mut Ledger) {
     run(&tiered.cluster, "tier restore --force --yes");
     let restored = tiered.cluster.rest().get(&format!("/v1/topics/{SCHEMAS}"));
     let restored = restored.expect("the topic is restored");
-    assert_eq!(restored["configs"]["chronik.take-over-count"], "1", "{restored}");
+    assert_eq!(
+        restored["configs"]["chronik.take-over-count"], "1",
+        "{restored}"
+    );
     ledger.fall_back_to(&surviving);
     assert_deletions_hold(&tiered.cluster);
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use chronik_records::{self as records, Limit, NO_TIMESTAMP, Unreadable, edit};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::Topic;
-use chronik_types::record_batch::BatchHeader;
+use chronik_types::record_batch::{BatchHeader, Compression};
 use chronik_types::topic_config::{self, TopicCompression};
 
 use crate::replica::PartitionState;
@@ -30,6 +30,7 @@ pub struct RecordConfig {
     pub timestamp_after_max_ms: i64,
     /// None: keep the producer's compression.
     pub compression: Option<TopicCompression>,
+    pub decompressed_max_bytes: u64,
 }
 
 impl RecordConfig {
@@ -48,6 +49,8 @@ impl RecordConfig {
             timestamp_before_max_ms: number(topic_config::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
             timestamp_after_max_ms: number(topic_config::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
             compression: topic_config::compression(configs),
+            decompressed_max_bytes: number(topic_config::MAX_DECOMPRESSED_MESSAGE_BYTES)
+                .cast_unsigned(),
         }
     }
 }
@@ -70,6 +73,8 @@ pub struct RecordRules {
     /// Compression of the topic's batches. None: as the producer sent them.
     pub compression: Option<TopicCompression>,
     pub max_message_bytes: usize,
+    /// Largest record of a compressed batch.
+    pub decompressed_max_bytes: u64,
 }
 
 /// Result of checking a batch.
@@ -104,6 +109,7 @@ impl RecordRules {
         latest_ms: i64::MAX,
         compression: None,
         max_message_bytes: REWRITTEN_BYTES_MAX,
+        decompressed_max_bytes: u64::MAX,
     };
 
     /// The rules for records that arrive now.
@@ -123,6 +129,7 @@ impl RecordRules {
             latest_ms,
             compression: config.compression,
             max_message_bytes: partition.max_message_bytes.min(REWRITTEN_BYTES_MAX),
+            decompressed_max_bytes: config.decompressed_max_bytes,
         }
     }
 
@@ -164,6 +171,10 @@ impl RecordRules {
             max_timestamp: NO_TIMESTAMP,
             is_numbered: true,
         };
+        let max_bytes = match header.compression()? {
+            Compression::None => u64::MAX,
+            _ => self.decompressed_max_bytes,
+        };
         let mut index = 0;
         let mut refused = InvalidRecords {
             count: 0,
@@ -172,7 +183,7 @@ impl RecordRules {
         let records_bytes = records::walk_new(header, batch, limit, |record| {
             checked.max_timestamp = checked.max_timestamp.max(record.timestamp);
             checked.is_numbered &= record.offset_delta == i64::from(index);
-            if let Some(reason) = self.refuse(record) {
+            if let Some(reason) = self.refuse(record, max_bytes) {
                 refused.add(InvalidRecord { index, reason });
             }
             index += 1;
@@ -186,7 +197,13 @@ impl RecordRules {
     }
 
     #[inline]
-    fn refuse(&self, record: records::RecordHead) -> Option<InvalidRecordReason> {
+    fn refuse(&self, record: records::RecordHead, max_bytes: u64) -> Option<InvalidRecordReason> {
+        if record.size_bytes > max_bytes {
+            return Some(InvalidRecordReason::TooLarge {
+                size_bytes: record.size_bytes,
+                max_bytes,
+            });
+        }
         if self.needs_keys && !record.has_key {
             return Some(InvalidRecordReason::MissingKey);
         }
@@ -214,7 +231,6 @@ impl InvalidRecords {
 #[cfg(test)]
 mod tests {
     use chronik_records::codec;
-    use chronik_types::record_batch::Compression;
 
     use super::*;
     use crate::testing::batches::{Spec, batch, keyed, record_bytes};
@@ -226,6 +242,7 @@ mod tests {
         latest_ms: 5_000,
         compression: None,
         max_message_bytes: 1 << 20,
+        decompressed_max_bytes: 1 << 20,
     };
 
     /// The result for four records, which must not depend on their compression.

@@ -29,7 +29,7 @@ use crate::handlers::api_versions::KAFKA_RELEASE;
 use crate::handlers::describe_topic_partitions;
 use crate::metadata_cache::Snapshot;
 use crate::services::{COORDINATOR_SEGMENT_BYTES, RequestContext, Services, TRANSACTIONS_MIN_ISR};
-use crate::{fetch_sessions, sasl};
+use crate::{fetch_sessions, quotas, sasl};
 
 /// Settings of a service that does not answer within this time are left out.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,6 +63,7 @@ const OF_GATEWAY: &[SettingOf<GatewayConfig>] = &[
         let bytes = config.limits.queued_max_request_bytes;
         bytes.map(|bytes| bytes.to_string()).unwrap_or_default()
     }),
+    ("quota.window.num", |_| quotas::SAMPLES.to_string()),
     ("sasl.server.max.receive.size", |config| {
         config.limits.sasl_max_receive_bytes.to_string()
     }),
@@ -83,6 +84,7 @@ const FIXED: &[(&str, &str)] = &[
     ("log.roll.hours", "168"),
     ("offsets.topic.segment.bytes", COORDINATOR_SEGMENT_BYTES),
     ("process.roles", "broker"),
+    ("quota.window.size.seconds", "1"),
     ("transaction.state.log.min.isr", TRANSACTIONS_MIN_ISR),
     (
         "transaction.state.log.segment.bytes",

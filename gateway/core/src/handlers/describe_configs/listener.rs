@@ -13,19 +13,32 @@ use crate::sasl::Mechanism;
 use crate::services::RequestContext;
 
 const OF_PROVIDER: &[SettingOf<OauthConfig>] = &[
+    ("sasl.oauthbearer.clock.skew.seconds", |_| {
+        chronik_oauth::CLOCK_SKEW_SECONDS.to_string()
+    }),
     ("sasl.oauthbearer.expected.audience", |oauth| {
         oauth.audience.clone()
     }),
     ("sasl.oauthbearer.expected.issuer", |oauth| {
         oauth.issuer.clone()
     }),
+    ("sasl.oauthbearer.jwks.endpoint.refresh.ms", |_| {
+        chronik_oauth::REFRESH_INTERVAL.as_millis().to_string()
+    }),
     ("sasl.oauthbearer.jwks.endpoint.url", |oauth| {
-        oauth.jwks_url.clone().unwrap_or_default()
+        let url = oauth.jwks_url.as_deref();
+        url.and_then(without_login).unwrap_or_default()
     }),
     ("sasl.oauthbearer.sub.claim.name", |oauth| {
         oauth.subject_claim.clone()
     }),
 ];
+
+fn without_login(url: &str) -> Option<String> {
+    let mut url = reqwest::Url::parse(url).ok()?;
+    url.set_username("").and(url.set_password(None)).ok()?;
+    Some(url.into())
+}
 
 pub fn settings(
     context: &RequestContext,
@@ -65,4 +78,15 @@ pub fn settings(
         }
     }
     settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_shown_without_its_login() {
+        let shown = without_login("https://ann:secret@login.test/keys");
+        assert_eq!(shown.as_deref(), Some("https://login.test/keys"));
+    }
 }

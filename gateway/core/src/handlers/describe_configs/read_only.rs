@@ -83,16 +83,21 @@ pub(super) const READ_ONLY: &[(&str, Type, &str)] = configs! {
     "offsets.topic.segment.bytes", Int, "Size in bytes at which a segment of __consumer_offsets is closed";
     "process.roles", List, "Roles of this node, as clients see it";
     "queued.max.request.bytes", Long, "Bytes of unanswered requests in one gateway; null: a share of the memory budget";
+    "quota.window.num", Int, "Number of samples over which the use of a quota is measured";
+    "quota.window.size.seconds", Int, "Seconds that each of these samples covers";
     "remote.log.manager.copy.max.bytes.per.second", Long, "Limit for all uploads to the bucket; null: no limit";
     "remote.log.manager.task.interval.ms", Long, "Milliseconds between two checks for records to upload";
     "remote.log.storage.system.enable", Boolean, "Whether this broker has a bucket";
     "replica.lag.time.max.ms", Long, "Milliseconds behind the log end after which a replica leaves the ISR";
     "sasl.enabled.mechanisms", List, "SASL mechanisms of the listener that the client uses";
+    "sasl.oauthbearer.clock.skew.seconds", Int, "Seconds by which the times in a token may differ from the clock";
     "sasl.oauthbearer.expected.audience", List, "The audience that a token of the provider in [oauth] must have";
     "sasl.oauthbearer.expected.issuer", String, "The issuer that a token of the provider in [oauth] must have";
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, "Milliseconds between two reads of a provider's keys";
     "sasl.oauthbearer.jwks.endpoint.url", String, "URL of the public keys of the provider in [oauth]";
     "sasl.oauthbearer.sub.claim.name", String, "The claim with the user's name in a token of the provider in [oauth]";
     "sasl.server.max.receive.size", Int, "Largest request during a login, in bytes";
+    "share.coordinator.write.timeout.ms", Int, "Milliseconds that storing an acknowledgement may take";
     "socket.request.max.bytes", Int, "Largest request, in bytes";
     "ssl.client.auth", String, "Whether the listener that the client uses asks for a certificate";
     "ssl.principal.mapping.rules", String,
