@@ -109,6 +109,7 @@ fn code() -> String {
         "broker/core",
         "broker/mirror",
         "broker/replication",
+        "broker/retention-hold",
         "broker/tier",
         "crates/client",
         "controller",
