@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{anyhow, bail, ensure};
 use chronik_rest_types::{ConfigChanges, NewPartitions, NewTopic, Topic, Topics};
-use chronik_types::topic_config::{self, SCHEMAS_TOPIC, is_registry_store};
+use chronik_types::topic_config::{
+    self, DELETE_PROTECTION_ENABLE, SCHEMAS_TOPIC, is_registry_store,
+};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
@@ -77,6 +79,10 @@ impl TopicEntry {
             ensure!(
                 !topic.internal && !is_registry_store(&topic.configs),
                 "{place}: Chronik itself needs it, so it cannot be deleted"
+            );
+            ensure!(
+                !topic_config::is_on(&topic.configs, DELETE_PROTECTION_ENABLE),
+                "{place}: {DELETE_PROTECTION_ENABLE} protects it; turn that off first"
             );
             let text = format!("delete topic '{name}' with all its records");
             // The plan is about this topic, not about a later one with its name.

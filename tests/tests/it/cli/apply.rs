@@ -222,6 +222,14 @@ fn only_an_entry_that_says_so_deletes(operator: &Operator) {
     let deletions = "[topics.'shop.orders']\ndelete = true\n\
         [[acls]]\nusers = ['billing']\noperations = ['read']\ntopics = ['shop.']\nprefix = true\ndelete = true\n\
         [[quotas]]\nentity = { user = '<default>', client-id = 'batch' }\ndelete = true";
+    let protection = "[topics.'shop.orders']\nconfigs.'delete.protection.enable' = ";
+    apply(&format!("{protection}true"));
+    let refused = operator.run_with("apply - --dry-run", deletions).stderr;
+    assert!(
+        refused.contains("line 1: delete.protection.enable protects it"),
+        "{refused}"
+    );
+    apply(&format!("{protection}false"));
     assert!(apply(deletions).ends_with("made 3 changes\n"));
     assert_eq!(apply(deletions), "nothing to change\n");
     let left = operator.chronik("export");

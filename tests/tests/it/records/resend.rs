@@ -51,6 +51,9 @@ fn dead_letters_go_back_once_as_originals_or_copies_with_the_callers_rights() {
     let user = with_each_right_in_turn(&cluster);
     assert_eq!(stored(), "a:h=1,b:h=1,");
     let own = format!("{RESEND} --group g --yes");
+    // Reading the letters uses this quota up, which must not refuse the rest of the same request.
+    admin.chronik("quota set --user ann consumer_byte_rate=20");
+    cluster.wait_until_spread();
     assert_eq!(user.chronik(&own)["topics"], sent(2, 0));
     for again in [own, format!("{RESEND} --yes")] {
         assert_eq!(admin.chronik(&again)["topics"], json!([]));
