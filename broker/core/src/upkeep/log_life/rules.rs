@@ -25,10 +25,12 @@ pub fn is_roll_due(segments: &[SegmentSummary], config: &LogConfig, now_ms: i64)
 /// Whether the active segment is to be sealed if the disk is full, so that compaction can free room.
 pub fn is_roll_due_on_full_disk(segments: &[SegmentSummary], config: &LogConfig) -> bool {
     let log_bytes: u64 = segments.iter().map(|segment| segment.size_bytes).sum();
-    let is_worth_sealing = |segment: &SegmentSummary| {
-        segment.state == SegmentState::Active && segment.size_bytes > log_bytes / FULL_DISK_PARTS
-    };
-    config.compacts && segments.iter().any(is_worth_sealing)
+    // A roll also seals the records that are still in the WAL.
+    let unsealed = segments
+        .iter()
+        .filter(|segment| segment.state != SegmentState::Sealed);
+    let unsealed_bytes: u64 = unsealed.map(|segment| segment.size_bytes).sum();
+    config.compacts && unsealed_bytes > log_bytes / FULL_DISK_PARTS
 }
 
 /// How far the Raft log must be purged, so that segments below the log start offset can be deleted and sealed segments
@@ -105,6 +107,8 @@ mod tests {
         assert!(!due(compacted, 9900, 100));
         assert!(!due(compacted, 0, 0));
         assert!(!due(config(), 0, 1));
+        let unflushed = segments(&[(Active, 0, 0), (SegmentState::Unflushed, 10, 0)]);
+        assert!(is_roll_due_on_full_disk(&unflushed, &compacted));
     }
 
     #[test]
