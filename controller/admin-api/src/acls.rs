@@ -18,6 +18,7 @@ use chronik_security::access::{self, Access, Decision};
 use chronik_security::acl::{ANY_USER, Acl, UnknownName, WILDCARD};
 use chronik_security::acl_filter::{AclFilter, PatternFilter};
 use chronik_security::change::{CHANGES_MAX, Change};
+use chronik_security::host::canonical;
 use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, IdentitySource, Principal, host_text};
 use chronik_security::user::{Role, check_source};
 use chronik_types::resource_configs::ResourceConfigs;
@@ -249,13 +250,12 @@ fn applies(acl: &Acl, principal: &str) -> bool {
     acl.principal == principal || acl.principal == ANY_USER
 }
 
-/// Hosts are compared as text, so an IPv6 address matches in only one of its spellings.
+/// Addresses are compared as text, so an IPv6 address matches in only one of its spellings.
 fn with_matching_host(acl: &Acl) -> Acl {
-    let mut acl = acl.clone();
-    if let Ok(address) = acl.host.parse() {
-        acl.host = host_text(address);
+    Acl {
+        host: canonical(&acl.host),
+        ..acl.clone()
     }
-    acl
 }
 
 fn read(body: dto::AclChanges) -> Result<BTreeSet<Acl>, ApiError> {

@@ -11,7 +11,7 @@ use crate::request::objects;
 pub struct Acl {
     /// `User:` and a name, `User:*` for all users, or `Group:` and a group that tokens name.
     pub principal: String,
-    /// The client's IP address, or `*`.
+    /// The client's IP address, a network such as `10.0.0.0/8`, or `*`.
     pub host: String,
     /// `ALLOW` or `DENY`.
     pub permission: String,

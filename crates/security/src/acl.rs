@@ -123,7 +123,7 @@ impl Acl {
             (self.operation, operation),
             (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
         );
-        (self.host == WILDCARD || self.host == host)
+        crate::host::matches(&self.host, host)
             && ([All, operation].contains(&self.operation)
                 || is_implied && self.permission == Permission::Allow)
     }

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod credential;
+pub mod host;
 pub mod logout;
 pub mod principal;
 pub mod secret;

@@ -131,7 +131,7 @@ impl fmt::Display for Principal {
     }
 }
 
-/// A client's address as Java prints it. ACLs compare hosts as text.
+/// A client's address as Java prints it. ACLs compare single addresses as text.
 pub fn host_text(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),

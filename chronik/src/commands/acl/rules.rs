@@ -3,10 +3,10 @@
 //! Invariant: every resource that is named gets an ACL, or the command fails.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use chronik_rest_types::Acl;
 use chronik_security::acl::{CLUSTER, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use chronik_security::host::{can_match, canonical};
 use chronik_security::principal::{GROUP_PREFIX, Principal};
 use clap::{ArgGroup, Args};
 
@@ -49,7 +49,7 @@ pub struct Rules {
     /// Deny instead of allow. A denial wins over every ACL that allows.
     #[arg(long)]
     pub deny: bool,
-    /// Only for clients with this IP address. Can be repeated.
+    /// Only for clients with this IP address, or in a network such as 10.0.0.0/8. Can be repeated.
     #[arg(long = "host", value_name = "ADDRESS", default_value = WILDCARD)]
     pub hosts: Vec<String>,
 }
@@ -76,13 +76,9 @@ impl Rules {
 
     /// Refuses rules that Kafka would store, but that never match. As a denial, such a rule would protect nothing.
     pub fn check_effect(&self) -> Result<(), String> {
-        if let Some(host) = self
-            .hosts
-            .iter()
-            .find(|host| *host != WILDCARD && host.parse::<IpAddr>().is_err())
-        {
+        if let Some(host) = self.hosts.iter().find(|host| !can_match(&canonical(host))) {
             return Err(format!(
-                "--host '{host}' is not an IP address; names and ranges never match"
+                "--host '{host}' is neither an IP address nor a network such as 10.0.0.0/8; names never match"
             ));
         }
         for (resource_type, name) in self.resources() {
@@ -268,7 +264,8 @@ mod tests {
             ("--producer --topic t --group g", "no operation for GROUP"),
             ("--producer --topic t*", "--prefix"),
             ("--producer --topic * --prefix", "without --prefix"),
-            ("--producer --topic t --host 127.0.0.0/8", "never match"),
+            ("--producer --topic t --host localhost", "never match"),
+            ("--producer --topic t --host 10.0.0.0/33", "nor a network"),
         ] {
             let error = add(flags).unwrap_err();
             assert!(error.contains(part), "{flags}: {error}");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, anyhow, ensure};
 use chronik_rest_types::{Acl, AclChanges, Acls};
 use chronik_security::acl::{PatternType, Permission, ResourceType, WILDCARD};
-use chronik_security::principal::host_text;
+use chronik_security::host::canonical;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
@@ -172,10 +172,7 @@ impl AclEntry {
             cluster: self.cluster,
             prefix: self.prefix,
             deny: self.deny,
-            hosts: hosts
-                .into_iter()
-                .map(|host| host.parse().map_or(host, host_text))
-                .collect(),
+            hosts: hosts.iter().map(|host| canonical(host)).collect(),
         };
         let checked = if self.delete {
             Ok(())

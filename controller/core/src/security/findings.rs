@@ -1,7 +1,6 @@
 //! Finds what is still open, from the members' reports and from the stored users and ACLs. No I/O.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use chronik_proto::v1;
 use chronik_rest_types::SecurityFinding;
@@ -9,6 +8,7 @@ use chronik_security::acl::{
     ANY_USER, Acl, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
 use chronik_security::change::{Trust, security_revision};
+use chronik_security::host;
 use chronik_security::principal::Principal;
 use chronik_security::user::{Role, User, has_one_password, logins};
 use chronik_types::cluster_image::ClusterImage;
@@ -81,8 +81,8 @@ kinds! {
         "if this lasts, check the connections to the controllers, and between them";
     BroadAcl "broad-acl" "broad rights for every user"
         "replace them with ACLs for single users";
-    UnmatchedHost "unmatched-host" "ACLs whose host matches no client, as hosts are compared as text"
-        "name one address, without a mask; for IPv6, all eight groups in lower case without leading zeros";
+    UnmatchedHost "unmatched-host" "ACLs whose host matches no client"
+        "name a network or an address; an IPv6 address needs all eight groups, in lower case without leading zeros";
     AuditLog "audit-log" "there is no audit log"
         "set security.audit-log";
     Metrics "open-metrics" "metrics, which name topics, need no password"
@@ -247,7 +247,7 @@ impl Findings {
                 &acl,
             );
             self.add_if(is_broad(&acl) && acl.principal == ANY_USER, for_all, &acl);
-            self.add_if(!can_match(&acl.host), Kind::UnmatchedHost, &acl);
+            self.add_if(!host::can_match(&acl.host), Kind::UnmatchedHost, &acl);
         }
     }
 
@@ -278,20 +278,6 @@ fn is_broad(acl: &Acl) -> bool {
     acl.permission == Permission::Allow
         && acl.operation != Operation::IdempotentWrite
         && (is_wildcard || acl.resource_type == ResourceType::Cluster)
-}
-
-fn can_match(host: &str) -> bool {
-    match host.parse() {
-        Ok(IpAddr::V4(_)) => true,
-        Ok(IpAddr::V6(address)) => {
-            address
-                .segments()
-                .map(|group| format!("{group:x}"))
-                .join(":")
-                == host
-        }
-        Err(_) => host == WILDCARD,
-    }
 }
 
 #[cfg(test)]

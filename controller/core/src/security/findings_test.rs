@@ -242,7 +242,8 @@ fn broad_and_ineffective_acls_are_found() {
         ),
         ("User:billing", "*", "0:0:0:0:0:0:0:1", true, "/"),
         ("User:billing", "t", "::1", true, "/unmatched-host"),
-        ("User:billing", "t", "127.0.0.0/8", true, "/unmatched-host"),
+        ("User:billing", "t", "127.0.0.0/8", true, "/"),
+        ("User:billing", "t", "127.0.0.0/33", true, "/unmatched-host"),
     ] {
         let acl = Acl {
             resource_type: ResourceType::Topic,
