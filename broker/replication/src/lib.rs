@@ -5,6 +5,7 @@
 //! calls them, so the entry points of its tasks and servers return boxed futures. Modules are in reading order.
 
 pub mod metrics;
+mod timer;
 pub mod timing;
 
 pub mod disk;

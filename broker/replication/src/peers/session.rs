@@ -5,7 +5,6 @@
 //! full disk may have used up.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use chronik_telemetry::metrics::RpcKind;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::Instant;
 
 use super::Peers;
 use super::codec::{self, InvalidPeerMessage};
@@ -26,6 +25,7 @@ use super::link::Link;
 use crate::replica::raft::entry::{AppendRequest, batch_bytes};
 use crate::replica::raft::network::{NetworkError, OutboundSession};
 use crate::throttle::Ticket;
+use crate::timer::Timer;
 
 pub struct Session {
     peers: Peers,
@@ -35,7 +35,7 @@ pub struct Session {
     unanswered: VecDeque<Unanswered>,
     unanswered_bytes: usize,
     unsent: Option<Unsent>,
-    pause: Option<Pin<Box<Sleep>>>,
+    pause: Timer,
     /// The throttle's ticket for the last records that were sent to a learner.
     ticket: Ticket,
 }
@@ -68,7 +68,7 @@ impl Session {
             unanswered: VecDeque::new(),
             unanswered_bytes: 0,
             unsent: None,
-            pause: None,
+            pause: Timer::default(),
             ticket: Ticket::default(),
         }
     }
@@ -196,11 +196,9 @@ impl OutboundSession for Session {
             return Poll::Pending;
         }
         while let Some(wait) = self.wait(is_voter) {
-            let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(wait)));
-            ready!(pause.as_mut().poll(context));
-            self.pause = None;
+            ready!(self.pause.poll(context, || Instant::now() + wait));
         }
-        self.pause = None;
+        self.pause = Timer::default();
         Poll::Ready(())
     }
 

@@ -19,7 +19,6 @@ mod followers;
 mod inbound;
 mod running;
 mod start;
-mod timer;
 mod writes;
 
 use std::io;
@@ -429,6 +428,7 @@ impl Engine {
     }
 
     /// Makes Raft fail as after an error of its storage, for tests.
+    #[cfg(any(test, feature = "testing"))]
     pub fn inject_failure(&self) {
         let mut inner = self.inner.lock();
         if inner.running().is_ok() {

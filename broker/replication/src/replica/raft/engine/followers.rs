@@ -21,11 +21,11 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, Sleep, sleep};
 use tracing::debug;
 
-use super::timer::Timer;
 use super::{Engine, Raft};
 use crate::replica::raft::entry::{Entry, batch_bytes};
 use crate::replica::raft::network::{NetworkError, OutboundSession};
 use crate::replica::raft::stored;
+use crate::timer::Timer;
 
 /// Delay before the next session after one has failed; doubles while they fail. A follower that needs a copy relies on
 /// being asked this often.

@@ -15,11 +15,11 @@ use chronik_storage::{PartitionLog, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::timer::Timer;
 use super::{Engine, Raft};
 use crate::replica::Stopped;
 use crate::replica::raft::entry::{AppendRequest, batch_bytes};
 use crate::replica::raft::network::InboundSession;
+use crate::timer::Timer;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);

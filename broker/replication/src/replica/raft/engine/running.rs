@@ -17,10 +17,10 @@ use tracing::error;
 use super::apply::Applier;
 use super::followers::Followers;
 use super::inbound::Inbound;
-use super::timer::Timer;
 use super::writes::Writes;
 use super::{AppliedReceiver, Engine, Raft, leadership_with};
 use crate::replica::raft::entry::EntryData;
+use crate::timer::Timer;
 
 /// What an active replica takes beyond an idle one, for its sessions, timers and queues.
 const ACTIVE_BYTES: usize = 4 << 10;

@@ -48,6 +48,7 @@ struct Peer {
 struct Wire {
     appends: VecDeque<AppendRequest>,
     responses: VecDeque<(AppendResponse, bool)>,
+    answering_since: Option<Instant>,
 }
 
 impl Bench {
@@ -146,6 +147,11 @@ impl Bench {
         self.peer.wire.lock().appends.iter().map(of).collect()
     }
 
+    /// The peer's broker has answered every ping since this time, or answers none.
+    pub fn answer_pings_since(&self, since: Option<Instant>) {
+        self.peer.wire.lock().answering_since = since;
+    }
+
     /// The peer confirms all appends.
     pub fn confirm(&self, has_readers: bool) {
         let mut wire = self.peer.wire.lock();
@@ -236,7 +242,7 @@ impl Network for Peer {
     fn report_lost_entries(&self, _: ReplicaId) {}
 
     fn answering_since(&self, _: BrokerId, _: Duration) -> Option<Instant> {
-        None
+        self.wire.lock().answering_since
     }
 }
 

@@ -43,6 +43,35 @@ async fn a_commit_is_not_delayed_for_readers_or_after_a_large_entry() {
     }
 }
 
+/// During a gap in the pings, the follower may have voted for another leader.
+#[tokio::test]
+async fn a_lease_needs_an_accepted_append_after_the_last_gap_in_the_pings() {
+    let mut bench = leader();
+    let resumed_at = Instant::now();
+    for (pings_since, has_lease) in [
+        (Some(resumed_at), false),
+        (Some(resumed_at), true),
+        (None, false),
+    ] {
+        bench.answer_pings_since(pings_since);
+        let deadline = Instant::now() + LIMIT;
+        let item = item(value("a"), Acks::Leader, deadline);
+        let end = bench.replica.log().log_end_offset();
+        let mut answer = bench.replica.enqueue(item).unwrap();
+        let is_appended = || bench.replica.log().log_end_offset() > end;
+        until("the record is appended", is_appended).await;
+        bench.sync();
+        let early = (&mut answer).now_or_never();
+        assert_eq!(early.is_some(), has_lease);
+        bench.confirm(false);
+        let outcome = match early {
+            Some(outcome) => outcome,
+            None => answer.until(deadline).await,
+        };
+        assert_eq!(outcome.unwrap().base_offset, end);
+    }
+}
+
 #[tokio::test]
 async fn a_connected_follower_that_lags_holds_a_purge_back() {
     let mut cluster = with_one_record(RaftTiming::default()).await;
