@@ -241,6 +241,11 @@ fn manage_acls(shell: &Shell) {
     shell.assert_prints(&format!("acl remove {deny}"), "removed 1 ACL");
     shell.assert_fails(&format!("acl remove {deny}"), "no such ACL");
     shell.assert_prints(explain, "allowed: ALLOW User:reader");
+    let network = format!("{deny} --host 10.1.0.0/16");
+    shell.assert_prints(&format!("acl add {network}"), "added 1 ACL");
+    shell.assert_prints(&format!("{explain} --host 10.1.2.3"), "denied: DENY User:*");
+    shell.assert_prints(&format!("{explain} --host 10.2.2.3"), "allowed: ALLOW");
+    shell.assert_prints(&format!("acl remove {network}"), "removed 1 ACL");
 }
 
 #[test]
