@@ -18,8 +18,8 @@ use chronik_security::access::{self, Access, Decision};
 use chronik_security::acl::{ANY_USER, Acl, UnknownName, WILDCARD};
 use chronik_security::acl_filter::{AclFilter, PatternFilter};
 use chronik_security::change::{CHANGES_MAX, Change};
-use chronik_security::host::canonical;
-use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, IdentitySource, Principal, host_text};
+use chronik_security::host::{canonical, host_text};
+use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, IdentitySource, Principal};
 use chronik_security::user::{Role, check_source};
 use chronik_types::resource_configs::ResourceConfigs;
 

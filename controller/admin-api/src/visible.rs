@@ -7,7 +7,7 @@ use chronik_controller_core::visible::{CallerAcls, VisibleResources};
 use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_security::access::Access;
-use chronik_security::principal::host_text;
+use chronik_security::host::host_text;
 
 use crate::api::Api;
 

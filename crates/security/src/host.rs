@@ -6,13 +6,20 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::acl::WILDCARD;
-use crate::principal::host_text;
+const ANY_HOST: &str = "*";
+
+/// A client's address as Java prints it.
+pub fn host_text(address: IpAddr) -> String {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.to_string(),
+        IpAddr::V6(address) => address.segments().map(|part| format!("{part:x}")).join(":"),
+    }
+}
 
 /// `client` is in the form of `host_text`.
 pub(crate) fn matches(host: &str, client: &str) -> bool {
     let contains = |network: IpNet| client.parse().is_ok_and(|it: IpAddr| network.contains(&it));
-    host == WILDCARD || host == client || network(host).is_some_and(contains)
+    host == ANY_HOST || host == client || network(host).is_some_and(contains)
 }
 
 /// The spelling of an address that clients match. Any other host stays as it is.
@@ -25,7 +32,7 @@ pub fn can_match(host: &str) -> bool {
     let is_address = host.parse().is_ok_and(|address| host_text(address) == host);
     // A client of IPv4 never has the mapped form of its address.
     let is_mapped = |network: IpNet| network.network().to_canonical() != network.network();
-    host == WILDCARD || is_address || network(host).is_some_and(|it| !is_mapped(it))
+    host == ANY_HOST || is_address || network(host).is_some_and(|it| !is_mapped(it))
 }
 
 fn network(host: &str) -> Option<IpNet> {

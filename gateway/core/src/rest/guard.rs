@@ -16,7 +16,7 @@ use chronik_rest::session::OFFER_PATH;
 use chronik_rest::sign_on::{self, SignOn};
 use chronik_rest::token::Token;
 use chronik_rest::{Caller, Need, bearer, console, peer, session};
-use chronik_security::principal::host_text;
+use chronik_security::host::host_text;
 use chronik_security::user::User;
 use chronik_service::http::Visit;
 use chronik_service::http_guard::{HttpGuard, PROBES};
