@@ -104,6 +104,12 @@ impl Folder {
         self.space.found()
     }
 
+    /// What the files of a compaction may take if it begins now.
+    pub(crate) fn compaction_room(&self) -> u64 {
+        let available_bytes = self.space().available_bytes;
+        available_bytes.saturating_sub(self.space.compaction_floor(available_bytes))
+    }
+
     /// Whether the last probe found the folder deleted, renamed or unmounted.
     pub fn is_missing(&self) -> bool {
         self.is_missing.load(Ordering::Relaxed)

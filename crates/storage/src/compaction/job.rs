@@ -94,9 +94,10 @@ impl<'a> Job<'a> {
         self.room_at_start
     }
 
-    /// The least free space that this compaction has had. With more, another one may get further.
-    pub fn least_available(&self) -> u64 {
-        self.least_available.get().min(self.space.available_now())
+    /// The least room that this compaction has had for its files. With more, another one may get further.
+    pub fn least_room(&self) -> u64 {
+        let available_bytes = self.least_available.get().min(self.space.available_now());
+        available_bytes.saturating_sub(self.floor_bytes)
     }
 
     /// Joining segments frees next to nothing, and delays the deletion of the old ones. So it uses the disk's reserve

@@ -44,7 +44,8 @@ impl PartitionLog {
         limit: Offset,
         now_ms: i64,
     ) -> Option<CompactionReason> {
-        let space = self.log.core.space.data.space();
+        let folder = &self.log.core.space.data;
+        let (space, room_now) = (folder.space(), folder.compaction_room());
         let state = self.log.lock();
         if state.is_deleted || state.is_compacting {
             return None;
@@ -60,12 +61,8 @@ impl PartitionLog {
                 // Free space changes a little all the time.
                 Obstacle::Room {
                     end: tried,
-                    available_bytes,
-                } => {
-                    tried == end
-                        && space.available_bytes.saturating_sub(available_bytes)
-                            <= available_bytes / 16
-                }
+                    room_bytes,
+                } => tried == end && room_now.saturating_sub(room_bytes) <= room_bytes / 16,
             });
         // Until the rebuild, every compaction would fail at a damaged segment.
         if is_blocked || segments.iter().any(|segment| state.is_damaged(segment)) {

@@ -156,11 +156,8 @@ impl<'a> Run<'a> {
             Ok(_) => None,
             Err(Halt::NoRoom) => {
                 self.report.has_lacked_room = true;
-                let available_bytes = self.job.least_available();
-                Some(Obstacle::Room {
-                    end,
-                    available_bytes,
-                })
+                let room_bytes = self.job.least_room();
+                Some(Obstacle::Room { end, room_bytes })
             }
             Err(other) => return Err(other),
         };

@@ -39,8 +39,8 @@ pub struct TailEntry {
 pub enum Obstacle {
     /// The transaction at the clean offset has no marker below the limit.
     Transaction { cleaned: Offset, limit: Offset },
-    /// The cleanable segments up to `end` needed more free space than this.
-    Room { end: Offset, available_bytes: u64 },
+    /// The cleanable segments up to `end` needed more room for new files than this.
+    Room { end: Offset, room_bytes: u64 },
 }
 
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ const RESERVE_BYTES: u64 = 400_000;
 
 struct Full {
     disk: FaultyDisk,
-    _storage: Storage,
+    storage: Storage,
     log: PartitionLog,
 }
 
@@ -18,11 +18,7 @@ impl Full {
             config.reserve_bytes = Some(RESERVE_BYTES);
         });
         let log = storage.open_log(group(1)).unwrap();
-        Full {
-            disk,
-            _storage: storage,
-            log,
-        }
+        Full { disk, storage, log }
     }
 
     fn leave(&self, free_bytes: u64) {
@@ -153,6 +149,27 @@ fn a_compaction_whose_room_others_have_taken_for_a_while_is_tried_again() {
     assert!(report.unwrap().has_lacked_room);
     full.leave(RESERVE_BYTES - 1);
     eventually("compaction is due", || full.due().is_some());
+    assert!(full.compact(0).0.is_complete);
+}
+
+/// The next compaction leaves less of the fuller disk free, so it has room although nothing was freed.
+#[test]
+fn a_compaction_whose_room_others_have_taken_for_good_is_tried_again() {
+    let full = Full::new();
+    write_keys(&full.log, (0..10).cycle().take(2_000), 0);
+    full.leave(RESERVE_BYTES - 1);
+    let used_bytes = full.disk.used_bytes();
+    let request = request_at(&full.log, 0, MAP_BYTES);
+    let report = full.log.compact(&request, &mut |_| {
+        full.disk.set_capacity(Some(used_bytes + RESERVE_BYTES / 2));
+        ControlFlow::Continue(())
+    });
+    assert!(report.unwrap().has_lacked_room);
+    eventually("the storage sees the free space", || {
+        let space = full.storage.folders().data.space();
+        space.available_bytes <= RESERVE_BYTES / 2
+    });
+    assert_eq!(full.due(), Some(CompactionReason::DiskFull));
     assert!(full.compact(0).0.is_complete);
 }
 
