@@ -55,11 +55,11 @@ async function add(values: Values) {
   return `Added ${plural(acls.length, "ACL")}.`;
 }
 
-function UserFields({ hint }: { hint?: string }) {
+function UserFields({ hint, hostHint }: { hint?: string; hostHint?: string }) {
   return (
     <Row>
       <Field label="User" name="user" hint={hint} defaultValue={useParams().user} required />
-      <Field label="IP address" name="host" placeholder="Any" />
+      <Field label="IP address" name="host" hint={hostHint} placeholder="Any" />
     </Row>
   );
 }
@@ -68,7 +68,10 @@ function AddAcls() {
   const [preset, setPreset] = useState("consumer");
   return (
     <FormDialog title="Add ACLs" submit="Add" action={add}>
-      <UserFields hint="Or Group:NAME, for all tokens that name this group" />
+      <UserFields
+        hint="Or Group:NAME, for all tokens that name this group"
+        hostHint="Or a network, such as 10.0.0.0/8"
+      />
       <Row>
         <Choice label="Rights" name="preset" options={PRESETS} onChange={setPreset} />
         {preset === "single" && <Choice label="Permission" name="permission" options={["ALLOW", "DENY"]} />}

@@ -177,7 +177,7 @@ fn explain(
             .any(|acl| acl.host != WILDCARD && is_own(acl))
     {
         notes.push(
-            "ACLs for single hosts were left out; give the client's host to include them"
+            "ACLs for addresses or networks were left out; give the client's host to include them"
                 .to_owned(),
         );
     }

@@ -30,13 +30,13 @@ pub fn canonical(host: &str) -> String {
 /// Whether any client matches the host.
 pub fn can_match(host: &str) -> bool {
     let is_address = host.parse().is_ok_and(|address| host_text(address) == host);
-    // A client of IPv4 never has the mapped form of its address.
-    let is_mapped = |network: IpNet| network.network().to_canonical() != network.network();
-    host == ANY_HOST || is_address || network(host).is_some_and(|it| !is_mapped(it))
+    host == ANY_HOST || is_address || network(host).is_some()
 }
 
-fn network(host: &str) -> Option<IpNet> {
-    host.contains('/').then(|| host.parse().ok()).flatten()
+/// `None` also for IPv4 in the mapped form of IPv6, which no client has.
+pub fn network(host: &str) -> Option<IpNet> {
+    let network: IpNet = host.contains('/').then(|| host.parse().ok())??;
+    (network.addr().to_canonical() == network.addr()).then_some(network)
 }
 
 #[cfg(test)]
@@ -57,6 +57,7 @@ mod tests {
             ("2001:DB8::/32", "2001:db8:7::1", true),
             ("2001:db8:0:0:0:0:0:0/48", "2001:db8:7::1", false),
             ("10.1.0.0/33", "10.1.0.0", false),
+            ("::ffff:10.0.0.0/8", "::1", false),
         ] {
             let client = canonical(client);
             assert_eq!(matches(host, &client), expected, "{host}, {client}");
@@ -82,6 +83,7 @@ mod tests {
             "10.0.0.0/33",
             "10/8",
             "::ffff:10.0.0.0/104",
+            "::ffff:10.0.0.0/8",
             "",
         ] {
             assert!(!can_match(host), "{host}");

@@ -83,6 +83,8 @@ kinds! {
         "replace them with ACLs for single users";
     UnmatchedHost "unmatched-host" "ACLs whose host matches no client"
         "name a network or an address; an IPv6 address needs all eight groups, in lower case without leading zeros";
+    IgnoredNetwork "ignored-network" "ACLs for a network, which services of 0.3 and earlier ignore"
+        "upgrade all services, then run `chronik cluster upgrade finalize`";
     AuditLog "audit-log" "there is no audit log"
         "set security.audit-log";
     Metrics "open-metrics" "metrics, which name topics, need no password"
@@ -128,7 +130,7 @@ pub fn find(
         }
     }
     found.check_users(&User::all(&image.resource_configs), image);
-    found.check_acls(Acl::all(&image.resource_configs));
+    found.check_acls(Acl::all(&image.resource_configs), image.level());
     let warnings = found.0.split_off(&FIRST_WARNING);
     [found.0, warnings].map(|findings| findings.into_values().collect())
 }
@@ -233,7 +235,7 @@ impl Findings {
     }
 
     /// After the listeners were checked.
-    fn check_acls(&mut self, acls: impl Iterator<Item = Acl>) {
+    fn check_acls(&mut self, acls: impl Iterator<Item = Acl>, level: ClusterLevel) {
         let anonymous = Principal::anonymous();
         let for_all = if self.0.contains_key(&Kind::AnonymousListener) {
             Kind::AnonymousAcl
@@ -248,6 +250,8 @@ impl Findings {
             );
             self.add_if(is_broad(&acl) && acl.principal == ANY_USER, for_all, &acl);
             self.add_if(!host::can_match(&acl.host), Kind::UnmatchedHost, &acl);
+            let may_be_ignored = level < ClusterLevel::V0_4 && host::network(&acl.host).is_some();
+            self.add_if(may_be_ignored, Kind::IgnoredNetwork, &acl);
         }
     }
 

@@ -260,3 +260,19 @@ fn broad_and_ineffective_acls_are_found() {
         assert_eq!(kinds(&image, Some(report)), expected, "{acl}");
     }
 }
+
+#[test]
+fn an_acl_for_a_network_is_found_while_services_may_ignore_it() {
+    let acl = Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Literal,
+        resource_name: "t".to_owned(),
+        principal: "User:billing".to_owned(),
+        host: "10.0.0.0/8".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Deny,
+    };
+    let mut image = secured_at(ClusterLevel::V0_3);
+    image.resource_configs.set(acl.resource());
+    assert_eq!(kinds(&image, Some(secured_report())), "/ignored-network");
+}

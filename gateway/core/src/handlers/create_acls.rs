@@ -33,7 +33,7 @@ pub async fn handle(
 
 fn change(wire: AclCreation) -> Result<Change, Failed> {
     if wire.host.is_empty() {
-        let why = "the host is empty: use an IP address, or * for all hosts";
+        let why = "the host is empty: use an IP address, a network, or * for all hosts";
         return Err(Failed::new(ErrorCode::InvalidRequest, why));
     }
     Ok(Change::AddAcl(Acl {
