@@ -16,20 +16,26 @@ from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+import messages
 import reference
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 DOCS = ROOT / "docs"
+METRICS = ROOT / "deploy/monitoring/metrics.txt"
 # The generated pages follow these entries of the index.
 GENERATED = {
+    "troubleshooting.md": ["- [Log messages](log-messages.md)"],
     "settings.md": ["- [All settings](all-settings.md)", "- [Commands](commands.md)"],
+    "metrics.md": ["- [All metrics](all-metrics.md)"],
     "rest-roles.md": ["- [REST API](rest-api.md)"],
 }
 
 
 def place(path: Path) -> Path:
     """Where a file of the checkout is in the site."""
+    if path == METRICS:
+        return Path("all-metrics.md")
     inside = path.relative_to(DOCS) if path.is_relative_to(DOCS) else "project" / path.relative_to(ROOT)
     return inside.with_name("index.md") if inside.name == "README.md" else inside
 
@@ -55,6 +61,9 @@ def copy_pages(source: Path) -> None:
 
         copy = source / place(path)
         copy.parent.mkdir(parents=True, exist_ok=True)
+        if path == METRICS:
+            copy.write_text(reference.metrics_page(path.read_text()))
+            continue
         if path.suffix != ".md":
             shutil.copyfile(path, copy)
             continue
@@ -66,7 +75,7 @@ def copy_pages(source: Path) -> None:
 def summary(source: Path) -> str:
     """mdBook renders only the pages that this lists. Those that the index lacks go below its last entry."""
     lines = ["[The Chronik manual](index.md)"]
-    listed = {"index.md", "all-settings.md", "commands.md", "rest-api.md"}
+    listed = {"index.md", "all-metrics.md", "all-settings.md", "commands.md", "log-messages.md", "rest-api.md"}
     for line in (source / "index.md").read_text().splitlines():
         if line.startswith("## "):
             lines += ["", line[1:], ""]
@@ -119,6 +128,7 @@ def main(program: Path, site: Path) -> None:
         (source / "rest-api.md").write_text(reference.rest_page(api))
         (source / "commands.md").write_text(reference.commands_page(program))
         (source / "all-settings.md").write_text(reference.settings_page(program))
+        (source / "log-messages.md").write_text(messages.page(ROOT))
         (source / "SUMMARY.md").write_text(summary(source))
         shutil.copy(HERE / "book.toml", book)
         subprocess.run(["mdbook", "build", book, "--dest-dir", str(site)], check=True)

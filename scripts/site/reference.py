@@ -1,4 +1,4 @@
-"""The pages that only the site has, because the program generates them: commands, all settings, and the REST API."""
+"""The pages that only the site has, because they are made from the code: commands, settings, metrics, the REST API."""
 
 import json
 import os
@@ -40,11 +40,28 @@ def commands_page(program: Path) -> str:
 
 
 def settings_page(program: Path) -> str:
-    text = "# All settings\n\nThe help of each service. Most clusters need only the [main settings](settings.md).\n"
+    """Each setting has a heading, because the search would find one long section for nearly any words."""
+    text = "# All settings\n\nDefaults are in brackets. Most clusters need only the [main settings](settings.md).\n"
     for service in ("controller", "broker", "gateway"):
-        listed = subprocess.check_output([str(program), service, "--help"], text=True, env=environment())
-        text += f"\n## {service}\n\n```text\n{listed.strip()}\n```\n"
+        whole = subprocess.check_output([str(program), service, "--help"], text=True, env=environment())
+        _, listed = whole.split("\nMain settings")
+        text += f"\n## {service}\n"
+        prefix = ""
+        # The meaning of a setting continues on lines that are indented further.
+        for line in re.sub(r"\n {3,}", " ", listed).splitlines():
+            if line.startswith("Advanced settings"):
+                prefix = ""
+            elif line.startswith("  ["):
+                prefix = line.strip(" []") + "."
+            elif line.startswith("  "):
+                name, meaning = line.split(maxsplit=1)
+                text += f"\n### {prefix}{name}\n\n{literal(meaning)}\n"
     return text
+
+
+def literal(text: str) -> str:
+    """Plain text as Markdown."""
+    return re.sub(r"([\\*_<\[])", r"\\\1", text.replace("`", ""))
 
 
 def fetch_openapi(program: Path) -> Json:
@@ -90,6 +107,22 @@ def type_of(schema: Json) -> str:
 def table(columns: str, rows: list[list[str]]) -> str:
     lines = [columns.split(), ["---"] * len(columns.split()), *rows]
     return "".join(f"| {' | '.join(line)} |\n" for line in lines) + "\n" if rows else ""
+
+
+def metrics_page(listed: str) -> str:
+    """`listed` has a heading in brackets for each service, and then a line for each metric."""
+    text = "# All metrics\n\nOn `/metrics`, the names of counters end in `_total`. See also [Metrics](metrics.md).\n"
+    for line in listed.splitlines():
+        if line.startswith("["):
+            text += f"\n## {line.strip('[]')}\n"
+        elif metric := re.fullmatch(r"(\w+)(?:\{(.*?)\})? (\w+): (.*)", line):
+            name, labels, kind, meaning = metric.groups("")
+            parts = [label.partition("=") for label in labels.split(",") if label]
+            by = "".join(f" Label `{label}`{values and ': '}{values.replace('|', ', ')}." for label, _, values in parts)
+            text += f"\n### {name}\n\n{kind.capitalize()}. {meaning}{by}\n"
+        elif line and not line.startswith("#"):
+            raise SystemExit(f"not a metric: {line}")
+    return text
 
 
 def content_of(item: Json) -> str:

@@ -19,7 +19,7 @@ Version ranges are those of Apache Kafka 4.4. An API without a remark behaves as
 const RIGHTS: &str = "
 ## Rights
 
-What [ACLs](security.md) have to allow. A request needs each right of its API, unless a remark says otherwise. An API
+What [ACLs](rights.md) have to allow. A request needs each right of its API, unless a remark says otherwise. An API
 that is not listed needs none. Lists of all topics, groups or transactional ids leave out those that are denied.
 
 | API | Operation | Resource | Remark |
@@ -133,5 +133,5 @@ fn kafka_apis_are_listed() {
         "{INTRODUCTION}{served}{RIGHTS}{rights}{MISSING}{}",
         missing.concat()
     );
-    check_generated("kafka-api.md", &text);
+    check_generated("docs/kafka-api.md", &text);
 }

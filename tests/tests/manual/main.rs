@@ -3,6 +3,7 @@
 //! Invariant: a generated page matches the code. `make fix` writes these pages by running the tests with
 //! `UPDATE_DOCS=1`. Without that variable, a page that differs fails its test.
 
+mod conditions;
 mod kafka_api;
 mod metrics;
 mod pages;
@@ -33,9 +34,9 @@ fn project_root() -> PathBuf {
 
 /// Compares a page with the expected text, or writes the page if `UPDATE_DOCS` is set.
 fn check_generated(page: &str, text: &str) {
-    let path = project_root().join("docs").join(page);
+    let path = project_root().join(page);
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, text).expect("docs/ is writable");
+        std::fs::write(&path, text).expect("the checkout is writable");
         return;
     }
     let written = read(&path);
@@ -46,7 +47,7 @@ fn check_generated(page: &str, text: &str) {
     };
     assert!(
         written == text,
-        "docs/{page} is not what the code says. To write it: \
+        "{page} is not what the code says. To write it: \
          UPDATE_DOCS=1 cargo test --workspace --test manual are_listed{}",
         first_difference().collect::<String>()
     );

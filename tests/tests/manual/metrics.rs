@@ -1,4 +1,5 @@
-//! `docs/metrics.md`: each metric of the services, as their registries describe it.
+//! `deploy/monitoring/metrics.txt`: each metric of the services, as their registries describe it. The site makes a page
+//! of that list, and `docs/metrics.md` names the most needed ones.
 
 mod coverage;
 
@@ -9,39 +10,11 @@ use chronik_service::shards::Shards;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
-use super::{check_generated, item, sentence};
+use super::{check_generated, project_root, read, sentence};
 
 const INTRODUCTION: &str = "\
-# Metrics
-
-Every metric of the services, as `/metrics` shows it. Made from the code: do not edit. [Monitor](monitor.md) says which
-ones to watch, and where they are served.
-
-Names of counters end in `_total` there. A histogram has `_bucket`, `_sum` and `_count`.
-
-## Raft at a glance
-
-Controllers have these metrics for their one Raft group, and brokers for all their partitions. Put `chronik_controller_`
-or `chronik_broker_` in front of each name.
-
-| Category | Metrics |
-| --- | --- |
-| health | `raft_groups`, `raft_in_sync_replicas`, `raft_term`, `raft_log_index` |
-| lag | `raft_follower_lag_*`, `raft_last_heartbeat_timestamp_seconds`, `raft_apply_lag_entries` |
-| elections | `campaigns`, `leaders_elected`, `*election_*`, `raft_votes_received`, `raft_leader_transfers` |
-| commits | `raft_commits`, `raft_commit_seconds`, `raft_batch_commits`, `raft_commit_batch_size`, `raft_proposals_*` |
-| snapshots | `raft_snapshots`, `raft_snapshot_bytes`, `raft_snapshot_*_seconds`, `raft_snapshot_transfers` |
-| RPC | `raft_rpc_calls`, `raft_rpc_errors`, `raft_rpc_seconds`, `raft_appends_*`, `raft_append_bytes` |
-| log | `raft_log_entries`, `raft_log_bytes`, `raft_log_purges`, `fsync_seconds`, `disk_free_bytes` |
-| quorum | `raft_voters`, `raft_quorum_size`, `raft_learners`, `raft_membership_changes` |
-
-- A broker shows sums over its replicas, and counts members only for the partitions that it leads. No series is per
-  partition: `GET /v1/topics/{name}/offsets` has their terms and indexes.
-- Only leaders have series by `peer`. A lag's age is a lower bound: brokers look at their followers four times a second,
-  and controllers once. `raft_rpc_seconds` shows shorter delays.
-- A partition's snapshot is transferred as a copy of its files. Brokers count the transfers that they receive, and
-  controllers those that they send.
-- A metric by `topic` or `group` has at most `telemetry.metrics-series-max` series. Those of a deleted one end.
+# Every metric of the services, as name{labels} type: meaning. Made from the code: do not edit.
+# On /metrics, names of counters end in _total, and a histogram has _bucket, _sum and _count.
 ";
 
 /// A label with more values is described by its name alone.
@@ -95,15 +68,16 @@ fn describe(metric: &Metric) -> String {
         2..=VALUES_MAX => {
             let mut values = values.clone();
             values.sort();
-            format!(" `{label}`: {}.", values.join(", "))
+            format!("{label}={}", values.join("|"))
         }
-        _ => format!(" Label: `{label}`."),
+        _ => label.clone(),
     });
+    let labels = match Vec::from_iter(labels).join(",") {
+        labels if labels.is_empty() => labels,
+        labels => format!("{{{labels}}}"),
+    };
     let (name, kind, help) = (&metric.name, &metric.kind, sentence(&metric.help));
-    item(&format!(
-        "**{name}** ({kind}): {help}{}",
-        labels.collect::<String>()
-    ))
+    format!("{name}{labels} {kind}: {help}\n")
 }
 
 fn registries() -> [(&'static str, Registry); 6] {
@@ -127,13 +101,18 @@ fn registries() -> [(&'static str, Registry); 6] {
 }
 
 #[test]
-fn the_categories_name_metrics_of_both_services() {
+fn the_page_names_only_metrics_that_exist() {
     let names: Vec<String> = registries()
         .iter()
         .flat_map(|(_, one)| metrics(one))
         .map(|metric| metric.name)
         .collect();
-    let rows = INTRODUCTION.lines().filter(|line| line.starts_with('|'));
+    let page = read(&project_root().join("docs/metrics.md"));
+    let (first, raft) = page.split_once("## Raft at a glance").expect("a heading");
+    for name in first.split('`').filter(|code| code.starts_with("chronik_")) {
+        assert!(names.iter().any(|known| known == name), "{name}");
+    }
+    let rows = raft.lines().filter(|line| line.starts_with('|'));
     for pattern in rows.flat_map(|row| row.split('`').skip(1).step_by(2)) {
         for service in ["broker", "controller"] {
             let pattern = format!("chronik_{service}_{pattern}");
@@ -148,7 +127,7 @@ fn metrics_are_listed() {
     let mut text = INTRODUCTION.to_owned();
     for (service, registry) in &registries() {
         let list: String = metrics(registry).iter().map(describe).collect();
-        text += &format!("\n## {service}\n\n{list}");
+        text += &format!("\n[{service}]\n{list}");
     }
-    check_generated("metrics.md", &text);
+    check_generated("deploy/monitoring/metrics.txt", &text);
 }

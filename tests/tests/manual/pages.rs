@@ -1,5 +1,4 @@
-//! Rules for all pages: lines fit into a terminal, links have a target, the index lists every page, and the log
-//! messages that the manual explains exist in the code.
+//! Rules for all pages: lines fit into a terminal, links have a target, and the index lists every page.
 
 use std::path::{Path, PathBuf};
 
@@ -100,77 +99,4 @@ fn the_index_lists_every_page() {
     missing.retain(|page| page.starts_with(&docs) && !page.starts_with(docs.join("design")));
     missing.retain(|page| *page != index && !listed.contains(page));
     assert!(missing.is_empty(), "not in docs/README.md: {missing:#?}");
-}
-
-/// All Rust code of the services. Strings that continue on the next line are joined.
-fn code() -> String {
-    let crates = [
-        "broker",
-        "broker/core",
-        "broker/mirror",
-        "broker/replication",
-        "broker/retention-hold",
-        "broker/tier",
-        "crates/client",
-        "controller",
-        "controller/admin-api",
-        "controller/core",
-        "controller/metadata",
-        "controller/mirror",
-        "controller/tier",
-        "gateway/core",
-        "gateway/record-api",
-        "gateway/registry",
-        "crates/coordinator",
-        "crates/service",
-        "crates/storage",
-        "crates/telemetry",
-        "crates/tier",
-    ];
-    let mut folders: Vec<PathBuf> = crates
-        .map(|name| project_root().join(name).join("src"))
-        .into();
-    let mut code = String::new();
-    while let Some(folder) = folders.pop() {
-        for entry in folder.read_dir().expect("a folder") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|found| found == "rs") {
-                let text = read(&path);
-                let mut parts = text.split("\\\n");
-                code += parts.next().unwrap_or_default();
-                parts.for_each(|part| code += part.trim_start());
-            }
-        }
-    }
-    code
-}
-
-#[test]
-fn explained_log_messages_exist() {
-    let [page, runbooks] = ["troubleshooting.md", "runbooks.md"]
-        .map(|name| read(&project_root().join("docs").join(name)));
-    let code = code();
-    let items = page.split("\n- `").skip(1);
-    // "`message`, `another one`: cause"
-    let messages = items.flat_map(|item| {
-        let (messages, _) = item.split_once("`:").expect("a colon behind the messages");
-        messages.split('`').step_by(2)
-    });
-    // "Log: `message`, `another one`."
-    let of_conditions = runbooks.split("Log:").skip(1).flat_map(|rest| {
-        let (messages, _) = rest
-            .split_once("`.")
-            .expect("a full stop behind the messages");
-        messages.split('`').skip(1).step_by(2)
-    });
-    let unknown: Vec<&str> = messages
-        .chain(of_conditions)
-        .filter(|message| !code.contains(&format!("\"{message}")))
-        .collect();
-    assert!(
-        unknown.is_empty(),
-        "no such messages in the code: {unknown:#?}"
-    );
 }

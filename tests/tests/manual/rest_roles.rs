@@ -34,5 +34,5 @@ fn roles_of_routes_are_listed() {
             }
         }
     }
-    check_generated("rest-roles.md", &text);
+    check_generated("docs/rest-roles.md", &text);
 }

@@ -122,7 +122,10 @@ fn readable(name: &str, number: Option<u64>) -> String {
 
 #[test]
 fn settings_are_listed() {
-    check_generated("settings.md", &format!("{INTRODUCTION}{}", main_settings()));
+    check_generated(
+        "docs/settings.md",
+        &format!("{INTRODUCTION}{}", main_settings()),
+    );
 }
 
 #[test]

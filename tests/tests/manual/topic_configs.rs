@@ -17,8 +17,7 @@ chronik topic create orders --config retention.ms=1d --config retention.bytes=10
 chronik topic alter-config orders --set min.insync.replicas=2 --delete retention.ms
 ```
 
-The commands and the console take units, and ask before a lower `retention.ms` or `retention.bytes`, a weaker hold,
-or a new cleanup policy. REST and `kafka-configs` take plain numbers.
+The commands and the console take units. REST and `kafka-configs` take plain numbers.
 [How it works](how-it-works.md#retention) explains retention and compaction.
 
 ## Defaults
@@ -89,5 +88,5 @@ fn topic_configs_are_listed() {
     let text = format!(
         "{INTRODUCTION}\n## With effect\n\n{with}{OF_BROKERS}{of_brokers}{WITHOUT_EFFECT}{without}{others}"
     );
-    check_generated("topic-configs.md", &text);
+    check_generated("docs/topic-configs.md", &text);
 }

@@ -12,17 +12,20 @@ use chronik_tests::project_root;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// The page is generated from a list of registries, which could lack one that a service has.
+/// The list is generated from a list of registries, which could lack one that a service has.
 #[test]
 fn the_manual_lists_every_metric_of_running_services() {
     let cluster = Cluster::start("metrics-page");
-    let manual = std::fs::read_to_string(project_root().join("docs/metrics.md")).unwrap();
+    let list = project_root().join("deploy/monitoring/metrics.txt");
+    let list = std::fs::read_to_string(list).unwrap();
+    let names = list.lines().map(|line| line.split([' ', '{']).next());
+    let listed = Vec::from_iter(names.flatten());
     for service in ["controller-1", "broker-1", "gateway-1"] {
         let page = cluster.http(service).text("/metrics").unwrap();
         let helps = page.lines().filter_map(|line| line.strip_prefix("# HELP "));
         let names = Vec::from_iter(helps.filter_map(|help| help.split(' ').next()));
         assert!(!names.is_empty(), "{service}: {page}");
-        let is_missing = |name: &&str| !manual.contains(&format!("**{name}**"));
+        let is_missing = |name: &&str| !listed.contains(name);
         let missing = Vec::from_iter(names.into_iter().filter(is_missing));
         assert!(missing.is_empty(), "{service}: {missing:?}");
     }
