@@ -330,13 +330,14 @@ pub struct RaftRpc {
 }
 
 impl RaftRpc {
+    fn member(&self) -> Result<(NodeId, &ControllersRaft), Status> {
+        let member = self.node.member();
+        member.ok_or_else(|| Status::unavailable("this controller does not take part yet"))
+    }
+
     /// This controller's Raft, if `to` names this node.
     fn raft(&self, to: u64) -> Result<&ControllersRaft, Status> {
-        let Some((own_id, raft)) = self.node.member() else {
-            return Err(Status::unavailable(
-                "this controller does not take part yet",
-            ));
-        };
+        let (own_id, raft) = self.member()?;
         if to == own_id.to_raft() {
             return Ok(raft);
         }
@@ -454,11 +455,14 @@ impl ControllerRaft for RaftRpc {
     ) -> Result<Response<v1::ControllerTransferLeaderResponse>, Status> {
         self.check_history(&request)?;
         let wire = request.into_inner();
-        let raft = self.raft(wire.to)?;
+        // `to` names the successor. The other voters get the request too, and then vote without waiting for their leader.
+        let (own_id, raft) = self.member()?;
         let from = codec::vote_from_wire(wire.from_leader).map_err(malformed)?;
         let last_log_id = wire.last_log_id.map(codec::log_id_from_wire);
         let request = TransferLeaderRequest::new(from, wire.to, last_log_id);
-        self.node.metrics().leader_transfers.inc();
+        if wire.to == own_id.to_raft() {
+            self.node.metrics().leader_transfers.inc();
+        }
         let answer = raft
             .handle_transfer_leader(request)
             .await

@@ -95,6 +95,8 @@ fn a_stopping_leader_hands_over(cluster: &mut Cluster) {
     wait_for("a hand-over", DEADLINE, || {
         let name = format!("controller-{}", leader(cluster));
         cluster.stop_service(&name);
+        let log = cluster.log(&name);
+        assert!(!log.contains("check the addresses"), "{log}");
         let successor = format!("controller-{}", leader(cluster));
         if cluster
             .metric(&successor, "chronik_controller_raft_leader_transfers_total")
