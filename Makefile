@@ -96,7 +96,7 @@ check: ## format and lints, without changing anything
 audit: ## dependencies: licences, sources and known vulnerabilities; fetches RustSec's database
 	scripts/audit.sh
 
-bench: ## Chronik beside Apache Kafka, as a table and a plot; at most 27 minutes after the build; ARGS="--help" lists the rows
+bench: ## Chronik beside Apache Kafka, as a table and a plot; planned for 35 minutes after the build, or 18 with ARGS=--brief
 	scripts/install-test-tools.sh
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py $(ARGS)
 

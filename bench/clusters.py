@@ -2,6 +2,7 @@
 
 import json
 import os
+import select
 import shlex
 import shutil
 import signal
@@ -11,11 +12,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from machine import MEMORY_GIB
 from relay import DIRECT, Link, Relay
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -23,12 +25,8 @@ CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache" / "chro
 BIN = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target" / "release"))
 PROGRAM = ROOT / "target" / "bench" / "load"
 RAM_DISK = Path("/dev/shm")
-BUSY_MS_FIELD = 9
-# A disk is steady once no fsync has stalled for this long.
-STEADY_SECONDS = 2.5
-STALL_SECONDS = 0.02
-STEADY_DEADLINE_SECONDS = 60
-MEMORY_GIB = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+CERTIFICATE = "certificate.pem"
+STOP_SECONDS, START_SECONDS = 120, 180
 # Kafka's manual has heaps of 6 GiB. Here three brokers share a machine, and most of it must be left to the page cache.
 KAFKA_HEAP = f"{min(6, max(1, int(MEMORY_GIB / 8)))}G"
 JVM_FLAGS = [
@@ -68,6 +66,8 @@ class Setup:
     kafka_libs: Path = CACHE / "kafka" / "libs"
     kafka_heap: str = KAFKA_HEAP
     kafka_settings: Sequence[str] = ()
+    # Whether Kafka's brokers have a second listener for clients, with TLS.
+    kafka_offers_tls: bool = False
     keep: bool = False
     chronik_flags: Sequence[str] = ()
     chronik_environment: Mapping[str, str] = field(default_factory=dict)
@@ -108,17 +108,58 @@ class Cluster:
         # As `chronik dev --json` lists them.
         self.processes: list[dict[str, Any]] = []
         self.relay: Relay | None = None
+        # From the launch of its services until clients could connect.
+        self.start_seconds = 0.0
 
     def start(self, connections: int) -> None:
         """Returns when clients can connect, up to so many of them."""
-        started, self.connections = time.monotonic(), connections
+        self.connections = connections
+        self.prepare_folder()
+        launched = time.monotonic()
         self.start_processes()
-        if self.setup.between_brokers is not None:
-            self.shape(brokers=self.setup.between_brokers)
-        name, seconds = type(self).__name__.lower(), time.monotonic() - started
-        print(f"{name} is up after {seconds:.1f} s, with {self.memory_mib():.0f} MiB", file=sys.stderr)
+        self.start_seconds = time.monotonic() - launched
+        self.shape_as_set_up()
+        name = type(self).__name__.lower()
+        print(f"{name} is up after {self.start_seconds:.1f} s, with {self.memory_mib():.0f} MiB", file=sys.stderr)
+
+    def prepare_folder(self) -> None:
+        """Does what an operator does once, before the first start."""
 
     def start_processes(self) -> None:
+        raise NotImplementedError
+
+    def stop_broker(self, at: int, how: signal.Signals) -> None:
+        """Returns when the broker at this index of `broker_pids` has ended."""
+        pid = self.broker_pids[at]
+        self.pids.remove(pid)
+        with os.fdopen(os.pidfd_open(pid), "rb", buffering=0) as process:
+            signal.pidfd_send_signal(process.fileno(), how)
+            if not select.select([process], [], [], STOP_SECONDS)[0]:
+                raise SystemExit(f"broker {at + 1} has not stopped after {STOP_SECONDS} s")
+        for child in [child for child in self.children if child.pid == pid]:
+            child.wait()
+            self.children.remove(child)
+
+    def start_broker(self, at: int) -> None:
+        """Launches a stopped broker with its data, and returns at once."""
+        self.broker_pids[at] = self.launch_broker(at)
+        self.pids.append(self.broker_pids[at])
+        self.shape_as_set_up()
+
+    def launch_broker(self, at: int) -> int:
+        """Returns the new pid."""
+        raise NotImplementedError
+
+    def launch(self, command: Sequence[str | Path], log: Path, environment: Mapping[str, str] | None = None) -> int:
+        with log.open("a") as file:
+            self.children.append(subprocess.Popen(command, stdout=file, stderr=file, env=environment))
+        return self.children[-1].pid
+
+    def is_whole(self) -> bool:
+        return set(self.broker_pids) <= set(self.pids) and all(child.poll() is None for child in self.children)
+
+    def encrypted(self) -> AbstractContextManager[None]:
+        """Meanwhile, `bootstrap` and `access` are those for TLS. Topics may be lost at the start and at the end."""
         raise NotImplementedError
 
     def renew(self) -> None:
@@ -144,6 +185,10 @@ class Cluster:
         if not self.relay:
             raise SystemExit("this cluster was started without a relay")
         self.relay.shape(dict.fromkeys(self.broker_pids, brokers) | dict.fromkeys(self.gateway_pids, gateways))
+
+    def shape_as_set_up(self) -> None:
+        if self.setup.between_brokers is not None:
+            self.shape(brokers=self.setup.between_brokers)
 
     def cpu_seconds(self) -> float:
         return cpu_seconds(self.pids)
@@ -175,26 +220,6 @@ class Cluster:
             yield
         finally:
             shift(0)
-
-    def disk_busy_seconds(self) -> float:
-        """How long the disk has had requests, from any process. Always 0 on a file system without a single device."""
-        device = self.folder.stat().st_dev
-        stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-        return int(stat.read_text().split()[BUSY_MS_FIELD]) / 1e3 if stat.exists() else 0
-
-    def wait_for_steady_disk(self, seconds_max: float = STEADY_DEADLINE_SECONDS) -> None:
-        """An idle disk may still stall. Some virtual machines stop it while they return freed memory to their host."""
-        started = last_stall = time.monotonic()
-        with (self.folder / "probe").open("wb", buffering=0) as probe:
-            while (before := time.monotonic()) < last_stall + STEADY_SECONDS:
-                if before > started + max(seconds_max, STEADY_SECONDS):
-                    print("warning: the idle disk keeps stalling, which adds to the latencies", file=sys.stderr)
-                    return
-                os.pwrite(probe.fileno(), bytes(4096), 0)
-                os.fdatasync(probe.fileno())
-                if time.monotonic() > before + STALL_SECONDS:
-                    last_stall = time.monotonic()
-                time.sleep(STALL_SECONDS / 4)
 
     def memory_mib(self) -> float:
         """Resident memory. Pages that processes share, such as those of the program, count once."""
@@ -240,23 +265,25 @@ class Kafka(Cluster):
     CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
     has_jvm = True
 
-    def start_processes(self) -> None:
+    def prepare_folder(self) -> None:
         # Apache Kafka has no limit for connections by default.
         nodes = self.setup.kafka_nodes
-        ports = free_ports(3 * nodes)
-        brokers, controllers = ports[:nodes], ports[nodes : 2 * nodes]
-        advertised = self.advertise(brokers, ports[2 * nodes :])
+        ports = free_ports(4 * nodes)
+        self.ports, self.tls_ports, controllers, spare = (ports[at::4] for at in range(4))
+        advertised = self.advertise(self.ports, spare)
+        tls_settings = kafka_certificate(self.folder) if self.setup.kafka_offers_tls else []
         voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers, 1))
-        for node, (broker, controller) in enumerate(zip(brokers, controllers, strict=True), 1):
+        for node, (broker, controller) in enumerate(zip(self.ports, controllers, strict=True), 1):
+            tls = f",TLS://127.0.0.1:{self.tls_ports[node - 1]}" if tls_settings else ""
             settings = [
                 "process.roles=broker,controller",
                 f"node.id={node}",
                 f"controller.quorum.voters={voters}",
-                f"listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}",
-                f"advertised.listeners=PLAINTEXT://127.0.0.1:{advertised[node - 1]}",
+                f"listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}{tls}",
+                f"advertised.listeners=PLAINTEXT://127.0.0.1:{advertised[node - 1]}{tls}",
                 "controller.listener.names=CONTROLLER",
                 "inter.broker.listener.name=PLAINTEXT",
-                "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+                "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL",
                 f"log.dirs={self.folder}/kafka-{node}",
                 "default.replication.factor=3",
                 "offsets.topic.replication.factor=3",
@@ -264,24 +291,39 @@ class Kafka(Cluster):
                 # The files of one run are gone before the next one, as in Chronik. Brokers poll at this interval.
                 "log.segment.delete.delay.ms=200",
                 "log.initial.task.delay.ms=0",
+                "group.initial.rebalance.delay.ms=0",
+                *tls_settings,
                 *KAFKA_TUNING,
                 *self.setup.kafka_settings,
             ]
-            self.start_node(node, settings)
-        for port, child in zip(brokers, self.children, strict=True):
-            wait_for_port(port, child, 180)
-        self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in brokers)
-        self.pids = self.broker_pids = [child.pid for child in self.children]
+            self.config(node - 1).write_text("\n".join(settings) + "\n")
+        tool = [*self.setup.java("-XX:TieredStopAtLevel=1"), "kafka.tools.StorageTool", "format", "-t", self.CLUSTER_ID]
+        tools = [subprocess.Popen([*tool, "-c", self.config(at)], stdout=subprocess.DEVNULL) for at in range(nodes)]
+        if any([one.wait() for one in tools]):
+            raise SystemExit("Kafka's storage tool has failed")
 
-    def start_node(self, node: int, settings: list[str]) -> None:
-        config = self.folder / f"kafka-{node}.properties"
-        config.write_text("\n".join(settings) + "\n")
-        storage = [*self.setup.java("-XX:TieredStopAtLevel=1"), "kafka.tools.StorageTool"]
-        subprocess.run([*storage, "format", "-t", self.CLUSTER_ID, "-c", config], check=True, stdout=subprocess.DEVNULL)
-        heap = self.setup.kafka_heap
+    def config(self, at: int) -> Path:
+        return self.folder / f"kafka-{at + 1}.properties"
+
+    def start_processes(self) -> None:
+        self.broker_pids = [self.launch_broker(at) for at in range(len(self.ports))]
+        self.pids, self.bootstrap = list(self.broker_pids), addresses(self.ports)
+        for port, child in zip(self.ports, self.children, strict=True):
+            wait_for_port(port, child, START_SECONDS)
+
+    def launch_broker(self, at: int) -> int:
+        heap, config = self.setup.kafka_heap, self.config(at)
         java = self.setup.java(f"-Xmx{heap}", f"-Xms{heap}", *JVM_FLAGS)
-        with (self.folder / f"kafka-{node}.log").open("w") as log:
-            self.children.append(subprocess.Popen([*java, "kafka.Kafka", config], stdout=log, stderr=log))
+        return self.launch([*java, "kafka.Kafka", config], config.with_suffix(".log"))
+
+    @contextmanager
+    def encrypted(self) -> Iterator[None]:
+        """Only clients use TLS. Between brokers it would need new JVMs, and a second warm-up."""
+        self.bootstrap, self.access = addresses(self.tls_ports), {"ca_file": self.folder / CERTIFICATE}
+        try:
+            yield
+        finally:
+            self.bootstrap, self.access = addresses(self.ports), {}
 
     def stop(self) -> None:
         # In an orderly stop, the last node would wait for the controllers that have gone.
@@ -318,8 +360,32 @@ class Chronik(Cluster):
         self.broker_pids = [one["pid"] for one in ready["processes"] if one["name"].startswith("broker")]
         self.processes = ready["processes"]
         data = self.folder / "data"
+        self.access = {}
         if (password := data / "admin.password").exists():
             self.access = {"ca_file": data / "certs" / "ca.crt", "user": "admin", "password_file": password}
+
+    def launch_broker(self, at: int) -> int:
+        broker = [one for one in self.processes if one["role"] == "broker"][at]
+        environment = {**os.environ, **self.setup.chronik_environment}
+        return self.launch([broker["binary"], *broker["arguments"]], Path(broker["log"]), environment)
+
+    @contextmanager
+    def encrypted(self) -> Iterator[None]:
+        """A secured cluster takes this one's place. It has TLS on all connections, logins and ACLs."""
+        plain = self.setup
+        self.setup = replace(plain, chronik_flags=[*plain.chronik_flags, "--secure"])
+        try:
+            self.renew()
+            yield
+        finally:
+            self.setup = plain
+            self.renew()
+
+    def stop(self) -> None:
+        # The launcher does not stop a restarted broker, which would wait for the controllers that have gone.
+        for child in self.children[1:]:
+            child.kill()
+        super().stop()
 
     def write_wrappers(self, program: Path) -> str:
         """A folder of scripts through which `chronik dev` starts each broker with a command of its own."""
@@ -365,6 +431,25 @@ def running(system: str, setup: Setup, connections: int = 10_000) -> Iterator[Cl
 def cpu_seconds(pids: Iterable[int]) -> float:
     """From Linux's CPU clock of each process. The ticks in /proc are too coarse for a difference of a few percent."""
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def kafka_certificate(folder: Path) -> list[str]:
+    """Writes a key and its certificate for 127.0.0.1, and returns the settings with which Kafka uses and trusts it."""
+    key, certificate, pair = (folder / name for name in ("key.pem", CERTIFICATE, "pair.pem"))
+    new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=kafka"
+    files = ["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", str(key), "-out", str(certificate)]
+    subprocess.run([*new.split(), *files], check=True, capture_output=True)
+    pair.write_text(key.read_text() + certificate.read_text())
+    return [
+        "ssl.keystore.type=PEM",
+        f"ssl.keystore.location={pair}",
+        "ssl.truststore.type=PEM",
+        f"ssl.truststore.location={certificate}",
+    ]
+
+
+def addresses(ports: Iterable[int]) -> str:
+    return ",".join(f"127.0.0.1:{port}" for port in ports)
 
 
 def free_ports(count: int) -> list[int]:

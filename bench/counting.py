@@ -127,8 +127,12 @@ def metric(cluster: Cluster, role: str, name: str, **labels: str) -> float:
 
 
 def peak_mib(pid: int) -> float:
+    return status_mib(pid, "VmHWM")
+
+
+def status_mib(pid: int, name: str) -> float:
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+    return next(int(line.split()[1]) for line in lines if line.startswith(f"{name}:")) / 1024
 
 
 def fencings(cluster: Cluster, but: int | None = None) -> int:

@@ -1,15 +1,14 @@
 """Builds and runs the program in bench/load, and measures the cluster meanwhile."""
 
 import json
-import os
 import subprocess
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import NamedTuple
 
-from clusters import CACHE, PROGRAM, ROOT, Cluster
+import machine
+from clusters import CACHE, PROGRAM, ROOT, Cluster, cpu_seconds
 
 # The exit code of a run whose check has failed.
 UNSOUND = 2
@@ -23,30 +22,27 @@ class Run:
 
 
 class Used(NamedTuple):
-    """Counters of the cluster and of the whole machine. Times are in seconds."""
+    """Counters of the cluster, the client and the whole machine. Times are in seconds."""
 
     elapsed: float
     cpu: float
     compiler: float
+    client: float
     idle: float
     disk_busy: float
+    written_bytes: float
 
     @classmethod
-    def so_far(cls, cluster: Cluster) -> "Used":
+    def so_far(cls, cluster: Cluster, client_pid: int) -> "Used":
         of_cluster = cluster.cpu_seconds(), cluster.compiler_seconds()
-        return cls(time.monotonic(), *of_cluster, idle_seconds(), cluster.disk_busy_seconds())
+        of_machine = machine.idle_seconds(), *machine.disk_use(cluster.folder)
+        return cls(time.monotonic(), *of_cluster, cpu_seconds([client_pid]), *of_machine)
 
     def since(self, before: "Used") -> "Used":
         return Used(*(now - then for now, then in zip(self, before, strict=True)))
 
     def percent(self, seconds: float) -> float:
         return 100 * seconds / self.elapsed
-
-
-def idle_seconds() -> float:
-    """How long the average core has been idle, or has waited for the disk."""
-    idle, waiting = map(int, Path("/proc/stat").read_text().split()[4:6])
-    return (idle + waiting) / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
 
 
 def build() -> None:
@@ -71,17 +67,19 @@ def run_with_events(
 
     Times are those between the events `begin` and `end`, or of the whole run if the command prints none.
     """
-    used_at = {"begin": Used.so_far(cluster)}
     figures: dict[str, float] = {}
     with subprocess.Popen(command_line(cluster, command, topic, flags), stdout=subprocess.PIPE) as load:
         try:
+            used_at = {"begin": Used.so_far(cluster, load.pid)}
             for line in load.stdout or []:
                 printed = json.loads(line)
                 if "event" in printed:
-                    used_at[printed["event"]] = Used.so_far(cluster)
+                    used_at[printed["event"]] = Used.so_far(cluster, load.pid)
                     on_event(printed["event"])
                 else:
                     figures = printed
+            # The client's CPU time can be read until it is waited for.
+            during = (used_at.get("end") or Used.so_far(cluster, load.pid)).since(used_at["begin"])
         except BaseException:
             load.kill()
             raise
@@ -89,12 +87,14 @@ def run_with_events(
         raise SystemExit(f"`load {command}` of {topic} failed with exit code {load.returncode}")
     if not cluster.is_local:
         return Run(figures, load.returncode == 0)
-    during = (used_at.get("end") or Used.so_far(cluster)).since(used_at["begin"])
     figures["cluster_cpu_seconds"] = during.cpu
     if cluster.has_jvm:
         figures["compiler_seconds"] = during.compiler
         figures["compiler_percent"] = 100 * during.compiler / during.cpu if during.cpu else 0
     figures["idle_percent"] = during.percent(during.idle)
+    figures["cores_busy_percent"] = max(0, 100 - figures["idle_percent"])
+    figures["client_percent"] = during.percent(during.client / machine.CORES)
+    figures["disk_written_mb"] = during.written_bytes / 1e6
     figures["disk_busy_percent"] = during.percent(during.disk_busy)
     figures["cluster_memory_mib"] = cluster.memory_mib()
     return Run(figures, load.returncode == 0)

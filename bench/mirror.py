@@ -15,7 +15,7 @@ from dataclasses import replace
 import driver
 from clusters import BIN, CACHE, JVM_FLAGS, Cluster, Setup, running
 from counting import Figures, load, load_with_events
-from report import JIT, Goal
+from report import JIT, LESS, MORE, Measure
 from rounds import Row, Stage
 from trials import Trials
 
@@ -175,11 +175,11 @@ def copiers(stack: ExitStack, args: Namespace) -> list[Copier]:
     return [Mirror("Mirror", "mirror", source, target), stack.enter_context(closing(MirrorMaker(source, target)))]
 
 
-GOALS = [
-    Goal("peak: MB/s", "mb_per_second", at_least=1),
-    Goal("CPU ms per MB", "cpu_ms_per_mb", at_most=0.5),
-    Goal("target and copier: MiB", "memory_mib"),
-    Goal("lag: p50 ms", "lag_p50_ms"),
-    Goal("lag: p99 ms", "lag_p99_ms"),
+MEASURES = [
+    Measure("peak: MB/s", "mb_per_second", MORE),
+    Measure("CPU ms per MB", "cpu_ms_per_mb", LESS),
+    Measure("target and copier: MiB", "memory_mib"),
+    Measure("lag: p50 ms", "lag_p50_ms"),
+    Measure("lag: p99 ms", "lag_p99_ms"),
 ]
-ROWS = {"mirror": Row(Stage(copiers), copy_and_follow, 200, GOALS)}
+ROWS = {"mirror": Row(Stage(copiers), copy_and_follow, 200, MEASURES)}

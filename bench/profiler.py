@@ -16,7 +16,7 @@ from pathlib import Path
 import driver
 from clusters import PROGRAM, Cluster, Setup, running
 from report import table, table_line
-from rows import PAIR, ROWS
+from rows import PAIR, PROCESSES, ROWS
 from trials import Trials
 
 USUAL_ROWS = ["32-producers", "single", "bulk", "read-cache", "100-partitions"]
@@ -68,7 +68,8 @@ def profile(side: Trials, name: str) -> list[str]:
 
 
 def main() -> None:
-    known = [name for name, row in ROWS.items() if row.stage is PAIR]
+    # Samples are attributed by pid, so a row must not start or stop processes.
+    known = [name for name, row in ROWS.items() if row.stage is PAIR and row.needs != PROCESSES]
     names = sys.argv[1:] or USUAL_ROWS
     if not set(names) <= set(known):
         raise SystemExit(f"choose rows from {' '.join(known)}")

@@ -2,91 +2,143 @@
 
 import json
 import textwrap
-from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from html import escape
+from itertools import zip_longest
 from math import log2
 from pathlib import Path
 from statistics import mean, median
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from counting import Count, Figures, rounded
+from counting import Figures, rounded
 
 JIT = "compiler_percent"
 JIT_PERCENT_MAX = 10
-ROUNDS_MIN = 3
+ROUNDS_MIN = 2
 COLUMNS_MAX = 120
+# Which way is better.
+MORE, LESS = 1, -1
+# What the disk can do without a cluster, and the units of these figures.
+FSYNC, DISK_RATE = "fsync_ms", "replica_mb_per_second"
+LIMITS = {FSYNC: "ms", DISK_RATE: "MB/s"}
+SHARES = {"Cores %": "cores_busy_percent", "Client %": "client_percent", "Disk %": "disk_busy_percent"}
 WIDTH, TOP, LINE_HEIGHT, PARITY_X, DOUBLING_WIDTH = 820, 70, 22, 480, 75
 # The plot's axis, in doublings.
 LOWEST, HIGHEST = -3, 3
-MET, MISSED, INK, GRID = "#0969da", "#d4760a", "#1f2328", "#d0d7de"
+BETTER, WORSE, INK, GRID = "#0969da", "#d4760a", "#1f2328", "#d0d7de"
 
 
-class Goal(NamedTuple):
-    """A line of the table. Its bounds are for the first side's figure divided by the second's, or for a lone figure."""
+class Measure(NamedTuple):
+    """A line of the table. Its ratio is the first side's figure divided by the second's."""
 
     title: str
     figure: str
-    at_most: float | None = None
-    at_least: float | None = None
+    # MORE or LESS. The plot leaves out a line that has neither.
+    better: int = 0
     # Another figure and its meaning, for a note below the table.
     detail: Sequence[str] = ()
+    # The figures that a cell shows in place of that one with its range.
+    shown: Sequence[str] = ()
 
 
 @dataclass
 class Result:
-    """What a row has measured. Each round has the figures of all sides."""
+    """What a row has measured."""
 
-    goals: list[Goal]
-    sides: list[str] = field(default_factory=list)
-    rounds: list[list[Figures]] = field(default_factory=list)
-    failure: str = ""
+    measures: list[Measure]
+    # The figures of each round, by the name of the side.
+    runs: dict[str, list[Figures]]
+    # By the name of the pass.
+    failures: dict[str, str]
+    # Whether the sides had their rounds in turns.
+    is_paired: bool
+    is_trial: bool
     omission: str = ""
+
+    def to_json(self) -> dict[str, object]:
+        """A round has the figures of each side, which are empty if it has not run. A goal's two bounds are null."""
+        return {
+            "goals": [[one.title, one.figure, None, None, one.detail] for one in self.measures],
+            "sides": list(self.runs),
+            "rounds": list(zip_longest(*self.runs.values(), fillvalue={})),
+            "failure": self.failure(),
+            "omission": self.omission,
+            "is_paired": self.is_paired,
+            "is_trial": self.is_trial,
+        }
+
+    @classmethod
+    def from_json(cls, saved: Mapping[str, Any], measures: list[Measure]) -> "Result":
+        """The results of 0.3 lack the last two keys."""
+        rounds = saved["rounds"]
+        return cls(
+            measures,
+            runs={side: [one[at] for one in rounds if one[at]] for at, side in enumerate(saved["sides"])},
+            failures={"": saved["failure"]} if saved["failure"] else {},
+            is_paired=saved.get("is_paired", True),
+            is_trial=saved.get("is_trial", len(rounds) < ROUNDS_MIN),
+            omission=saved["omission"],
+        )
+
+    def failure(self) -> str:
+        return "; ".join(f"{side}: {why}" if side else why for side, why in self.failures.items())
+
+    def values(self, figure: str) -> list[list[float]]:
+        """For each side, the figure of every round that has it."""
+        return [[run[figure] for run in runs if figure in run] for runs in self.runs.values()]
+
+    def medians(self, figure: str) -> list[float]:
+        return [median(values) for values in self.values(figure) if values]
 
     def jit_percent(self) -> float:
         """The compilers' share on the colder side, over all rounds."""
-        return max((mean(run.get(JIT, 0) for run in side) for side in zip(*self.rounds, strict=True)), default=0)
+        return max((mean(values) for values in self.values(JIT) if values), default=0)
 
     def flaw(self, max_jit: float) -> str:
         """Why its figures must not be published."""
-        if self.failure:
+        if self.failures:
             return "failed"
         if self.jit_percent() > max_jit:
             return f"cold JVM, {self.jit_percent():.0f}% JIT"
-        return f"fewer than {ROUNDS_MIN} rounds" if len(self.rounds) < ROUNDS_MIN else ""
+        return f"a run of fewer than {ROUNDS_MIN} rounds" if self.is_trial else ""
+
+    def machine_cells(self) -> list[str]:
+        """The busy shares of the machine, and the limit of its disk."""
+        shares = ["/".join(f"{share:.0f}" for share in self.medians(figure)) for figure in SHARES.values()]
+        limits = (f"{brief(found)} {unit}" for figure, unit in LIMITS.items() if (found := self.medians(figure)))
+        return [*shares, next(limits, "")]
 
 
 class Line(NamedTuple):
-    goal: Goal
+    measure: Measure
     result: Result
 
-    def values(self, figure: str) -> list[list[float]]:
-        return [[run[figure] for run in side] for side in zip(*self.result.rounds, strict=True)]
-
     def ratios(self) -> list[float]:
-        """The ratio of each round. There is none if a side is alone, or if a divisor is 0."""
-        values = self.values(self.goal.figure)
-        return [a / b for a, b in zip(*values, strict=True)] if len(values) == 2 and all(values[1]) else []
+        """That of each round if the sides took turns, or else that of the medians. A side without a result has none."""
+        values = self.result.values(self.measure.figure)
+        if len(values) < 2 or not all(side and all(side) for side in values):
+            return []
+        first, second = values if self.result.is_paired else ([median(side)] for side in values)
+        return [a / b for a, b in zip(first, second, strict=True)]
 
-    def outcome(self) -> Count:
-        first, *others = map(median, self.values(self.goal.figure))
-        if ratios := self.ratios():
-            first = median(ratios)
-        elif others and first:
-            first = first / others[0] if others[0] else float("inf")
-        return Count(self.goal.title, first, self.goal.at_most, self.goal.at_least)
-
-    def cells(self, has_goals: bool) -> list[str]:
-        sides = [spread(values) for values in self.values(self.goal.figure)]
-        ratio = spread(self.ratios()) if self.ratios() else "none" if len(sides) == 2 else ""
-        goal = self.outcome().goal("x" if len(sides) == 2 else "").replace("at least", "≥").replace("at most", "≤")
-        return [self.goal.title, *[*sides, ""][:2], ratio, *([goal] if has_goals else [])]
+    def cells(self, has_machine: bool) -> list[str]:
+        """The machine's figures are those of the whole row, and stand in its first line."""
+        sides = [spread(values) for values in self.result.values(self.measure.figure)]
+        if self.measure.shown:
+            by_side = zip(*map(self.result.values, self.measure.shown), strict=True)
+            sides = [brief([median(values) for values in side if values]) for side in by_side]
+        cells = [self.measure.title, *[*sides, ""][:2], spread(self.ratios())]
+        if has_machine:
+            is_first = self.measure == self.result.measures[0]
+            cells += [cell if is_first else "" for cell in self.result.machine_cells()]
+        return cells
 
     def note(self) -> str:
-        figure, meaning = self.goal.detail
-        medians = (rounded(median(values)) for values in self.values(figure))
-        sides = ", ".join(f"{side} {value}" for side, value in zip(self.result.sides, medians, strict=True))
-        return f"{self.goal.title.partition(':')[0]}: {sides} ({meaning})"
+        figure, meaning = self.measure.detail
+        found = zip(self.result.runs, self.result.values(figure), strict=True)
+        sides = ", ".join(f"{side} {rounded(median(values))}" for side, values in found if values)
+        return sides and f"{self.measure.title.partition(':')[0]}: {sides} ({meaning})"
 
 
 @dataclass
@@ -94,11 +146,10 @@ class Report:
     # The files have this path with a suffix.
     path: Path
     method: list[str]
-    has_goals: bool
     max_jit: float
     results: dict[str, Result] = field(default_factory=dict)
 
-    def begin(self, merge: bool) -> None:
+    def begin(self, merge: bool, measures_by_row: Mapping[str, list[Measure]]) -> None:
         """Takes over the earlier results if asked to. In any case, a copy of them is kept."""
         file = self.path.with_suffix(".json")
         if merge:
@@ -108,68 +159,66 @@ class Report:
             if earlier.get("method") != self.method:
                 raise SystemExit(f"{file} is of another set-up, so nothing can be merged: {earlier.get('method')}")
             for name, result in earlier["results"].items():
-                self.results[name] = Result(**{**result, "goals": [Goal(*goal) for goal in result["goals"]]})
+                self.results[name] = Result.from_json(result, measures_by_row[name])
         self.path.parent.mkdir(parents=True, exist_ok=True)
         if file.exists():
             self.path.with_suffix(".previous.json").write_bytes(file.read_bytes())
 
     def lines(self, published: bool) -> list[Line]:
         return [
-            Line(goal, result)
+            Line(measure, result)
             for result in self.results.values()
-            for goal in result.goals
-            if result.rounds and goal.figure in result.rounds[0][0] and published != bool(result.flaw(self.max_jit))
+            for measure in result.measures
+            if result.medians(measure.figure) and published != bool(result.flaw(self.max_jit))
         ]
 
     def grid(self, lines: list[Line], published: bool) -> str:
-        sides = max((line.result.sides for line in lines), key=len)
-        heading = ["Load", *[*sides, ""][:2], "Ratio", *(["Goal"] if self.has_goals else [])]
-        rows = [line.cells(self.has_goals) + ([] if published else [line.result.flaw(self.max_jit)]) for line in lines]
-        return table(heading if published else [*heading, "Flaw"], rows)
+        sides = max((list(line.result.runs) for line in lines), key=len)
+        has_machine = any(any(line.result.machine_cells()) for line in lines)
+        heading = ["Load", *[*sides, ""][:2], "Ratio", *([*SHARES, "Disk's limit"] if has_machine else [])]
+        rows = [line.cells(has_machine) + ([] if published else [line.result.flaw(self.max_jit)]) for line in lines]
+        if not published:
+            return table([*heading, "Flaw"], rows)
+        # These lines are copied into the manual, so a long one loses the spaces around its cells.
+        text = table(heading, rows).splitlines()
+        return "\n".join(line if len(line) <= COLUMNS_MAX else line.replace(" | ", "|") for line in text)
 
     def markdown(self) -> str:
         blocks = [bullets(self.method)]
         if lines := self.lines(published=True):
-            rounds = " or ".join(map(str, sorted({len(line.result.rounds) for line in lines})))
-            notes = [f"Each cell has the median and the range of {rounds} rounds. Ratios are taken within a round."]
+            notes = [line.note() for line in lines if line.measure.detail]
             if jit := max(line.result.jit_percent() for line in lines):
                 notes.append(f"In no row did the JVMs' compilers take more than {jit:.1f}% of their CPU time.")
-            blocks += [self.grid(lines, True), bullets(notes + [line.note() for line in lines if line.goal.detail])]
+            blocks += [self.grid(lines, True), bullets(legend(lines) + notes)]
         if lines := self.lines(published=False):
-            notes = [line.note() for line in lines if line.goal.detail]
+            notes = [line.note() for line in lines if line.measure.detail]
             blocks += ["## Not to be published", self.grid(lines, False), bullets(notes)]
         missing = []
         for name, result in self.results.items():
-            if result.failure or result.omission:
-                what = "failed" if result.failure else "is left out"
-                missing.append(f"{name} {what}: {result.failure or result.omission}")
-            absent = (goal for goal in result.goals if result.rounds and goal.figure not in result.rounds[0][0])
-            missing += [f'"{goal.title}" is left out: it needs local processes' for goal in absent]
+            if result.failures:
+                missing.append(f"{name} failed: {result.failure()}")
+            if result.omission:
+                missing.append(f"{name} is left out: {result.omission}")
+            absent = (one for one in result.measures if any(result.runs.values()) and not result.medians(one.figure))
+            missing += [f'"{one.title}" is left out: it needs local processes' for one in absent]
         if missing:
             blocks += ["## Without a result", bullets(missing)]
         return "\n\n".join(block for block in blocks if block) + "\n"
 
     def svg(self) -> str:
-        """Only a bound says whether more is better, so lines without one are left out."""
-        lines = [line for line in self.lines(True) if line.ratios() and (line.goal.at_most or line.goal.at_least)]
-        sides = lines[0].result.sides if lines else ["", ""]
+        lines = [line for line in self.lines(True) if line.ratios() and line.measure.better]
+        sides = list(lines[0].result.runs) if lines else ["", ""]
         bottom, title = TOP + LINE_HEIGHT * len(lines), escape(f"{sides[0]} beside {sides[1]}: how many times better")
-        legend = "A line spans the rounds. For times, the ratio is inverted."
-        if self.has_goals:
-            legend = (
-                f'<tspan fill="{MET}">■ goal met</tspan><tspan dx="14" fill="{MISSED}">■ goal missed</tspan>'
-                f'<tspan dx="14">◇ goal</tspan><tspan dx="14">{legend}</tspan>'
-            )
         shapes = [
             f'<title>{title}</title><rect width="100%" height="100%" fill="white"/>',
             f'<text x="12" y="24" font-size="15" font-weight="600">{title}</text>',
-            f'<text x="12" y="44">{legend}</text>',
+            '<text x="12" y="44">For times, the ratio is inverted. For latencies, it is that of the p99.</text>',
         ]
         for factor in (2.0**doublings for doublings in range(LOWEST, HIGHEST + 1)):
             x = position(factor, 1)
             shapes.append(f'<path d="M{x} {TOP - 12}V{bottom - 8}" stroke="{INK if factor == 1 else GRID}"/>')
             shapes.append(f'<text x="{x}" y="{bottom + 8}" text-anchor="middle">{factor:g}x</text>')
-        shapes += [bar(line, TOP + LINE_HEIGHT * at, self.has_goals) for at, line in enumerate(lines)]
+        shapes += [bar(line, TOP + LINE_HEIGHT * at) for at, line in enumerate(lines)]
         frame = f'viewBox="0 0 {WIDTH} {bottom + 20}" font-family="sans-serif" font-size="12"'
         return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" {frame} fill="{INK}">', *shapes, "</svg>\n"])
 
@@ -181,15 +230,35 @@ class Report:
             new.write_text(text, encoding="utf-8")
             new.replace(self.path.with_suffix(suffix))
 
-        results = {name: asdict(result) for name, result in self.results.items()}
+        results = {name: result.to_json() for name, result in self.results.items()}
         write(".json", json.dumps({"method": self.method, "results": results}, indent=1))
         write(".md", self.markdown())
         write(".svg", self.svg())
 
 
+def legend(lines: Sequence[Line]) -> list[str]:
+    """How to read the cells of these lines."""
+    notes = ["A figure with a range is the median of its rounds."]
+    if any(line.measure.shown for line in lines):
+        notes.append("Three latencies are p50/p99/p99.9, and their ratio is that of the p99.")
+    if any(any(line.result.machine_cells()) for line in lines):
+        notes.append(
+            "The last four columns have a figure for each side. They show how busy all cores were, the client's share "
+            "of them, and how busy the disk was. The disk's limit is measured before the row: the time of an fsync, or "
+            "the rate of each of three writers."
+        )
+    return notes
+
+
 def spread(values: Sequence[float]) -> str:
+    if not any(values):
+        return "none" if values else ""
     middle, low, high = (rounded(value) if value else "0" for value in (median(values), min(values), max(values)))
     return f"{middle} ({low}–{high})" if len(values) > 1 else middle
+
+
+def brief(values: Sequence[float]) -> str:
+    return "/".join(f"{value:,.{0 if value >= 10 else 1 if value >= 1 else 2}f}" for value in values)
 
 
 def table(heading: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -201,25 +270,23 @@ def table_line(cells: Sequence[str]) -> str:
 
 
 def bullets(items: Iterable[str]) -> str:
-    return "\n".join(textwrap.fill(item, COLUMNS_MAX, initial_indent="- ", subsequent_indent="  ") for item in items)
+    wrapper = textwrap.TextWrapper(COLUMNS_MAX, initial_indent="- ", subsequent_indent="  ")
+    return "\n".join(wrapper.fill(item) for item in items if item)
 
 
 def position(ratio: float, power: int) -> int:
     """A ratio beyond the axis ends just outside it."""
-    doublings = power * log2(max(ratio, 1e-9))
+    doublings = power * log2(ratio)
     return round(PARITY_X + DOUBLING_WIDTH * min(max(doublings, LOWEST - 0.1), HIGHEST + 0.4))
 
 
-def bar(line: Line, y: int, has_goal: bool) -> str:
-    count = line.outcome()
-    power = 1 if count.at_most is None else -1
-    end, goal = position(count.value, power), position(count.at_most or count.at_least or 1, power)
-    ends = [position(ratio, power) for ratio in line.ratios()]
-    colour = MISSED if has_goal and not count.is_met() else MET
+def bar(line: Line, y: int) -> str:
+    ratio, power = median(line.ratios()), line.measure.better
+    ends = [position(one, power) for one in line.ratios()]
+    colour = BETTER if ratio**power >= 1 else WORSE
     return (
-        f'<text x="12" y="{y + 4}">{escape(count.what)}</text>'
-        f'<path d="M{PARITY_X} {y}H{end}" stroke-width="14" stroke="{colour}"/>'
+        f'<text x="12" y="{y + 4}">{escape(line.measure.title)}</text>'
+        f'<path d="M{PARITY_X} {y}H{position(ratio, power)}" stroke-width="14" stroke="{colour}"/>'
         f'<path d="M{min(ends)} {y}H{max(ends)}" stroke="{INK}"/>'
-        + (f'<path d="M{goal} {y - 5}l5 5l-5 5l-5 -5z" fill="white" stroke="{INK}"/>' if has_goal else "")
-        + f'<text x="{WIDTH - 12}" y="{y + 4}" text-anchor="end">{rounded(count.value and count.value**power)}x</text>'
+        f'<text x="{WIDTH - 12}" y="{y + 4}" text-anchor="end">{rounded(ratio**power)}x</text>'
     )

@@ -1,4 +1,8 @@
-"""Takes the rounds of any comparison: starts its clusters, warms them up, and gives them each load in turns."""
+"""Takes the rounds of any comparison: starts its clusters, warms them up, and gives them each load.
+
+The clusters of a pass run side by side, and get each load in turns. Chronik and Kafka each have a pass of their own: an
+idle Kafka takes CPU time, and cannot be suspended without losing its brokers' sessions. Other comparisons have one.
+"""
 
 import signal
 import sys
@@ -9,17 +13,36 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import cycle
+from math import ceil
 from typing import Any, NamedTuple
 
+import latencies
+import machine
 from counting import Figures, rounded
-from report import JIT, Goal, Report, Result
-from trials import HEALTH_TIMEOUT, MIX, Trials
+from report import DISK_RATE, FSYNC, JIT, ROUNDS_MIN, Measure, Report, Result
+from trials import HEALTH_TIMEOUT, Trials
 
 # The warm-up ends early once the compilers have had less than this percentage in each of its loads.
 WARM_PERCENT = 6
 # For stopping the clusters and deleting their files.
 STOP_SECONDS = 45
-SHOWN = ["ack_p50_ms", "idle_percent", "disk_busy_percent", JIT]
+# The share of a row's time that does not follow the scale, such as that for creating topics.
+FIXED_SHARE = 0.3
+SHOWN = ["ack_p50_ms", "cores_busy_percent", "disk_busy_percent", JIT]
+PROBES = {FSYNC: machine.fsync_ms, DISK_RATE: machine.replica_mb_per_second}
+
+# The warm-up. A JVM compiles only the branches that it has seen, and compiles a method again when it meets a new one.
+MIX: dict[str, Callable[[Trials], Figures]] = {
+    "100 partitions": lambda side: side.bulk(100, seconds=1.5),
+    "fsync": lambda side: side.bulk(seconds=1, fsync=True),
+    "bulk": lambda side: side.bulk(seconds=2),
+    "a group on 200 partitions": lambda side: latencies.keyed(side, 200, seconds=2, rate=2_000),
+    "transactions of 8 producers": lambda side: side.transactions(8),
+    "transactions": Trials.transactions,
+    "32 producers": Trials.small_producers,
+    "single records": Trials.single,
+}
+MIX_WITH_TLS = {"TLS": lambda side: latencies.with_tls(side, 12, seconds=2, rate=5_000), **MIX}
 
 
 class Stage(NamedTuple):
@@ -33,22 +56,41 @@ class Row(NamedTuple):
     stage: Stage
     # Gets a side of that stage.
     run: Callable[[Any], Figures]
-    # About the time of three rounds on two slow cores.
+    # About the time of both sides on two slow cores: for three rounds, or one of a long row.
     seconds: int
-    goals: list[Goal]
+    measures: list[Measure]
     # Why it cannot run against given addresses.
     needs: str = ""
     is_default: bool = True
     # Whether what it leaves behind would disturb the rows before it, if they ran again.
     disturbs: bool = False
+    # The limit of the disk that is measured before it: a key of PROBES.
+    probe: str = ""
+    # Whether it has fewer rounds: see `rounds_of`.
+    is_long: bool = False
+    # Whether each run takes --latency-seconds, which `seconds` leaves out.
+    lasts_latency_seconds: bool = False
+    wants_warm_up: bool = True
 
 
 class OutOfTime(BaseException):
     """The time of the whole run is over. This passes the handlers of a row's failure."""
 
 
+def rounds_of(row: Row, args: Namespace) -> int:
+    """A long row has a third of the rounds, unless a ratio is taken within each round."""
+    return ceil(args.rounds / 3) if row.is_long and args.alone else int(args.rounds)
+
+
 def planned_seconds(rows: Sequence[Row], args: Namespace) -> float:
-    return float(sum(row.seconds for row in rows) * max(args.scale, 0.5) * args.rounds / 3)
+    """For both sides."""
+    factor = FIXED_SHARE + (1 - FIXED_SHARE) * args.scale
+
+    def round_seconds(row: Row) -> float:
+        loads = 2 * args.latency_seconds if row.lasts_latency_seconds else 0
+        return float(loads + row.seconds * factor / (1 if row.is_long else 3))
+
+    return sum(rounds_of(row, args) * round_seconds(row) for row in rows)
 
 
 class Session:
@@ -58,9 +100,15 @@ class Session:
         self.report = report
         self.began = time.monotonic()
         self.end: float = self.began + max(args.seconds - STOP_SECONDS, args.seconds / 2)
+        # The systems of each pass, by its name. Kafka is last, so that its warm-up can have the time that is left.
+        self.passes: dict[str, list[str]] = {"": args.systems}
+        if args.alone:
+            self.passes = {system.title(): [system] for system in sorted(args.systems)}
+        self.pass_name = ""
         self.clusters = ExitStack()
         self.stage: Stage | None = None
         self.sides: Sequence[Trials] = []
+        self.cold: list[Trials] = []
         self.has_failed = False
 
     def measure_all(self) -> None:
@@ -68,13 +116,21 @@ class Session:
             raise OutOfTime
 
         for name, row in self.rows.items():
-            self.report.results[name] = Result(row.goals, failure="the run ended before it")
+            self.report.results[name] = Result(
+                row.measures,
+                runs={},
+                failures=dict.fromkeys(self.passes, "the run ended before it"),
+                is_paired=not self.args.alone,
+                is_trial=self.args.rounds < ROUNDS_MIN,
+            )
         signal.signal(signal.SIGALRM, time_is_over)
         with self.clusters:
-            signal.setitimer(signal.ITIMER_REAL, self.end - time.monotonic())
+            signal.setitimer(signal.ITIMER_REAL, self.end - time.monotonic() + self.args.grace_seconds)
             try:
-                for name, rows_left in self.schedule():
-                    self.try_row(name, rows_left)
+                for pass_name in self.passes:
+                    self.pass_name, self.stage = pass_name, None
+                    for name, rows_left in self.schedule():
+                        self.try_row(name, rows_left)
             except OutOfTime:
                 self.say("the time is over: raise --seconds, or run the missing --rows with --merge")
             finally:
@@ -94,37 +150,41 @@ class Session:
         yield from ((names[at], rows[at:]) for at in range(calm, len(rows)))
 
     def try_row(self, name: str, rows_left: Sequence[Row]) -> None:
-        row = self.rows[name]
-        result = self.report.results[name] = Result(row.goals, failure="the run ended before it")
+        row, result = self.rows[name], self.report.results[name]
         if row.needs and self.args.first:
-            result.failure, result.omission = "", f"it needs {row.needs}"
+            result.failures, result.omission = {}, f"it needs {row.needs}"
             return
         try:
-            self.prepare(row.stage, rows_left)
-            result.sides, result.failure = [side.name for side in self.sides], "the run ended during it"
+            self.prepare(row.stage)
+            if row.wants_warm_up:
+                self.warm_up_all(rows_left)
+            result.failures[self.pass_name] = "the run ended during it"
             # A row may spend half of the spare time on repeating cold runs, and the last row all of it.
             self.measure(name, result, self.spare_seconds(rows_left) / min(2, len(rows_left)))
-            result.failure = ""
+            del result.failures[self.pass_name]
         except (Exception, SystemExit) as failure:
             traceback.print_exc()
-            result.failure, self.has_failed = str(failure) or type(failure).__name__, True
+            result.failures[self.pass_name], self.has_failed = str(failure) or type(failure).__name__, True
+            if self.pass_name:
+                # The side keeps its column.
+                result.runs.setdefault(self.pass_name, [])
         self.report.save()
 
     def spare_seconds(self, rows_left: Sequence[Row]) -> float:
-        return self.end - time.monotonic() - planned_seconds(rows_left, self.args)
+        return self.end - time.monotonic() - planned_seconds(rows_left, self.args) / (2 if self.args.alone else 1)
 
-    def prepare(self, stage: Stage, rows_left: Sequence[Row]) -> None:
-        """Leaves healthy, warm clusters without topics. A warm JVM is kept if it has survived a failure."""
-        new: Sequence[Trials] = []
+    def prepare(self, stage: Stage) -> None:
+        """Leaves healthy clusters without topics. A warm JVM is kept if it has survived a failure."""
         if stage is not self.stage:
             self.stage = None
             self.clusters.close()
-            new = self.sides = stage.start(self.clusters, self.args)
+            self.sides = stage.start(self.clusters, Namespace(**vars(self.args) | {"systems": self.systems()}))
             for side in self.sides:
-                side.factor, side.partitions_max, side.sides = self.args.scale, self.args.partitions_max, self.sides
+                side.factor, side.partitions_max = self.args.scale, self.args.partitions_max
+                side.latency_seconds = self.args.latency_seconds
                 if not side.cluster.is_local:
                     self.clusters.callback(leave, side)
-            self.stage, self.has_failed = stage, False
+            self.stage, self.has_failed, self.cold = stage, False, list(self.sides)
         try:
             for side in self.sides:
                 if not self.has_failed:
@@ -132,21 +192,27 @@ class Session:
         except SystemExit:
             self.has_failed = True
         if self.has_failed:
-            new = [side for side in self.sides if side.recover()]
+            self.cold = [side for side in self.sides if side.recover() or side in self.cold]
             self.has_failed = False
-        cold = [side for side in new if stage.has_warm_up and (side.cluster.has_jvm or not side.cluster.is_local)]
-        seconds = min(self.args.warm_up_seconds * min(1, self.args.scale), self.spare_seconds(rows_left))
-        for side in cold:
+
+    def systems(self) -> list[str]:
+        return self.passes[self.pass_name]
+
+    def warm_up_all(self, rows_left: Sequence[Row]) -> None:
+        cold, self.cold = [side for side in self.cold if side.cluster.has_jvm or not side.cluster.is_local], []
+        seconds = min(self.args.warm_up_seconds, self.spare_seconds(rows_left) + self.args.grace_seconds / 2)
+        for side in cold if self.stage and self.stage.has_warm_up else []:
             self.warm_up(side, seconds / len(cold))
 
     def warm_up(self, side: Trials, seconds: float) -> None:
         """A given cluster may have JVMs whose compilers cannot be seen, so it gets the whole time."""
         deadline = time.monotonic() + seconds
-        shares: deque[float] = deque([100] * len(MIX), len(MIX))
+        mix = MIX_WITH_TLS if side.cluster.setup.kafka_offers_tls else MIX
+        shares: deque[float] = deque([100] * len(mix), len(mix))
         side.is_warming_up = True
         try:
             with side.cluster.compilers_first():
-                for name, run in cycle(MIX.items()):
+                for name, run in cycle(mix.items()):
                     if time.monotonic() >= deadline or max(shares) < WARM_PERCENT:
                         break
                     try:
@@ -164,19 +230,22 @@ class Session:
     def measure(self, name: str, result: Result, spare_seconds: float) -> None:
         row = self.rows[name]
         order = list(reversed(self.sides))
-        for number in range(1, self.args.rounds + 1):
+        limits = {side.name: probe(row, side) for side in self.sides}
+        result.runs |= {side.name: [] for side in self.sides}
+        for number in range(1, rounds_of(row, self.args) + 1):
             figures: dict[str, Figures] = {}
             for side in order:
                 for attempt in range(1, self.args.attempts + 1):
                     began = time.monotonic()
-                    run = figures[side.name] = row.run(side)
-                    self.say(f"{name}, round {number}, {side.name}", run, *(goal.figure for goal in row.goals))
+                    run = figures[side.name] = row.run(side) | limits[side.name]
+                    self.say(f"{name}, round {number}, {side.name}", run, *(one.figure for one in row.measures))
                     took = time.monotonic() - began
                     if run.get(JIT, 0) <= self.args.max_jit or attempt == self.args.attempts or spare_seconds < took:
                         break
                     spare_seconds -= took
                     self.say(f"{name} is repeated, since the JVMs of {side.name} were cold")
-            result.rounds.append([figures[side] for side in result.sides])
+            for side_name, run in figures.items():
+                result.runs[side_name].append(run)
             self.report.save()
             order.reverse()
 
@@ -184,6 +253,13 @@ class Session:
         found = {name: figures[name] for name in (*names, *SHOWN) if figures and name in figures}
         shown = "".join(f", {name} {rounded(value)}" for name, value in found.items())
         print(f"{time.monotonic() - self.began:4.0f} s: {what}{shown}", file=sys.stderr)
+
+
+def probe(row: Row, side: Trials) -> Figures:
+    if not row.probe or not side.cluster.is_local:
+        return {}
+    side.settle()
+    return {row.probe: PROBES[row.probe](side.cluster.folder)}
 
 
 def leave(side: Trials) -> None:

@@ -1,20 +1,25 @@
-"""The rows of `make bench`: what runs for each, on which clusters, and its goal."""
+"""The rows of `make bench`: what runs for each, on which clusters, and what it reports."""
 
 import resource
 from argparse import Namespace
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 
+import latencies
 from clusters import RAM_DISK, Given, Setup, running
+from counting import Figures
 from relay import Link
-from report import Goal
+from report import DISK_RATE, FSYNC, LESS, MORE, Measure
 from rounds import Row, Stage
-from trials import P99_MS_MAX, RATES, Trials
+from trials import Trials
 
 ACCESS = ("ca_file", "user", "password_file")
 # The members of 1,000 groups, and a process's other files.
 CROWD_CONNECTIONS = 12_000
+TLS_ROW = "latency-tls"
+COMPLETE = Setup(chronik_flags=["--secure", "--console-port=0"])
 
 
 def setup_of(args: Namespace) -> Setup:
@@ -22,7 +27,8 @@ def setup_of(args: Namespace) -> Setup:
         args.kafka_libs,
         args.kafka_heap,
         [*args.kafka_setting, *(["log.flush.interval.messages=1"] if args.kafka_fsync else [])],
-        args.keep,
+        kafka_offers_tls=TLS_ROW in args.rows,
+        keep=args.keep,
         parent=RAM_DISK if args.ram_disk else None,
         between_brokers=Link(args.round_trip_ms) if args.round_trip_ms else None,
     )
@@ -47,9 +53,10 @@ def pair(stack: ExitStack, args: Namespace, connections: int = 10_000) -> list[T
     return [Trials(name, stack.enter_context(running(*how, connections))) for name, how in sides.items()]
 
 
-def secured(stack: ExitStack, args: Namespace) -> list[Trials]:
-    setup = Setup(keep=args.keep, chronik_flags=["--secure", "--console-port=0"])
-    return [Trials("Chronik", stack.enter_context(running("chronik", setup)))]
+def complete(stack: ExitStack, args: Namespace) -> list[Trials]:
+    if "chronik" not in args.systems:
+        return []
+    return [Trials("Chronik", stack.enter_context(running("chronik", replace(COMPLETE, keep=args.keep))))]
 
 
 PAIR = Stage(pair, has_warm_up=True)
@@ -57,8 +64,18 @@ CROWDED = Stage(partial(pair, connections=CROWD_CONNECTIONS))
 PROCESSES = "local processes"
 
 
-def bulk(what: str, at_least: float) -> list[Goal]:
-    return [Goal(f"bulk, {what}: MB/s", "mb_per_second", at_least=at_least)]
+def percentiles(what: str, prefix: str) -> Measure:
+    return Measure(f"{what}, ms", f"{prefix}_p99_ms", LESS, shown=[f"{prefix}_p{at}_ms" for at in (50, 99, 999)])
+
+
+def latency(what: str, run: Callable[[Trials], Figures], seconds: int, *more: Measure) -> Row:
+    measures = [percentiles(f"{what}: ack", "ack"), percentiles(f"{what}: delivery", "tail"), *more]
+    return Row(PAIR, run, seconds, measures, probe=FSYNC, is_long=True, lasts_latency_seconds=True)
+
+
+def bulk(what: str, run: Callable[[Trials], Figures], seconds: int) -> Row:
+    measure = Measure(f"bulk, {what}: MB/s", "mb_per_second", MORE)
+    return Row(PAIR, run, seconds, [measure], probe=DISK_RATE)
 
 
 def groups(protocol: str) -> Row:
@@ -70,53 +87,64 @@ def groups(protocol: str) -> Row:
         "join ms, frequent heartbeats": "prompt_join_p50_ms",
         "leave ms, frequent heartbeats": "prompt_leave_p50_ms",
     }
-    goals = [Goal(f"{protocol} groups: {what}", figure) for what, figure in figures.items()]
-    return Row(CROWDED, partial(Trials.groups, protocol=protocol), 900, goals, PROCESSES, is_default=False)
+    measures = [Measure(f"{protocol} groups: {what}", figure) for what, figure in figures.items()]
+    return Row(CROWDED, partial(Trials.groups, protocol=protocol), 900, measures, PROCESSES, is_default=False)
 
 
-MEMORY = Goal("idle memory: MiB", "cluster_memory_mib", at_most=100)
-SMALL = Goal("32 producers: records/s", "records_per_second", at_least=2)
-TRANSACTIONS = Goal("one producer: transactions/s", "transactions_per_second", at_least=5)
-ALONE = Goal("single records: p99 ms", "ack_p99_ms", at_most=0.5)
-BESIDE = Goal("single beside bulk: p99 ms", "ack_p99_ms", 0.5, detail=("other_mb_per_second", "MB/s of the bulk load"))
-CPU = Goal("bulk: CPU ms per MB", "cpu_ms_per_mb", at_most=0.5)
-READ = Goal("cached reads: MB/s", "read_mb_per_second", at_least=0.7, detail=("read_factor", "disk bytes per byte"))
-WIDE = Goal(
-    "4,000 partitions: records/s",
-    "held_rate",
-    at_least=2,
-    detail=("held_p99_ms", f"p99 in ms at that rate; a rate of 0 means that even {RATES[0]}/s missed {P99_MS_MAX} ms"),
-)
+MEMORY = Measure("idle memory: MiB", "cluster_memory_mib")
+START = Measure("start: s", "start_seconds", LESS)
+RESTART = Measure("restart: s until it leads", "restart_seconds", LESS)
+FAILOVER = Measure("failover: s", "failover_seconds", LESS)
+SMALL = Measure("32 producers: records/s", "records_per_second", MORE)
+TRANSACTIONS = Measure("transactions/s", "transactions_per_second", MORE)
+SINGLE = Measure("single records: p99 ms", "ack_p99_ms", LESS)
+BESIDE = Measure("beside bulk: p99 ms", "ack_p99_ms", LESS, ("other_mb_per_second", "MB/s of the bulk load"))
+BULK = [
+    Measure("bulk, 12 partitions: MB/s", "mb_per_second", MORE),
+    Measure("bulk: CPU ms per MB", "cpu_ms_per_mb", LESS),
+]
+SUSTAINED = [
+    Measure("bulk, sustained: MB/s", "mb_per_second", MORE, ("write_factor", "disk bytes per byte and replica")),
+    Measure("bulk, sustained: CPU ms per MB", "cpu_ms_per_mb", LESS),
+]
+READ = Measure("cached reads: MB/s", "read_mb_per_second", MORE, ("read_factor", "disk bytes per byte"))
+WIDE = [percentiles("4,000 partitions: delivery", "tail"), Measure("4,000 partitions: records/s", "held_rate", MORE)]
 WIDEST = [
-    Goal("10,000 partitions: ack p99 ms", "ack_p99_ms"),
-    Goal("10,000 partitions: read p99 ms", "tail_p99_ms"),
-    Goal("10,000 partitions: CPU ms per MB", "cpu_ms_per_mb"),
+    Measure("10,000 partitions: ack p99 ms", "ack_p99_ms"),
+    Measure("10,000 partitions: read p99 ms", "tail_p99_ms"),
+    Measure("10,000 partitions: CPU ms per MB", "cpu_ms_per_mb"),
 ]
 
-# In the order in which they run. Large loads disturb later latencies, and thousands of partitions all later rows.
+# In the order in which they run. Large loads disturb later latencies, and a restart leaves a cold JVM.
 ROWS = {
-    "idle-memory": Row(Stage(secured), Trials.idle, 40, [MEMORY], PROCESSES),
-    "32-producers": Row(PAIR, Trials.small_producers, 45, [SMALL]),
-    "transactions": Row(PAIR, Trials.transactions, 45, [TRANSACTIONS]),
-    "single": Row(PAIR, Trials.single, 70, [ALONE]),
-    "bulk": Row(PAIR, partial(Trials.bulk, seconds=8), 90, [*bulk("12 partitions", 1.2), CPU]),
-    "beside-bulk": Row(PAIR, Trials.beside_bulk, 95, [BESIDE]),
-    "fsync": Row(PAIR, partial(Trials.bulk, fsync=True), 65, bulk("both with fsync", 3)),
-    "1-partition": Row(PAIR, partial(Trials.bulk, partitions=1), 65, bulk("1 partition", 1)),
-    "read-cache": Row(PAIR, Trials.read_from_cache, 70, [READ], "local files, to load them into the page cache"),
-    "100-partitions": Row(PAIR, partial(Trials.bulk, partitions=100), 75, bulk("100 partitions", 0.75)),
-    "1000-partitions": Row(
-        PAIR, partial(Trials.bulk, partitions=1_000, keep=True), 130, bulk("1,000 partitions", 3), disturbs=True
+    "idle-memory": Row(Stage(complete), Trials.idle, 35, [MEMORY], PROCESSES),
+    "start": Row(PAIR, Trials.first_record, 30, [START], PROCESSES, is_long=True, wants_warm_up=False),
+    "32-producers": Row(PAIR, Trials.small_producers, 45, [SMALL], probe=FSYNC),
+    "transactions": Row(PAIR, Trials.transactions, 45, [TRANSACTIONS], probe=FSYNC),
+    "single": Row(PAIR, Trials.single, 70, [SINGLE], probe=FSYNC, is_default=False),
+    "latency-100": latency("100 partitions", partial(latencies.keyed, partitions=100), 25),
+    TLS_ROW: latency("TLS", partial(latencies.with_tls, partitions=100), 30)._replace(needs=PROCESSES),
+    "latency-1000": latency("1,000 partitions", partial(latencies.keyed, partitions=1_000), 55),
+    "bulk": Row(PAIR, partial(Trials.bulk, seconds=8), 90, BULK, probe=DISK_RATE, is_default=False),
+    "beside-bulk": Row(PAIR, Trials.beside_bulk, 95, [BESIDE], probe=FSYNC),
+    "fsync": bulk("both with fsync", partial(Trials.bulk, fsync=True), 65),
+    "1-partition": bulk("1 partition", partial(Trials.bulk, partitions=1), 65)._replace(is_default=False),
+    "read-cache": Row(PAIR, Trials.read_from_cache, 60, [READ], "local files, to load them into the page cache"),
+    "100-partitions": bulk("100 partitions", partial(Trials.bulk, partitions=100), 75),
+    "sustained": Row(PAIR, Trials.sustained_bulk, 95, SUSTAINED, probe=DISK_RATE, is_long=True),
+    "1000-partitions": bulk("1,000 partitions", partial(Trials.bulk, partitions=1_000, keep=True), 120)._replace(
+        disturbs=True
     ),
-    "4000-partitions": Row(PAIR, partial(Trials.highest_rate, partitions=4_000), 370, [WIDE], disturbs=True),
+    "4000-partitions": Row(
+        PAIR, partial(latencies.highest_rate, partitions=4_000), 280, WIDE, probe=FSYNC, is_long=True, disturbs=True
+    ),
     "grow-10000-partitions": Row(
-        PAIR,
-        partial(Trials.followed, partitions=10_000, rate=2_000, seconds=10),
-        600,
-        WIDEST,
-        is_default=False,
-        disturbs=True,
+        PAIR, partial(latencies.followed, partitions=10_000, rate=2_000), 600, WIDEST, is_default=False, disturbs=True
     ),
+    "latency-restart": latency("restart", partial(latencies.with_restart, partitions=100), 40, RESTART)._replace(
+        needs=PROCESSES, disturbs=True
+    ),
+    "failover": Row(PAIR, latencies.failover, 50, [FAILOVER], PROCESSES, is_long=True, disturbs=True),
     "classic-groups": groups("classic"),
     "consumer-groups": groups("consumer"),
 }

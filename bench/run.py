@@ -12,7 +12,6 @@ CHRONIK_BIN_DIR names the folder of the program `chronik`. The exit code is 1 if
 import argparse
 import importlib
 import inspect
-import os
 import pkgutil
 import platform
 import shutil
@@ -29,19 +28,25 @@ import driver
 import mirror
 import rows
 import security
-from clusters import BIN, MEMORY_GIB, RAM_DISK, ROOT, SYSTEMS, Setup
+from clusters import BIN, RAM_DISK, ROOT, SYSTEMS, Setup
 from counting import rounded
-from report import JIT_PERCENT_MAX, ROUNDS_MIN, Report, table, table_line
-from rounds import Row, Session, planned_seconds
-from trials import DISK_BYTES
+from machine import CORES, MEMORY_GIB, REPLICAS
+from report import JIT_PERCENT_MAX, Report, table, table_line
+from rounds import STOP_SECONDS, Row, Session, planned_seconds
+from trials import DISK_BYTES, LATENCY_SECONDS, sustained_bytes
 
 SUITES = {"security": security.ROWS, "mirror": mirror.ROWS}
-SECONDS = 27 * 60
+SECONDS, BRIEF_SECONDS, WARM_UP_SECONDS = 35 * 60, 19 * 60, 280
+# Without --seconds, a run that is late gets this share of its time in addition, instead of losing its last rows.
+GRACE = 0.25
+# What Chronik's WALs add to the replicas of a sustained load.
+WAL_FACTOR = 1.3
 OUTPUT = ROOT / "target" / "bench"
 FORMER_NAMES = {"throughput": "bulk", "latency": "single"}
 # Flags that change the defaults of others.
 PRESETS: dict[str, dict[str, object]] = {
     "against": {"rows": ["32-producers", "single", "bulk"], "scale": 0.3},
+    "brief": {"rounds": 2, "scale": 0.5, "warm_up_seconds": 170},
     "long": {"rounds": 5, "scale": 2},
     "quick": {"scale": 0.5, "attempts": 1, "warm_up_seconds": 0},
     "smoke": {
@@ -75,12 +80,14 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     add = parser.add_argument
     add("--rows", "--scenarios", "--parts", type=some_of(known), default=usual, help=listed)
     add("--merge", action="store_true", help="keep the other rows of the earlier results")
-    add("--rounds", type=int, default=ROUNDS_MIN, help="of each row; default: %(default)s")
+    add("--rounds", type=int, default=3, help="of each row, and a third as many of a long one; default: 3")
     add("--scale", type=float, default=1, help="multiplies the time and the size of each run")
-    add("--seconds", type=float, help=f"ends the whole run; default: {SECONDS}, or more for more rounds, scale or rows")
-    add("--warm-up-seconds", type=float, default=280, help="at most, before the first row; default: %(default)s")
+    add("--seconds", type=float, help=f"ends the whole run; without it, {SECONDS} or more are only a plan")
+    add("--warm-up-seconds", type=float, help=f"at most; default: {WARM_UP_SECONDS}, or less with a lower scale")
+    add("--latency-seconds", type=float, help=f"of each latency row; default: {LATENCY_SECONDS:g} times the scale")
     add("--max-jit", type=float, default=JIT_PERCENT_MAX, help="JVMs are cold above this %% of compiling; at most 10")
     add("--attempts", type=int, default=10, help="of a run whose JVMs are cold; default: %(default)s")
+    add("--brief", action="store_true", help="--rounds 2 --scale 0.5 --warm-up-seconds 170: planned for 18 minutes")
     add("--long", action="store_true", help="--rounds 5 --scale 2")
     add("--quick", action="store_true", help="--scale 0.5 --attempts 1 --warm-up-seconds 0")
     add("--smoke", action="store_true", help="only tries the rows: one tiny round, no warm-up, at most 100 partitions")
@@ -95,8 +102,13 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
         if getattr(parser.parse_args(words), name):
             parser.set_defaults(**defaults)
     args = parser.parse_args(words)
-    if not all(value is None or value > 0 for value in (args.scale, args.rounds, args.attempts, args.seconds)):
-        parser.error("--scale, --rounds, --attempts and --seconds must be above 0")
+    for name in ("scale", "rounds", "attempts", "seconds", "latency_seconds"):
+        if vars(args)[name] is not None and not vars(args)[name] > 0:
+            parser.error(f"--{name.replace('_', '-')} must be above 0")
+    args.latency_seconds = args.latency_seconds or LATENCY_SECONDS * args.scale
+    if args.warm_up_seconds is None:
+        args.warm_up_seconds = WARM_UP_SECONDS * min(1, args.scale)
+    args.alone = not (suite or args.first or args.against)
     if not 0 <= args.max_jit <= JIT_PERCENT_MAX:
         parser.error(f"--max-jit must be from 0 to {JIT_PERCENT_MAX}")
     if args.first or args.second:
@@ -129,7 +141,7 @@ def add_cluster_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def variations(args: argparse.Namespace) -> list[str]:
-    """The flags that make local clusters differ from those for which the goals are set."""
+    """The flags that make local clusters differ from the usual ones."""
     flags = {name: vars(args).get(name) for name in ("kafka_setting", "kafka_fsync", "ram_disk", "round_trip_ms")}
     found = [f"--{name.replace('_', '-')} {value}".removesuffix(" True") for name, value in flags.items() if value]
     return found if set(args.systems) == set(SYSTEMS) else [*found, f"--systems {args.systems[0]}"]
@@ -149,7 +161,7 @@ def method(args: argparse.Namespace) -> list[str]:
     """What a reader needs to repeat the run. Fails if a program is missing."""
     facts = (line.partition(":") for line in Path("/proc/cpuinfo").read_text().splitlines())
     model = next((value.strip() for name, _, value in facts if name.strip() == "model name"), platform.machine())
-    machine = f"{os.cpu_count()} cores of {model} and {MEMORY_GIB:.0f} GiB"
+    machine = f"{CORES} cores of {model} and {MEMORY_GIB:.0f} GiB"
     if args.first:
         lines = [f"{args.first_name}: {args.first}; {args.second_name}: {args.second}", f"Clients have {machine}."]
     else:
@@ -161,15 +173,19 @@ def method(args: argparse.Namespace) -> list[str]:
                 raise SystemExit(f"no Apache Kafka in {args.kafka_libs}: run scripts/install-test-tools.sh")
             java = " ".join(first_line("java", "--version").split()[:2])
             programs += f"; Apache Kafka {jar.stem.partition('-')[2]} on {java}, with heaps of {args.kafka_heap}"
-        lines = [programs, f"Clusters and clients share {machine}."]
+        sharing = "Each cluster runs alone, and shares with its clients" if args.alone else "Clusters and clients share"
+        lines = [programs, f"{sharing} {machine}."]
     flags = [*variations(args), *(["--smoke"] if args.smoke else [])]
     flags += [f"--scale {args.scale:g}"] if args.scale != 1 else []
+    if args.latency_seconds != LATENCY_SECONDS * args.scale:
+        flags.append(f"--latency-seconds {args.latency_seconds:g}")
     return [*lines, f"Flags: {' '.join(flags)}"] if flags else lines
 
 
 def check_disk(args: argparse.Namespace) -> None:
     folder = RAM_DISK if args.ram_disk else tempfile.gettempdir()
-    if (free := shutil.disk_usage(folder).free) < (needed := DISK_BYTES * args.scale):
+    sustained = WAL_FACTOR * REPLICAS * sustained_bytes() if "sustained" in args.rows else 0
+    if (free := shutil.disk_usage(folder).free) < (needed := max(DISK_BYTES, sustained) * args.scale):
         raise SystemExit(
             f"these loads need {needed / 1e9:.1f} GB, and {folder} has {free / 1e9:.1f} GB free: "
             "set TMPDIR to another disk, or lower --scale"
@@ -181,18 +197,20 @@ def compare(suite: str, words: list[str]) -> bool:
     args = arguments(suite, known, words)
     chosen = {name: row for name, row in known.items() if name in args.rows}
     planned = planned_seconds(list(chosen.values()), args) + args.warm_up_seconds
-    args.seconds = args.seconds or (SECONDS if planned < SECONDS else 1.5 * planned)
+    args.grace_seconds = 0
+    if not args.seconds:
+        args.seconds = max(BRIEF_SECONDS if args.brief else SECONDS, planned + STOP_SECONDS)
+        args.grace_seconds = GRACE * args.seconds
     name = suite or ("given" if args.first else "against" if args.against else "report")
-    has_goals = name in ("report", "mirror") and not variations(args)
-    report = Report(args.output / name, method(args), has_goals, args.max_jit)
+    report = Report(args.output / name, method(args), args.max_jit)
     if not args.first:
         check_disk(args)
-    report.begin(args.merge)
+    report.begin(args.merge, {name: row.measures for name, row in known.items()})
     driver.build()
     Session(chosen, args, report).measure_all()
     print(report.markdown(), end="")
     print(f"the report is in {report.path}.md, .svg and .json", file=sys.stderr)
-    return not any(report.results[name].failure for name in chosen)
+    return not any(report.results[name].failures for name in chosen)
 
 
 def count(words: list[str]) -> bool:

@@ -8,7 +8,6 @@ import base64
 import json
 import re
 import ssl
-import subprocess
 import tempfile
 from argparse import Namespace
 from collections.abc import Iterator
@@ -18,10 +17,11 @@ from http.client import HTTPSConnection
 from itertools import count, islice
 from pathlib import Path
 
-from clusters import MEMORY_GIB, Cluster, Setup, cpu_seconds, running
+from clusters import CERTIFICATE, Cluster, Setup, cpu_seconds, kafka_certificate, running
 from counting import Figures
+from machine import MEMORY_GIB
 from records import Load, scale
-from report import Goal
+from report import Measure
 from rounds import Row, Stage
 from trials import Trials, compiler_share, own_cpu_seconds
 
@@ -114,24 +114,13 @@ def sides(stack: ExitStack, system: str, with_it: Setup, without: Setup) -> list
 
 
 def kafka_tls(stack: ExitStack, args: Namespace) -> list[Trials]:
-    folder = stack.enter_context(tempfile.TemporaryDirectory())
-    key, certificate, pair = (Path(folder) / name for name in ("key.pem", "certificate.pem", "pair.pem"))
-    new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=kafka"
-    files = ["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", str(key), "-out", str(certificate)]
-    subprocess.run([*new.split(), *files], check=True, capture_output=True)
-    pair.write_text(key.read_text() + certificate.read_text())
-    settings = [
-        # The listeners keep their names.
-        "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL",
-        "ssl.client.auth=requested",
-        "ssl.keystore.type=PEM",
-        f"ssl.keystore.location={pair}",
-        "ssl.truststore.type=PEM",
-        f"ssl.truststore.location={certificate}",
-    ]
+    folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    # The listeners keep their names.
+    protocols = "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL"
+    settings = [protocols, "ssl.client.auth=requested", *kafka_certificate(folder)]
     plain = Setup(kafka_heap=args.kafka_heap)
     both = sides(stack, "kafka", replace(plain, kafka_settings=settings), plain)
-    both[0].cluster.access = {"ca_file": certificate}
+    both[0].cluster.access = {"ca_file": folder / CERTIFICATE}
     return both
 
 
@@ -152,19 +141,21 @@ def chronik_acls(stack: ExitStack, _: Namespace) -> list[Trials]:
     return both
 
 
-def tls_goals(system: str) -> list[Goal]:
+def tls_measures(system: str) -> list[Measure]:
     figures = {
         "write MB/s": "mb_per_second",
         "write CPU ms per MB": "cpu_ms_per_mb",
         "read MB/s": "read_mb_per_second",
         "read CPU ms per MB": "read_cpu_ms_per_mb",
     }
-    return [Goal(f"{system}, TLS: {what}", figure) for what, figure in figures.items()]
+    return [Measure(f"{system}, TLS: {what}", figure) for what, figure in figures.items()]
 
 
-ACL_GOALS = [Goal(f"{ACL_COUNT:,} ACLs: {part}'s CPU µs per request", f"{part}_us") for part in ("gateway", "cluster")]
+ACL_MEASURES = [
+    Measure(f"{ACL_COUNT:,} ACLs: {part}'s CPU µs per request", f"{part}_us") for part in ("gateway", "cluster")
+]
 ROWS = {
-    "kafka-tls": Row(Stage(kafka_tls, has_warm_up=True), write_and_read, 90, tls_goals("Kafka")),
-    "chronik-tls": Row(Stage(chronik_tls), write_and_read, 60, tls_goals("Chronik")),
-    "chronik-acls": Row(Stage(chronik_acls), small_requests, 60, ACL_GOALS),
+    "kafka-tls": Row(Stage(kafka_tls, has_warm_up=True), write_and_read, 90, tls_measures("Kafka")),
+    "chronik-tls": Row(Stage(chronik_tls), write_and_read, 60, tls_measures("Chronik")),
+    "chronik-acls": Row(Stage(chronik_acls), small_requests, 60, ACL_MEASURES),
 }

@@ -1,4 +1,4 @@
-"""The runs behind the rows. Each puts one load on one cluster for a few seconds, and reads all its records back."""
+"""The runs behind the rows. Each puts one load on one cluster, and reads all its records back."""
 
 import os
 import secrets
@@ -11,35 +11,29 @@ from itertools import count
 from pathlib import Path
 from statistics import harmonic_mean
 
-import driver
+import machine
 from clusters import Cluster
 from counting import Figures, load, load_with_events, opened, started
 from records import Load, scale
 
 BACKLOG = Load(1_000_000)
-# A run writes at most this much, and a topic that has the second amount is not used again. With three replicas on
+# A timed run writes at most this much, and a topic that has the second amount is not used again. With three replicas on
 # both sides, and Chronik's WALs, that fits into DISK_BYTES.
 BULK_BYTES_MAX = 1.5e9
 KEPT_BYTES_MAX = 1e9
 DISK_BYTES = 15e9
+SLOWEST_BYTES_PER_SECOND = 10e6
+BESIDE_RATE = 40_000
 SINGLE_RATE = 1_000
 SINGLE_SECONDS = 6
 SMALL_SECONDS = 5
 TRANSACTION_RECORDS = 100
 IDLE_SECONDS = 10
+LATENCY_SECONDS = 60.0
 TIMEOUT_SECONDS = 60
 MANY_PARTITIONS, FIRST_WRITE_SECONDS = 1_000, 180
 TOPIC_TIMEOUT = "180s"
 HEALTH_TIMEOUT = "20s"
-
-# The rates at which a p99 is tried, in records per second. Each is 1.41 times the one before, and two steps are
-# exactly a doubling, so that rounding cannot miss a goal of 2x.
-RATES = [(125, 177)[step % 2] * 2 ** (step // 2) for step in range(29)]
-FIRST_STEP = RATES.index(1_000)
-P99_MS_MAX = 100
-PROBE_SECONDS = 4
-# A later search starts at the result of the one before.
-FIRST_PROBES_MAX, LATER_PROBES_MAX = 7, 5
 
 LOOK_SECONDS = 0.25
 # Below this share of the cores' and the disk's time, the machine is at rest.
@@ -48,7 +42,7 @@ QUIET_SECONDS_MAX = 4
 STEADY_SECONDS_MAX = 5
 DELETION_SECONDS_MAX = 30
 # For Chronik's internal topics, whose files look like all others.
-LEFT_BYTES_MAX = 150e6
+LEFT_BYTES_MAX, LEFT_FILES_MAX = 150e6, 600
 
 
 class Trials:
@@ -63,9 +57,9 @@ class Trials:
         self.factor = 1.0
         self.partitions_max = sys.maxsize
         self.is_warming_up = False
-        self.has_idled = False
-        # All sides of the comparison, with this one.
-        self.sides: Sequence[Trials] = [self]
+        self.latency_seconds = LATENCY_SECONDS
+        self.is_used = False
+        self.victims = count()
         self.on_event: Callable[[str], None] = lambda _: None
         self.prefix = f"bench-{secrets.token_hex(6)}"
         self.numbers = count()
@@ -77,19 +71,39 @@ class Trials:
         self.rates: dict[str, float] = {}
 
     def idle(self) -> Figures:
-        if self.has_idled:
-            self.cluster.renew()
-        self.has_idled = True
+        self.renew_if_used()
         time.sleep(IDLE_SECONDS * self.factor)
         return {"cluster_memory_mib": self.cluster.memory_mib()}
+
+    def first_record(self) -> Figures:
+        """The time from the launch of an empty cluster until a new topic has taken a record."""
+        self.renew_if_used()
+        began = time.monotonic()
+        self.create(1, prime=True)
+        return {"start_seconds": self.cluster.start_seconds + time.monotonic() - began}
+
+    def renew_if_used(self) -> None:
+        if self.is_used:
+            self.cluster.renew()
+            self.topics.clear()
+        self.is_used = True
 
     def bulk(self, partitions: int = 12, seconds: float = 5, fsync: bool = False, keep: bool = False) -> Figures:
         shape = scale(Load(round(BULK_BYTES_MAX / 1024), partitions=self.at_most(partitions)), self.factor)
         with self.topic(shape.partitions, fsync, keep) as topic:
             self.settle()
-            figures = self.write(topic, shape, duration=f"{seconds * self.factor:f}s")
-        if partitions == 12 and not fsync and not self.is_warming_up:
-            self.rates["bulk"] = figures["records_per_second"]
+            return self.write(topic, shape, duration=f"{seconds * self.factor:f}s")
+
+    def sustained_bulk(self) -> Figures:
+        """The replicas get more than the page cache may keep unwritten, so Kafka waits for the disk too."""
+        size_bytes = sustained_bytes() if self.cluster.is_local else BULK_BYTES_MAX
+        shape = scale(Load(round(size_bytes / 1024)), self.factor)
+        with self.topic(shape.partitions) as topic:
+            self.settle()
+            timeout = f"{TIMEOUT_SECONDS + size_bytes * self.factor / SLOWEST_BYTES_PER_SECOND:f}s"
+            figures = self.write(topic, shape, timeout=timeout)
+        if written_mb := figures.get("disk_written_mb"):
+            figures["write_factor"] = written_mb / figures["mb"] / machine.REPLICAS
         return figures
 
     def sized(self, kind: str, first_count: int, figure: str, run: Callable[[int], Figures]) -> Figures:
@@ -128,22 +142,18 @@ class Trials:
         return scale(Load(SINGLE_RATE * SINGLE_SECONDS, rate=SINGLE_RATE, linger="0s"), self.factor)
 
     def beside_bulk(self) -> Figures:
-        """Both sides get the same bulk load: half of what the slower one can take."""
-        for side in self.sides:
-            if "bulk" not in side.rates:
-                side.bulk()
-        # It outlasts the single records, so that they do not meet its reading back.
+        # The bulk load outlasts the single records, so that they do not meet its reading back.
         seconds = SINGLE_SECONDS * self.factor + 2.5
-        peak = min(side.rates["bulk"] for side in self.sides)
-        rate = max(1, round(min(peak / 2, BULK_BYTES_MAX / 1024 / seconds)))
         with self.topic(12, keep=True) as topic, self.topic(12) as other:
             self.settle(steady=True)
-            shape = Load(round(rate * seconds), rate=rate)
+            shape = Load(round(BESIDE_RATE * seconds), rate=BESIDE_RATE)
             bulk = started(self.cluster, "records", other, **shape._asdict(), resume=True, timeout=self.timeout())
             try:
                 figures = self.write(topic, self.single_records())
             finally:
                 wait([bulk])
+            if self.cluster.is_local:
+                figures["client_percent"] += bulk.result()["client_percent"]
             return figures | {"other_mb_per_second": bulk.result()["mb_per_second"]}
 
     def read_from_cache(self) -> Figures:
@@ -158,39 +168,11 @@ class Trials:
         self.settle()
         before = self.cluster.read_bytes()
         reads = [self.run("read", self.kept[shape.partitions], records=shape.records) for _ in range(2)]
-        return compiler_share(reads) | {
+        both = {
             "read_mb_per_second": harmonic_mean([read["read_mb_per_second"] for read in reads]),
             "read_factor": (self.cluster.read_bytes() - before) / sum(1e6 * read["mb"] for read in reads),
         }
-
-    def followed(self, partitions: int, rate: int, seconds: float = PROBE_SECONDS) -> Figures:
-        """Small records at a fixed rate. One consumer of all partitions reads and checks them meanwhile."""
-        shape = scale(Load(round(rate * seconds), 256, self.at_most(partitions), rate=rate), self.factor)
-        with self.topic(shape.partitions, keep=True) as topic:
-            self.settle(seconds_max=QUIET_SECONDS_MAX / 2)
-            return self.write(topic, shape, follow=True, read=False)
-
-    def highest_rate(self, partitions: int) -> Figures:
-        """The highest of RATES at which acknowledgements and the consumer hold the p99, or 0 if the lowest fails."""
-        probes: dict[int, Figures] = {}
-
-        def p99(step: int) -> float:
-            return max(probes[step]["ack_p99_ms"], probes[step]["tail_p99_ms"])
-
-        def holds(step: int) -> bool:
-            probes[step] = self.followed(partitions, RATES[step])
-            print(f"  {self.name}: {RATES[step]:,} records/s, p99 {p99(step):,.0f} ms", file=sys.stderr)
-            return p99(step) < P99_MS_MAX
-
-        if "step" in self.rates:
-            best = search(holds, round(self.rates["step"]), 1, LATER_PROBES_MAX)
-        else:
-            # Not judged: the first records of a new topic meet the work that its creation has left.
-            self.followed(partitions, RATES[FIRST_STEP])
-            best = search(holds, FIRST_STEP, 2, FIRST_PROBES_MAX)
-        self.rates["step"] = best or 0
-        rate = 0 if best is None else RATES[best]
-        return compiler_share(list(probes.values())) | {"held_rate": rate, "held_p99_ms": p99(best or 0)}
+        return reads[-1] | compiler_share(reads) | both
 
     def groups(self, protocol: str) -> Figures:
         size = min(1, self.factor)
@@ -203,6 +185,26 @@ class Trials:
     def at_most(self, partitions: int) -> int:
         return min(partitions, self.partitions_max)
 
+    def next_victim(self) -> int:
+        """The brokers take turns."""
+        return next(self.victims) % len(self.cluster.broker_pids)
+
+    @contextmanager
+    def at_begin(self, act: Callable[[], None]) -> Iterator[None]:
+        """Meanwhile, a run calls this as soon as its load has begun. The load does not wait for it."""
+        usual = self.on_event
+
+        def on_event(event: str) -> None:
+            usual(event)
+            if event == "begin":
+                act()
+
+        self.on_event = on_event
+        try:
+            yield
+        finally:
+            self.on_event = usual
+
     def timeout(self, seconds: float = TIMEOUT_SECONDS) -> str:
         return f"{seconds * max(1, self.factor):f}s"
 
@@ -213,7 +215,7 @@ class Trials:
         if shape.partitions >= MANY_PARTITIONS and not self.topics[topic]:
             # `create` waits only for leaders. The first records also wait until all followers have their files.
             flags.setdefault("timeout", self.timeout(FIRST_WRITE_SECONDS))
-        figures = self.run("records", topic, **shape._asdict(), resume=True, **flags)
+        figures = self.run("records", topic, **{**shape._asdict(), "resume": True, **flags})
         self.topics[topic] += 1e6 * figures["mb"]
         if self.cluster.is_local:
             figures["cpu_ms_per_mb"] = 1e3 * own_cpu_seconds(figures) / figures["mb"]
@@ -231,7 +233,7 @@ class Trials:
 
     def create(self, partitions: int, timeout: str = TOPIC_TIMEOUT, **flags: object) -> str:
         name = f"{self.prefix}-{next(self.numbers)}"
-        self.topics[name] = 0
+        self.topics[name], self.is_used = 0, True
         load(self.cluster, "create", name, partitions=partitions, timeout=timeout, **flags)
         return name
 
@@ -240,9 +242,13 @@ class Trials:
         load(self.cluster, "delete", topic, timeout=timeout)
         del self.topics[topic]
         # Three replicas, and up to as much again for the headers of small records.
-        left = 6 * sum(self.topics.values()) + LEFT_BYTES_MAX
+        bytes_max = 6 * sum(self.topics.values()) + LEFT_BYTES_MAX
+        files_max = machine.REPLICAS * sum(self.kept) + LEFT_FILES_MAX
         deadline = time.monotonic() + DELETION_SECONDS_MAX
-        while sum(self.segments().values()) > left and time.monotonic() < deadline:
+        while time.monotonic() < deadline:
+            sizes = self.segments().values()
+            if sum(sizes) <= bytes_max and len(sizes) <= files_max:
+                break
             time.sleep(LOOK_SECONDS)
 
     def release(self, timeout: str = TOPIC_TIMEOUT) -> None:
@@ -254,7 +260,7 @@ class Trials:
     def recover(self) -> bool:
         """After a failure, keeps a cluster that still serves, and replaces any other. Returns whether it is new."""
         try:
-            if any(child.poll() is not None for child in self.cluster.children):
+            if not self.cluster.is_whole():
                 raise SystemExit("a process has ended")
             self.release(HEALTH_TIMEOUT)
             topic = self.create(12, HEALTH_TIMEOUT)
@@ -278,33 +284,26 @@ class Trials:
                     sizes[path] = path.stat().st_size
         return sizes
 
-    def settle(self, steady: bool = False, seconds_max: float = QUIET_SECONDS_MAX) -> None:
+    def settle(self, steady: bool = False) -> None:
         """Waits a little for what earlier runs of any side have left to do: compiling, write-back and discards."""
         if self.is_warming_up or not self.cluster.is_local:
             return
         os.sync()
-        deadline = time.monotonic() + seconds_max * self.factor
+        folder = self.cluster.folder
+        deadline = time.monotonic() + QUIET_SECONDS_MAX * self.factor
         while time.monotonic() < deadline:
-            idle, disk = driver.idle_seconds(), self.cluster.disk_busy_seconds()
+            idle, disk = machine.idle_seconds(), machine.disk_use(folder).busy_seconds
             time.sleep(LOOK_SECONDS)
-            busy = LOOK_SECONDS - (driver.idle_seconds() - idle), self.cluster.disk_busy_seconds() - disk
+            busy = LOOK_SECONDS - (machine.idle_seconds() - idle), machine.disk_use(folder).busy_seconds - disk
             if max(busy) < QUIET_SHARE * LOOK_SECONDS:
                 break
-        if steady and self.factor >= 1:
-            self.cluster.wait_for_steady_disk(STEADY_SECONDS_MAX)
+        if steady and self.factor >= 1 and not machine.wait_for_steady_disk(folder, STEADY_SECONDS_MAX):
+            print("warning: the idle disk keeps stalling, which adds to the latencies", file=sys.stderr)
 
 
-# The warm-up. A JVM compiles only the branches that it has seen, and compiles a method again when it meets a new one.
-MIX: dict[str, Callable[[Trials], Figures]] = {
-    "100 partitions": lambda side: side.bulk(100, seconds=1.5),
-    "fsync": lambda side: side.bulk(seconds=1, fsync=True),
-    "bulk": lambda side: side.bulk(seconds=2),
-    "a consumer of 200 partitions": lambda side: side.followed(200, 2_000),
-    "transactions of 8 producers": lambda side: side.transactions(8),
-    "transactions": Trials.transactions,
-    "32 producers": Trials.small_producers,
-    "single records": Trials.single,
-}
+def sustained_bytes() -> float:
+    """The replicas of so many bytes fill twice what the page cache may keep unwritten."""
+    return 2 * machine.dirty_bytes_max() / machine.REPLICAS
 
 
 def own_cpu_seconds(figures: Figures) -> float:
@@ -318,25 +317,3 @@ def compiler_share(runs: Sequence[Figures]) -> Figures:
         return {}
     compiler, total = (sum(run[name] for run in runs) for name in ("compiler_seconds", "cluster_cpu_seconds"))
     return {"compiler_percent": 100 * compiler / total}
-
-
-def search(holds: Callable[[int], bool], step: int, stride: int, probes_max: int) -> int | None:
-    """The highest index of RATES that was seen to hold. None only if the lowest was tried, and has failed."""
-    held, failed = -1, len(RATES)
-    for left in reversed(range(probes_max)):
-        if held < 0 and not left:
-            step = 0
-        if holds(step):
-            held = step
-        else:
-            failed = step
-        if failed - held == 1:
-            break
-        if failed == len(RATES):
-            step = min(held + stride, failed - 1)
-        elif held < 0:
-            step = max(failed - stride, 0)
-        else:
-            step = (held + failed) // 2
-        stride = min(2 * stride, 4)
-    return held if held >= 0 else None

@@ -6,7 +6,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"strings"
 	"sync"
@@ -17,8 +19,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Latencies leave out the first of so many parts of the records.
-const warmUpShare = 10
+const (
+	// Without -lead-in, latencies leave out the first of so many parts of the records.
+	warmUpShare = 10
+	keyCount    = 100_000
+)
 
 var (
 	codecs = map[string]kgo.CompressionCodec{
@@ -58,7 +63,10 @@ func newProducer(ctx context.Context, o options, id int) (*producer, error) {
 		settings = append(settings,
 			kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(5))
 	}
-	client, err := o.newClient(settings...)
+	if o.keyed {
+		settings = append(settings, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil)))
+	}
+	client, err := o.newClient(append(settings, o.retries()...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +79,10 @@ func newProducer(ctx context.Context, o options, id int) (*producer, error) {
 	return &producer{options: o, id: id, client: client, due: due, latenciesMs: latenciesMs}, nil
 }
 
-func (p *producer) isMeasured(number int) bool { return number >= len(p.due)/warmUpShare }
+// unmeasured returns how many of so many records the latencies leave out.
+func (p *producer) unmeasured(count int) int { return cmp.Or(p.leadIn, count/warmUpShare) }
+
+func (p *producer) isMeasured(number int) bool { return number >= p.unmeasured(len(p.due)) }
 
 // age returns the milliseconds since a record was due.
 func (p *producer) age(number int) float64 {
@@ -99,6 +110,9 @@ func (p *producer) run(ctx context.Context, started time.Time, text []byte) {
 		fill(value[len(prefix):], uint32(p.id), uint64(number), text)
 		pending.Add(1)
 		record := &kgo.Record{Value: value, Partition: int32((p.id*p.apart + number/p.inARow) % p.partitions)}
+		if p.keyed {
+			record.Key = binary.BigEndian.AppendUint64(nil, uint64(number%keyCount))
+		}
 		p.client.Produce(ctx, record, func(_ *kgo.Record, err error) {
 			p.latenciesMs[number] = p.age(number)
 			if err != nil {

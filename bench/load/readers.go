@@ -27,6 +27,7 @@ func newReader(o options, more ...kgo.Opt) (*kgo.Client, error) {
 	if o.starts != nil {
 		partitions = kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{o.topic: o.starts})
 	}
+	more = append(more, o.retries()...)
 	return o.newClient(append(more,
 		kgo.SeedBrokers(strings.Split(cmp.Or(o.readFrom, o.brokers), ",")...),
 		partitions,
@@ -99,7 +100,11 @@ func startTails(ctx context.Context, o options, producers []*producer) (*tails, 
 		if err != nil {
 			return nil, err
 		}
-		t.running.Go(func() { t.follow(ctx, o, client, producers) })
+		t.running.Go(func() {
+			// A consumer may fail before it has partitions.
+			defer report()
+			t.follow(ctx, o, client, producers)
+		})
 	}
 	for range o.groups {
 		select {
@@ -108,7 +113,9 @@ func startTails(ctx context.Context, o options, producers []*producer) (*tails, 
 			return nil, errors.New("a consumer group got no partitions")
 		}
 	}
-	return t, nil
+	t.lock.Lock()
+	defer t.lock.Unlock()
+	return t, errors.Join(t.failures...)
 }
 
 // newFollower returns a consumer that has read the primers of every partition, so its fetch sessions are complete.

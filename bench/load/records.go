@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"sync"
 	"time"
@@ -43,6 +44,9 @@ type options struct {
 	follow      bool
 	schemaID    int
 	config      string
+	keyed       bool
+	leadIn      int
+	backoff     time.Duration
 	// Where readers start in each partition. If nil, they read the whole topic.
 	starts map[int32]kgo.Offset
 }
@@ -56,6 +60,20 @@ func (o options) share(producer int) int {
 	return count
 }
 
+// retries returns a client's settings for -backoff. By default, franz-go can take 5 s to find a new leader.
+func (o options) retries() []kgo.Opt {
+	if o.backoff == 0 {
+		return nil
+	}
+	return []kgo.Opt{
+		kgo.MetadataMinAge(o.backoff),
+		kgo.RetryBackoffFn(func(int) time.Duration { return o.backoff }),
+		// Only time limits end the retries. With a short backoff, the usual counts run out while a coordinator loads.
+		kgo.RequestRetries(math.MaxInt32),
+		kgo.UnknownTopicRetries(-1),
+	}
+}
+
 type result struct {
 	Records       int     `json:"records"`
 	MB            float64 `json:"mb"`
@@ -63,9 +81,11 @@ type result struct {
 	MBPerSec      float64 `json:"mb_per_second"`
 	P50Ms         float64 `json:"ack_p50_ms"`
 	P99Ms         float64 `json:"ack_p99_ms"`
+	P999Ms        float64 `json:"ack_p999_ms"`
 	MaxMs         float64 `json:"ack_max_ms"`
 	TailP50Ms     float64 `json:"tail_p50_ms"`
 	TailP99Ms     float64 `json:"tail_p99_ms"`
+	TailP999Ms    float64 `json:"tail_p999_ms"`
 	readResult
 }
 
@@ -93,6 +113,9 @@ func measureRecords() (figures, error) {
 	flag.BoolVar(&o.resume, "resume", false, "skip the records that the topic has; each producer first primes all partitions")
 	flag.BoolVar(&o.follow, "follow", false, "one consumer without a group reads meanwhile; needs -resume")
 	flag.IntVar(&o.schemaID, "schema-id", 0, "write Avro records, each behind a prefix with this id")
+	flag.BoolVar(&o.keyed, "keyed", false, "records have keys, whose hash chooses the partition")
+	flag.IntVar(&o.leadIn, "lead-in", 0, "latencies leave out so many first records of each producer; 0: a tenth")
+	flag.DurationVar(&o.backoff, "backoff", 0, "clients retry and refresh metadata after this long; 0: as franz-go")
 	reads := flag.Bool("read", true, "read the records back; otherwise that is left to the command read")
 	o.defineFlags()
 	flag.Parse()
@@ -113,6 +136,12 @@ func measureRecords() (figures, error) {
 	}
 	if o.resume && o.groups > 0 || o.follow && !o.resume {
 		return nil, errors.New("-follow needs -resume, and -groups cannot have it")
+	}
+	if o.keyed && o.resume {
+		return nil, errors.New("-keyed cannot have -resume: create the topic with -prime")
+	}
+	if o.leadIn < 0 || o.leadIn > 0 && (o.leadIn >= o.records/o.producers || o.duration > 0) {
+		return nil, errors.New("-lead-in must leave records to measure, and cannot have -duration")
 	}
 	if err := o.findStarts(); err != nil {
 		return nil, err
@@ -172,7 +201,7 @@ func produce(o options, r *result) error {
 		if failure := p.failure.Load(); failure != nil {
 			return fmt.Errorf("producing to %s: %w", o.topic, *failure)
 		}
-		latenciesMs = append(latenciesMs, p.latenciesMs[p.sent/warmUpShare:p.sent]...)
+		latenciesMs = append(latenciesMs, p.latenciesMs[p.unmeasured(p.sent):p.sent]...)
 		r.Records += p.sent
 	}
 	err = tails.wait()
@@ -181,8 +210,8 @@ func produce(o options, r *result) error {
 	r.MB = float64(r.Records) * float64(o.size) / 1e6
 	r.RecordsPerSec, r.MBPerSec = float64(r.Records)/seconds, r.MB/seconds
 	ack, tail := quantiles(latenciesMs), quantiles(tails.delaysMs)
-	r.P50Ms, r.P99Ms, r.MaxMs = ack(0.5), ack(0.99), ack(1)
-	r.TailP50Ms, r.TailP99Ms = tail(0.5), tail(0.99)
+	r.P50Ms, r.P99Ms, r.P999Ms, r.MaxMs = ack(0.5), ack(0.99), ack(0.999), ack(1)
+	r.TailP50Ms, r.TailP99Ms, r.TailP999Ms = tail(0.5), tail(0.99), tail(0.999)
 	r.add(tails.faults)
 	return err
 }
