@@ -14,7 +14,7 @@ use crate::consumer_group::records::{
 use crate::runtime::batch;
 use crate::testing::sealed;
 use crate::transactions::record as transaction_record;
-use crate::transactions::transaction::{Partitions, Transaction};
+use crate::transactions::transaction::{Outcome, Partitions, Transaction};
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
@@ -49,7 +49,14 @@ fn records(random: &mut Random) -> Vec<u8> {
     let partitions = (0..random.below(4)).map(|partition| partition as i32);
     let partitions = Partitions::from([("topic".to_owned(), partitions.collect())]);
     let transaction = Transaction::new(ProducerId(random.number()), 7, 9);
-    let transaction = transaction.with_partitions(&partitions, 8);
+    let mut transaction = transaction.with_partitions(&partitions, 8);
+    transaction.previous = Some(Box::new(Outcome {
+        producer: transaction.producer,
+        is_commit: true,
+        version: 2,
+        partitions,
+        image_revisions: 3..=4,
+    }));
     let records = [
         offset_record("group", "topic", 1, Some(&offset)),
         group_record("group", Some(&group)),

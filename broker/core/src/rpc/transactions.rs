@@ -113,14 +113,7 @@ impl TransactionsService {
             image_revision: asked.image_revision,
         };
         let coordinator = self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?;
-        let marked = match request.verify_only {
-            true => None,
-            false => {
-                coordinator
-                    .wait_for_markers(&request.transactional_id)
-                    .await
-            }
-        };
+        let marked = coordinator.wait_for_markers(&request).await;
         // The request may have become late while it waited.
         if self.is_late(asked.arrived_ms) {
             return Err(TransactionError::Late);

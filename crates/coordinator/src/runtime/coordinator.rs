@@ -132,15 +132,6 @@ struct Decided<A> {
     confirmed: Option<oneshot::Receiver<()>>,
 }
 
-/// What an answer without records of its own waits for. Records are their own confirmation.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Certainty {
-    /// The commit of all earlier records.
-    Committed,
-    /// That, and a majority that confirms the leader.
-    Confirmed,
-}
-
 impl<M: StateMachine> Coordinator<M> {
     /// A coordinator over `log`, and its task for `spawn`. `new` creates the state of an empty log.
     pub fn with_task<L: CoordinatorLog>(
@@ -199,7 +190,7 @@ impl<M: StateMachine> Coordinator<M> {
         cost: StepCost<M>,
         step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        self.run_with(cost, Certainty::Committed, step).await
+        self.run_confirmed_if(cost, step, |_| false).await
     }
 
     /// Like `run`, but the answer is certainly that of the current leader.
@@ -208,7 +199,24 @@ impl<M: StateMachine> Coordinator<M> {
         cost: StepCost<M>,
         step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
     ) -> Result<A, CoordinatorError> {
-        self.run_with(cost, Certainty::Confirmed, step).await
+        self.run_confirmed_if(cost, step, |_| true).await
+    }
+
+    /// Like `run_confirmed` for an answer that needs the confirmation, and like `run` for any other.
+    pub async fn run_confirmed_if<A: Send + 'static>(
+        &self,
+        cost: StepCost<M>,
+        step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
+        needs_confirmation: impl FnOnce(&A) -> bool + Send + 'static,
+    ) -> Result<A, CoordinatorError> {
+        let deadline = self.deadline();
+        let decided = self.call(cost, deadline, move |leading, environment| {
+            let from = leading.writes.next();
+            let mut running = CoordinatorStep::new(&mut leading.writes, environment);
+            let answer = step(&mut leading.machine, &mut running);
+            leading.park(from, needs_confirmation(&answer), answer)
+        });
+        decided.await?.released(deadline).await
     }
 
     /// Writes records as part of a producer's transaction. The partition may refuse them.
@@ -265,22 +273,6 @@ impl<M: StateMachine> Coordinator<M> {
     /// Ends with an error when the coordinator is dropped.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.shared.progress.subscribe()
-    }
-
-    async fn run_with<A: Send + 'static>(
-        &self,
-        cost: StepCost<M>,
-        certainty: Certainty,
-        step: impl FnOnce(&mut M, &mut CoordinatorStep<'_>) -> A + Send + 'static,
-    ) -> Result<A, CoordinatorError> {
-        let deadline = self.deadline();
-        let decided = self.call(cost, deadline, move |leading, environment| {
-            let from = leading.writes.next();
-            let mut running = CoordinatorStep::new(&mut leading.writes, environment);
-            let answer = step(&mut leading.machine, &mut running);
-            leading.park(from, certainty, answer)
-        });
-        decided.await?.released(deadline).await
     }
 
     /// Runs `work`, unless its turn comes after the deadline. It also runs if this future is dropped.
@@ -388,14 +380,14 @@ impl<M> StepCost<M> {
 }
 
 impl<M> Leading<M> {
-    /// Makes an answer wait for the log. The records from `from` on are its own.
-    fn park<A>(&mut self, from: Offset, certainty: Certainty, answer: A) -> Decided<A> {
+    /// Makes an answer wait for the log. The records from `from` on are its own, and confirm the leader by themselves.
+    fn park<A>(&mut self, from: Offset, needs_confirmation: bool, answer: A) -> Decided<A> {
         let has_records = self.writes.next() > from;
         let (release, written) = oneshot::channel();
         // Sending fails if the caller has stopped waiting.
         let release = move |written| _ = release.send(written);
         self.writes.wait(from, Box::new(release));
-        let confirmed = (!has_records && certainty == Certainty::Confirmed).then(|| {
+        let confirmed = (!has_records && needs_confirmation).then(|| {
             let (confirm, confirmed) = oneshot::channel();
             self.unconfirmed.push(confirm);
             confirmed

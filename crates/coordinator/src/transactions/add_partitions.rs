@@ -1,6 +1,10 @@
 //! AddPartitionsToTxn: adds partitions to a producer's transaction, or checks whether they are in it.
 //!
-//! Invariant: a partition is confirmed only when the committed log shows it as part of the open transaction.
+//! Invariant: a partition is confirmed only when the committed log shows or covers it as part of the open transaction,
+//! and the previous transaction has all its markers.
+
+use chronik_storage::producer_state::EPOCH_PER_TRANSACTION;
+use chronik_types::cluster_level::ClusterLevel;
 
 use super::error::TransactionError;
 use super::record::record;
@@ -24,9 +28,22 @@ pub struct AddPartitions {
     pub image_revision: u64,
 }
 
+impl AddPartitions {
+    /// Whether the request may begin a transaction while the previous one ends.
+    pub(super) fn may_overlap(&self, level: ClusterLevel) -> bool {
+        !self.verify_only && self.version >= EPOCH_PER_TRANSACTION && level >= ClusterLevel::V0_4
+    }
+}
+
 impl TransactionTable {
     /// Answers with the partitions that are not in the transaction. There are none unless the request is only a check.
-    pub fn add_partitions(&self, request: &AddPartitions, now_ms: i64) -> Answer<Partitions> {
+    /// The caller has to hold that answer back until `wait_for_previous` is over.
+    pub(super) fn add_partitions(
+        &mut self,
+        request: &AddPartitions,
+        level: ClusterLevel,
+        now_ms: i64,
+    ) -> Answer<Partitions> {
         let id = &*request.transactional_id;
         if id.is_empty() {
             return refuse(TransactionError::InvalidRequest);
@@ -34,8 +51,11 @@ impl TransactionTable {
         let Some(known) = self.get(id) else {
             return refuse(TransactionError::InvalidProducerId);
         };
-        // A producer knows its next epoch before the record does, so nothing is compared while a transaction ends.
-        if known.status.is_ending() && !request.verify_only {
+        let overlaps =
+            request.may_overlap(level) && known.may_overlap() && known.producer == request.producer;
+        let has_to_wait = known.status.is_ending() && !overlaps;
+        // A producer knows its next id before the record does, so no mismatch is final while a transaction ends.
+        if has_to_wait && !request.verify_only {
             return refuse(TransactionError::Concurrent);
         }
         if known.producer.id != request.producer.id {
@@ -44,7 +64,7 @@ impl TransactionTable {
         if known.producer.epoch != request.producer.epoch {
             return refuse(TransactionError::Fenced);
         }
-        if known.status.is_ending() {
+        if has_to_wait {
             return refuse(TransactionError::Concurrent);
         }
         let missing = missing(known, &request.partitions);
@@ -52,10 +72,20 @@ impl TransactionTable {
             return Decision::answer(Ok(missing));
         }
         let mut next = known.with_partitions(&missing, now_ms);
+        if self.add_covered(id, &missing, request.image_revision) {
+            return Decision::answer(Ok(Partitions::new()));
+        }
+        if let Some(outcome) = self.outcome(id) {
+            next.previous = Some(Box::new(outcome));
+        }
         next.version = request.version;
         next.image_revision = next.image_revision.max(request.image_revision);
         let record = record(id, Some(&next));
         let (size_bytes, max_bytes) = (record.size_bytes_max(), RECORD_MAX_BYTES);
+        // The partitions that the record covers may double its size. It may fit once the previous one is complete.
+        if next.previous.is_some() && size_bytes > max_bytes / 2 {
+            return refuse(TransactionError::Concurrent);
+        }
         if size_bytes > max_bytes {
             return refuse(
                 CoordinatorError::TooLarge {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chronik_telemetry::log_limit::LogLimit;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use chronik_types::topic_name::TRANSACTION_STATE;
 use futures::FutureExt;
@@ -20,7 +21,7 @@ use super::endings::{Endings, Marked, Unmarked};
 use super::error::TransactionError;
 use super::markers::{MarkerTransport, Markers};
 use super::table::{Answer, TransactionTable, cost_of};
-use super::transaction::{Partitions, Transaction};
+use super::transaction::{Partitions, Status, Transaction, merge};
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
 use crate::runtime::{
@@ -36,6 +37,7 @@ const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
 pub struct TransactionCoordinator {
     coordinator: Coordinator<TransactionTable>,
     unmarked: Unmarked,
+    image: Arc<ArcSwap<ClusterImage>>,
     warnings: Arc<LogLimit>,
 }
 
@@ -43,7 +45,8 @@ pub struct TransactionCoordinator {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionDescription {
     pub transaction: Transaction,
-    /// The partitions of the transaction; once it is decided, those without a marker.
+    /// The partitions in which the producer may have an open transaction: those of an ongoing one, and those that lack
+    /// a marker. The search for hanging transactions relies on that.
     pub partitions: Partitions,
 }
 
@@ -59,34 +62,46 @@ impl TransactionCoordinator {
             .await?
     }
 
-    /// Waits a short time for the markers of the id's previous transaction. None: none was missing, or one still is.
-    pub async fn wait_for_markers(&self, transactional_id: &str) -> Option<Marked> {
-        let marked = self.unmarked.wait(transactional_id)?;
+    /// Waits a short time for the markers of the previous transaction, if the request cannot be stored before them.
+    /// None: it did not wait, or a marker is still missing.
+    pub async fn wait_for_markers(&self, request: &AddPartitions) -> Option<Marked> {
+        if request.verify_only || request.may_overlap(self.level()) {
+            return None;
+        }
+        let marked = self.unmarked.wait(&request.transactional_id)?;
         timeout(MARKERS_WAIT_MAX, marked).await.ok()?.ok()
     }
 
     /// Answers with the partitions that are not in the transaction. With `marked`, it first completes the previous
-    /// transaction, in the same round of the log.
+    /// transaction, in the same round of the log. A transaction that begins while the previous one ends is stored at
+    /// once, and the answer waits a short time for the markers.
     pub async fn add_partitions(
         &self,
         request: AddPartitions,
         marked: Option<Marked>,
     ) -> Result<Partitions, TransactionError> {
         let decided_at = marked.as_ref().map(|marked| marked.decided_at);
-        let transactional_id = request.transactional_id.clone();
+        let (transactional_id, level) = (request.transactional_id.clone(), self.level());
+        let may_overlap = request.may_overlap(level);
         let add = move |table: &mut TransactionTable, step: &mut CoordinatorStep<'_>| {
             let now_ms = step.now.wall_ms;
             if let Some(decided_at) = decided_at {
                 let complete = table.complete(&request.transactional_id, decided_at, now_ms);
-                step.write(table, complete.records)?;
+                step.write(table, complete)?;
             }
-            let Decision { records, answer } = table.add_partitions(&request, now_ms);
+            let Decision { records, answer } = table.add_partitions(&request, level, now_ms);
             step.write(table, records)?;
+            let id = &request.transactional_id;
+            let answer = answer.map(|missing| (missing, table.wait_for_previous(id)));
             Ok::<_, CoordinatorError>(answer)
         };
+        // A replaced leader may confirm partitions beside the markers, because the next one ends the transaction in all
+        // that the committed record has or covers. A batch that comes after that has an old epoch.
+        let needs_confirmation =
+            move |answer: &Result<_, _>| !(may_overlap && matches!(answer, Ok(Ok((_, Some(_))))));
         let answer = self
             .coordinator
-            .run_confirmed(cost_of(&transactional_id), add)
+            .run_confirmed_if(cost_of(&transactional_id), add, needs_confirmation)
             .await;
         drop(marked);
         let answer = answer.flatten().unwrap_or_else(|error| Err(error.into()));
@@ -96,7 +111,17 @@ impl TransactionCoordinator {
         {
             tracing::warn!(transactional_id, %error, "transaction has too many partitions");
         }
-        answer
+        let (missing, previous) = answer?;
+        if let Some(marked) = previous
+            && !matches!(timeout(MARKERS_WAIT_MAX, marked).await, Ok(Ok(())))
+        {
+            return Err(TransactionError::Concurrent);
+        }
+        Ok(missing)
+    }
+
+    fn level(&self) -> ClusterLevel {
+        self.image.load().level()
     }
 
     pub async fn describe(
@@ -108,16 +133,19 @@ impl TransactionCoordinator {
         }
         let id = transactional_id.to_owned();
         let known = move |table: &TransactionTable, _| {
-            let known = table.get(&id).cloned();
+            let known = table.get(&id).map(|one| (one.clone(), table.ending(&id)));
             Decision::answer(known.ok_or(TransactionError::UnknownId))
         };
-        let transaction = self.ask(transactional_id, known).await?;
-        let unmarked = match transaction.status.is_ending() {
-            true => self.unmarked.get(transactional_id),
-            false => None,
+        let (transaction, ending) = self.ask(transactional_id, known).await?;
+        let mut partitions = match ending {
+            Some(ending) => (self.unmarked.get(&ending)).unwrap_or_else(|| ending.partitions()),
+            None => Partitions::new(),
         };
+        if transaction.status == Status::Ongoing {
+            merge(&mut partitions, &transaction.partitions);
+        }
         Ok(TransactionDescription {
-            partitions: unmarked.unwrap_or_else(|| transaction.partitions.clone()),
+            partitions,
             transaction,
         })
     }
@@ -125,7 +153,10 @@ impl TransactionCoordinator {
     /// The partitions that wait for their marker, if the transaction is being ended.
     #[cfg(test)]
     pub fn unmarked(&self, transactional_id: &str) -> Option<Partitions> {
-        self.unmarked.get(transactional_id)
+        let ending = self
+            .coordinator
+            .peek(|table| table.ending(transactional_id));
+        self.unmarked.get(&ending.ok()??)
     }
 
     #[cfg(test)]
@@ -149,6 +180,7 @@ impl TransactionCoordinator {
             let without_partitions = |(id, transaction): (&str, &Transaction)| {
                 let transaction = Transaction {
                     partitions: Partitions::new(),
+                    previous: None,
                     ..transaction.clone()
                 };
                 (id.to_owned(), transaction)
@@ -240,6 +272,7 @@ impl Transactions {
             TransactionCoordinator {
                 coordinator,
                 unmarked,
+                image: self.image.clone(),
                 warnings: Arc::default(),
             }
         });

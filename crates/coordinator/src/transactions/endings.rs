@@ -2,8 +2,8 @@
 //! then completes it.
 //!
 //! Invariant: a marker is sent only after the decision is committed, and the transaction is complete only after each
-//! partition has its marker or is deleted. A new leader starts again with all partitions; repeated markers change
-//! nothing.
+//! partition has its marker or is deleted. A partition gets the markers of a transactional id in the order of their
+//! transactions. A new leader starts again with all partitions; repeated markers change nothing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use tokio::time::{sleep, timeout};
 
 use super::markers::{CALL_TIMEOUT, Markers};
 use super::table::{Ending, TransactionTable, cost_of};
-use super::transaction::Partitions;
-use crate::runtime::{Coordinator, CoordinatorError};
+use super::transaction::{Outcome, Partitions};
+use crate::runtime::{Coordinator, CoordinatorError, CoordinatorStep};
 
 /// Maximum number of markers in flight for one partition of `__transaction_state`. Further transactions wait.
 const MARKERS_MAX: usize = 10_000;
@@ -72,9 +72,9 @@ impl Unmarked {
         self.0.lock()
     }
 
-    pub fn get(&self, transactional_id: &str) -> Option<Partitions> {
-        let all = self.lock();
-        all.get(transactional_id).map(|one| one.partitions.clone())
+    /// The partitions of the ending that lack a marker. None: the work on it has not begun, or is over.
+    pub fn get(&self, ending: &Ending) -> Option<Partitions> {
+        marking_of(&mut self.lock(), ending).map(|one| one.partitions.clone())
     }
 
     /// Begins to wait for the markers of the id's transaction. None: no marker is missing.
@@ -90,34 +90,32 @@ impl Unmarked {
         Some(marked)
     }
 
-    fn take_waiting(&self, transactional_id: &str) -> Vec<oneshot::Sender<Marked>> {
+    fn take_waiting(&self, ending: &Ending) -> Vec<oneshot::Sender<Marked>> {
         let mut all = self.lock();
-        let marking = all.get_mut(transactional_id);
+        let marking = marking_of(&mut all, ending);
         marking.map_or_else(Vec::new, |one| std::mem::take(&mut one.waiting))
     }
 
-    fn add(&self, ending: &Ending) {
+    fn add(&self, ending: &Ending, partitions: Partitions) {
         let unmarked = Marking {
             decided_at: ending.decided_at,
-            partitions: ending.partitions.clone(),
+            partitions,
             waiting: Vec::new(),
         };
         self.lock()
             .insert(ending.transactional_id.clone(), unmarked);
     }
 
-    /// The producer may have ended its next transaction already.
     fn remove(&self, ending: &Ending) {
         let mut all = self.lock();
-        let known = all.get(&ending.transactional_id);
-        if known.is_some_and(|known| known.decided_at == ending.decided_at) {
+        if marking_of(&mut all, ending).is_some() {
             all.remove(&ending.transactional_id);
         }
     }
 
-    fn marked(&self, transactional_id: &str, topic: &str, partition: i32) {
+    fn marked(&self, ending: &Ending, topic: &str, partition: i32) {
         let mut all = self.lock();
-        let Some(marking) = all.get_mut(transactional_id) else {
+        let Some(marking) = marking_of(&mut all, ending) else {
             return;
         };
         let topics = &mut marking.partitions;
@@ -128,6 +126,12 @@ impl Unmarked {
             }
         }
     }
+}
+
+/// The producer's next transaction may have been decided already, and have taken the place.
+fn marking_of<'a>(all: &'a mut ById, ending: &Ending) -> Option<&'a mut Marking> {
+    let marking = all.get_mut(&ending.transactional_id);
+    marking.filter(|marking| marking.decided_at == ending.decided_at)
 }
 
 /// Works for one coordinator, in its task, until it is dropped.
@@ -168,11 +172,12 @@ impl Endings {
                     break;
                 };
                 from = ending.decided_at.plus(1);
-                let count = ending.partitions.values().map(|all| all.len()).sum();
+                let partitions = ending.partitions();
+                let count = partitions.values().map(|all| all.len()).sum();
                 let count = MARKERS_OF_ONE_MAX.min(count);
                 marker_count += count;
                 running.push(async move {
-                    self.finish(ending, leader_epoch).await;
+                    self.finish(ending, partitions, leader_epoch).await;
                     count
                 });
             }
@@ -185,19 +190,22 @@ impl Endings {
         }
     }
 
-    async fn finish(&self, ending: Ending, leader_epoch: LeaderEpoch) {
+    async fn finish(&self, ending: Ending, topics: Partitions, leader_epoch: LeaderEpoch) {
         let ending = &ending;
-        self.unmarked.add(ending);
         let mut partitions = Vec::new();
-        for (topic, added) in &ending.partitions {
+        for (topic, added) in &topics {
             let topic: Arc<str> = topic.as_str().into();
             partitions.extend(added.iter().map(|partition| (topic.clone(), *partition)));
         }
+        self.unmarked.add(ending, topics);
         stream::iter(partitions)
             .for_each_concurrent(MARKERS_OF_ONE_MAX, |(topic, partition)| async move {
-                self.mark(ending, leader_epoch, &topic, partition).await;
                 let id = &ending.transactional_id;
-                self.unmarked.marked(id, &topic, partition);
+                for outcome in ending.outcomes_in(&topic, partition) {
+                    self.mark(id, outcome, leader_epoch, &topic, partition)
+                        .await;
+                }
+                self.unmarked.marked(ending, &topic, partition);
             })
             .await;
         if !self.is_completed_by_next(ending).await {
@@ -209,7 +217,7 @@ impl Endings {
     /// Lets the requests that wait for the markers complete the transaction, which saves them a round of the log.
     /// Returns whether one of them has.
     async fn is_completed_by_next(&self, ending: &Ending) -> bool {
-        let waiting = self.unmarked.take_waiting(&ending.transactional_id);
+        let waiting = self.unmarked.take_waiting(ending);
         if waiting.is_empty() {
             return false;
         }
@@ -229,14 +237,21 @@ impl Endings {
     }
 
     /// Returns when the partition has the marker, or is deleted.
-    async fn mark(&self, ending: &Ending, leader_epoch: LeaderEpoch, topic: &str, partition: i32) {
+    async fn mark(
+        &self,
+        transactional_id: &str,
+        outcome: &Outcome,
+        leader_epoch: LeaderEpoch,
+        topic: &str,
+        partition: i32,
+    ) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         let mut timeouts = Backoff::new(PATIENCE_MIN, CALL_TIMEOUT);
         let mut patience = timeouts.next_delay();
         let (mut hint, mut attempt) = (None, 0);
         // With the old protocol, the next transaction has the same producer epoch. So the marker names the one before
         // it. Once a marker is written, no other copy that is still under way can end anything.
-        let mut last_marker = (ending.version < EPOCH_PER_TRANSACTION).then_some(NO_MARKER);
+        let mut last_marker = (outcome.version < EPOCH_PER_TRANSACTION).then_some(NO_MARKER);
         loop {
             let image = self.markers.image();
             let found = image
@@ -245,7 +260,7 @@ impl Endings {
             match found {
                 Some(found) => {
                     if let Some(broker) = target(found, hint.take(), attempt) {
-                        let marker = marker(ending, leader_epoch, found, last_marker);
+                        let marker = marker(outcome, leader_epoch, found, last_marker);
                         let write = self.markers.write(broker, attempt > 0, marker);
                         let written = timeout(patience, write).await;
                         match written.ok().flatten() {
@@ -260,11 +275,10 @@ impl Endings {
                         }
                     }
                 }
-                None if was_deleted(&image, ending) => return,
+                None if was_deleted(&image, outcome) => return,
                 None => {}
             }
             if attempt == ATTEMPTS_REPORTED {
-                let transactional_id = &*ending.transactional_id;
                 tracing::warn!(
                     transactional_id,
                     topic,
@@ -281,13 +295,12 @@ impl Endings {
     async fn complete(&self, ending: &Ending) {
         loop {
             let (id, decided_at) = (ending.transactional_id.clone(), ending.decided_at);
-            let complete =
-                move |table: &TransactionTable, now_ms| table.complete(&id, decided_at, now_ms);
-            match self
-                .coordinator
-                .ask(cost_of(&ending.transactional_id), complete)
-                .await
-            {
+            let complete = move |table: &mut TransactionTable, step: &mut CoordinatorStep<'_>| {
+                let records = table.complete(&id, decided_at, step.now.wall_ms);
+                step.write(table, records)
+            };
+            let cost = cost_of(&ending.transactional_id);
+            match self.coordinator.run(cost, complete).await.flatten() {
                 Ok(()) | Err(CoordinatorError::NotCoordinator | CoordinatorError::Loading) => {
                     return;
                 }
@@ -303,8 +316,8 @@ impl Endings {
 
 /// Whether a partition of the transaction that the image lacks was deleted. Instead, the image may be older than the
 /// gateway's was, or restored controllers may have forgotten the topic. It can come back, with its records.
-fn was_deleted(image: &ClusterImage, ending: &Ending) -> bool {
-    let (first, last) = ending.image_revisions.clone().into_inner();
+fn was_deleted(image: &ClusterImage, outcome: &Outcome) -> bool {
+    let (first, last) = outcome.image_revisions.clone().into_inner();
     let mut restores = image.restores.iter();
     image.revision >= last
         && !restores.any(|restore| first < restore.revision && restore.backup_revision < last)
@@ -332,18 +345,18 @@ fn target(partition: &Partition, hint: Option<BrokerId>, attempt: usize) -> Opti
 }
 
 fn marker(
-    ending: &Ending,
+    outcome: &Outcome,
     leader_epoch: LeaderEpoch,
     partition: &Partition,
     last_marker: Option<Offset>,
 ) -> v1::PartitionMarker {
     v1::PartitionMarker {
         raft_group_id: partition.raft_group_id.0,
-        producer_id: ending.producer.id.0,
-        producer_epoch: ending.producer.epoch.0.into(),
+        producer_id: outcome.producer.id.0,
+        producer_epoch: outcome.producer.epoch.0.into(),
         coordinator_epoch: leader_epoch.0,
-        commit: ending.is_commit,
-        transaction_version: ending.version,
+        commit: outcome.is_commit,
+        transaction_version: outcome.version,
         last_marker: last_marker.map(|offset| offset.0),
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of how transactions end: every partition gets its marker, whatever fails on the way.
 
+mod overlap_test;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -20,7 +22,6 @@ use super::end::EndTransaction;
 use super::endings::Marked;
 use super::init_producer::InitProducer;
 use super::markers::MarkerTransport;
-use super::table::TransactionTable;
 use super::transaction::{NO_PRODUCER, Partitions, ProducerIdAndEpoch, Status};
 use super::{TransactionConfig, TransactionError, Transactions};
 use crate::runtime::CoordinatorError;
@@ -88,7 +89,7 @@ impl MarkerTransport for Leaders {
     }
 }
 
-/// Brokers 1 and 2, and the topic `t` with a partition on each.
+/// Brokers 1 and 2, and the topic `t` with a partition on each. At its level, transactions do not overlap.
 fn image(revision: u64) -> ClusterImage {
     let replica = |id| ReplicaId {
         broker_id: BrokerId(id),
@@ -184,11 +185,7 @@ impl Node {
             version: 2,
             image_revision: 1,
         };
-        let add = self.get();
-        within(add.ask(ID, move |table, now_ms| {
-            table.add_partitions(&request, now_ms)
-        }))
-        .await
+        within(self.get().add_partitions(request, None)).await
     }
 
     /// Commits the first transaction, and waits for its markers as the next one would.
@@ -438,8 +435,9 @@ async fn a_topic_that_restored_controllers_forgot_gets_its_markers_when_it_is_ba
         version: 2,
         image_revision: 9,
     };
-    let add = move |table: &TransactionTable, now_ms| table.add_partitions(&after_restore, now_ms);
-    within(node.get().ask(ID, add)).await.unwrap();
+    within(node.get().add_partitions(after_restore, None))
+        .await
+        .unwrap();
     assert_eq!(node.commit().await, Ok(second()));
     let waits = || node.get().unmarked(ID).is_some_and(|left| !left.is_empty());
     until("the transaction waits for its partitions", waits).await;

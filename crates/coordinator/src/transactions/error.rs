@@ -1,7 +1,7 @@
 //! Why a request about a transaction is refused. The RPC layer maps this to the wire's errors.
 //!
-//! Invariant: after `Coordinator(CoordinatorError::Unknown)` the request may have been carried out. After every other
-//! error it was not.
+//! Invariant: after `Coordinator(CoordinatorError::Unknown)` the request may have been carried out. After
+//! `Concurrent`, a part of it may be stored, and a retry goes on from there. After every other error, nothing was done.
 
 use crate::runtime::CoordinatorError;
 

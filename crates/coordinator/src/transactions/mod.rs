@@ -10,8 +10,11 @@
 //!                      end, timeout, next producer
 //! ```
 //!
-//! Invariant: a transaction's Prepare record decides its outcome for good. The coordinator commits a partition's
-//! addition to a transaction before the transaction writes to that partition.
+//! With KIP-890, adding partitions also leads from Prepare* to Ongoing. The new transaction then carries the outcome of
+//! the previous one until that has all its markers.
+//!
+//! Invariant: a transaction's Prepare record decides its outcome for good. A transaction writes to a partition only
+//! after the coordinator has committed the partition's addition, and the previous transaction has all its markers.
 
 mod config;
 mod error;
@@ -33,6 +36,10 @@ pub mod coordinators;
 
 #[cfg(test)]
 mod endings_test;
+#[cfg(test)]
+mod model_test;
+#[cfg(test)]
+mod overlap_test;
 #[cfg(test)]
 mod replay_test;
 #[cfg(test)]

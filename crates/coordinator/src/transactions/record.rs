@@ -1,6 +1,6 @@
 //! The records of `__transaction_state` in Apache Kafka's formats: `TransactionLogKey` (version 0) and
-//! `TransactionLogValue` (0 and 1, written as 1). Kafka's own tools can read them. Two tagged fields are Chronik's own;
-//! other readers skip them.
+//! `TransactionLogValue` (0 and 1, written as 1). Kafka's own tools can read them. Three tagged fields are Chronik's
+//! own; other readers skip them.
 //!
 //! Invariant: any bytes parse to a value or an error, and parsing allocates no more than a small multiple of the
 //! input's size.
@@ -13,7 +13,7 @@ use chronik_types::id::ProducerId;
 use chronik_types::varint::put_uvarint;
 
 use super::transaction::{
-    NO_EPOCH, NO_PRODUCER, Partitions, ProducerIdAndEpoch, Status, Transaction,
+    NO_EPOCH, NO_PRODUCER, Outcome, Partitions, ProducerIdAndEpoch, Status, Transaction,
 };
 use crate::runtime::batch::{Record, UnreadableRecord, parse_versioned};
 use crate::runtime::fields::{
@@ -30,6 +30,7 @@ const VERSION: u64 = 2;
 /// Chronik's own tags, far from Kafka's.
 const LAST_EPOCH: u64 = 10_000;
 const IMAGE_REVISION: u64 = 10_001;
+const PREVIOUS: u64 = 10_002;
 
 /// The record of a transactional id of at most `STRING_MAX_BYTES`. `None` gives its tombstone.
 pub fn record(transactional_id: &str, transaction: Option<&Transaction>) -> Record {
@@ -82,6 +83,18 @@ fn put_partitions(out: &mut BytesMut, topics: &Partitions) {
     }
 }
 
+fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
+    let mut out = BytesMut::new();
+    out.put_i64(outcome.producer.id.0);
+    out.put_i16(outcome.producer.epoch.0);
+    out.put_u8(outcome.is_commit.into());
+    out.put_u32(outcome.version);
+    out.put_u64(*outcome.image_revisions.start());
+    out.put_u64(*outcome.image_revisions.end());
+    put_partitions(&mut out, &outcome.partitions);
+    out.into()
+}
+
 /// Only fields that differ from their defaults, by ascending tags.
 fn put_tags(out: &mut BytesMut, transaction: &Transaction) {
     let id = |id: ProducerId| (id != NO_PRODUCER).then(|| id.0.to_be_bytes().to_vec());
@@ -101,6 +114,10 @@ fn put_tags(out: &mut BytesMut, transaction: &Transaction) {
         (
             IMAGE_REVISION,
             (revision != 0).then(|| revision.to_be_bytes().to_vec()),
+        ),
+        (
+            PREVIOUS,
+            transaction.previous.as_deref().map(encode_outcome),
         ),
     ];
     let present: Vec<(u64, Vec<u8>)> = fields
@@ -137,10 +154,31 @@ fn parse(bytes: &mut &[u8], version: i16) -> Option<Transaction> {
         started_ms: get_i64(bytes)?,
         ..Transaction::new(producer.id, timeout_ms, 0)
     };
+    let mut previous = None;
     if flexible {
-        for_each_tag(bytes, |tag, value| apply_tag(&mut transaction, tag, value))?;
+        for_each_tag(bytes, |tag, value| match tag {
+            PREVIOUS => previous = Some(value),
+            _ => apply_tag(&mut transaction, tag, value),
+        })?;
+    }
+    // This field has no default to fall back on: without it, markers would be lost.
+    if let Some(mut value) = previous {
+        transaction.previous = Some(Box::new(parse_outcome(&mut value)?));
     }
     Some(transaction)
+}
+
+fn parse_outcome(bytes: &mut &[u8]) -> Option<Outcome> {
+    Some(Outcome {
+        producer: ProducerIdAndEpoch {
+            id: ProducerId(get_i64(bytes)?),
+            epoch: ProducerEpoch(get_i16(bytes)?),
+        },
+        is_commit: bytes.try_get_u8().ok()? != 0,
+        version: bytes.try_get_u32().ok()?,
+        image_revisions: bytes.try_get_u64().ok()?..=bytes.try_get_u64().ok()?,
+        partitions: parse_partitions(bytes, true)?,
+    })
 }
 
 fn parse_partitions(bytes: &mut &[u8], flexible: bool) -> Option<Partitions> {
@@ -193,13 +231,34 @@ mod tests {
 
     use super::*;
 
-    fn transaction() -> impl Strategy<Value = Transaction> {
+    fn topics() -> impl Strategy<Value = Partitions> {
         let partitions = proptest::collection::btree_set(any::<i32>(), 1..5);
-        let topics = proptest::collection::btree_map("[a-z]{1,8}", partitions, 0..4);
+        proptest::collection::btree_map("[a-z]{1,8}", partitions, 0..4)
+    }
+
+    fn outcome() -> impl Strategy<Value = Box<Outcome>> {
+        (topics(), any::<(i64, i16, bool, u32, u64, u64)>()).prop_map(
+            |(partitions, (id, epoch, is_commit, version, first, last))| {
+                Box::new(Outcome {
+                    producer: ProducerIdAndEpoch {
+                        id: ProducerId(id),
+                        epoch: ProducerEpoch(epoch),
+                    },
+                    is_commit,
+                    version,
+                    partitions,
+                    image_revisions: first..=last,
+                })
+            },
+        )
+    }
+
+    fn transaction() -> impl Strategy<Value = Transaction> {
+        let topics = (topics(), proptest::option::of(outcome()));
         let numbers = (-1i64..9, -1i64..9, -1i64..9, any::<i64>(), -1i64..9);
         let epochs = (0i16.., -1i16..);
         (topics, numbers, epochs, 0usize..6, 0u32..3, 0u64..1 << 40).prop_map(
-            |(topics, numbers, epochs, status, version, image_revision)| {
+            |((topics, previous), numbers, epochs, status, version, image_revision)| {
                 let status = Status::ALL[status];
                 Transaction {
                     producer: ProducerIdAndEpoch {
@@ -219,6 +278,7 @@ mod tests {
                     started_ms: numbers.4,
                     version,
                     image_revision,
+                    previous,
                 }
             },
         )
@@ -243,6 +303,29 @@ mod tests {
         assert_eq!(written[17..26], [2, 2, b't', 2, 0, 0, 0, 3, 0]);
         // One tagged field: the version.
         assert_eq!(written[written.len() - 5..], [1, 2, 2, 0, 2]);
+    }
+
+    #[test]
+    fn a_previous_transaction_is_stored_whole_or_unreadable() {
+        let mut transaction = Transaction::new(ProducerId(5), 7, 9);
+        transaction.previous = Some(Box::new(Outcome {
+            producer: transaction.producer,
+            is_commit: true,
+            version: 2,
+            partitions: Partitions::from([("t".to_owned(), BTreeSet::from([3]))]),
+            image_revisions: 4..=6,
+        }));
+        let mut written = record("id", Some(&transaction)).value.unwrap().to_vec();
+        // One tagged field, its tag and its size; the producer, the commit and the version; revisions; partitions.
+        let mut expected = vec![1, 0x92, 0x4e, 40];
+        expected.extend([0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 1, 0, 0, 0, 2]);
+        expected.extend([0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 6]);
+        expected.extend([2, 2, b't', 2, 0, 0, 0, 3, 0]);
+        assert!(written.ends_with(&expected), "{written:?}");
+        // The field names more topics than it has.
+        let topic_count_at = written.len() - 9;
+        written[topic_count_at] += 1;
+        assert!(parse_value(&written).is_err());
     }
 
     #[test]

@@ -2,19 +2,20 @@
 //! `init_producer`, `add_partitions` and `end`.
 //!
 //! Invariant: everything here follows from the last record of each transactional id, and from when this broker
-//! wrote or loaded it. Those times are of its monotonic clock.
+//! wrote or loaded it. Those times are of its monotonic clock. Only `complete` and `add_covered` change an open
+//! transaction without a record. The next coordinator then writes more markers than are needed, never fewer.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::offset::Offset;
+use tokio::sync::oneshot;
 
 use super::config::TransactionConfig;
 use super::error::TransactionError;
 use super::record::{parse_key, parse_value, record};
-use super::transaction::{Partitions, ProducerIdAndEpoch, Status, Transaction};
+use super::transaction::{Outcome, Partitions, Status, Transaction, merge};
 use crate::runtime::batch::Record;
 use crate::runtime::{
     CoordinatorStep, Decision, LIGHT_ITEMS_MAX, Moment, Now, StateMachine, StepCost,
@@ -41,7 +42,10 @@ pub struct TransactionTable {
 #[derive(Debug)]
 struct Entry {
     transaction: Transaction,
-    written_at: Offset,
+    /// Its key in `endings`, while markers are due.
+    decided_at: Option<Offset>,
+    /// Requests that wait for the markers of the previous transaction.
+    waiting: Vec<oneshot::Sender<()>>,
     /// When the transaction began, or when this broker took it over.
     begun_ms: i64,
     deadline: Option<Moment>,
@@ -49,19 +53,50 @@ struct Entry {
     first_image_revision: u64,
 }
 
-/// A transaction whose markers are due.
+impl Entry {
+    /// None: the transaction is not decided, or is complete.
+    fn outcome(&self) -> Option<Outcome> {
+        let transaction = &self.transaction;
+        transaction.status.is_ending().then(|| Outcome {
+            producer: transaction.producer,
+            is_commit: transaction.status == Status::PrepareCommit,
+            version: transaction.version,
+            partitions: transaction.partitions.clone(),
+            image_revisions: self.first_image_revision..=transaction.image_revision,
+        })
+    }
+}
+
+/// The markers that are due for a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ending {
     pub transactional_id: Arc<str>,
-    /// Offset of the record that decides the transaction. It names the transaction: with the old protocol, later ones
-    /// have the same producer and epoch.
+    /// Offset of the first record that has these outcomes. It names the ending: with the old protocol, later ones have
+    /// the same producer and epoch.
     pub decided_at: Offset,
-    pub producer: ProducerIdAndEpoch,
-    pub is_commit: bool,
-    pub version: u32,
-    pub partitions: Partitions,
-    /// Of the cluster images in which gateways found the partitions.
-    pub image_revisions: RangeInclusive<u64>,
+    /// Of the previous transaction, of the current one, or of both in this order.
+    pub outcomes: Vec<Outcome>,
+}
+
+impl Ending {
+    /// Those that get a marker.
+    pub fn partitions(&self) -> Partitions {
+        let mut all = Partitions::new();
+        for outcome in &self.outcomes {
+            merge(&mut all, &outcome.partitions);
+        }
+        all
+    }
+
+    /// The outcomes of which a partition gets markers, one after the other. A marker ends whichever transaction is
+    /// open there, so it must not overtake that of the previous transaction.
+    pub fn outcomes_in(&self, topic: &str, partition: i32) -> Vec<&Outcome> {
+        let has_partition = |outcome: &&Outcome| {
+            let partitions = outcome.partitions.get(topic);
+            partitions.is_some_and(|partitions| partitions.contains(&partition))
+        };
+        self.outcomes.iter().filter(has_partition).collect()
+    }
 }
 
 impl TransactionTable {
@@ -87,6 +122,23 @@ impl TransactionTable {
         entry.map_or(0, |entry| entry.begun_ms)
     }
 
+    /// How the transaction ends, if it is decided and not complete.
+    pub fn outcome(&self, transactional_id: &str) -> Option<Outcome> {
+        self.by_id.get(transactional_id)?.outcome()
+    }
+
+    /// The markers that are due for the id.
+    pub fn ending(&self, transactional_id: &str) -> Option<Ending> {
+        let (id, entry) = self.by_id.get_key_value(transactional_id)?;
+        let decided_at = entry.decided_at?;
+        let previous = entry.transaction.previous.as_deref().cloned();
+        Some(Ending {
+            transactional_id: id.clone(),
+            decided_at,
+            outcomes: previous.into_iter().chain(entry.outcome()).collect(),
+        })
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
         let entries = self.by_id.iter();
         entries.map(|(id, entry)| (&**id, &entry.transaction))
@@ -94,38 +146,71 @@ impl TransactionTable {
 
     /// The first transaction that was decided at or after `from` and before `committed`, and is not complete.
     pub fn next_ending(&self, from: Offset, committed: Offset) -> Option<Ending> {
-        let (decided_at, id) = self.endings.range(from..committed).next()?;
-        let entry = self.by_id.get(id)?;
-        let transaction = &entry.transaction;
-        Some(Ending {
-            transactional_id: id.clone(),
-            decided_at: *decided_at,
-            producer: transaction.producer,
-            is_commit: transaction.status == Status::PrepareCommit,
-            version: transaction.version,
-            partitions: transaction.partitions.clone(),
-            image_revisions: entry.first_image_revision..=transaction.image_revision,
-        })
+        let (_, id) = self.endings.range(from..committed).next()?;
+        self.ending(id)
     }
 
-    /// All markers of the transaction are written. Does nothing if it is complete already.
+    /// Adds partitions to an open transaction if its last record covers them, and returns whether it has. A record
+    /// covers the partitions of the previous transaction that it carries: `loaded` adds them all.
+    pub(super) fn add_covered(
+        &mut self,
+        transactional_id: &str,
+        added: &Partitions,
+        image_revision: u64,
+    ) -> bool {
+        let Some(Entry { transaction, .. }) = self.by_id.get_mut(transactional_id) else {
+            return false;
+        };
+        let is_covered = |(topic, added): (&String, &BTreeSet<i32>)| {
+            let previous = transaction.previous.as_ref();
+            let covered = previous.and_then(|previous| previous.partitions.get(topic));
+            covered.is_some_and(|covered| added.is_subset(covered))
+        };
+        // In a later image, the name may be that of a new topic.
+        let are_covered = transaction.status == Status::Ongoing
+            && image_revision <= transaction.image_revision
+            && added.iter().all(is_covered);
+        if are_covered {
+            merge(&mut transaction.partitions, added);
+        }
+        are_covered
+    }
+
+    /// Begins to wait for the markers of the id's previous transaction. None: no marker is missing. The wait fails if
+    /// the open transaction is decided meanwhile, or the table is dropped.
+    pub fn wait_for_previous(&mut self, transactional_id: &str) -> Option<oneshot::Receiver<()>> {
+        let entry = self.by_id.get_mut(transactional_id)?;
+        entry.transaction.previous.as_ref()?;
+        let (sender, marked) = oneshot::channel();
+        entry.waiting.retain(|other| !other.is_closed());
+        entry.waiting.push(sender);
+        Some(marked)
+    }
+
+    /// All markers of the ending are written. Returns the records to write. There are none if the next transaction is
+    /// open, whose next record lacks the previous one. Does nothing if the ending is complete, or was replaced.
     pub fn complete(
-        &self,
+        &mut self,
         transactional_id: &str,
         decided_at: Offset,
         now_ms: i64,
-    ) -> Decision<()> {
-        let records = match self.by_id.get(transactional_id) {
-            Some(entry) if entry.written_at == decided_at => {
-                let complete = entry.transaction.completed(now_ms);
-                vec![record(transactional_id, Some(&complete))]
-            }
-            _ => Vec::new(),
+    ) -> Vec<Record> {
+        let entry = self.by_id.get_mut(transactional_id);
+        let Some(entry) = entry.filter(|entry| entry.decided_at == Some(decided_at)) else {
+            return Vec::new();
         };
-        Decision {
-            records,
-            answer: (),
+        if entry.transaction.status.is_ending() {
+            let complete = entry.transaction.completed(now_ms);
+            return vec![record(transactional_id, Some(&complete))];
         }
+        entry.transaction.previous = None;
+        entry.decided_at = None;
+        self.endings.remove(&decided_at);
+        for request in std::mem::take(&mut entry.waiting) {
+            // The request may have stopped waiting.
+            let _ = request.send(());
+        }
+        Vec::new()
     }
 
     /// Aborts transactions that have timed out, and removes transactional ids that have expired.
@@ -148,7 +233,9 @@ impl TransactionTable {
 
     fn remove(&mut self, transactional_id: &str) -> Option<Entry> {
         let (id, entry) = self.by_id.remove_entry(transactional_id)?;
-        self.endings.remove(&entry.written_at);
+        if let Some(decided_at) = entry.decided_at {
+            self.endings.remove(&decided_at);
+        }
         if let Some(deadline) = entry.deadline {
             self.deadlines.remove(&(deadline, id));
         }
@@ -160,8 +247,17 @@ impl TransactionTable {
         transactional_id: String,
         transaction: Transaction,
         written_at: Offset,
-        before: Option<Entry>,
+        mut before: Option<Entry>,
     ) {
+        let (decided_at, waiting) = match (&transaction.previous, &mut before) {
+            _ if transaction.status.is_ending() => (Some(written_at), Vec::new()),
+            // The markers of the previous transaction are under way already.
+            (Some(_), Some(entry)) if entry.decided_at.is_some() => {
+                (entry.decided_at, std::mem::take(&mut entry.waiting))
+            }
+            (Some(_), _) => (Some(written_at), Vec::new()),
+            (None, _) => (None, Vec::new()),
+        };
         let is_open = |transaction: &Transaction| transaction.status == Status::Ongoing;
         let open = before.filter(|entry| is_open(&entry.transaction));
         let first_image_revision = open.as_ref().map_or(transaction.image_revision, |entry| {
@@ -174,15 +270,16 @@ impl TransactionTable {
             (None, None) => (0, None),
         };
         let id: Arc<str> = transactional_id.into();
-        if transaction.status.is_ending() {
-            self.endings.insert(written_at, id.clone());
+        if let Some(decided_at) = decided_at {
+            self.endings.insert(decided_at, id.clone());
         }
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, id.clone()));
         }
         let entry = Entry {
             transaction,
-            written_at,
+            decided_at,
+            waiting,
             begun_ms,
             deadline,
             first_image_revision,
@@ -231,6 +328,13 @@ impl StateMachine for TransactionTable {
             ..now
         };
         for (id, entry) in &mut self.by_id {
+            let transaction = &mut entry.transaction;
+            if let (Status::Ongoing, Some(previous)) = (transaction.status, &transaction.previous) {
+                // The last coordinator may have confirmed any of them (`add_covered`).
+                merge(&mut transaction.partitions, &previous.partitions);
+                let revision = *previous.image_revisions.end();
+                transaction.image_revision = transaction.image_revision.max(revision);
+            }
             entry.begun_ms = now.moment_ms();
             entry.deadline = deadline(&self.config, &entry.transaction, earlier);
             self.deadlines
@@ -258,14 +362,16 @@ fn deadline(config: &TransactionConfig, transaction: &Transaction, now: Now) -> 
     Some(now.moment + Duration::from_millis(left_ms))
 }
 
-/// The cost of a step about one transactional id. Each of its records has all partitions of the transaction.
+/// The cost of a step about one transactional id. Each of its records has all partitions of the transaction, and of
+/// the previous one.
 pub(super) fn cost_of(transactional_id: &str) -> StepCost<TransactionTable> {
     let id = transactional_id.to_owned();
     StepCost::light_if(move |table: &TransactionTable| {
-        let topics = table
-            .get(&id)
-            .into_iter()
-            .flat_map(|known| known.partitions.values());
+        let topics = table.get(&id).into_iter().flat_map(|known| {
+            let previous = known.previous.iter();
+            let previous = previous.flat_map(|outcome| outcome.partitions.values());
+            known.partitions.values().chain(previous)
+        });
         topics.flatten().nth(LIGHT_ITEMS_MAX).is_none()
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
@@ -15,7 +16,7 @@ use super::end::EndTransaction;
 use super::init_producer::InitProducer;
 use super::record::record;
 use super::table::{Answer, TransactionTable};
-use super::transaction::{NO_PRODUCER, Partitions, ProducerIdAndEpoch, Transaction};
+use super::transaction::{NO_PRODUCER, Outcome, Partitions, ProducerIdAndEpoch, Transaction};
 use crate::runtime::batch::Record;
 use crate::runtime::{Now, StateMachine};
 
@@ -24,6 +25,8 @@ pub struct Script {
     pub table: TransactionTable,
     pub log: Vec<Record>,
     pub now: Now,
+    level: ClusterLevel,
+    image_revision: u64,
     next_producer_id: i64,
 }
 
@@ -36,6 +39,8 @@ impl Script {
             table: loaded(&[], unstepped(START_MS)),
             log: Vec::new(),
             now: unstepped(START_MS),
+            level: ClusterLevel::TOP,
+            image_revision: 7,
             next_producer_id: 1,
         }
     }
@@ -51,10 +56,10 @@ impl Script {
 
     fn decide<T>(
         &mut self,
-        decide: impl FnOnce(&TransactionTable, i64) -> Answer<T>,
+        decide: impl FnOnce(&mut TransactionTable, i64) -> Answer<T>,
         show: impl FnOnce(T) -> String,
     ) -> String {
-        let decision = decide(&self.table, self.now.wall_ms);
+        let decision = decide(&mut self.table, self.now.wall_ms);
         self.apply(decision.records);
         match decision.answer {
             Ok(answer) => show(answer),
@@ -94,13 +99,21 @@ impl Script {
                     partitions: partitions(&words[3..]),
                     verify_only: name == "check",
                     version: if name == "add2" { 2 } else { 1 },
-                    image_revision: 7,
+                    image_revision: self.image_revision,
                 };
                 let show = |missing: Partitions| match missing.is_empty() {
                     true => "ok".to_owned(),
                     false => format!("without {}", topics(&missing)),
                 };
-                self.decide(|table, now| table.add_partitions(&request, now), show)
+                let level = self.level;
+                let answer = self.decide(
+                    |table, now| table.add_partitions(&request, level, now),
+                    show,
+                );
+                match answer == "ok" && self.table.wait_for_previous(id).is_some() {
+                    true => "after markers".to_owned(),
+                    false => answer,
+                }
             }
             "commit1" | "abort1" | "commit2" | "abort2" => {
                 let request = EndTransaction {
@@ -124,10 +137,27 @@ impl Script {
                 let ending = ending.expect("a transaction ends");
                 assert_eq!(&*ending.transactional_id, id);
                 let complete = self.table.complete(id, ending.decided_at, at_ms);
-                self.apply(complete.records);
-                let kind = if ending.is_commit { "commit" } else { "abort" };
-                let version = ending.version;
-                format!("{kind}{version} {}", shown(ending.producer))
+                self.apply(complete);
+                let marker = |outcome: &Outcome| {
+                    let kind = if outcome.is_commit { "commit" } else { "abort" };
+                    format!("{kind}{} {}", outcome.version, shown(outcome.producer))
+                };
+                Vec::from_iter(ending.outcomes.iter().map(marker)).join(", ")
+            }
+            "unmarked" => match self.table.ending(id) {
+                Some(ending) => topics(&ending.partitions()),
+                None => "nothing".to_owned(),
+            },
+            "records" => self.log.len().to_string(),
+            "revisions" => format!("{:?}", self.table.outcome(id).unwrap().image_revisions),
+            // The revision of the gateway's image.
+            "image" => {
+                self.image_revision = id.parse().unwrap();
+                "ok".to_owned()
+            }
+            "level" => {
+                self.level = ClusterLevel(id.parse().unwrap());
+                "ok".to_owned()
             }
             "wait" => {
                 self.now.wall_ms += id.parse::<i64>().unwrap();
@@ -247,8 +277,7 @@ fn a_producer_commits_and_aborts_with_an_epoch_for_each_transaction() {
         show a -> Ongoing 1/0 t-0 t-1 u-0
         commit2 a 1/0 -> 1/1
         show a -> PrepareCommit 1/1 t-0 t-1 u-0
-        While markers are written, everything has to wait.
-        add2 a 1/1 t-0 -> Concurrent
+        While markers are written, these have to wait.
         commit2 a 1/0 -> Concurrent
         init a -> Concurrent
         marked a -> commit2 1/1
@@ -568,7 +597,10 @@ fn invalid_requests_are_refused() {
             image_revision: 7,
         };
         let show = |_| "ok".to_owned();
-        script.decide(|table, now| table.add_partitions(&request, now), show)
+        script.decide(
+            |table, now| table.add_partitions(&request, ClusterLevel::TOP, now),
+            show,
+        )
     };
     assert_eq!(many(0, 200_000), "ok");
     assert!(many(200_000, 100_000).starts_with("Coordinator(TooLarge"));

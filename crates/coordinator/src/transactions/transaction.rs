@@ -4,6 +4,7 @@
 //! reserved for the markers that end transactions of epoch 32766.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use chronik_storage::producer_state::EPOCH_PER_TRANSACTION;
 use chronik_types::epoch::ProducerEpoch;
@@ -67,6 +68,18 @@ impl Status {
     }
 }
 
+/// How a transaction ends: what its markers say, and which partitions get them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outcome {
+    /// From `EPOCH_PER_TRANSACTION` on, with the epoch after the transaction's own.
+    pub producer: ProducerIdAndEpoch,
+    pub is_commit: bool,
+    pub version: u32,
+    pub partitions: Partitions,
+    /// Of the cluster images in which gateways found the partitions.
+    pub image_revisions: RangeInclusive<u64>,
+}
+
 /// The last record of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
@@ -88,6 +101,8 @@ pub struct Transaction {
     pub version: u32,
     /// Revision of a cluster image that has all partitions.
     pub image_revision: u64,
+    /// The transaction before this one, while some of its markers may be missing. From cluster level 4 on.
+    pub previous: Option<Box<Outcome>>,
 }
 
 impl Transaction {
@@ -108,6 +123,7 @@ impl Transaction {
             started_ms: -1,
             version: 0,
             image_revision: 0,
+            previous: None,
         }
     }
 
@@ -151,6 +167,15 @@ impl Transaction {
         };
     }
 
+    /// Whether the next transaction may begin while this one ends. A new coordinator repeats this one's markers, so
+    /// partitions have to tell from the epoch that they are not for the next one. They cannot in the epoch that is
+    /// reserved for markers.
+    pub fn may_overlap(&self) -> bool {
+        self.version >= EPOCH_PER_TRANSACTION
+            && self.producer.epoch <= LAST_EPOCH
+            && self.previous.is_none()
+    }
+
     /// Adds partitions, and begins a transaction if none is open.
     pub fn with_partitions(&self, partitions: &Partitions, now_ms: i64) -> Transaction {
         let mut next = self.clone();
@@ -160,10 +185,7 @@ impl Transaction {
             next.started_ms = now_ms;
             next.image_revision = 0;
         }
-        for (topic, added) in partitions {
-            let known = next.partitions.entry(topic.clone()).or_default();
-            known.extend(added);
-        }
+        merge(&mut next.partitions, partitions);
         next.updated_ms = now_ms;
         next
     }
@@ -219,6 +241,7 @@ impl Transaction {
             next_producer_id: NO_PRODUCER,
             partitions: Partitions::new(),
             updated_ms: now_ms,
+            previous: None,
             ..self.clone()
         };
         if self.next_producer_id != NO_PRODUCER {
@@ -248,6 +271,13 @@ impl Transaction {
                 Some((self.updated_ms, id_expiration_ms))
             }
         }
+    }
+}
+
+/// Adds the partitions of `added` to `all`.
+pub fn merge(all: &mut Partitions, added: &Partitions) {
+    for (topic, partitions) in added {
+        all.entry(topic.clone()).or_default().extend(partitions);
     }
 }
 

@@ -187,6 +187,7 @@ where
 ///
 /// A commit is answered before its markers are written, so the next transaction of a busy producer always finds the
 /// previous one incomplete. The gateway asks again, because clients would wait 20 ms or more before they do.
+/// The coordinator may have stored the partitions before it answered so. No copy of the request is under way then.
 pub async fn add_partitions(
     services: &Services,
     snapshot: &Snapshot,
