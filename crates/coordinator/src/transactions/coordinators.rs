@@ -86,7 +86,7 @@ impl TransactionCoordinator {
         let add = move |table: &mut TransactionTable, step: &mut CoordinatorStep<'_>| {
             let now_ms = step.now.wall_ms;
             if let Some(decided_at) = decided_at {
-                let complete = table.complete(&request.transactional_id, decided_at, now_ms);
+                let complete = table.complete(&request.transactional_id, decided_at, step.now);
                 step.write(table, complete)?;
             }
             let Decision { records, answer } = table.add_partitions(&request, level, now_ms);

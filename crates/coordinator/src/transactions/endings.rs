@@ -283,6 +283,7 @@ impl Endings {
                     transactional_id,
                     topic,
                     partition,
+                    is_commit = outcome.is_commit,
                     "transaction cannot complete: a partition accepts no marker"
                 );
             }
@@ -296,7 +297,7 @@ impl Endings {
         loop {
             let (id, decided_at) = (ending.transactional_id.clone(), ending.decided_at);
             let complete = move |table: &mut TransactionTable, step: &mut CoordinatorStep<'_>| {
-                let records = table.complete(&id, decided_at, step.now.wall_ms);
+                let records = table.complete(&id, decided_at, step.now);
                 step.write(table, records)
             };
             let cost = cost_of(&ending.transactional_id);

@@ -145,11 +145,12 @@ fn a_transaction_can_end_in_every_way_while_the_previous_one_lacks_markers() {
         move 0 -> ok
         marked a -> commit2 1/1, abort2 1/2
         abort2 a 1/1 -> 1/2
-        By its timeout.
+        By its timeout, at the next coordinator, which cannot tell whether it has records.
         add2 a 1/2 t-0 -> ok
         wait 50000 -> 0
         commit2 a 1/2 -> 1/3
         add2 a 1/3 t-0 -> after markers
+        move 0 -> ok
         wait 59999 -> 0
         wait 1 -> 1
         marked a -> commit2 1/3, abort2 1/4
@@ -163,6 +164,26 @@ fn a_transaction_can_end_in_every_way_while_the_previous_one_lacks_markers() {
         init a -> 1/7
         move 0 -> ok
         unmarked a -> nothing
+        ",
+    );
+}
+
+#[test]
+fn the_timeout_starts_when_the_previous_transaction_has_its_markers() {
+    check(
+        "
+        init a -> 1/0
+        add2 a 1/0 t-0 -> ok
+        commit2 a 1/0 -> 1/1
+        add2 a 1/1 t-0 -> after markers
+        wait 100000 -> 0
+        add2 a 1/1 t-1 -> after markers
+        wait 100000 -> 0
+        marked a -> commit2 1/1
+        add2 a 1/1 t-2 -> ok
+        wait 59999 -> 0
+        wait 1 -> 1
+        marked a -> abort2 1/2
         ",
     );
 }

@@ -193,19 +193,25 @@ impl TransactionTable {
         &mut self,
         transactional_id: &str,
         decided_at: Offset,
-        now_ms: i64,
+        now: Now,
     ) -> Vec<Record> {
         let entry = self.by_id.get_mut(transactional_id);
         let Some(entry) = entry.filter(|entry| entry.decided_at == Some(decided_at)) else {
             return Vec::new();
         };
         if entry.transaction.status.is_ending() {
-            let complete = entry.transaction.completed(now_ms);
+            let complete = entry.transaction.completed(now.wall_ms);
             return vec![record(transactional_id, Some(&complete))];
         }
         entry.transaction.previous = None;
         entry.decided_at = None;
-        self.endings.remove(&decided_at);
+        if let (Some(id), None) = (self.endings.remove(&decided_at), entry.deadline) {
+            // The transaction was held back until now, so it gets its whole timeout.
+            let wall_ms = entry.transaction.started_ms;
+            entry.deadline = deadline(&self.config, &entry.transaction, Now { wall_ms, ..now });
+            self.deadlines
+                .extend(entry.deadline.map(|deadline| (deadline, id)));
+        }
         for request in std::mem::take(&mut entry.waiting) {
             // The request may have stopped waiting.
             let _ = request.send(());
@@ -266,6 +272,8 @@ impl TransactionTable {
         let continued = open.filter(|_| is_open(&transaction));
         let (begun_ms, deadline) = match (continued, self.now) {
             (Some(entry), _) => (entry.begun_ms, entry.deadline),
+            // It can have no records before `complete`, which starts its timeout.
+            (None, Some(now)) if transaction.previous.is_some() => (now.moment_ms(), None),
             (None, Some(now)) => (now.moment_ms(), deadline(&self.config, &transaction, now)),
             (None, None) => (0, None),
         };

@@ -136,7 +136,7 @@ impl Script {
                 let ending = self.table.next_ending(Offset(0), Offset(i64::MAX));
                 let ending = ending.expect("a transaction ends");
                 assert_eq!(&*ending.transactional_id, id);
-                let complete = self.table.complete(id, ending.decided_at, at_ms);
+                let complete = self.table.complete(id, ending.decided_at, self.now);
                 self.apply(complete);
                 let marker = |outcome: &Outcome| {
                     let kind = if outcome.is_commit { "commit" } else { "abort" };

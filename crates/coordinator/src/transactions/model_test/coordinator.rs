@@ -160,7 +160,7 @@ impl Model {
             {
                 self.reached.insert("replaced ending finished");
             }
-            let records = self.table.complete(ID, decided_at, self.now.wall_ms);
+            let records = self.table.complete(ID, decided_at, self.now);
             self.write(records);
             return Ok(());
         }
