@@ -6,12 +6,14 @@ import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from clusters import Cluster
+from clusters import Cluster, cpu_seconds
 from counting import Count, chronik, load, metric, started
 
 FEW, MANY = 4, 1_333
 # So slow that each record has a fetch of its own.
 RATE = 25
+# Records go to all of these partitions in turn. On a slow machine, several share a fetch.
+WIDE, WIDE_RATE = 4_000, 500
 # The consumer's first fetches name all partitions.
 WARM_UP_SECONDS = 3
 SECONDS = 5
@@ -20,6 +22,8 @@ SECONDS = 5
 class Cost(NamedTuple):
     sent_kb: float
     cpu_ms: float
+    gateway_microseconds: float
+    fetches: float
 
 
 def sent_bytes(pids: list[int]) -> int:
@@ -29,34 +33,48 @@ def sent_bytes(pids: list[int]) -> int:
     return sum(int(found) for line in own for found in re.findall(r"bytes_acked:(\d+)", line))
 
 
-def so_far(cluster: Cluster) -> tuple[float, float, float]:
-    """Records, which have one request each, then the gateway's bytes and the cluster's CPU seconds."""
-    records = metric(cluster, "gateway", "chronik_gateway_requests_total", api="Produce")
-    return records, sent_bytes(cluster.gateway_pids), cluster.cpu_seconds()
+def so_far(cluster: Cluster) -> list[float]:
+    """The records that were written, and then the totals of the fields of `Cost`."""
+    return [
+        metric(cluster, "broker", "chronik_broker_topic_produced_records_total"),
+        sent_bytes(cluster.gateway_pids) / 1e3,
+        cluster.cpu_seconds() * 1e3,
+        cpu_seconds(cluster.gateway_pids) * 1e6,
+        metric(cluster, "gateway", "chronik_gateway_requests_total", api="Fetch"),
+    ]
 
 
-def per_record(cluster: Cluster, watched: int) -> Cost:
+def per_record(cluster: Cluster, watched: int, *, written: int, rate: int, in_flight: int) -> Cost:
+    """The producer writes to the first `written` partitions, and the group reads all of them."""
     topic = f"watched-{watched}"
     load(cluster, "create", topic, partitions=watched, replicas=1)
-    # The producer writes to the first partition, and the group reads all of them.
-    single = {"partitions": 1, "size": 256, "in_flight": 1, "linger": "0s", "read": False}
-    count = RATE * (WARM_UP_SECONDS + SECONDS + 1)
-    run = started(cluster, "records", topic, groups=1, rate=RATE, records=count, **single)
+    small = {"partitions": written, "size": 256, "in_flight": in_flight, "linger": "0s", "read": False}
+    count = rate * (WARM_UP_SECONDS + SECONDS + 1)
+    run = started(cluster, "records", topic, groups=1, rate=rate, records=count, **small)
     time.sleep(WARM_UP_SECONDS)
     before = so_far(cluster)
     time.sleep(SECONDS)
     after = so_far(cluster)
     has_ended = run.done()
     run.result()
-    records, sent, cpu = (now - then for now, then in zip(after, before, strict=True))
-    if has_ended or not records or sent <= 0:
+    records, *used = (now - then for now, then in zip(after, before, strict=True))
+    if has_ended or not records or min(used) <= 0:
         raise SystemExit(f"the load on {topic} did not run during the whole measurement")
-    return Cost(sent / records / 1e3, cpu / records * 1e3)
+    return Cost(*(total / records for total in used))
 
 
 def measure() -> Iterator[Count]:
     with chronik(brokers=1, in_ram=True) as cluster:
-        for watched in (FEW, MANY):
-            cost = per_record(cluster, watched)
-            yield Count(f"{watched:,} watched partitions: KB from the gateway per record", cost.sent_kb, at_most=1.5)
-            yield Count(f"{watched:,} watched partitions: CPU ms of the cluster per record", cost.cpu_ms)
+        few, many = (per_record(cluster, watched, written=1, rate=RATE, in_flight=1) for watched in (FEW, MANY))
+    for watched, cost in ((FEW, few), (MANY, many)):
+        among = f"{watched:,} watched partitions"
+        yield Count(f"{among}: KB from the gateway per record", cost.sent_kb, at_most=1.5)
+        yield Count(f"{among}: CPU ms of the cluster per record", cost.cpu_ms)
+        yield Count(f"{among}: the gateway's CPU microseconds per record", cost.gateway_microseconds)
+    growth = many.gateway_microseconds / few.gateway_microseconds
+    yield Count(f"the gateway's CPU per record with {MANY:,} watched partitions, over {FEW}", growth, at_most=1.2)
+    with chronik(in_ram=True) as cluster:
+        wide = per_record(cluster, WIDE, written=WIDE, rate=WIDE_RATE, in_flight=100)
+    among = f"{WIDE:,} watched partitions, {WIDE_RATE} records/s"
+    yield Count(f"{among}: the gateway's CPU microseconds per record", wide.gateway_microseconds, at_most=250)
+    yield Count(f"{among}: fetches per record", wide.fetches)

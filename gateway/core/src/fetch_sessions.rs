@@ -7,8 +7,10 @@
 //! Only the principal that began a session can use or end it.
 
 pub mod at_brokers;
+pub mod partition;
+mod watched;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,13 +18,15 @@ use chronik_security::principal::Principal;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::at_brokers::BrokerSessions;
+use self::partition::{AnsweredPartition, PartitionKey, WantedPartition};
+use self::watched::WatchedPartitions;
 use crate::error::ErrorCode;
-use crate::protocol::fetch::{FetchResponse, PartitionFetched};
+use crate::protocol::fetch::{FetchResponse, TopicFetched};
 use crate::protocol::produce::TopicKey;
 
 /// A gateway accepts as many connections by default.
 pub const SESSIONS_MAX: usize = 10_000;
-/// Most partitions in all sessions together: about 70 MB, with the copies of what the brokers keep.
+/// Most partitions in all sessions together: about 100 MB, at 200 bytes each.
 const PARTITIONS_MAX: usize = 500_000;
 /// A new session may replace one that was not used for this long, or a smaller one that
 /// began this long ago (Kafka's rule).
@@ -31,20 +35,6 @@ const EVICTION_AGE: Duration = Duration::from_secs(120);
 /// Epoch of a request that starts a session, and of one that ends its session or wants none.
 const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
-
-/// A partition that a consumer fetches, and what the consumer was last sent about it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WantedPartition {
-    pub topic: TopicKey,
-    pub index: i32,
-    pub fetch_offset: i64,
-    pub max_bytes: i32,
-    pub current_leader_epoch: i32,
-    pub last_fetched_epoch: i32,
-    /// High watermark, last stable offset and log start offset in the last answer. `None`: the next answer contains the
-    /// partition.
-    pub sent: Option<[i64; 3]>,
-}
 
 /// What a fetch request contains about its session.
 #[derive(Debug)]
@@ -57,19 +47,22 @@ pub struct SessionRequest {
     pub uses_topic_ids: bool,
     /// All partitions; in a session, only those that changed.
     pub partitions: Vec<WantedPartition>,
-    pub forgotten: Vec<(TopicKey, i32)>,
+    pub forgotten: Vec<PartitionKey>,
 }
 
-/// A fetch with its complete list of partitions.
+/// One fetch, from its request to its answer.
 #[derive(Debug)]
 pub struct Fetch {
-    pub partitions: Arc<Vec<WantedPartition>>,
-    /// `None` unless the fetch continues a session. Many clients that begin one never use it.
-    pub at_brokers: Option<BrokerSessions>,
+    /// Empty until `take_due`, and unless the fetch continues a session.
+    pub at_brokers: BrokerSessions,
+    /// With those that the request does not name.
+    pub partition_count: usize,
+    /// The partitions of a request that continues no session.
+    named: Vec<WantedPartition>,
     kind: Kind,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 enum Kind {
     Sessionless,
     /// The answer starts a session.
@@ -81,20 +74,28 @@ enum Kind {
     Incremental {
         session_id: i32,
         epoch: i32,
+        state: Arc<Mutex<SessionState>>,
     },
 }
 
 #[derive(Debug)]
 struct Session {
     owner: Principal,
-
-    /// The epoch that the next request must have.
-    epoch: i32,
     uses_topic_ids: bool,
-    partitions: Arc<Vec<WantedPartition>>,
-    at_brokers: BrokerSessions,
+    partition_count: usize,
     began: Instant,
     used: Instant,
+    state: Arc<Mutex<SessionState>>,
+}
+
+/// What a session shares with its fetch. It has a lock of its own, so that a large session delays no others.
+#[derive(Debug)]
+struct SessionState {
+    /// The epoch that the next request must have.
+    epoch: i32,
+    /// The partitions of the full request, until the next one. Many clients begin a session with every fetch.
+    initial: Vec<WantedPartition>,
+    partitions: WatchedPartitions,
 }
 
 /// All sessions of this gateway.
@@ -112,6 +113,36 @@ struct Sessions {
 }
 
 impl Fetch {
+    pub fn continues_session(&self) -> bool {
+        matches!(self.kind, Kind::Incremental { .. })
+    }
+
+    /// Visits the topics of all partitions, due or not.
+    pub fn visit_topics(&self, mut visit: impl FnMut(&Arc<TopicKey>)) {
+        let watched = self.state().map(|state| state.partitions.topics());
+        let named = self.named.chunk_by(|a, b| a.key.topic == b.key.topic);
+        let named = named.map(|topic| &topic[0].key.topic);
+        for topic in named.chain(watched.iter().flatten()) {
+            visit(topic);
+        }
+    }
+
+    /// The partitions that the fetch has to look at. The others are settled in `at_brokers`.
+    pub fn take_due(&mut self) -> Vec<WantedPartition> {
+        let taken = self.state().map(|mut state| state.partitions.take_due());
+        let Some((due, at_brokers)) = taken else {
+            return std::mem::take(&mut self.named);
+        };
+        self.at_brokers = at_brokers;
+        due
+    }
+
+    /// Returns the partitions that were woken in `at_brokers`.
+    pub fn look_up(&self, woken: Vec<PartitionKey>) -> Vec<WantedPartition> {
+        let found = self.state().map(|state| state.partitions.look_up(woken));
+        found.unwrap_or_default()
+    }
+
     /// An answer without partitions, in place of `finish`. A session goes on, and a new one does not begin.
     pub fn unanswered(self) -> FetchResponse {
         let session_id = match self.kind {
@@ -122,6 +153,23 @@ impl Fetch {
             session_id,
             ..FetchResponse::default()
         }
+    }
+
+    fn new(kind: Kind, named: Vec<WantedPartition>, partition_count: usize) -> Self {
+        Fetch {
+            at_brokers: BrokerSessions::default(),
+            partition_count,
+            named,
+            kind,
+        }
+    }
+
+    /// `None` without a session, and once a later request has taken the session over. This fetch is refused then.
+    fn state(&self) -> Option<MutexGuard<'_, SessionState>> {
+        let Kind::Incremental { epoch, state, .. } = &self.kind else {
+            return None;
+        };
+        Some(state.lock()).filter(|state| state.epoch == *epoch)
     }
 }
 
@@ -142,13 +190,8 @@ impl FetchSessions {
         }
     }
 
-    /// Determines which partitions a request is about.
+    /// Applies a request to its session, if it has one.
     pub fn begin(&self, request: SessionRequest, now: Instant) -> Result<Fetch, ErrorCode> {
-        let fetch = |partitions, at_brokers, kind| Fetch {
-            partitions,
-            at_brokers,
-            kind,
-        };
         if matches!(request.epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             if request.session_id != 0 {
                 let mut sessions = self.lock();
@@ -164,97 +207,116 @@ impl FetchSessions {
                 },
                 _ => Kind::Sessionless,
             };
-            return Ok(fetch(Arc::new(request.partitions), None, kind));
+            let count = request.partitions.len();
+            return Ok(Fetch::new(kind, request.partitions, count));
         }
         let mut sessions = self.lock();
         let session = sessions.of(&request);
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        if session.epoch != request.epoch {
+        let mut state = session.state.lock();
+        if state.epoch != request.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        session.epoch = next_epoch(session.epoch);
+        state.epoch = next_epoch(state.epoch);
         session.used = now;
         let kind = Kind::Incremental {
             session_id: request.session_id,
-            epoch: session.epoch,
+            epoch: state.epoch,
+            state: session.state.clone(),
         };
-        let at_brokers = Some(session.at_brokers.clone());
-        if request.partitions.is_empty() && request.forgotten.is_empty() {
-            return Ok(fetch(session.partitions.clone(), at_brokers, kind));
+        let (changed, forgotten) = (&request.partitions, &request.forgotten);
+        let initial = std::mem::take(&mut state.initial);
+        if initial.is_empty() && changed.is_empty() && forgotten.is_empty() {
+            return Ok(Fetch::new(kind, Vec::new(), session.partition_count));
         }
-        let before = session.partitions.len();
-        let partitions = Arc::make_mut(&mut session.partitions);
-        change(partitions, request.partitions, &request.forgotten);
-        let partitions = session.partitions.clone();
-        sessions.partition_count = sessions.partition_count - before + partitions.len();
-        if partitions.is_empty() {
+        state.partitions.change(&initial, &[]);
+        state.partitions.change(changed, forgotten);
+        let count = state.partitions.count();
+        drop(state);
+        let before = std::mem::replace(&mut session.partition_count, count);
+        sessions.partition_count = sessions.partition_count - before + count;
+        if count == 0 {
             sessions.remove(request.session_id);
-            return Ok(fetch(partitions, None, Kind::Sessionless));
+            return Ok(Fetch::new(Kind::Sessionless, Vec::new(), 0));
         }
         if sessions.partition_count > sessions.partitions_max {
             sessions.remove(request.session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        Ok(fetch(partitions, at_brokers, kind))
+        Ok(Fetch::new(kind, Vec::new(), count))
     }
 
-    /// Turns an answer about all partitions of `fetch`, in their order, into the one that the client gets.
-    pub fn finish(&self, fetch: Fetch, response: &mut FetchResponse, now: Instant) {
-        let Fetch {
-            mut partitions,
-            kind,
-            ..
-        } = fetch;
-        match kind {
+    /// Builds the client's answer. `answers` has all partitions that were due or woken, in the order of their places.
+    pub fn finish(
+        &self,
+        fetch: Fetch,
+        mut answers: Vec<AnsweredPartition>,
+        now: Instant,
+    ) -> FetchResponse {
+        let mut response = FetchResponse::default();
+        match fetch.kind {
             Kind::Sessionless => {}
             Kind::Full {
                 uses_topic_ids,
                 owner,
             } => {
-                let answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-                let answered = Arc::unwrap_or_clone(partitions).into_iter().zip(answers);
-                // A partition that was named twice is refused the second time, and kept once.
-                let refused = ErrorCode::InvalidRequest.code();
-                let answered = answered.filter(|(_, answer)| answer.error_code != refused);
-                let partitions = answered.map(|(mut partition, answer)| {
-                    partition.sent = sent(answer);
-                    partition
-                });
+                let state = SessionState::new(&answers);
                 let session = Session {
                     owner,
-                    epoch: next_epoch(INITIAL_EPOCH),
                     uses_topic_ids,
-                    partitions: Arc::new(partitions.collect()),
-                    at_brokers: BrokerSessions::default(),
+                    partition_count: state.initial.len(),
                     began: now,
                     used: now,
+                    state: Arc::new(Mutex::new(state)),
                 };
                 response.session_id = self.lock().add(session, now).unwrap_or(0);
             }
-            Kind::Incremental { session_id, epoch } => {
+            Kind::Incremental {
+                session_id,
+                epoch,
+                state,
+            } => {
                 response.session_id = session_id;
-                let mut sessions = self.lock();
-                match sessions.by_id.get_mut(&session_id) {
-                    Some(session) if session.epoch != epoch => {
-                        response.error_code = ErrorCode::InvalidFetchSessionEpoch.code();
-                        response.topics.clear();
-                    }
-                    Some(session) => {
-                        drop(partitions);
-                        keep_changes(Arc::make_mut(&mut session.partitions), response);
-                    }
-                    // The session was dropped meanwhile. The client's next request will be refused.
-                    None => keep_changes(Arc::make_mut(&mut partitions), response),
+                // If the session was dropped meanwhile, the client's next request will be refused.
+                let mut state = state.lock();
+                if state.epoch != epoch {
+                    response.error_code = ErrorCode::InvalidFetchSessionEpoch.code();
+                    return response;
                 }
+                state.partitions.store(&mut answers, fetch.at_brokers);
             }
         }
+        response.topics = by_topic(answers);
+        response
     }
 
     fn lock(&self) -> MutexGuard<'_, Sessions> {
         self.inner.lock()
+    }
+}
+
+impl SessionState {
+    /// After the answer to a full request.
+    fn new(answers: &[AnsweredPartition]) -> Self {
+        // A partition that was named twice is refused the second time, and kept once.
+        let refused = ErrorCode::InvalidRequest.code();
+        let kept = answers
+            .iter()
+            .filter(|one| one.answer.error_code != refused);
+        let mut initial = Vec::from_iter(kept.map(|one| {
+            let mut wanted = one.wanted.clone();
+            wanted.slot.sent = one.sent();
+            wanted
+        }));
+        initial.shrink_to_fit();
+        SessionState {
+            epoch: next_epoch(INITIAL_EPOCH),
+            initial,
+            partitions: WatchedPartitions::default(),
+        }
     }
 }
 
@@ -266,7 +328,7 @@ impl Sessions {
 
     /// Adds a session and returns its id; `None` if there is no room.
     fn add(&mut self, session: Session, now: Instant) -> Option<i32> {
-        let size = session.partitions.len();
+        let size = session.partition_count;
         if !self.make_room(size, now) {
             return None;
         }
@@ -283,7 +345,7 @@ impl Sessions {
 
     fn remove(&mut self, id: i32) {
         if let Some(session) = self.by_id.remove(&id) {
-            self.partition_count -= session.partitions.len();
+            self.partition_count -= session.partition_count;
         }
     }
 
@@ -298,7 +360,7 @@ impl Sessions {
         }
         let is_old = |at: Instant| now.saturating_duration_since(at) > EVICTION_AGE;
         let evictable = self.by_id.iter().filter_map(|(id, session)| {
-            let (is_used, its_size) = (!is_old(session.used), session.partitions.len());
+            let (is_used, its_size) = (!is_old(session.used), session.partition_count);
             let may_go = !is_used || (is_old(session.began) && its_size < size);
             may_go.then_some((is_used, its_size, *id))
         });
@@ -318,85 +380,26 @@ fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-/// Applies the changes that a request makes to the partitions of its session.
-fn change(
-    partitions: &mut Vec<WantedPartition>,
-    changed: Vec<WantedPartition>,
-    forgotten: &[(TopicKey, i32)],
-) {
-    let key = |partition: &WantedPartition| (partition.topic.clone(), partition.index);
-    // Most requests name few partitions, and it is cheaper to compare indexes than to hash all keys.
-    let indexes = changed.iter().map(|partition| partition.index);
-    let indexes: BTreeSet<i32> = indexes.chain(forgotten.iter().map(|key| key.1)).collect();
-    let mut places: HashMap<(TopicKey, i32), usize> = HashMap::new();
-    for (place, partition) in partitions.iter().enumerate() {
-        if indexes.contains(&partition.index) {
-            places.insert(key(partition), place);
-        }
-    }
-    for mut partition in changed {
-        let next = partitions.len();
-        let place = *places.entry(key(&partition)).or_insert(next);
-        match partitions.get_mut(place) {
-            Some(known) => {
-                partition.sent = known.sent;
-                *known = partition;
-            }
-            None => partitions.push(partition),
-        }
-    }
-    let gone: BTreeSet<usize> = forgotten
-        .iter()
-        .filter_map(|key| places.get(key).copied())
-        .collect();
-    if !gone.is_empty() {
-        let mut place = 0..;
-        partitions.retain(|_| place.next().is_none_or(|place| !gone.contains(&place)));
-    }
-}
-
-/// Removes from the answer what the client has already been sent, and stores what it is sent now.
-/// Partitions with records move to the end, so that they do not use up the room of the others next time.
-fn keep_changes(partitions: &mut Vec<WantedPartition>, response: &mut FetchResponse) {
-    let mut known = partitions.iter_mut();
-    let mut has_records = Vec::with_capacity(known.len());
-    for topic in &mut response.topics {
-        topic.partitions.retain(|answer| {
-            let partition = known.next();
-            let partition = partition.expect("an answer is about the partitions of its session");
-            assert_eq!(
-                partition.index, answer.index,
-                "answers are in the order asked"
-            );
-            let (now, records_size) = (sent(answer), answer.records_size());
-            has_records.push(records_size > 0);
-            let has_changed = now.is_none()
-                || now != partition.sent
-                || records_size > 0
-                || answer.diverging_epoch.is_some();
-            partition.sent = now;
-            has_changed
+/// Consecutive partitions of the same topic form one topic of the answer.
+fn by_topic(answers: Vec<AnsweredPartition>) -> Vec<TopicFetched> {
+    let mut topics = Vec::new();
+    let mut answers = answers.into_iter();
+    while let Some(first) = answers.as_slice().first() {
+        let key = &first.wanted.key.topic;
+        let rest = answers.as_slice().iter();
+        let count = rest.take_while(|one| one.wanted.key.topic == *key).count();
+        let (name, topic_id) = match TopicKey::clone(key) {
+            TopicKey::Name(name) => (name, Default::default()),
+            TopicKey::Id(id) => (Default::default(), id),
+        };
+        let partitions = answers.by_ref().take(count).map(|one| one.answer);
+        topics.push(TopicFetched {
+            name,
+            topic_id,
+            partitions: partitions.collect(),
         });
     }
-    response.topics.retain(|topic| !topic.partitions.is_empty());
-    if has_records.contains(&true) {
-        let mut has_records = has_records.into_iter();
-        let all = std::mem::take(partitions).into_iter();
-        let (served, mut quiet): (Vec<_>, Vec<_>) =
-            all.partition(|_| has_records.next().unwrap_or(false));
-        quiet.extend(served);
-        *partitions = quiet;
-    }
-}
-
-/// What the client has been sent after this answer. `None` after an error, so that everything is sent again.
-fn sent(answer: &PartitionFetched) -> Option<[i64; 3]> {
-    let known = [
-        answer.high_watermark,
-        answer.last_stable_offset,
-        answer.log_start_offset,
-    ];
-    (answer.error_code == 0).then_some(known)
+    topics
 }
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
 //! Allocations per request. The gateway shares its thread with the test's client, whose few allocations are included.
 //! `tests/tests/it/budgets.rs` counts system calls and wakes.
 
-use chronik_fuzz::{Budget, allocations, assert_within_budgets};
+use std::sync::Arc;
+
+use chronik_fuzz::{Budget, allocations, assert_within_budgets, taken_by};
 
 use super::fetch_test::fetch;
 use super::*;
+use crate::testing::fakes::broker::HIGH_WATERMARK;
 use chronik_gateway_core::protocol::rights::{READ_TOPIC, WRITE_TOPIC};
 
 /// Rounds are short, so that one passes without the work of timers even on a busy machine.
@@ -59,4 +62,65 @@ async fn check_budgets(cluster: Cluster) {
     });
     let fetch = Budget::new("allocations to fetch", FETCH_BUDGET, fetched.await);
     assert_within_budgets(REQUESTS, &[produce, fetch]);
+}
+
+#[test]
+fn a_fetch_in_a_session_costs_the_same_with_few_and_with_many_quiet_partitions() {
+    let (few, many) = (cost_in_session(10), cost_in_session(4000));
+    println!("allocations and bytes: {few:?} with few partitions, {many:?} with many");
+    // Both vary a little between runs. Waking all partitions would add 175 allocations and 1.5 MB.
+    assert!(few.0 > 0 && many.0 <= few.0 + 5, "{few:?}, {many:?}");
+    assert!(many.1 <= few.1 + 8192, "{few:?}, {many:?}");
+}
+
+/// The fewest allocations of several fetches, and the median of the most bytes that each holds at a time. Before each,
+/// one partition gets a record, the client moves on in another, and a new image changes a third.
+fn cost_in_session(count: i32) -> (u64, usize) {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().unwrap();
+    let _entered = runtime.enter();
+    let cluster = runtime.block_on(Cluster::enforcing());
+    let leaders = Vec::from_iter((0..count).map(|index| Some(1 + index % 3)));
+    let topic_id = cluster.controller.add_topic("wide", 100, &leaders);
+    for broker in &cluster.brokers {
+        *broker.state.session.lock() = Some(Vec::new());
+    }
+    let at = |indexes: &[i32], fetch_offset| {
+        let mut request = fetch("wide", indexes, 0, 1 << 20);
+        for partition in &mut request.topics[0].partitions {
+            partition.fetch_offset = fetch_offset;
+        }
+        request
+    };
+    let mut client = runtime.block_on(cluster.client(0));
+    let mut request = at(&Vec::from_iter(0..count), HIGH_WATERMARK);
+    let (mut session_id, mut fewest, mut held) = (0, u64::MAX, Vec::new());
+    for round in 0..ROUNDS as i32 {
+        cluster.controller.change_image(|image| {
+            let topic = image.topics.get_mut(&chronik_types::id::TopicId(topic_id));
+            Arc::make_mut(topic.unwrap()).partitions[9].isr.reverse();
+        });
+        runtime.block_on(cluster.allow(&[(READ_TOPIC, "wide")]));
+        // `allow` has closed a connection, whose buffers must not be freed during the fetch.
+        runtime.block_on(client.call(&k::ApiVersionsRequest::default(), 0));
+        let index = round % 9;
+        let broker = &cluster.brokers[index as usize % 3];
+        broker.set_records(100 + index as u64, batch_with_headers(&[]));
+        (request.session_id, request.session_epoch) = (session_id, round);
+        let (before, mut response) = (allocations(), None);
+        let bytes = taken_by("a fetch", 0, || {
+            response = Some(runtime.block_on(client.call(&request, 11)));
+        });
+        fewest = fewest.min(allocations() - before);
+        held.push(bytes);
+        let response = response.unwrap();
+        let answered = &response.responses[0].partitions;
+        assert_eq!(answered.len(), if round == 0 { count as usize } else { 1 });
+        assert_eq!(answered[0].partition_index, index);
+        broker.state.records.lock().clear();
+        session_id = response.session_id;
+        request = at(&[index], HIGH_WATERMARK + 1 + i64::from(round));
+    }
+    held.sort_unstable();
+    (fewest, held[ROUNDS / 2])
 }

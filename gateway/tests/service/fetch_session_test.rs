@@ -2,10 +2,11 @@
 
 use super::fetch_test::fetch;
 use super::*;
+use crate::testing::fakes::broker::HIGH_WATERMARK;
 use crate::testing::hint;
 
-/// A client whose session has the partitions of the topic "wide". Broker 1 leads Raft groups 90 to 92, and broker 2
-/// leads 93.
+/// A client whose session has the partitions of the topic "wide", at their ends. Broker 1 leads Raft groups 90 to 92,
+/// and broker 2 leads 93.
 struct Consumer {
     cluster: Cluster,
     client: KafkaClient,
@@ -24,13 +25,14 @@ impl Consumer {
             client.call(&all_topics(), 1).await.topics.len() == 2
         })
         .await;
-        let mut next = fetch("wide", &[0, 1, 2, 3], 0, 1 << 20);
+        let mut next = fetch("wide", &[], 0, 1 << 20);
         next.session_epoch = 0;
         let mut consumer = Consumer {
             cluster,
             client,
             next,
         };
+        consumer.seek(&[0, 1, 2, 3], HIGH_WATERMARK);
         assert_eq!(consumer.poll().await.len(), 4);
         assert!(consumer.poll().await.is_empty());
         assert_eq!(consumer.sent(), ["full [90, 91, 92]", "begin [90, 91, 92]"]);
@@ -42,6 +44,7 @@ impl Consumer {
         let answer = self.client.call(&self.next, 11).await;
         assert_eq!(answer.error_code, 0);
         self.next.topics.clear();
+        self.next.forgotten_topics_data.clear();
         self.next.session_id = answer.session_id;
         self.next.session_epoch += 1;
         let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
@@ -50,6 +53,21 @@ impl Consumer {
             (one.partition_index, one.error_code, has_records)
         });
         seen.collect()
+    }
+
+    /// Makes the next request add these partitions, or move them to `fetch_offset`.
+    fn seek(&mut self, indexes: &[i32], fetch_offset: i64) {
+        self.next.topics = fetch("wide", indexes, 0, 0).topics;
+        for partition in &mut self.next.topics[0].partitions {
+            partition.fetch_offset = fetch_offset;
+        }
+    }
+
+    fn forget(&mut self, indexes: &[i32]) {
+        self.next.forgotten_topics_data = vec![message!(k::fetch_request::ForgottenTopic {
+            topic: "wide".into(),
+            partitions: indexes.to_vec(),
+        })];
     }
 
     /// The requests that broker 1 has received since the last call.
@@ -75,10 +93,45 @@ async fn a_broker_gets_only_the_changes_of_a_session_and_its_rotation() {
     assert_eq!(consumer.sent(), ["-[] +[]", "-[] +[]"]);
 
     consumer.cluster.brokers[0].state.records.lock().clear();
-    consumer.next.topics = fetch("wide", &[1], 0, 0).topics;
-    consumer.next.topics[0].partitions[0].fetch_offset = 5;
+    consumer.seek(&[1], 5);
     assert!(consumer.poll().await.is_empty());
     assert_eq!(consumer.sent(), ["-[90] +[91, 90]"]);
+}
+
+#[tokio::test]
+async fn a_broker_gets_the_partitions_that_a_client_removes_or_adds() {
+    let mut consumer = Consumer::start().await;
+    consumer.forget(&[1]);
+    assert!(consumer.poll().await.is_empty());
+    consumer.seek(&[1], HIGH_WATERMARK);
+    assert_eq!(consumer.poll().await, [(1, 0, false)]);
+    assert_eq!(consumer.sent(), ["-[91] +[]", "-[] +[91]"]);
+}
+
+#[tokio::test]
+async fn a_session_that_a_fetch_has_not_used_is_replaced() {
+    let mut consumer = Consumer::start().await;
+    consumer.forget(&[0, 1, 2]);
+    assert!(consumer.poll().await.is_empty());
+    consumer.seek(&[0, 1], HIGH_WATERMARK);
+    assert_eq!(consumer.poll().await, [(0, 0, false), (1, 0, false)]);
+    let first = consumer.cluster.brokers[0].state.fetches.lock()[0].clone();
+    assert_eq!(&first.replaced_session_id[..], b"id");
+    assert_eq!(consumer.sent(), ["begin [90, 91]"]);
+}
+
+#[tokio::test]
+async fn an_error_is_in_every_answer_and_new_offsets_are_in_one() {
+    let mut consumer = Consumer::start().await;
+    let broker = consumer.cluster.brokers[0].state.clone();
+    consumer.cluster.brokers[0].set_not_leader(91, hint(1, 1));
+    broker.high_watermarks.lock().insert(92, HIGH_WATERMARK + 1);
+    let failed = (1, ErrorCode::NotLeaderOrFollower.code(), false);
+    assert_eq!(consumer.poll().await, [failed, (2, 0, false)]);
+    assert_eq!(consumer.poll().await, [failed]);
+    broker.not_leader_of.lock().clear();
+    assert_eq!(consumer.poll().await, [(1, 0, false)]);
+    assert!(consumer.poll().await.is_empty());
 }
 
 #[tokio::test]
@@ -108,4 +161,27 @@ async fn a_partition_leaves_the_session_of_a_broker_that_no_longer_leads_it() {
     assert_eq!(consumer.poll().await, [(1, 0, true)]);
     assert_eq!(consumer.poll().await, [(1, 0, true)]);
     assert_eq!(consumer.sent(), ["-[] +[]", "full [90, 92]", "-[91] +[]"]);
+}
+
+#[tokio::test]
+async fn the_quiet_partitions_of_a_broker_that_does_not_answer_get_errors() {
+    let mut consumer = Consumer::start().await;
+    *consumer.cluster.brokers[0].state.holds_fetches.lock() = true;
+    let failed = [0, 1, 2].map(|index| (index, ErrorCode::NotLeaderOrFollower.code(), false));
+    assert_eq!(consumer.poll().await, failed);
+    *consumer.cluster.brokers[0].state.holds_fetches.lock() = false;
+    assert_eq!(
+        consumer.poll().await,
+        [0, 1, 2].map(|index| (index, 0, false))
+    );
+    assert_eq!(consumer.sent(), ["-[] +[]", "begin [90, 91, 92]"]);
+}
+
+/// A quota changes that limit from one fetch to the next.
+#[tokio::test]
+async fn a_new_limit_for_the_whole_fetch_changes_no_partition() {
+    let mut consumer = Consumer::start().await;
+    consumer.next.max_bytes = 100;
+    assert!(consumer.poll().await.is_empty());
+    assert_eq!(consumer.sent(), ["-[] +[]"]);
 }

@@ -14,6 +14,7 @@ mod budget_test;
 mod client_metrics_test;
 mod configs_test;
 mod fetch_memory_test;
+mod fetch_session_model_test;
 mod fetch_session_test;
 mod fetch_test;
 mod fuzz_test;

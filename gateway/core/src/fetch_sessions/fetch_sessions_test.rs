@@ -1,27 +1,30 @@
 //! Tests fetch sessions by Kafka's rules, without a network.
 
 use bytes::Bytes;
+use chronik_fuzz::held_bytes;
+use chronik_proto::v1;
+use chronik_types::id::BrokerId;
 
+use super::partition::PartitionAsk;
 use super::*;
-use crate::protocol::fetch::TopicFetched;
+use crate::protocol::fetch::PartitionFetched;
 
 /// High watermark of every partition, unless a test changes it.
 const END: i64 = 10;
 
-fn topic() -> TopicKey {
-    TopicKey::Name("t".into())
+fn key(index: i32) -> PartitionKey {
+    let topic = Arc::new(TopicKey::Name("t".into()));
+    PartitionKey { topic, index }
 }
 
 fn wanted(index: i32, fetch_offset: i64) -> WantedPartition {
-    WantedPartition {
-        topic: topic(),
-        index,
+    let ask = PartitionAsk {
         fetch_offset,
         max_bytes: 1 << 20,
         current_leader_epoch: -1,
         last_fetched_epoch: -1,
-        sent: None,
-    }
+    };
+    WantedPartition::new(key(index), ask, index as u64)
 }
 
 fn request(session_id: i32, epoch: i32, partitions: Vec<WantedPartition>) -> SessionRequest {
@@ -35,33 +38,60 @@ fn request(session_id: i32, epoch: i32, partitions: Vec<WantedPartition>) -> Ses
     }
 }
 
-fn indexes<'a>(partitions: impl IntoIterator<Item = &'a WantedPartition>) -> Vec<i32> {
-    partitions.into_iter().map(|p| p.index).collect()
+/// A fetch with its due partitions, in order.
+struct Running {
+    fetch: Fetch,
+    due: Vec<WantedPartition>,
+}
+
+fn running(sessions: &FetchSessions, request: SessionRequest, now: Instant) -> Running {
+    let mut fetch = sessions.begin(request, now).unwrap();
+    let mut due = fetch.take_due();
+    due.sort_by_key(|partition| partition.slot.place);
+    Running { fetch, due }
+}
+
+impl Running {
+    fn indexes(&self) -> Vec<i32> {
+        self.due.iter().map(|one| one.key.index).collect()
+    }
+
+    /// Lets a broker keep the due partitions in its session.
+    fn with_broker(mut self) -> Self {
+        let session = self.fetch.at_brokers.by_broker.entry(BrokerId(1));
+        let (session, mut start) = (session.or_default(), v1::FetchStart::default());
+        session.begin_request(&mut start);
+        for one in &mut self.due {
+            let ask = v1::PartitionFetch {
+                raft_group_id: one.key.index as u64,
+                ..Default::default()
+            };
+            session.add(&mut start, BrokerId(1), ask, &mut one.slot);
+        }
+        session.answered(b"id");
+        self
+    }
 }
 
 /// Answers a fetch; `change` modifies the partitions of the answer. Returns session id,
 /// error code, and the partitions that the client gets.
 fn answer(
     sessions: &FetchSessions,
-    fetch: Fetch,
+    Running { fetch, due }: Running,
     now: Instant,
     change: impl Fn(&mut PartitionFetched),
 ) -> (i32, i16, Vec<i32>) {
-    let answers = fetch.partitions.iter().map(|partition| {
-        let mut answer = PartitionFetched::failed(partition.index, 0);
+    let answers = due.into_iter().map(|wanted| {
+        let mut answer = PartitionFetched::failed(wanted.key.index, 0);
         (answer.high_watermark, answer.log_start_offset) = (END, 0);
         change(&mut answer);
-        answer
+        AnsweredPartition {
+            wanted,
+            answer,
+            reported: Some([END, -1, 0]),
+        }
     });
-    let topic = TopicFetched {
-        partitions: answers.collect(),
-        ..TopicFetched::default()
-    };
-    let mut response = FetchResponse {
-        topics: vec![topic],
-        ..FetchResponse::default()
-    };
-    sessions.finish(fetch, &mut response, now);
+    let response = sessions.finish(fetch, answers.collect(), now);
     let returned = response.topics.iter().flat_map(|topic| &topic.partitions);
     let returned = returned.map(|partition| partition.index).collect();
     (response.session_id, response.error_code, returned)
@@ -70,7 +100,7 @@ fn answer(
 /// A new session of partitions 0 to `count`.
 fn begin(sessions: &FetchSessions, count: i32, now: Instant) -> i32 {
     let partitions = (0..count).map(|index| wanted(index, 0)).collect();
-    let fetch = sessions.begin(request(0, 0, partitions), now).unwrap();
+    let fetch = running(sessions, request(0, 0, partitions), now);
     let (session_id, error, returned) = answer(sessions, fetch, now, |_| {});
     assert_eq!((error, returned.len()), (0, count as usize));
     session_id
@@ -82,8 +112,8 @@ fn a_session_takes_changes_and_returns_only_changed_partitions() {
     let id = begin(&sessions, 4, now);
     assert!(id > 0);
 
-    let fetch = sessions.begin(request(id, 1, Vec::new()), now).unwrap();
-    assert_eq!(indexes(&*fetch.partitions), [0, 1, 2, 3]);
+    let fetch = running(&sessions, request(id, 1, Vec::new()), now);
+    assert_eq!(fetch.indexes(), [0, 1, 2, 3]);
     let moved = |answer: &mut PartitionFetched| match answer.index {
         0 => answer.records = vec![Bytes::from_static(b"records")],
         1 => answer.high_watermark = END + 1,
@@ -94,10 +124,10 @@ fn a_session_takes_changes_and_returns_only_changed_partitions() {
 
     // The partition with records moves to the end. The one that failed is sent again once it works.
     let mut next = request(id, 2, vec![wanted(0, 5), wanted(7, 0)]);
-    next.forgotten = vec![(topic(), 3), (topic(), 99)];
-    let fetch = sessions.begin(next, now).unwrap();
-    assert_eq!(indexes(&*fetch.partitions), [1, 2, 0, 7]);
-    assert_eq!(fetch.partitions[2].fetch_offset, 5);
+    next.forgotten = vec![key(3), key(99)];
+    let fetch = running(&sessions, next, now);
+    assert_eq!(fetch.indexes(), [1, 2, 0, 7]);
+    assert_eq!(fetch.due[2].slot.ask.fetch_offset, 5);
     let same = |answer: &mut PartitionFetched| {
         answer.high_watermark += i64::from(answer.index == 1);
     };
@@ -120,8 +150,8 @@ fn requests_with_a_wrong_epoch_are_rejected() {
     assert_eq!(refused(by_id), ErrorCode::FetchSessionTopicIdError);
 
     // The second request arrives before the first is answered: only one of the two can be right.
-    let first = sessions.begin(request(id, 1, Vec::new()), now).unwrap();
-    let second = sessions.begin(request(id, 2, Vec::new()), now).unwrap();
+    let first = running(&sessions, request(id, 1, Vec::new()), now);
+    let second = running(&sessions, request(id, 2, Vec::new()), now);
     let invalid = ErrorCode::InvalidFetchSessionEpoch.code();
     assert_eq!(answer(&sessions, first, now, |_| {}), (id, invalid, vec![]));
     assert_eq!(answer(&sessions, second, now, |_| {}), (id, 0, vec![]));
@@ -132,13 +162,13 @@ fn a_session_ends_with_its_last_partition_or_when_it_is_closed() {
     let (sessions, now) = (FetchSessions::default(), Instant::now());
     let id = begin(&sessions, 1, now);
     let mut empty = request(id, 1, Vec::new());
-    empty.forgotten = vec![(topic(), 0)];
-    let fetch = sessions.begin(empty, now).unwrap();
+    empty.forgotten = vec![key(0)];
+    let fetch = running(&sessions, empty, now);
     assert_eq!(answer(&sessions, fetch, now, |_| {}), (0, 0, vec![]));
 
     let id = begin(&sessions, 1, now);
     let last = request(id, FINAL_EPOCH, vec![wanted(0, 0)]);
-    let fetch = sessions.begin(last, now).unwrap();
+    let fetch = running(&sessions, last, now);
     assert_eq!(answer(&sessions, fetch, now, |_| {}), (0, 0, vec![0]));
     let ended = sessions.begin(request(id, 1, Vec::new()), now);
     assert_eq!(ended.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
@@ -155,7 +185,7 @@ fn sessions_are_bounded_and_old_ones_are_evicted_for_larger_ones() {
 
     let later = start + EVICTION_AGE + Duration::from_secs(1);
     for id in [small, medium] {
-        let fetch = sessions.begin(request(id, 1, Vec::new()), later).unwrap();
+        let fetch = running(&sessions, request(id, 1, Vec::new()), later);
         answer(&sessions, fetch, later, |_| {});
     }
     assert_eq!(begin(&sessions, 1, later), 0, "none is smaller");
@@ -177,9 +207,7 @@ fn sessions_are_bounded_and_old_ones_are_evicted_for_larger_ones() {
 #[test]
 fn another_principal_can_neither_use_nor_end_a_session() {
     let (sessions, now) = (FetchSessions::default(), Instant::now());
-    let first = sessions
-        .begin(request(0, 0, vec![wanted(0, 0)]), now)
-        .unwrap();
+    let first = running(&sessions, request(0, 0, vec![wanted(0, 0)]), now);
     let (id, ..) = answer(&sessions, first, now, |_| {});
     let foreign = |epoch| SessionRequest {
         principal: Principal::user("reader"),
@@ -192,6 +220,70 @@ fn another_principal_can_neither_use_nor_end_a_session() {
     for epoch in [INITIAL_EPOCH, FINAL_EPOCH] {
         sessions.begin(foreign(epoch), now).unwrap();
     }
-    let next = sessions.begin(request(id, 1, Vec::new()), now).unwrap();
-    assert_eq!(indexes(next.partitions.iter()), [0]);
+    let next = running(&sessions, request(id, 1, Vec::new()), now);
+    assert_eq!(next.indexes(), [0]);
+}
+
+/// A session whose client has read all of its partitions, which a broker keeps. Its next epoch is 2.
+fn settled(sessions: &FetchSessions, count: i32, now: Instant) -> i32 {
+    let id = begin(sessions, count, now);
+    let at_end = (0..count).map(|index| wanted(index, END)).collect();
+    let fetch = running(sessions, request(id, 1, at_end), now).with_broker();
+    assert_eq!(answer(sessions, fetch, now, |_| {}), (id, 0, vec![]));
+    id
+}
+
+#[test]
+fn a_partition_is_due_from_a_change_until_its_client_has_read_all_of_it() {
+    let (sessions, now) = (FetchSessions::default(), Instant::now());
+    let id = settled(&sessions, 4, now);
+    let mut epochs = 2..;
+    let mut due = |changed| {
+        let request = request(id, epochs.next().unwrap(), changed);
+        let fetch = running(&sessions, request, now).with_broker();
+        let due = fetch.indexes();
+        answer(&sessions, fetch, now, |_| {});
+        due
+    };
+    assert!(due(vec![wanted(0, END)]).is_empty());
+    assert_eq!(due(vec![wanted(2, END - 1), wanted(7, END)]), [2, 7]);
+    assert_eq!(due(vec![]), [2]);
+    assert_eq!(due(vec![wanted(2, END)]), [2]);
+    assert!(due(vec![]).is_empty());
+}
+
+#[test]
+fn a_throttled_fetch_keeps_its_changes_and_an_abandoned_one_makes_everything_due() {
+    let (sessions, now) = (FetchSessions::default(), Instant::now());
+    let id = settled(&sessions, 3, now);
+    let throttled = sessions.begin(request(id, 2, vec![wanted(1, 0)]), now);
+    assert_eq!(throttled.unwrap().unanswered().session_id, id);
+    let mut abandoned = running(&sessions, request(id, 3, Vec::new()), now);
+    assert_eq!(abandoned.indexes(), [1]);
+
+    let mut next = request(id, 4, Vec::new());
+    next.forgotten = vec![key(0)];
+    let next = running(&sessions, next, now);
+    assert_eq!(next.indexes(), [1, 2]);
+    assert!(next.due.iter().all(|one| one.slot.kept.is_none()));
+    let woken = abandoned.fetch.at_brokers.wake_all();
+    assert_eq!(woken.len(), 2);
+    assert!(abandoned.fetch.look_up(woken).is_empty());
+}
+
+#[test]
+fn a_session_takes_memory_by_the_partitions_that_it_has_now() {
+    const COUNT: i32 = 4000;
+    let (sessions, now) = (FetchSessions::default(), Instant::now());
+    let before = held_bytes();
+    let id = settled(&sessions, COUNT, now);
+    let each = (held_bytes() - before) / COUNT as isize;
+    assert!((1..=200).contains(&each), "{each} bytes per partition");
+
+    let mut smaller = request(id, 2, Vec::new());
+    smaller.forgotten = (2..COUNT).map(key).collect();
+    let fetch = running(&sessions, smaller, now).with_broker();
+    answer(&sessions, fetch, now, |_| {});
+    let left = held_bytes() - before;
+    assert!(left < 8192, "{left} bytes for two partitions");
 }

@@ -6,6 +6,7 @@
 
 mod retrieval;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -17,7 +18,8 @@ use self::retrieval::{Reading, Retrieval};
 use super::resolve;
 use crate::authorization::needs::fetch::{CLUSTER_ACTION, READ_TOPIC};
 use crate::error::ErrorCode;
-use crate::fetch_sessions::{FINAL_EPOCH, SessionRequest, WantedPartition};
+use crate::fetch_sessions::partition::{PartitionAsk, PartitionKey, WantedPartition};
+use crate::fetch_sessions::{FINAL_EPOCH, SessionRequest};
 use crate::memory::fetch::FetchMemory;
 use crate::protocol::Api;
 use crate::protocol::fetch::FetchResponse;
@@ -37,7 +39,7 @@ pub async fn handle(
     let services = &context.services;
     let memory = FetchMemory::new(&services.memory.fetch);
     let session = session_request(&mut request, &context);
-    let fetch = match services.fetch_sessions.begin(session, Instant::now()) {
+    let mut fetch = match services.fetch_sessions.begin(session, Instant::now()) {
         Ok(fetch) => fetch,
         Err(code) => {
             let refused = FetchResponse {
@@ -50,25 +52,28 @@ pub async fn handle(
     if context.throttle.time_ms() > 0 {
         return (fetch.unanswered(), memory, None);
     }
-    let span = root_span(&context, fetch.partitions.len());
+    let span = root_span(&context, fetch.partition_count);
     let trace = span.as_ref().map(Span::context);
-    let mut retrieval = Retrieval::new(services, reading(&context, &request), memory, span);
-    // A client that poses as a broker needs the right of one, and no other.
-    let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
-    let of_replica = is_replica.then(|| context.authorize(CLUSTER_ACTION, CLUSTER));
-    retrieval.add(&fetch.partitions, |snapshot, key| match of_replica {
-        Some(decided) => decided.map_err(|_| ErrorCode::TopicAuthorizationFailed),
-        None => resolve::authorize(&context, READ_TOPIC, snapshot, key),
-    });
-    let at_brokers = fetch.at_brokers.clone();
-    retrieval.run(&context.origin.fetch_place, at_brokers).await;
+    let reading = reading(&context, &request);
+    let mut retrieval = Retrieval::new(services, &mut fetch, reading, memory, span);
+    if context.checks_acls() {
+        // A client that poses as a broker needs the right of one, and no other.
+        let is_replica = request.replica_id.max(request.replica_state.replica_id) >= 0;
+        let of_replica = is_replica.then(|| context.authorize(CLUSTER_ACTION, CLUSTER));
+        retrieval.authorize(|snapshot, key| match of_replica {
+            Some(decided) => decided.map_err(|_| ErrorCode::TopicAuthorizationFailed),
+            None => resolve::authorize(&context, READ_TOPIC, snapshot, key),
+        });
+    }
+    retrieval.run(&context.origin.fetch_place).await;
     let last = &context.origin.last_fetched_bytes;
     last.store(retrieval.largest_answer_bytes(), Ordering::Relaxed);
     let large = &context.origin.fetched_large_batches;
     large.store(retrieval.has_large_batches(), Ordering::Relaxed);
-    let (mut response, memory) = retrieval.response(&context.origin);
+    let (answers, node_endpoints, memory) = retrieval.finish(&context.origin);
     let sessions = &services.fetch_sessions;
-    sessions.finish(fetch, &mut response, Instant::now());
+    let mut response = sessions.finish(fetch, answers, Instant::now());
+    response.node_endpoints = node_endpoints;
     (response, memory, trace)
 }
 
@@ -108,24 +113,29 @@ fn session_request(request: &mut m::FetchRequest, context: &RequestContext) -> S
         (false, true) => TopicKey::Name((&*name).into()),
         (false, false) => TopicKey::Name(name),
     };
+    let in_topic = |topic: &Arc<TopicKey>, index| PartitionKey {
+        topic: topic.clone(),
+        index,
+    };
     let mut partitions = Vec::new();
     for topic in std::mem::take(&mut request.topics) {
-        let key = key(topic.topic, topic.topic_id);
-        let wanted = topic.partitions.iter().map(|partition| WantedPartition {
-            topic: key.clone(),
-            index: partition.partition,
-            fetch_offset: partition.fetch_offset,
-            max_bytes: partition.partition_max_bytes,
-            current_leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
-            sent: None,
-        });
-        partitions.extend(wanted);
+        let key = Arc::new(key(topic.topic, topic.topic_id));
+        partitions.reserve(topic.partitions.len());
+        for partition in &topic.partitions {
+            let ask = PartitionAsk {
+                fetch_offset: partition.fetch_offset,
+                max_bytes: partition.partition_max_bytes,
+                current_leader_epoch: partition.current_leader_epoch,
+                last_fetched_epoch: partition.last_fetched_epoch,
+            };
+            let (key, place) = (in_topic(&key, partition.partition), partitions.len() as u64);
+            partitions.push(WantedPartition::new(key, ask, place));
+        }
     }
     let mut forgotten = Vec::new();
     for topic in std::mem::take(&mut request.forgotten_topics_data) {
-        let key = key(topic.topic, topic.topic_id);
-        forgotten.extend(topic.partitions.iter().map(|index| (key.clone(), *index)));
+        let key = Arc::new(key(topic.topic, topic.topic_id));
+        forgotten.extend(topic.partitions.iter().map(|index| in_topic(&key, *index)));
     }
     SessionRequest {
         principal: context.principal.clone(),

@@ -9,6 +9,7 @@ mod bundle;
 mod grid;
 mod inquiry;
 mod link;
+mod route_changes;
 mod stream;
 mod window;
 
@@ -38,6 +39,7 @@ use uuid::Uuid;
 
 pub use ask::{LeaderResponse, PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 pub use bundle::{BULK_BYTES, StreamBundle, StreamKey};
+pub use route_changes::ChangeCursor;
 pub use stream::{BrokerStream, PendingResponse};
 pub use window::PartitionPermit;
 
@@ -45,6 +47,7 @@ use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 use broker_clock::BrokerClock;
 use link::{Link, Peer};
+use route_changes::RouteChanges;
 use stream::{Requests, Traffic};
 
 /// Most fetches under way to one broker, which accepts as many. Each may be the long poll of an idle consumer, so this
@@ -189,6 +192,14 @@ pub struct LeaderHint {
     pub leader_epoch: i32,
 }
 
+impl LeaderHint {
+    fn is_newer_than(&self, partition: &Partition) -> bool {
+        // If the image shows no leader, a hint with the same epoch is still newer.
+        let epoch = partition.leader_epoch.0;
+        self.leader_epoch > epoch || (self.leader_epoch == epoch && partition.leader.is_none())
+    }
+}
+
 /// Where a request for a partition goes.
 pub struct Route {
     pub link: Arc<BrokerLink>,
@@ -207,6 +218,7 @@ pub struct LeaderRouter {
     hints: RwLock<HashMap<u64, LeaderHint>>,
     inquiries: Mutex<inquiry::Inquiries>,
     groups: Mutex<GroupIndex>,
+    route_changes: RwLock<RouteChanges>,
     produce_bytes_max: usize,
     /// Numbers the streams. If each link began again at 1, the first stream of a new link would be taken for that of
     /// the link that it replaces.
@@ -231,6 +243,7 @@ impl LeaderRouter {
             hints: RwLock::default(),
             inquiries: Mutex::default(),
             groups: Mutex::default(),
+            route_changes: RwLock::default(),
             produce_bytes_max,
             streams: Arc::default(),
             metrics,
@@ -265,7 +278,10 @@ impl LeaderRouter {
             }
         }
         self.links.store(Arc::new(links));
-        self.forget_known_hints(image);
+        let mut groups = self.groups.lock();
+        self.route_changes.write().follow(groups.image(), image);
+        groups.follow(image);
+        self.forget_known_hints(&groups);
     }
 
     /// Follows the images of the cache until `stop`.
@@ -293,11 +309,18 @@ impl LeaderRouter {
             leader_epoch: partition.leader_epoch.0,
         });
         let hint = self.read_hints().get(&partition.raft_group_id.0).copied();
-        match (known, hint) {
-            (_, Some(hint)) if hint.leader_epoch > partition.leader_epoch.0 => Some(hint),
-            (None, Some(hint)) if hint.leader_epoch >= partition.leader_epoch.0 => Some(hint),
-            (known, _) => known,
-        }
+        hint.filter(|hint| hint.is_newer_than(partition)).or(known)
+    }
+
+    /// The Raft groups whose leader or replicas may have changed since `cursor`, for a caller that routes by the image
+    /// of `revision`. `None`: any may have, or more than `count_max`.
+    pub fn route_changes(
+        &self,
+        cursor: &mut ChangeCursor,
+        revision: u64,
+        count_max: usize,
+    ) -> Option<Vec<u64>> {
+        self.route_changes.read().read(cursor, revision, count_max)
     }
 
     /// Whether the broker was reported as a leader that the image does not show.
@@ -383,10 +406,16 @@ impl LeaderRouter {
         {
             return;
         }
+        let groups = self.groups.lock();
         let mut hints = self.hints.write();
         let known = hints.entry(raft_group_id).or_insert(hint);
         if hint.leader_epoch > known.leader_epoch {
             *known = hint;
+        }
+        // Most answers name the leader that the image shows.
+        let partition = groups.partition(raft_group_id.into());
+        if partition.is_none_or(|partition| hint.is_newer_than(partition)) {
+            self.route_changes.write().add(raft_group_id);
         }
     }
 
@@ -395,16 +424,10 @@ impl LeaderRouter {
     }
 
     /// Drops hints that are not newer than the image, and those of deleted partitions.
-    fn forget_known_hints(&self, image: &ClusterImage) {
-        let mut groups = self.groups.lock();
-        groups.follow(image);
+    fn forget_known_hints(&self, groups: &GroupIndex) {
         self.hints.write().retain(|group, hint| {
-            groups.partition((*group).into()).is_some_and(|partition| {
-                // If the image shows no leader, a hint with the same epoch is still newer.
-                let epoch = partition.leader_epoch.0;
-                hint.leader_epoch > epoch
-                    || (hint.leader_epoch == epoch && partition.leader.is_none())
-            })
+            let partition = groups.partition((*group).into());
+            partition.is_some_and(|partition| hint.is_newer_than(partition))
         });
     }
 }

@@ -10,6 +10,7 @@
 //! memory only for clients that use it (`memory::fetch`).
 
 mod answer;
+mod routes;
 mod sessions;
 mod shares;
 
@@ -19,21 +20,20 @@ use std::time::Duration;
 
 use chronik_proto::v1;
 use chronik_telemetry::trace::Span;
-use chronik_types::cluster_image::{Partition, Topic};
+use chronik_types::cluster_image::Topic;
 use chronik_types::id::BrokerId;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use self::shares::Share;
-use crate::error::{CallError, ErrorCode};
-use crate::fetch_sessions::WantedPartition;
-use crate::fetch_sessions::at_brokers::{BrokerSession, BrokerSessions};
-use crate::handlers::resolve;
+use crate::error::ErrorCode;
+use crate::fetch_sessions::Fetch;
+use crate::fetch_sessions::partition::{AnsweredPartition, Offsets, WantedPartition};
 use crate::leader_router::{BULK_BYTES, BrokerLink, FetchTraffic, PendingResponse, StreamKey};
 use crate::memory::fetch::{FetchMemory, QueuePlace};
 use crate::metadata_cache::Snapshot;
-use crate::protocol::fetch::{PartitionFetched, TopicFetched};
+use crate::protocol::fetch::PartitionFetched;
 use crate::protocol::produce::TopicKey;
 use crate::services::Services;
 
@@ -64,10 +64,12 @@ pub struct Reading {
 
 /// A partition that can be requested from a broker.
 struct Wanted {
+    partition: WantedPartition,
     topic: Arc<Topic>,
     ask: v1::PartitionFetch,
-    /// Position in the answer.
-    place: (usize, usize),
+    answer: PartitionFetched,
+    /// By the session of its broker.
+    reported: Option<Offsets>,
     asked: Option<BrokerId>,
     /// Still has to be requested in this round.
     is_open: bool,
@@ -77,22 +79,30 @@ struct Wanted {
 
 /// The request to one broker.
 struct Asked {
-    broker_id: BrokerId,
-    /// Positions in `wanted`.
+    link: Arc<BrokerLink>,
+    /// Positions in `wanted`. In a session, the broker also reads the partitions that are settled there.
     places: Vec<usize>,
-    session: Option<BrokerSession>,
+    withheld_bytes: usize,
+    /// In a session: how many partitions the broker reads as a follower, settled or not.
+    follower_count: usize,
 }
+
+type Requests = BTreeMap<BrokerId, Asked>;
 
 pub struct Retrieval<'a> {
     services: &'a Services,
+    fetch: &'a mut Fetch,
     snapshot: Arc<Snapshot>,
     reading: Reading,
-    topics: Vec<TopicFetched>,
+    denied: HashMap<Arc<TopicKey>, ErrorCode>,
+    /// In the order of their places. Those that are woken during a round follow at the end, until it is over.
     wanted: Vec<Wanted>,
     /// Position in `wanted`, by Raft group.
     by_group: HashMap<u64, usize>,
-    /// Only in the first round. Later ones name their partitions, and leave the sessions as they are.
-    sessions: Option<BrokerSessions>,
+    /// The partitions that no broker is asked for, with their errors.
+    refused: Vec<AnsweredPartition>,
+    /// Only in the first round. Later ones name their partitions, and leave the brokers' sessions as they are.
+    uses_sessions: bool,
     has_lost_session: bool,
     memory: FetchMemory,
     /// The size up to which a broker's answer in this round needs no further memory.
@@ -105,9 +115,32 @@ pub struct Retrieval<'a> {
     traceparent: String,
 }
 
+impl Wanted {
+    fn place(&self) -> u64 {
+        self.partition.slot.place
+    }
+
+    fn reopen(&mut self, read_committed: bool) {
+        self.answer = unanswered(self.answer.index, read_committed);
+        self.is_open = true;
+    }
+}
+
+impl Asked {
+    fn new(link: Arc<BrokerLink>) -> Self {
+        Asked {
+            link,
+            places: Vec::new(),
+            withheld_bytes: 0,
+            follower_count: 0,
+        }
+    }
+}
+
 impl<'a> Retrieval<'a> {
     pub fn new(
         services: &'a Services,
+        fetch: &'a mut Fetch,
         reading: Reading,
         memory: FetchMemory,
         span: Option<Span>,
@@ -115,12 +148,14 @@ impl<'a> Retrieval<'a> {
         let traceparent = span.as_ref().map(|span| span.context().traceparent());
         Retrieval {
             services,
+            uses_sessions: fetch.continues_session(),
+            fetch,
             snapshot: services.cache.load(),
             reading,
-            topics: Vec::new(),
+            denied: HashMap::new(),
             wanted: Vec::new(),
             by_group: HashMap::new(),
-            sessions: None,
+            refused: Vec::new(),
             has_lost_session: false,
             memory,
             covered_bytes: 0,
@@ -133,121 +168,32 @@ impl<'a> Retrieval<'a> {
         }
     }
 
-    /// Adds partitions. Consecutive ones of the same topic form one topic of the answer.
-    /// Denied ones keep their place, with the error.
-    pub fn add(
-        &mut self,
-        partitions: &[WantedPartition],
-        authorize: impl Fn(&Snapshot, &TopicKey) -> Result<(), ErrorCode>,
-    ) {
-        self.wanted.reserve(partitions.len());
-        self.by_group.reserve(partitions.len());
-        for topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
-            let key = &topic[0].topic;
-            let known = authorize(&self.snapshot, key)
-                .and_then(|()| resolve::topic(&self.snapshot, key).cloned());
-            let mut answers = Vec::with_capacity(topic.len());
-            for partition in topic {
-                let mut answer = self.unanswered(partition.index);
-                let place = (self.topics.len(), answers.len());
-                let wanted = known.as_ref().map_err(|code| *code);
-                match wanted.and_then(|topic| self.want(topic, partition, place)) {
-                    Ok(wanted) => {
-                        let group = wanted.ask.raft_group_id;
-                        self.by_group.insert(group, self.wanted.len());
-                        self.wanted.push(wanted);
-                    }
-                    Err(code) => answer.error_code = code.code(),
-                }
-                answers.push(answer);
+    /// Decides on each topic. The partitions of denied ones keep their place, with the error.
+    pub fn authorize(&mut self, decide: impl Fn(&Snapshot, &TopicKey) -> Result<(), ErrorCode>) {
+        self.fetch.visit_topics(|topic| {
+            if let Err(code) = decide(&self.snapshot, topic) {
+                self.denied.insert(topic.clone(), code);
             }
-            let (name, topic_id) = match key.clone() {
-                TopicKey::Name(name) => (name, Default::default()),
-                TopicKey::Id(id) => (Default::default(), id),
-            };
-            self.topics.push(TopicFetched {
-                name,
-                topic_id,
-                partitions: answers,
-            });
-        }
-    }
-
-    fn unanswered(&self, index: i32) -> PartitionFetched {
-        let mut answer = PartitionFetched::failed(index, ErrorCode::None.code());
-        answer.aborted_transactions = self.reading.read_committed.then(Vec::new);
-        answer
-    }
-
-    fn want(
-        &self,
-        topic: &Arc<Topic>,
-        partition: &WantedPartition,
-        place: (usize, usize),
-    ) -> Result<Wanted, ErrorCode> {
-        let found = resolve::partition(topic, partition.index)?;
-        let raft_group_id = found.raft_group_id.0;
-        if self.by_group.contains_key(&raft_group_id) {
-            return Err(ErrorCode::InvalidRequest);
-        }
-        let max_bytes = usize::try_from(partition.max_bytes).unwrap_or(0);
-        let max_bytes = max_bytes.min(self.reading.max_bytes);
-        let ask = v1::PartitionFetch {
-            raft_group_id,
-            fetch_offset: partition.fetch_offset,
-            max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
-            current_leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
-            from_follower: self.near(found).is_some(),
-        };
-        Ok(Wanted {
-            topic: topic.clone(),
-            ask,
-            place,
-            asked: None,
-            is_open: true,
-            withheld_bytes: 0,
-        })
-    }
-
-    /// The broker of an in-sync follower in the client's rack, if the leader is in another rack.
-    fn near(&self, partition: &Partition) -> Option<Arc<BrokerLink>> {
-        let rack = self.reading.rack.as_deref()?;
-        let brokers = &self.snapshot.image.brokers;
-        let is_near = |id: &BrokerId| {
-            let broker = brokers.get(id).filter(|broker| !broker.fenced);
-            broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
-        };
-        let router = &self.services.router;
-        let leader = router.leader(partition)?.broker_id;
-        if is_near(&leader) {
-            return None;
-        }
-        let near = partition.isr.iter().filter(|id| is_near(id));
-        let mut links = near.filter_map(|id| router.link(*id));
-        links.find(|link| link.is_usable())
-    }
-
-    fn target(&self, wanted: &Wanted) -> Option<Arc<BrokerLink>> {
-        let index = self.topics[wanted.place.0].partitions[wanted.place.1].index;
-        let partition = resolve::partition(&wanted.topic, index).ok()?;
-        let near = wanted.ask.from_follower.then(|| self.near(partition));
-        near.flatten()
-            .or_else(|| self.services.router.target(partition))
+        });
     }
 
     /// Requests the partitions from brokers until each has the answer of a replica that can serve it, or until the
     /// rounds are used up.
-    pub async fn run(&mut self, place: &QueuePlace, sessions: Option<BrokerSessions>) {
+    pub async fn run(&mut self, place: &QueuePlace) {
         let deadline = Instant::now() + self.reading.max_wait;
-        self.sessions = sessions;
+        let mut due = self.fetch.take_due();
+        if self.uses_sessions {
+            due.extend(self.wake_affected());
+            due.sort_unstable_by_key(|partition| partition.slot.place);
+        }
+        self.add(due);
         for round in 1..=ROUNDS_MAX {
             let left = deadline.saturating_duration_since(Instant::now());
             self.round(left).await;
             if std::mem::take(&mut self.has_lost_session) {
                 Box::pin(self.repeat_in_full(deadline)).await;
             }
-            self.sessions = None;
+            self.uses_sessions = false;
             if self.wanted.iter().any(|one| one.withheld_bytes > 0) {
                 Box::pin(self.fetch_withheld(place, deadline)).await;
             }
@@ -260,29 +206,16 @@ impl<'a> Retrieval<'a> {
 
     /// Whether the client should be answered at once: there are records or an error.
     fn has_news(&self) -> bool {
-        let mut partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.any(|partition| partition.error_code != 0 || !partition.records.is_empty())
+        let is_news = |one: &Wanted| one.answer.error_code != 0 || !one.answer.records.is_empty();
+        !self.refused.is_empty() || self.wanted.iter().any(is_news)
     }
 
     /// Requests all open partitions from their brokers.
     async fn round(&mut self, wait: Duration) {
-        let mut by_broker: BTreeMap<BrokerId, (Arc<BrokerLink>, Vec<usize>, usize)> =
-            BTreeMap::new();
-        for at in 0..self.wanted.len() {
-            let withheld = std::mem::take(&mut self.wanted[at].withheld_bytes);
-            if !std::mem::take(&mut self.wanted[at].is_open) {
-                continue;
-            }
-            let Some(link) = self.target(&self.wanted[at]) else {
-                self.fail(&[at]);
-                continue;
-            };
-            self.wanted[at].asked = Some(link.broker_id);
-            let (_, places, bytes) = by_broker
-                .entry(link.broker_id)
-                .or_insert_with(|| (link, Vec::new(), 0));
-            places.push(at);
-            *bytes += withheld;
+        self.sort();
+        let mut requests = self.route_open();
+        if self.uses_sessions {
+            self.plan_sessions(&mut requests);
         }
         let wait = if self.has_news() {
             Duration::ZERO
@@ -290,85 +223,71 @@ impl<'a> Retrieval<'a> {
             wait
         };
         let deadline = Instant::now() + wait + GRACE;
-        let broker_count = by_broker.len().max(1);
-        let share = self.share_out(
-            broker_count,
-            by_broker.values().map(|(.., bytes)| bytes).sum(),
-        );
+        let broker_count = requests.len().max(1);
+        let withheld = requests.values().map(|asked| asked.withheld_bytes);
+        let share = self.share_out(broker_count, withheld.sum());
         // If the brokers have enough together, at least one has its share.
         let min_bytes = self.reading.min_bytes.div_ceil(broker_count);
-        let mut pending = Vec::with_capacity(by_broker.len());
-        let mut kept = self.sessions.as_ref().map(BrokerSessions::take);
-        for (broker_id, (link, places, withheld)) in by_broker {
-            let session = kept
-                .as_mut()
-                .and_then(|kept| self.session(kept.remove(&broker_id), places.len()));
-            let mut asked = Asked {
-                broker_id,
-                places,
-                session,
+        let mut pending = Vec::with_capacity(requests.len());
+        for mut asked in requests.into_values() {
+            let mut start = self.start(wait, min_bytes, share(asked.withheld_bytes));
+            self.name_partitions(&mut asked, &mut start);
+            let (stream_key, size) = (self.stream_key(&asked), size_bytes(&start));
+            let request = |request_id| v1::FetchRequest {
+                request_id,
+                kind: Some(v1::fetch_request::Kind::Start(start)),
             };
-            let begun = self.begin(&link, &mut asked, wait, min_bytes, share(withheld));
+            let begun = asked.link.fetch.begin(stream_key, size, request);
             match timeout_at(deadline, begun).await {
                 Ok(Ok(answer)) => pending.push((asked, answer)),
-                Ok(Err(_)) | Err(_) => self.fail(&asked.places),
+                Ok(Err(_)) | Err(_) => {
+                    self.fail(&asked.places);
+                    if self.uses_sessions {
+                        self.fail_session(asked.link.broker_id);
+                    }
+                }
             }
         }
-        if let Some((sessions, unused)) = self.sessions.as_ref().zip(kept) {
-            sessions.put_unused(unused);
-        }
         self.collect(pending, deadline).await;
+        self.fail_unanswered_sessions();
+        self.sort();
         self.memory.set(self.received_bytes);
     }
 
-    async fn begin(
-        &self,
-        link: &BrokerLink,
-        asked: &mut Asked,
-        wait: Duration,
-        min_bytes: usize,
-        share: Share,
-    ) -> Result<PendingResponse<FetchTraffic>, CallError> {
+    /// Moves the partitions that were woken to their places.
+    fn sort(&mut self) {
+        if !self.wanted.is_sorted_by_key(Wanted::place) {
+            self.wanted.sort_unstable_by_key(Wanted::place);
+            let groups = self.wanted.iter().map(|wanted| wanted.ask.raft_group_id);
+            self.by_group.extend(groups.zip(0..));
+        }
+    }
+
+    /// A request without its partitions.
+    fn start(&self, wait: Duration, min_bytes: usize, share: Share) -> v1::FetchStart {
         let in_32_bits = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let mut start = v1::FetchStart {
+        v1::FetchStart {
             max_wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             // The broker must not wait for more than it may send. It sends whole batches, so it may stop below the
             // limit.
             min_bytes: in_32_bits(min_bytes.min(share.max_bytes.div_ceil(2).max(1))),
             max_bytes: in_32_bits(share.max_bytes),
             read_committed: self.reading.read_committed,
-            partitions: asked.places.iter().map(|at| self.wanted[*at].ask).collect(),
             traceparent: self.traceparent.clone(),
             knows_aborted: true,
             first_batch_max_bytes: Some(in_32_bits(share.first_batch_max_bytes)),
             ..Default::default()
-        };
-        let is_bulk = self.reading.last_bytes >= BULK_BYTES;
-        // On the shard of its partition, a long poll is woken without a second thread. Other fetches are spread.
-        let raft_group_id = match &start.partitions[..] {
-            [only] if !is_bulk => Some(only.raft_group_id),
-            _ => None,
-        };
-        let stream_key = StreamKey {
-            shard: self.reading.shard,
-            raft_group_id,
-            is_bulk,
-        };
-        if let Some(session) = &mut asked.session {
-            session.shorten(&mut start);
         }
-        let size = match &start.session {
-            Some(change) => {
-                size_of_val(&change.partitions[..]) + size_of_val(&change.forgotten[..])
-            }
-            None => size_of_val(&start.partitions[..]),
-        };
-        link.fetch
-            .begin(stream_key, size, |request_id| v1::FetchRequest {
-                request_id,
-                kind: Some(v1::fetch_request::Kind::Start(start)),
-            })
-            .await
+    }
+
+    fn stream_key(&self, asked: &Asked) -> StreamKey {
+        let is_bulk = self.reading.last_bytes >= BULK_BYTES;
+        StreamKey {
+            shard: self.reading.shard,
+            // On the shard of its partition, a long poll is woken without a second thread. Other fetches are spread.
+            raft_group_id: self.only_group(asked).filter(|_| !is_bulk),
+            is_bulk,
+        }
     }
 
     /// Waits for the first broker's answer, ends the long polls at the others, and collects what all of them have.
@@ -379,7 +298,8 @@ impl<'a> Retrieval<'a> {
     ) {
         let polls = Vec::from_iter(pending.iter().map(|(_, answer)| answer.finisher()));
         let asked = pending.iter().flat_map(|(one, _)| &one.places);
-        let asked: Vec<usize> = asked.copied().collect();
+        let mut asked: Vec<usize> = asked.copied().collect();
+        let mut first_woken = self.wanted.len();
         // Partitions that no answer mentions stay failed.
         self.fail(&asked);
         let mut answers: FuturesUnordered<_> = pending
@@ -395,6 +315,12 @@ impl<'a> Retrieval<'a> {
                 Ok(Some(answer)) => answer,
                 Ok(None) => return,
                 Err(_) => {
+                    // A broker is late, and may have lost the leadership of settled partitions too.
+                    if self.uses_sessions {
+                        self.wake_all();
+                        asked.extend(first_woken..self.wanted.len());
+                        first_woken = self.wanted.len();
+                    }
                     let has_follower = asked.iter().any(|at| self.wanted[*at].ask.from_follower);
                     let limit = if is_first && !has_follower {
                         last_deadline
@@ -409,7 +335,7 @@ impl<'a> Retrieval<'a> {
                 }
             };
             if let Ok(response) = outcome {
-                self.take_unchanged(one, &response);
+                self.take_session(&one, &response);
                 self.take_answers(response);
             }
             if std::mem::take(&mut is_first) {
@@ -420,56 +346,23 @@ impl<'a> Retrieval<'a> {
         }
     }
 
-    /// Whether the brokers that were asked as leaders still lead these partitions. Also starts inquiries about them.
-    fn still_lead(&self, places: &[usize]) -> bool {
-        let snapshot = self.services.cache.load();
-        places.iter().all(|at| {
-            let wanted = &self.wanted[*at];
-            let index = self.topics[wanted.place.0].partitions[wanted.place.1].index;
-            let topic = snapshot.image.topic(wanted.topic.topic_id);
-            let partition = topic.and_then(|topic| topic.partition(index.into()));
-            let leader = partition.and_then(|known| self.services.router.leader(known));
-            if let Some(known) = partition {
-                self.services.router.inquire(known);
-            }
-            wanted.ask.from_follower || leader.map(|leader| leader.broker_id) == wanted.asked
-        })
-    }
-
     fn fail(&mut self, places: &[usize]) {
         for at in places {
-            let (topic, partition) = self.wanted[*at].place;
-            let answer = &mut self.topics[topic].partitions[partition];
-            answer.error_code = ErrorCode::NotLeaderOrFollower.code();
+            self.wanted[*at].answer.error_code = ErrorCode::NotLeaderOrFollower.code();
         }
     }
+}
 
-    /// Reopens partitions that another broker than the one asked can answer, and returns whether there
-    /// are any. If there is nothing for the client yet, all other partitions are requested again as well.
-    fn reopen(&mut self) -> bool {
-        let mut is_any_moved = false;
-        for at in 0..self.wanted.len() {
-            let place = self.wanted[at].place;
-            let answer = &self.topics[place.0].partitions[place.1];
-            let (index, error) = (answer.index, answer.error_code);
-            // Only the leader's errors are final.
-            let from_leader = !self.wanted[at].ask.from_follower;
-            if error == 0 || (from_leader && error != ErrorCode::NotLeaderOrFollower.code()) {
-                continue;
-            }
-            self.wanted[at].ask.from_follower = false;
-            let target = self.target(&self.wanted[at]);
-            if target.is_some_and(|link| Some(link.broker_id) != self.wanted[at].asked) {
-                self.topics[place.0].partitions[place.1] = self.unanswered(index);
-                self.wanted[at].is_open = true;
-                is_any_moved = true;
-            }
-        }
-        if is_any_moved && !self.has_news() {
-            for wanted in &mut self.wanted {
-                wanted.is_open = true;
-            }
-        }
-        is_any_moved
+fn unanswered(index: i32, read_committed: bool) -> PartitionFetched {
+    let mut answer = PartitionFetched::failed(index, ErrorCode::None.code());
+    answer.aborted_transactions = read_committed.then(Vec::new);
+    answer
+}
+
+/// What a request counts in the window of its link.
+fn size_bytes(start: &v1::FetchStart) -> usize {
+    match &start.session {
+        Some(change) => size_of_val(&change.partitions[..]) + size_of_val(&change.forgotten[..]),
+        None => size_of_val(&start.partitions[..]),
     }
 }

@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 use self::transactions::Coordinator;
 use super::{Process, serve, setting};
 
+pub const HIGH_WATERMARK: i64 = 10;
+
 /// What a fake broker does with produce requests.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum ProduceMode {
@@ -49,6 +51,10 @@ pub struct BrokerState {
     pub shards: Mutex<Option<usize>>,
     /// Records that fetches return, by Raft group.
     pub records: Mutex<HashMap<u64, Bytes>>,
+    /// By Raft group. Others have `HIGH_WATERMARK`. The last stable offset is one less.
+    pub high_watermarks: Mutex<HashMap<u64, i64>>,
+    /// The high watermarks that the fetch session has last reported.
+    reported: Mutex<HashMap<u64, i64>>,
     pub fetches: Mutex<Vec<v1::FetchStart>>,
     /// The partitions of one fetch session; empty if there is none. `None`: as releases before 0.3, which keep none.
     pub session: Mutex<Option<Vec<v1::PartitionFetch>>>,

@@ -8,12 +8,11 @@ use chronik_types::id::BrokerId;
 
 use super::Retrieval;
 use crate::error::read_error;
+use crate::fetch_sessions::partition::{AnsweredPartition, PartitionKey};
 use crate::handlers::resolve;
 use crate::memory::fetch::FetchMemory;
-use crate::metadata_cache::Snapshot;
 use crate::metrics::{ErrorLabels, Metrics};
-use crate::protocol::fetch::{FetchResponse, PartitionFetched, TopicFetched};
-use crate::protocol::produce::TopicKey;
+use crate::protocol::fetch::{NodeEndpoint, PartitionFetched};
 use crate::services::ClientConnection;
 
 impl Retrieval<'_> {
@@ -57,20 +56,14 @@ impl Retrieval<'_> {
                 true => result.withheld_bytes as usize,
                 false => 0,
             };
-            let (topic, partition) = wanted.place;
-            let answer = &mut self.topics[topic].partitions[partition];
-            *answer = answered(answer.index, self.reading.read_committed, result);
+            wanted.answer = answered(wanted.answer.index, self.reading.read_committed, result);
         }
     }
 
     /// The next fetch returns them again.
     pub(super) fn drop_records(&mut self) {
-        for partition in self
-            .topics
-            .iter_mut()
-            .flat_map(|topic| &mut topic.partitions)
-        {
-            leave_out(partition, &self.services.metrics);
+        for wanted in &mut self.wanted {
+            leave_out(&mut wanted.answer, &self.services.metrics);
         }
         self.received_bytes = 0;
     }
@@ -80,16 +73,23 @@ impl Retrieval<'_> {
         self.largest_answer_bytes
     }
 
-    /// The answer, and what its records use of the memory.
-    pub fn response(mut self, origin: &ClientConnection) -> (FetchResponse, FetchMemory) {
+    /// The partitions in order, the leaders that they name, and what their records use of the memory.
+    pub fn finish(
+        mut self,
+        origin: &ClientConnection,
+    ) -> (Vec<AnsweredPartition>, Vec<NodeEndpoint>, FetchMemory) {
+        let answers = self.wanted.into_iter().map(|wanted| AnsweredPartition {
+            wanted: wanted.partition,
+            answer: wanted.answer,
+            reported: wanted.reported,
+        });
+        let mut answers: Vec<_> = answers.collect();
+        answers.append(&mut self.refused);
+        answers.sort_unstable_by_key(|one| one.wanted.slot.place);
         let mut left = self.reading.max_bytes;
         let (view, mut leaders) = (origin.view(&self.snapshot), Vec::new());
         let (mut bytes, mut failed) = (0usize, 0u64);
-        for partition in self
-            .topics
-            .iter_mut()
-            .flat_map(|topic| &mut topic.partitions)
-        {
+        for partition in answers.iter_mut().map(|one| &mut one.answer) {
             let size = partition.records_size();
             // A first batch may have exceeded its share. The next fetch returns what is left out.
             if size > left && bytes > 0 {
@@ -114,34 +114,17 @@ impl Retrieval<'_> {
         }
         if let Some(span) = &mut self.span {
             span.attribute("bytes", i64::try_from(bytes).unwrap_or(i64::MAX));
-            span.partitions(
-                self.topics
-                    .iter()
-                    .flat_map(|topic| read_partitions(&self.snapshot, topic)),
-            );
+            let read = answers.iter().filter(|one| one.answer.records_size() > 0);
+            span.partitions(read.map(|one| {
+                let PartitionKey { topic, index } = &one.wanted.key;
+                format!("{}-{index}", resolve::topic_name(&self.snapshot, topic))
+            }));
             if failed > 0 {
                 span.error(format!("{failed} partitions failed"));
             }
         }
-        let response = FetchResponse {
-            topics: self.topics,
-            node_endpoints: view.nodes(leaders),
-            ..FetchResponse::default()
-        };
-        (response, self.memory)
+        (answers, view.nodes(leaders), self.memory)
     }
-}
-
-/// The names of the partitions that have records in the answer.
-fn read_partitions(snapshot: &Snapshot, topic: &TopicFetched) -> Vec<String> {
-    let key = if topic.name.is_empty() {
-        TopicKey::Id(topic.topic_id)
-    } else {
-        TopicKey::Name(topic.name.clone())
-    };
-    let name = resolve::topic_name(snapshot, &key);
-    let read = topic.partitions.iter().filter(|one| one.records_size() > 0);
-    read.map(|one| format!("{name}-{}", one.index)).collect()
 }
 
 fn leave_out(partition: &mut PartitionFetched, metrics: &Metrics) {

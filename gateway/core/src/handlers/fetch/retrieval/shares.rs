@@ -97,7 +97,7 @@ impl Retrieval<'_> {
         let mut left = self.reading.max_bytes.saturating_sub(self.received_bytes);
         let (mut brokers, mut is_first, mut is_first_withheld) = (Vec::new(), true, false);
         for wanted in &mut self.wanted {
-            let answer = &self.topics[wanted.place.0].partitions[wanted.place.1];
+            let answer = &wanted.answer;
             let size = wanted.withheld_bytes;
             self.has_large_batches |= size > self.equal_share_bytes;
             if size > 0 && (is_first || size <= left) {

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{BrokerService, ProduceMode};
+use super::{BrokerService, HIGH_WATERMARK, ProduceMode};
 use crate::testing::fakes::{Answer, Outgoing};
 
 impl BrokerService {
@@ -74,9 +74,11 @@ impl BrokerService {
     fn fetched(&self, request_id: u64, start: &v1::FetchStart) -> v1::FetchResponse {
         let records = self.state.records.lock();
         let aborted = self.state.aborted.lock();
+        let ends = self.state.high_watermarks.lock();
         let partitions = start.partitions.iter().map(|p| {
             let (error, leader) = self.leadership(p.raft_group_id);
-            let batch = records.get(&p.raft_group_id);
+            let high_watermark = *ends.get(&p.raft_group_id).unwrap_or(&HIGH_WATERMARK);
+            let batch = records.get(&p.raft_group_id).filter(|_| leader.is_none());
             let size = batch.map_or(0, |batch| batch.len() as u32);
             let fits = *self.state.ignores_first_batch_max.lock()
                 || size <= start.max_bytes
@@ -85,8 +87,8 @@ impl BrokerService {
                 withheld_bytes: if fits { 0 } else { size },
                 raft_group_id: p.raft_group_id,
                 error: error.into(),
-                high_watermark: 10,
-                last_stable_offset: 9,
+                high_watermark,
+                last_stable_offset: high_watermark - 1,
                 records: batch.filter(|_| fits).cloned().into_iter().collect(),
                 aborted_transactions: match start.read_committed {
                     true => aborted.get(&p.raft_group_id).cloned().unwrap_or_default(),
@@ -256,9 +258,12 @@ impl v1::data_server::Data for BrokerService {
                             };
                             if let Some(changed) = changed {
                                 answer.session_id = "id".into();
+                                let mut reported = service.state.reported.lock();
                                 answer.partitions.retain(|p| {
-                                    let group = p.raft_group_id;
-                                    is_new(p) || changed.iter().any(|c| c.raft_group_id == group)
+                                    let (group, end) = (p.raft_group_id, p.high_watermark);
+                                    reported.insert(group, end) != Some(end)
+                                        || is_new(p)
+                                        || changed.iter().any(|c| c.raft_group_id == group)
                                 });
                             }
                             if !start.partitions.is_empty() && !answer.partitions.iter().any(is_new)

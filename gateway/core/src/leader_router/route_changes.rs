@@ -1,0 +1,88 @@
+//! Lists the partitions whose route may have changed lately, so that a fetch session need not check all of its own.
+//!
+//! Invariant: a reader gets every change since its cursor, or is told that it has to check all partitions.
+
+use std::collections::VecDeque;
+
+use chronik_types::cluster_image::ClusterImage;
+
+/// A reader that is further behind checks all of its partitions once.
+const CHANGES_MAX: usize = 4096;
+
+/// The latest changes, from images and from the leaders that brokers have reported. Owned by the router.
+#[derive(Debug, Default)]
+pub struct RouteChanges {
+    /// Raft groups, oldest first.
+    groups: VecDeque<u64>,
+    /// How many changes there have been.
+    end: u64,
+    /// Of the last image.
+    revision: u64,
+}
+
+/// How far one reader has read. `None`: the list cannot say what has changed for that reader.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ChangeCursor(Option<u64>);
+
+impl RouteChanges {
+    pub fn add(&mut self, raft_group_id: u64) {
+        if self.groups.len() == CHANGES_MAX {
+            self.groups.pop_front();
+        }
+        self.groups.push_back(raft_group_id);
+        self.end += 1;
+    }
+
+    /// Adds the partitions that `image` has changed or removed.
+    pub fn follow(&mut self, before: &ClusterImage, image: &ClusterImage) {
+        for old in image.changed_partitions(before).filter_map(|one| one.1) {
+            self.add(old.raft_group_id.0);
+        }
+        self.revision = image.revision;
+    }
+
+    /// The Raft groups since `cursor`, for a reader that routes by the image of `revision`. `None` if they are unknown,
+    /// or more than `count_max`.
+    pub fn read(
+        &self,
+        cursor: &mut ChangeCursor,
+        revision: u64,
+        count_max: usize,
+    ) -> Option<Vec<u64>> {
+        // The router may skip the reader's image. A topic that exists only there would never be listed as removed.
+        if revision != self.revision {
+            cursor.0 = None;
+            return None;
+        }
+        let count = self.end - cursor.0.replace(self.end)?;
+        let count = usize::try_from(count).ok()?;
+        let first = self.groups.len().checked_sub(count)?;
+        (count <= count_max).then(|| self.groups.range(first..).copied().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_gets_each_change_once_or_has_to_check_everything() {
+        let (mut changes, mut cursor) = (RouteChanges::default(), ChangeCursor::default());
+        assert_eq!(changes.read(&mut cursor, 0, 9), None, "a new reader");
+        changes.add(7);
+        changes.add(8);
+        assert_eq!(changes.read(&mut cursor, 0, 9), Some(vec![7, 8]));
+        assert_eq!(changes.read(&mut cursor, 0, 9), Some(vec![]));
+        changes.add(9);
+        assert_eq!(changes.read(&mut cursor, 0, 0), None, "too many");
+        for _ in 0..=CHANGES_MAX {
+            changes.add(1);
+        }
+        assert_eq!(changes.read(&mut cursor, 0, usize::MAX), None, "too old");
+        changes.add(2);
+        assert_eq!(changes.read(&mut cursor, 0, 9), Some(vec![2]));
+        assert_eq!(changes.read(&mut cursor, 1, 9), None, "another image");
+        assert_eq!(changes.read(&mut cursor, 0, 9), None, "after another image");
+        assert_eq!(changes.read(&mut cursor, 0, 9), Some(vec![]));
+    }
+}
