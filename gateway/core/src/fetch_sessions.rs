@@ -88,7 +88,7 @@ struct Session {
     state: Arc<Mutex<SessionState>>,
 }
 
-/// What a session shares with its fetch. It has a lock of its own, so that a large session delays no others.
+/// What a session shares with its fetch. It has a lock of its own, so that its fetches delay no other session.
 #[derive(Debug)]
 struct SessionState {
     /// The epoch that the next request must have.

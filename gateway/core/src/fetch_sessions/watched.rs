@@ -58,6 +58,11 @@ impl WatchedPartitions {
         self.slots.shrink_to(2 * self.slots.len());
         self.topics.shrink_to(2 * self.topics.len());
         self.due.shrink_to(2 * self.due.len());
+        if let (Some(at_brokers), false) = (&mut self.at_brokers, forgotten.is_empty()) {
+            let denied = &mut at_brokers.conditions.denied;
+            denied.retain(|topic, _| self.topics.contains_key(topic));
+            denied.shrink_to(2 * denied.len());
+        }
     }
 
     /// Begins a fetch. Returns the due partitions in no particular order, and the sessions with the settled ones.

@@ -279,7 +279,11 @@ impl LeaderRouter {
         }
         self.links.store(Arc::new(links));
         let mut groups = self.groups.lock();
-        self.route_changes.write().follow(groups.image(), image);
+        let changed = image.changed_partitions(groups.image());
+        let changed: Vec<u64> = changed
+            .filter_map(|one| Some(one.1?.raft_group_id.0))
+            .collect();
+        self.route_changes.write().follow(changed, image.revision);
         groups.follow(image);
         self.forget_known_hints(&groups);
     }
@@ -406,15 +410,18 @@ impl LeaderRouter {
         {
             return;
         }
-        let groups = self.groups.lock();
         let mut hints = self.hints.write();
         let known = hints.entry(raft_group_id).or_insert(hint);
         if hint.leader_epoch > known.leader_epoch {
             *known = hint;
         }
-        // Most answers name the leader that the image shows.
-        let partition = groups.partition(raft_group_id.into());
-        if partition.is_none_or(|partition| hint.is_newer_than(partition)) {
+        drop(hints);
+        // Most answers name the leader that the image shows. They do not wait while the router follows an image.
+        let is_shown = self.groups.try_lock().is_some_and(|groups| {
+            let partition = groups.partition(raft_group_id.into());
+            partition.is_some_and(|partition| !hint.is_newer_than(partition))
+        });
+        if !is_shown {
             self.route_changes.write().add(raft_group_id);
         }
     }

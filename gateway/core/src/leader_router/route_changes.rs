@@ -4,8 +4,6 @@
 
 use std::collections::VecDeque;
 
-use chronik_types::cluster_image::ClusterImage;
-
 /// A reader that is further behind checks all of its partitions once.
 const CHANGES_MAX: usize = 4096;
 
@@ -33,12 +31,10 @@ impl RouteChanges {
         self.end += 1;
     }
 
-    /// Adds the partitions that `image` has changed or removed.
-    pub fn follow(&mut self, before: &ClusterImage, image: &ClusterImage) {
-        for old in image.changed_partitions(before).filter_map(|one| one.1) {
-            self.add(old.raft_group_id.0);
-        }
-        self.revision = image.revision;
+    /// Adds the Raft groups that the image of `revision` has changed or removed.
+    pub fn follow(&mut self, changed: Vec<u64>, revision: u64) {
+        changed.into_iter().for_each(|group| self.add(group));
+        self.revision = revision;
     }
 
     /// The Raft groups since `cursor`, for a reader that routes by the image of `revision`. `None` if they are unknown,

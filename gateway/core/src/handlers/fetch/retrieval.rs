@@ -348,7 +348,14 @@ impl<'a> Retrieval<'a> {
 
     fn fail(&mut self, places: &[usize]) {
         for at in places {
-            self.wanted[*at].answer.error_code = ErrorCode::NotLeaderOrFollower.code();
+            let answer = &mut self.wanted[*at].answer;
+            answer.error_code = ErrorCode::NotLeaderOrFollower.code();
+            // A settled partition has the offsets of its last answer.
+            (
+                answer.high_watermark,
+                answer.last_stable_offset,
+                answer.log_start_offset,
+            ) = (-1, -1, -1);
         }
     }
 }

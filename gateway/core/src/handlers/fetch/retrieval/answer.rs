@@ -84,6 +84,10 @@ impl Retrieval<'_> {
             reported: wanted.reported,
         });
         let mut answers: Vec<_> = answers.collect();
+        // The longer one is not copied: a request may name a million unknown partitions.
+        if answers.len() < self.refused.len() {
+            std::mem::swap(&mut answers, &mut self.refused);
+        }
         answers.append(&mut self.refused);
         answers.sort_unstable_by_key(|one| one.wanted.slot.place);
         let mut left = self.reading.max_bytes;
