@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_os::DiskSpace;
-use chronik_os::disk::{Disk, DiskFile, LockGuard};
+use chronik_os::disk::{DirectWriter, Disk, DiskFile, LockGuard};
 
 use super::{
-    FaultyDisk, FaultyFile, Inode, NameChange, Operation, SECTOR_SIZE, os_error, power, put,
+    FaultyDisk, FaultyFile, Inode, NameChange, Operation, SECTOR_SIZE, Sector, os_error, power, put,
 };
 
 impl Disk for FaultyDisk {
@@ -37,6 +37,16 @@ impl Disk for FaultyDisk {
             disk: self.clone(),
             path: path.to_owned(),
             inode,
+        }))
+    }
+
+    fn open_direct(&self, path: &Path) -> Option<Box<dyn DirectWriter>> {
+        let mut inner = self.inner.lock();
+        inner.enter(Operation::Other, path, false).ok()?;
+        Some(Box::new(FaultyFile {
+            disk: self.clone(),
+            path: path.to_owned(),
+            inode: *inner.names.get(path)?,
         }))
     }
 
@@ -169,9 +179,11 @@ impl DiskFile for FaultyFile {
             for sector in position / SECTOR_SIZE..=(position + bytes.len() - 1) / SECTOR_SIZE {
                 let from = sector * SECTOR_SIZE;
                 let end = (from + SECTOR_SIZE).min(inode.data.len());
-                inode
-                    .unsynced
-                    .push((sector, inode.data[from..end].to_vec()));
+                inode.unsynced.push(Sector {
+                    position: from,
+                    bytes: inode.data[from..end].to_vec(),
+                    is_direct: false,
+                });
             }
         }
         if is_full {
@@ -200,8 +212,8 @@ impl DiskFile for FaultyFile {
         }
         inner.syncs += 1;
         let inode = &mut inner.inodes[self.inode];
-        for (sector, bytes) in std::mem::take(&mut inode.unsynced) {
-            put(&mut inode.synced, sector * SECTOR_SIZE, &bytes);
+        for sector in std::mem::take(&mut inode.unsynced) {
+            put(&mut inode.synced, sector.position, &sector.bytes);
         }
         let size = inode.data.len();
         inode.synced.resize(size, 0);
@@ -235,12 +247,52 @@ impl DiskFile for FaultyFile {
         inode.allocated = inode.allocated.min(size);
         // Truncation reaches the disk at once or later; here at once, so that stale sectors cannot make
         // the file grow again. Bytes that were cut off are lost either way, even if they were fsynced.
-        inode.unsynced.retain_mut(|(sector, bytes)| {
-            let from = *sector * SECTOR_SIZE;
-            bytes.truncate(size.saturating_sub(from));
-            !bytes.is_empty()
+        inode.unsynced.retain_mut(|sector| {
+            sector.bytes.truncate(size.saturating_sub(sector.position));
+            !sector.bytes.is_empty()
         });
         inode.synced.truncate(size);
+        power(fails)
+    }
+}
+
+impl DirectWriter for FaultyFile {
+    fn block_bytes(&self) -> usize {
+        SECTOR_SIZE
+    }
+
+    fn write_blocks_at(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+        let position = usize::try_from(position).map_err(io::Error::other)?;
+        // Not an error, which the caller's fallback would hide.
+        assert!(
+            [position, blocks.len(), blocks.as_ptr().addr()]
+                .iter()
+                .all(|number| number.is_multiple_of(SECTOR_SIZE)),
+            "a direct write of {} bytes at {position} is not aligned",
+            blocks.len()
+        );
+        let mut inner = self.disk.inner.lock();
+        let fails = inner.enter(Operation::DirectWrite, &self.path, true)?;
+        // The blocks that fit are written before the call fails.
+        let end = position + blocks.len();
+        let room = inner.room_for(self.inode, end);
+        for (from, block) in (position..)
+            .step_by(SECTOR_SIZE)
+            .zip(blocks.chunks(SECTOR_SIZE))
+        {
+            if from + SECTOR_SIZE > room {
+                return Err(os_error(io::ErrorKind::StorageFull));
+            }
+            inner.direct_bytes += SECTOR_SIZE as u64;
+            let inode = &mut inner.inodes[self.inode];
+            let stale = inode.data.len().saturating_sub(from).min(SECTOR_SIZE);
+            put(&mut inode.data, from + stale, &block[stale..]);
+            inode.unsynced.push(Sector {
+                position: from,
+                bytes: block.to_vec(),
+                is_direct: true,
+            });
+        }
         power(fails)
     }
 }

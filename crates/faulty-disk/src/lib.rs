@@ -3,6 +3,9 @@
 //! Invariant: after `crash`, a file has every byte that was fsynced. Each sector that was written
 //! later has its old or its new content. Names are those of the directory's last fsync, plus some
 //! prefix of the later changes. A journaling file system promises this, and no more.
+//!
+//! Direct writes get the worst that a kernel and a disk may do. A crash can tear a block, which destroys what it had
+//! before. And readers still see the old bytes of a block that the file already had, as if it had stayed in the cache.
 
 mod calls;
 
@@ -13,13 +16,18 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Bytes that are written as a whole or not at all.
+/// Bytes that the page cache writes as a whole or not at all. Also the block of direct writes, so that short ones have
+/// several.
 const SECTOR_SIZE: usize = 512;
+/// What the second half of a torn block holds.
+const GARBAGE: u8 = 0xa5;
 
 /// Which calls a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
+    /// All writes, also direct ones.
     Write,
+    DirectWrite,
     /// Fsyncs of files and directories.
     Sync,
     Read,
@@ -67,6 +75,8 @@ struct Inner {
     changing_calls: usize,
     syncs: usize,
     read_bytes: u64,
+    direct_bytes: u64,
+    torn_blocks: usize,
 }
 
 #[derive(Clone, Default)]
@@ -75,8 +85,15 @@ struct Inode {
     /// Size up to which space is reserved.
     allocated: usize,
     synced: Vec<u8>,
-    /// Sectors written since the last fsync, with their content, in order.
-    unsynced: Vec<(usize, Vec<u8>)>,
+    /// Sectors written since the last fsync, in order.
+    unsynced: Vec<Sector>,
+}
+
+#[derive(Clone)]
+struct Sector {
+    position: usize,
+    bytes: Vec<u8>,
+    is_direct: bool,
 }
 
 #[derive(Clone)]
@@ -156,17 +173,32 @@ impl FaultyDisk {
         self.inner.lock().read_bytes
     }
 
+    pub fn direct_bytes(&self) -> u64 {
+        self.inner.lock().direct_bytes
+    }
+
+    /// Number of blocks that were torn by the crash that made this disk.
+    pub fn torn_blocks(&self) -> usize {
+        self.inner.lock().torn_blocks
+    }
+
     /// Returns the disk as it is after a power failure; all handles on this one fail from now on.
-    /// `keep` decides for each change that was not fsynced whether it reached the disk.
+    /// `keep` decides for each change that was not fsynced whether it reached the disk. If a block of a direct write
+    /// did not, a second call decides whether a part of it did.
     pub fn crash(&self, keep: &mut dyn FnMut() -> bool) -> FaultyDisk {
         let mut inner = self.inner.lock();
         inner.has_power_failed = true;
-        let mut inodes = Vec::new();
+        let (mut inodes, mut torn_blocks) = (Vec::new(), 0);
         for inode in &inner.inodes {
             let mut data = inode.synced.clone();
-            for (sector, bytes) in &inode.unsynced {
+            for sector in &inode.unsynced {
                 if keep() {
-                    put(&mut data, sector * SECTOR_SIZE, bytes);
+                    put(&mut data, sector.position, &sector.bytes);
+                } else if sector.is_direct && keep() {
+                    let mut torn = sector.bytes.clone();
+                    torn[sector.bytes.len() / 2..].fill(GARBAGE);
+                    put(&mut data, sector.position, &torn);
+                    torn_blocks += 1;
                 }
             }
             inodes.push(Inode {
@@ -187,6 +219,7 @@ impl FaultyDisk {
             inodes,
             synced_names: names.clone(),
             names,
+            torn_blocks,
             ..Inner::default()
         };
         FaultyDisk {
@@ -252,7 +285,8 @@ impl Inner {
             return Err(io::Error::other("the power is off"));
         }
         for fault in &mut self.faults {
-            let is_hit = fault.operation == operation
+            let is_hit = (fault.operation == operation
+                || (fault.operation, operation) == (Operation::Write, Operation::DirectWrite))
                 && path.to_string_lossy().contains(fault.path_contains);
             if is_hit {
                 if fault.after == 0 {

@@ -20,6 +20,10 @@ pub trait Disk: Send + Sync {
     fn open_for_appends(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         self.open(path, create)
     }
+    /// Opens an existing file for direct writes. `None` where that is not possible or gains nothing.
+    fn open_direct(&self, _path: &Path) -> Option<Box<dyn DirectWriter>> {
+        None
+    }
     /// Replaces `to` atomically: after a crash it is the old or the new file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
@@ -93,6 +97,17 @@ pub trait DiskFile: Send + Sync {
     fn allocate(&self, _size: u64) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Writes whole blocks of one file, and bypasses the page cache. They survive a crash only after `sync_data` of the
+/// file. Until then, a crash may leave anything in them.
+///
+/// The page cache may keep its own copy of a block that the file already has, so write only past the file's end.
+pub trait DirectWriter {
+    fn block_bytes(&self) -> usize;
+    /// Position, length and address must be multiples of `block_bytes`. Fails with `InvalidInput` if the file system
+    /// refuses the write. After any failure, some of the blocks may have been written.
+    fn write_blocks_at(&self, blocks: &[u8], position: u64) -> io::Result<()>;
 }
 
 /// Fills the buffer as far as the file reaches, and returns the number of bytes read.

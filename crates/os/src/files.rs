@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// Most parts that one vectored write takes, on both systems.
@@ -30,6 +31,12 @@ pub fn disk_space(folder: &Path) -> io::Result<DiskSpace> {
         available_bytes: found.f_bavail.saturating_mul(found.f_frsize),
         total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
     })
+}
+
+/// The smallest part of a file that shares neither a page of the cache nor a block of the file system with another.
+pub fn block_bytes(file: &File) -> Option<usize> {
+    let of_file_system = usize::try_from(file.metadata().ok()?.blksize()).ok()?;
+    Some(of_file_system.max(crate::system_value(libc::_SC_PAGESIZE)?))
 }
 
 /// Writes up to `PARTS_MAX` parts with one call, and returns how many bytes that has written.

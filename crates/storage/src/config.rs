@@ -26,8 +26,8 @@ pub struct StorageConfig {
     /// An append of at least this size is written once, to its segment, instead of to the WAL first. That takes an
     /// fsync of its own, so the size rises up to sixfold on a disk with a slow one.
     pub prewrite_from_bytes: usize,
-    /// Memory budget for log entries, over all partitions. Beyond it, appends of records fail with
-    /// `Overloaded` while the flusher is behind.
+    /// Memory budget for log entries, over all partitions, and for the buffers of direct writes. Beyond it, appends of
+    /// records fail with `Overloaded` while the flusher is behind.
     pub memory_max_bytes: usize,
     /// A segment is sealed at this size. At most 2 GiB.
     pub segment_bytes: u64,

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::budget::{Budget, BudgetStats, BudgetedDisk, Commit};
 use crate::config::StorageConfig;
 use crate::counters::{Counters, StorageStats, WalObserver};
-use crate::disk::{Disk, LockGuard};
+use crate::disk::{DirectBuffers, Disk, LockGuard};
 #[cfg(feature = "testing")]
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
@@ -343,7 +343,14 @@ impl Owner {
             PREWRITE_THREADS_MAX,
             Some(Priority::First),
         )?;
-        let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone(), prewrite_threads);
+        let (buffers, entries_max_bytes) = DirectBuffers::take_from(config.memory_max_bytes);
+        let prewriter = Prewriter::new(
+            disk.clone(),
+            partitions,
+            poison.clone(),
+            prewrite_threads,
+            buffers,
+        );
         let core = Arc::new(Core {
             level: config.level.clone(),
             checkpoint_level: RecordedLevel::at(checkpoint_level),
@@ -356,7 +363,7 @@ impl Owner {
             wal_end: recovered.wal_end,
             incomplete: recovered.incomplete,
             wal: Arc::new(WalQueue::new(poison.clone(), config.level.clone())),
-            memory: Memory::new(config.memory_max_bytes),
+            memory: Memory::new(entries_max_bytes),
             signals: Signals::default(),
             evictable: Evictable::default(),
             poison: poison.clone(),

@@ -4,6 +4,9 @@
 //! Invariant: no other module touches `std::fs`.
 
 mod direct;
+mod direct_blocks;
+#[cfg(test)]
+mod direct_blocks_test;
 mod real;
 
 use std::io::{self, IoSlice};
@@ -13,8 +16,9 @@ use std::sync::Arc;
 
 use crate::error::{CANNOT_SYNC, StorageError};
 
-pub use chronik_os::disk::{Disk, DiskFile, LockGuard, read_full_at};
+pub use chronik_os::disk::{DirectWriter, Disk, DiskFile, LockGuard, read_full_at};
 pub use chronik_os::{DiskSpace, Readers};
+pub(crate) use direct_blocks::DirectBuffers;
 pub use real::RealDisk;
 
 /// Starts to write back the pieces of a file that a write has filled. Otherwise an fsync sends all of them at once, and

@@ -10,13 +10,18 @@ use std::sync::Arc;
 use chronik_os::PARTS_MAX;
 
 use super::direct::DirectFile;
-use super::{Disk, DiskFile, DiskSpace, LockGuard, Readers};
+use super::{DirectWriter, Disk, DiskFile, DiskSpace, LockGuard, Readers};
 
 /// The operating system's file system.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealDisk;
 
 struct RealFile(File);
+
+struct RealDirectWriter {
+    file: File,
+    block_bytes: usize,
+}
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
@@ -31,6 +36,12 @@ impl Disk for RealDisk {
 
     fn open_for_appends(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(DirectFile::open(path, self.open(path, create)?)))
+    }
+
+    fn open_direct(&self, path: &Path) -> Option<Box<dyn DirectWriter>> {
+        let file = chronik_os::open_direct(path)?;
+        let block_bytes = chronik_os::block_bytes(&file)?;
+        Some(Box::new(RealDirectWriter { file, block_bytes }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -164,6 +175,16 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, size: u64) -> io::Result<()> {
         chronik_os::allocate(&self.0, size)
+    }
+}
+
+impl DirectWriter for RealDirectWriter {
+    fn block_bytes(&self) -> usize {
+        self.block_bytes
+    }
+
+    fn write_blocks_at(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+        self.file.write_all_at(blocks, position)
     }
 }
 

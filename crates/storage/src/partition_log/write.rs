@@ -39,7 +39,7 @@ impl PartitionLog {
         self.append_as(entries, false, on_durable)
     }
 
-    /// Like `append`. With `is_replicated`, the entries come from the leader, and need not stay in the page cache.
+    /// Like `append`. With `is_replicated`, the entries come from the leader, and may bypass the page cache.
     pub fn append_as(
         &self,
         entries: Vec<LogEntry>,

@@ -18,7 +18,7 @@ use super::lanes::WalLane;
 use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
 use super::sync_cost::SyncCost;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{DirectBuffers, Disk, DiskFile};
 use crate::entry::LogEntry;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::pace::{Priority, set_priority};
@@ -52,6 +52,11 @@ impl Prewrite {
         let batches = self.entries.iter().filter_map(LogEntry::batches);
         batches.map(|bytes| bytes.len() as u64).sum()
     }
+
+    /// Otherwise the batches would only take the pages of records that are read.
+    fn stays_cached(&self) -> bool {
+        !self.is_replicated || self.has_readers
+    }
 }
 
 pub struct Prewriter {
@@ -61,6 +66,7 @@ pub struct Prewriter {
     /// Held from an fsync until its failure has poisoned the storage.
     syncing: Mutex<()>,
     threads: ThreadPool,
+    buffers: DirectBuffers,
     /// A driven storage never probes it, so it stays the same there.
     pub cost: SyncCost,
     syncs: AtomicU64,
@@ -73,6 +79,7 @@ impl Prewriter {
         partitions: PathBuf,
         poison: Arc<Poison>,
         threads: ThreadPool,
+        buffers: DirectBuffers,
     ) -> Self {
         Prewriter {
             disk,
@@ -80,6 +87,7 @@ impl Prewriter {
             poison,
             syncing: Mutex::default(),
             threads,
+            buffers,
             cost: SyncCost::default(),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
@@ -157,7 +165,7 @@ impl Prewriter {
         }
         if !files.is_empty() {
             self.sync(&files)?;
-            self.evict_replicated(part, &files);
+            self.evict_unread(part, &files);
         }
         for dir in dirs.iter().rev() {
             self.disk
@@ -168,10 +176,10 @@ impl Prewriter {
         Ok(())
     }
 
-    /// Call this after the fsync. The kernel then reuses the pages, instead of taking those of records that are read.
-    fn evict_replicated(&self, part: &Part, files: &[NamedFile]) {
+    /// Drops the pages that could not be written directly. Call this after the fsync.
+    fn evict_unread(&self, part: &Part, files: &[NamedFile]) {
         let prewrites = part.iter().filter_map(|(_, item)| item.prewrite.as_ref());
-        for prewrite in prewrites.filter(|one| one.is_replicated && !one.has_readers) {
+        for prewrite in prewrites.filter(|one| !one.stays_cached()) {
             let name = file_name(prewrite.segment, FileKind::Log);
             let path = dir_of(&self.partitions, prewrite.group).join(name);
             if let Some((_, file)) = files.iter().find(|(open, _)| *open == path) {
@@ -216,7 +224,12 @@ impl Prewriter {
         let batches = prewrite.entries.iter().filter_map(LogEntry::batches);
         let parts: Vec<IoSlice<'_>> = batches.map(|bytes| IoSlice::new(bytes)).collect();
         let size = prewrite.size_bytes();
-        if let Err(error) = file.write_at(&parts, prewrite.position) {
+        let direct = (!prewrite.stays_cached()).then(|| self.disk.open_direct(&path));
+        let written = match direct.flatten() {
+            Some(direct) => (self.buffers).write_at(&*file, &*direct, &parts, prewrite.position),
+            None => file.write_at(&parts, prewrite.position),
+        };
+        if let Err(error) = written {
             let error = StorageError::io("cannot write", &path, error);
             return match error.is_out_of_room() {
                 true => Ok(None),

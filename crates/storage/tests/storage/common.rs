@@ -190,6 +190,11 @@ pub fn append(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageE
     durably(|done| log.append(entries, done))
 }
 
+/// Appends as a follower does.
+pub fn replicate(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {
+    durably(|done| log.append_as(entries, true, done))
+}
+
 /// Entry i has the term `1 + i / 7` and is blank, membership or data; all are committed.
 pub fn fill_mixed(log: &PartitionLog, range: Range<u64>) {
     for index in range {

@@ -80,13 +80,6 @@ fn open_prewriting(dir: &Path) -> (Storage, PartitionLog) {
     (storage, log)
 }
 
-/// Appends as a follower does.
-fn replicate(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {
-    let (done, receiver) = callback();
-    log.append_as(entries, true, done)?;
-    answer(&receiver)
-}
-
 /// Appends entries of `size` until one is prewritten, and returns whether all of it is in the page cache.
 fn is_prewrite_cached(
     dir: &Path,

@@ -3,6 +3,7 @@
 
 mod world;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -125,6 +126,8 @@ struct World {
     models: BTreeMap<u64, Model>,
     pending: Vec<(u64, usize, Answer)>,
     next_vote: u64,
+    /// Before the last crash.
+    earlier_direct_bytes: u64,
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -158,44 +161,33 @@ fn op_or_full_disk() -> impl Strategy<Value = Op> {
     ]
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 300,
+fn run_cases(cases: u32, op: impl Strategy<Value = Op>) {
+    let config = ProptestConfig {
+        cases,
         max_shrink_iters: 200,
         failure_persistence: None,
         ..Default::default()
-    })]
-
-    #[test]
-    fn confirmed_data_survives_and_no_data_is_invented(
-        ops in proptest::collection::vec(op(), 1..150),
-        last in any::<u64>(),
-    ) {
+    };
+    let with_direct_writes = Cell::new(0);
+    proptest!(config, |(ops in proptest::collection::vec(op, 1..150), last in any::<u64>())| {
         let mut world = World::new(FaultyDisk::new());
         ops.iter().for_each(|op| world.apply(op));
         world.crash(last);
         world.apply(&Op::Close);
-    }
+        with_direct_writes.update(|count| count + u32::from(world.direct_bytes() > 0));
+    });
+    let count = with_direct_writes.get();
+    assert!(count > cases / 4, "{count} of {cases} cases wrote directly");
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 100,
-        max_shrink_iters: 200,
-        failure_persistence: None,
-        ..Default::default()
-    })]
+#[test]
+fn confirmed_data_survives_and_no_data_is_invented() {
+    run_cases(300, op());
+}
 
-    #[test]
-    fn a_full_disk_loses_nothing_and_leaves_nothing_behind(
-        ops in proptest::collection::vec(op_or_full_disk(), 1..150),
-        last in any::<u64>(),
-    ) {
-        let mut world = World::new(FaultyDisk::new());
-        ops.iter().for_each(|op| world.apply(op));
-        world.crash(last);
-        world.apply(&Op::Close);
-    }
+#[test]
+fn a_full_disk_loses_nothing_and_leaves_nothing_behind() {
+    run_cases(100, op_or_full_disk());
 }
 
 /// A fixed sequence that appends, truncates, votes, commits, flushes, rolls, recycles, deletes and closes.
@@ -243,13 +235,14 @@ fn the_logs_of_the_model_take_prewrites_that_no_checkpoint_names() {
 
 #[test]
 fn power_can_fail_at_every_step() {
-    let mut failures = 0;
+    let (mut failures, mut torn_blocks) = (0, 0);
     for seed in 0..3 {
         let ops = script(seed);
         let mut whole = World::new(FaultyDisk::new());
         ops.iter().for_each(|op| whole.apply(op));
         let calls = whole.disk.changing_calls();
         assert!(calls > 100, "{calls}");
+        assert!(whole.direct_bytes() > 0);
         // The flusher runs at the same time, so a step may come a little earlier or later.
         for step in 0..calls + 5 {
             let disk = FaultyDisk::new();
@@ -258,6 +251,7 @@ fn power_can_fail_at_every_step() {
             ops.iter().for_each(|op| world.apply(op));
             failures += 1;
             world.crash(seed * 1000 + step as u64);
+            torn_blocks += world.disk.torn_blocks();
             // The power fails again, right after recovery; then everything must still work.
             world.crash(step as u64);
             world.apply(&Op::Append(1, vec![(5, 100)]));
@@ -265,4 +259,5 @@ fn power_can_fail_at_every_step() {
         }
     }
     assert!(failures > 300);
+    assert!(torn_blocks > 0);
 }

@@ -21,7 +21,12 @@ impl World {
             models: BTreeMap::new(),
             pending: Vec::new(),
             next_vote: 0,
+            earlier_direct_bytes: 0,
         }
+    }
+
+    pub(super) fn direct_bytes(&self) -> u64 {
+        self.earlier_direct_bytes + self.disk.direct_bytes()
     }
 
     pub(super) fn log(&self, group_id: u64) -> Option<PartitionLog> {
@@ -160,7 +165,8 @@ impl World {
             new.push(entry);
         }
         let (done, receiver) = callback();
-        match log.append(new.clone(), done) {
+        // The replica leads in every third term, so one file gets both cached and direct writes.
+        match log.append_as(new.clone(), model.term % 3 != 2, done) {
             Ok(()) => {
                 state.entries.extend(new);
                 let number = model.push(state);
@@ -353,6 +359,7 @@ impl World {
         // All callbacks run; those whose data did not reach the disk get an error.
         self.wait();
         self.storage = None;
+        self.earlier_direct_bytes = self.direct_bytes();
         self.disk = disk;
         self.check(open_tight(&self.disk).unwrap(), false);
     }

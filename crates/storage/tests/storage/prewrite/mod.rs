@@ -1,5 +1,6 @@
 //! Large appends are written once, straight into their segment, and survive whatever the WAL's entries survive.
 
+mod direct;
 mod new_segments;
 
 use std::io::ErrorKind;
@@ -16,7 +17,7 @@ use crate::common::*;
 const LARGE: usize = 1_500;
 const SMALL: usize = 20;
 
-/// A log whose active segment takes prewrites, and the entries that it should have.
+/// A follower's log whose active segment takes prewrites, and the entries that it should have.
 struct Bench {
     disk: FaultyDisk,
     storage: Storage,
@@ -51,6 +52,7 @@ impl Bench {
             bench.append(1, LARGE).unwrap();
             bench.flush();
         }
+        assert!(bench.disk.direct_bytes() > 0);
         bench
     }
 
@@ -67,7 +69,7 @@ impl Bench {
 
     fn append(&mut self, term: u64, size: usize) -> Result<(), StorageError> {
         let entry = self.entry(term, size);
-        append(&self.log, vec![entry.clone()])?;
+        replicate(&self.log, vec![entry.clone()])?;
         self.written.push(entry);
         Ok(())
     }
@@ -122,6 +124,20 @@ fn bytes_of(entries: &[LogEntry]) -> Vec<u8> {
     batches.flatten().collect()
 }
 
+/// For each change that was not fsynced, the disk after a crash that loses only that one. A direct block is torn.
+fn crashes_with_one_loss(disk: &FaultyDisk) -> impl Iterator<Item = FaultyDisk> {
+    let mut count = 0;
+    disk.copy().crash(&mut || {
+        count += 1;
+        true
+    });
+    // The last one loses nothing.
+    (0..=count).map(|lost| {
+        let mut changes = 0..;
+        disk.copy().crash(&mut || changes.next() != Some(lost))
+    })
+}
+
 fn found_on(disk: &FaultyDisk) -> Vec<LogEntry> {
     let storage = Storage::open(config(), Arc::new(disk.clone())).unwrap();
     entries(&storage.open_log(group(1)).unwrap())
@@ -151,16 +167,17 @@ fn the_flusher_does_not_write_them_again() {
 
 #[test]
 fn power_can_fail_at_every_call_and_lose_any_sector() {
-    // Write, fsync, and the same for the frame.
-    for (calls, lost) in (0..4).flat_map(|calls| (0..5).map(move |lost| (calls, lost))) {
-        let mut bench = Bench::new();
+    // On a leader: write, fsync, and the same for the frame.
+    for calls in 0..4 {
+        let bench = Bench::new();
         let entry = bench.entry(1, LARGE);
         bench.disk.fail_power_after(calls);
-        bench.append(1, LARGE).unwrap_err();
-        let mut sectors = 0..;
-        let found = found_on(&bench.disk.crash(&mut || sectors.next() != Some(lost)));
+        append(&bench.log, vec![entry.clone()]).unwrap_err();
         let with_it = [&bench.written[..], &[entry]].concat();
-        assert!(found == bench.written || found == with_it);
+        for disk in crashes_with_one_loss(&bench.disk) {
+            let found = found_on(&disk);
+            assert!(found == bench.written || found == with_it);
+        }
     }
 }
 

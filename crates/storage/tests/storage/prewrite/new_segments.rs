@@ -115,6 +115,7 @@ fn power_can_fail_at_every_call_while_segments_begin() {
         if is_done {
             assert_eq!(log_files(&bench.disk, 1).len(), 3);
             assert!(bench.prewritten() > 17_000 + 4 * LARGE as u64);
+            assert!(bench.disk.direct_bytes() > 17_000);
             break;
         }
     }
