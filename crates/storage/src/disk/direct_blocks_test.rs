@@ -180,7 +180,10 @@ fn on_a_real_disk_the_blocks_bypass_the_page_cache() {
     write(&one_buffer(), &RealDisk, &path, &bytes, 0).unwrap();
     let file = RealDisk.open(&path, false).unwrap();
     let is_direct = RealDisk.open_direct(&path).is_some();
-    assert_eq!(file.is_cached(0..5 * MIB as u64), !is_direct);
+    // One page of each buffer, the last first, since a look at a page may read ahead.
+    for from in [4 * MIB as u64, 2 * MIB as u64, 0] {
+        assert_eq!(file.is_cached(from..from + 1), !is_direct, "{from}");
+    }
     assert!(read_all(&RealDisk, &path).unwrap() == bytes);
 }
 

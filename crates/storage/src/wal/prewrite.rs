@@ -57,6 +57,13 @@ impl Prewrite {
     fn stays_cached(&self) -> bool {
         !self.is_replicated || self.has_readers
     }
+
+    /// A direct write waits for the disk, so a follower's pipelined appends share one.
+    fn shares_write_with(&self, next: &Prewrite) -> bool {
+        let end = self.position + self.size_bytes();
+        (self.group, self.segment, end) == (next.group, next.segment, next.position)
+            && !(self.stays_cached() || next.stays_cached())
+    }
 }
 
 pub struct Prewriter {
@@ -146,21 +153,28 @@ impl Prewriter {
     fn write(&self, part: &mut Part) -> Result<(), StorageError> {
         let (mut files, mut dirs) = (Vec::new(), BTreeSet::<PathBuf>::new());
         let mut bytes = 0;
-        for (_, item) in part.iter_mut() {
-            let Some(prewrite) = &item.prewrite else {
+        let items = part.iter_mut().map(|(_, item)| item);
+        let mut items: Vec<&mut Item> = items.filter(|item| item.prewrite.is_some()).collect();
+        items.sort_by_key(|item| item.prewrite.as_ref().map(|prewrite| prewrite.group));
+        let shares_write = |one: &&mut Item, next: &&mut Item| {
+            let both = one.prewrite.as_ref().zip(next.prewrite.as_ref());
+            both.is_some_and(|(one, next)| one.shares_write_with(next))
+        };
+        for items in items.chunk_by_mut(shares_write) {
+            let run = Vec::from_iter(items.iter().filter_map(|item| item.prewrite.as_ref()));
+            let dir = dir_of(&self.partitions, run[0].group);
+            // Computes the checksums, which also brings the batches into the processor's cache.
+            let records = Vec::from_iter(run.iter().map(|prewrite| Record::prewritten(prewrite)));
+            let Some(size) = self.write_run(&run, &dir, &mut files)? else {
+                items.iter_mut().for_each(|item| item.prewrite = None);
                 continue;
             };
-            let dir = dir_of(&self.partitions, prewrite.group);
-            // Computes the checksums, which also brings the batches into the processor's cache.
-            let record = Record::prewritten(prewrite);
-            match self.write_one(prewrite, &dir, &mut files)? {
-                Some(size) => {
-                    if !prewrite.is_name_durable {
-                        dirs.extend([dir, self.partitions.clone()]);
-                    }
-                    (item.record, bytes) = (record, bytes + size);
-                }
-                None => item.prewrite = None,
+            if run.iter().any(|prewrite| !prewrite.is_name_durable) {
+                dirs.extend([dir, self.partitions.clone()]);
+            }
+            bytes += size;
+            for (item, record) in items.iter_mut().zip(records) {
+                item.record = record;
             }
         }
         if !files.is_empty() {
@@ -201,33 +215,38 @@ impl Prewriter {
         Ok(())
     }
 
-    /// Returns `None` if the file cannot be opened, or has no room to grow.
-    fn write_one(
+    /// Writes prewrites that follow each other in one file. Returns `None` if that cannot be opened, or has no room to
+    /// grow.
+    fn write_run(
         &self,
-        prewrite: &Prewrite,
+        run: &[&Prewrite],
         dir: &Path,
         files: &mut Vec<NamedFile>,
     ) -> Result<Option<u64>, StorageError> {
-        let path = dir.join(file_name(prewrite.segment, FileKind::Log));
-        if prewrite.creates_file && self.disk.create_dir_all(dir).is_err() {
+        let first = run[0];
+        let path = dir.join(file_name(first.segment, FileKind::Log));
+        if first.creates_file && self.disk.create_dir_all(dir).is_err() {
             return Ok(None);
         }
         let open = files.iter().position(|(open, _)| *open == path);
         let file = match open {
             Some(at) => files[at].1.clone(),
             // Not the flusher's handle: a handle reports a failed write-back only once, and both have to learn of it.
-            None => match self.disk.open(&path, prewrite.creates_file) {
+            None => match self.disk.open(&path, first.creates_file) {
                 Ok(file) => file,
                 Err(_) => return Ok(None),
             },
         };
-        let batches = prewrite.entries.iter().filter_map(LogEntry::batches);
+        let batches = run
+            .iter()
+            .flat_map(|one| &one.entries)
+            .filter_map(LogEntry::batches);
         let parts: Vec<IoSlice<'_>> = batches.map(|bytes| IoSlice::new(bytes)).collect();
-        let size = prewrite.size_bytes();
-        let direct = (!prewrite.stays_cached()).then(|| self.disk.open_direct(&path));
+        let size: u64 = run.iter().map(|one| one.size_bytes()).sum();
+        let direct = (!first.stays_cached()).then(|| self.disk.open_direct(&path));
         let written = match direct.flatten() {
-            Some(direct) => (self.buffers).write_at(&*file, &*direct, &parts, prewrite.position),
-            None => file.write_at(&parts, prewrite.position),
+            Some(direct) => (self.buffers).write_at(&*file, &*direct, &parts, first.position),
+            None => file.write_at(&parts, first.position),
         };
         if let Err(error) = written {
             let error = StorageError::io("cannot write", &path, error);
@@ -236,8 +255,8 @@ impl Prewriter {
                 false => Err(error),
             };
         }
-        // The disk works on these bytes while the next ones are written.
-        file.start_write_back(prewrite.position..prewrite.position + size);
+        // The disk works on the cached bytes while the next ones are written.
+        file.start_write_back(first.position..first.position + size);
         if open.is_none() {
             files.push((path, file));
         }

@@ -25,6 +25,36 @@ fn a_leader_writes_through_the_page_cache_into_the_same_file() {
 }
 
 #[test]
+fn appends_that_wait_together_share_one_direct_write() {
+    let mut bench = Bench::new();
+    let submit = |bench: &mut Bench| {
+        let (entry, (done, receiver)) = (bench.entry(1, LARGE), callback());
+        bench
+            .log
+            .append_as(vec![entry.clone()], true, done)
+            .unwrap();
+        bench.written.push(entry);
+        receiver
+    };
+    bench.disk.stall_syncs(Some(".log"));
+    let mut receivers = vec![submit(&mut bench)];
+    eventually("the first waits for its fsync", || {
+        bench.disk.stalled_syncs() > 0
+    });
+    let before = bench.disk.direct_bytes();
+    receivers.extend((0..4).map(|_| submit(&mut bench)));
+    bench.disk.stall_syncs(None);
+    receivers.iter().for_each(|one| answer(one).unwrap());
+    // Only the two ends of a write go through the page cache, and each is less than a block.
+    let all = bytes_of(&bench.written[bench.written.len() - 4..]).len() as u64;
+    let cached = all - (bench.disk.direct_bytes() - before);
+    assert!(cached < 2 * 512, "{cached}");
+    bench.assert_survives();
+    bench.flush();
+    bench.assert_plain();
+}
+
+#[test]
 fn power_can_fail_at_every_call_and_tear_any_block() {
     let mut torn_blocks = 0;
     // Head, blocks, tail, their fsync, the frame, its fsync.
