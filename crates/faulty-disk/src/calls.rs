@@ -40,7 +40,7 @@ impl Disk for FaultyDisk {
         }))
     }
 
-    fn open_direct(&self, path: &Path) -> Option<Box<dyn DirectWriter>> {
+    fn open_direct(&self, path: &Path, _size_bytes: u64) -> Option<Box<dyn DirectWriter>> {
         let mut inner = self.inner.lock();
         inner.enter(Operation::Other, path, false).ok()?;
         Some(Box::new(FaultyFile {

@@ -20,8 +20,8 @@ pub trait Disk: Send + Sync {
     fn open_for_appends(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         self.open(path, create)
     }
-    /// Opens an existing file for direct writes. `None` where that is not possible or gains nothing.
-    fn open_direct(&self, _path: &Path) -> Option<Box<dyn DirectWriter>> {
+    /// Opens an existing file for a direct write of this size. `None` where that is not possible or gains nothing.
+    fn open_direct(&self, _path: &Path, _size_bytes: u64) -> Option<Box<dyn DirectWriter>> {
         None
     }
     /// Replaces `to` atomically: after a crash it is the old or the new file.

@@ -45,7 +45,7 @@ fn write(
 ) -> io::Result<()> {
     let file = disk.open(path, true)?;
     let parts = Vec::from_iter(bytes[from..].chunks(777).map(IoSlice::new));
-    match disk.open_direct(path) {
+    match disk.open_direct(path, (bytes.len() - from) as u64) {
         Some(direct) => buffers.write_at(&*file, &*direct, &parts, from as u64),
         None => file.write_at(&parts, from as u64),
     }
@@ -98,7 +98,7 @@ fn the_faulty_disk_punishes_a_direct_rewrite_of_a_block() {
     let mut block = HugePage::new().unwrap();
     block[..BLOCK].copy_from_slice(&content(BLOCK));
     block[0] = 0;
-    let direct = disk.open_direct(path()).unwrap();
+    let direct = disk.open_direct(path(), BLOCK as u64).unwrap();
     direct.write_blocks_at(&block[..BLOCK], 0).unwrap();
     assert_eq!(disk.content(path()).unwrap(), content(BLOCK), "stale");
     let mut answers = [false, true].into_iter();
@@ -179,7 +179,8 @@ fn on_a_real_disk_the_blocks_bypass_the_page_cache() {
     let (path, bytes) = (folder.path().join("file"), content(5 * MIB + 1));
     write(&one_buffer(), &RealDisk, &path, &bytes, 0).unwrap();
     let file = RealDisk.open(&path, false).unwrap();
-    let is_direct = RealDisk.open_direct(&path).is_some();
+    assert!(RealDisk.open_direct(&path, 150_000).is_none(), "too small");
+    let is_direct = chronik_os::open_direct(&path).is_some();
     // One page of each buffer, the last first, since a look at a page may read ahead.
     for from in [4 * MIB as u64, 2 * MIB as u64, 0] {
         assert_eq!(file.is_cached(from..from + 1), !is_direct, "{from}");
@@ -190,10 +191,10 @@ fn on_a_real_disk_the_blocks_bypass_the_page_cache() {
 /// As in a segment: a gap before each write, which another thread fills while it reads the file up to its end.
 #[test]
 fn reads_and_cached_writes_beside_direct_writes_leave_no_stale_page() {
-    const STEP: usize = 200_003;
+    const STEP: usize = 300_007;
     const GAP: usize = 1_000;
     let (folder, buffers) = (tempfile::tempdir().unwrap(), one_buffer());
-    let (path, bytes) = (folder.path().join("file"), content(40 * STEP));
+    let (path, bytes) = (folder.path().join("file"), content(30 * STEP));
     let file = RealDisk.open(&path, true).unwrap();
     for gap in (0..bytes.len()).step_by(STEP) {
         let is_written = AtomicBool::new(false);

@@ -12,6 +12,9 @@ use chronik_os::PARTS_MAX;
 use super::direct::DirectFile;
 use super::{DirectWriter, Disk, DiskFile, DiskSpace, LockGuard, Readers};
 
+/// A smaller direct write saves little CPU time, and still has to wait for the disk before its fsync does.
+const DIRECT_FROM_BYTES: u64 = 256 << 10;
+
 /// The operating system's file system.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealDisk;
@@ -38,7 +41,10 @@ impl Disk for RealDisk {
         Ok(Arc::new(DirectFile::open(path, self.open(path, create)?)))
     }
 
-    fn open_direct(&self, path: &Path) -> Option<Box<dyn DirectWriter>> {
+    fn open_direct(&self, path: &Path, size_bytes: u64) -> Option<Box<dyn DirectWriter>> {
+        if size_bytes < DIRECT_FROM_BYTES {
+            return None;
+        }
         let file = chronik_os::open_direct(path)?;
         let block_bytes = chronik_os::block_bytes(&file)?;
         Some(Box::new(RealDirectWriter { file, block_bytes }))

@@ -243,7 +243,7 @@ impl Prewriter {
             .filter_map(LogEntry::batches);
         let parts: Vec<IoSlice<'_>> = batches.map(|bytes| IoSlice::new(bytes)).collect();
         let size: u64 = run.iter().map(|one| one.size_bytes()).sum();
-        let direct = (!first.stays_cached()).then(|| self.disk.open_direct(&path));
+        let direct = (!first.stays_cached()).then(|| self.disk.open_direct(&path, size));
         let written = match direct.flatten() {
             Some(direct) => (self.buffers).write_at(&*file, &*direct, &parts, first.position),
             None => file.write_at(&parts, first.position),
