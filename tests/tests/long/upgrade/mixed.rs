@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{DEADLINE, DOWN, Release, Upgrade};
 
-const TOPIC: &str = "copied";
+pub(super) const TOPIC: &str = "copied";
 
 /// Settings with which a controller that is down soon needs a snapshot.
 pub fn short_raft_log() -> Vec<(String, String)> {
@@ -106,12 +106,12 @@ impl Upgrade {
     }
 }
 
-fn topic(fleet: &Fleet) -> Kcat {
+pub(super) fn topic(fleet: &Fleet) -> Kcat {
     Kcat::at(&fleet.bootstrap(), TOPIC, DEADLINE)
 }
 
 /// Several times what Raft keeps of a log.
-fn records() -> String {
+pub(super) fn records() -> String {
     (0..6000)
         .map(|number| format!("{number:01000}\n"))
         .collect()

@@ -2,6 +2,7 @@
 //! `CHRONIK_CHECKER_SEED` repeats the order of the services. A run continues after a failure, and lists all at its end.
 
 mod hand_over;
+mod held_move;
 mod kills;
 mod level;
 mod mixed;
@@ -50,6 +51,14 @@ struct Upgrade {
 #[test]
 fn a_cluster_of_0_3_goes_up_and_back_under_load_until_it_is_finalized() {
     mix_and_upgrade(V0_3);
+}
+
+#[test]
+fn a_move_that_begins_in_0_3_survives_kills_up_back_up_and_finalize() {
+    let _turn = Turn::alone();
+    let mut upgrade = Upgrade::start(V0_3, seed_from_environment());
+    upgrade.hold_moves_through(&[Current, V0_3, Current]);
+    upgrade.judge(&[]);
 }
 
 #[test]
