@@ -202,6 +202,25 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     setup.stop().await;
 }
 
+/// Regression: after slow votes, a rival's retries came sooner than the time that it got to win. The partition had no
+/// leader for 20 seconds.
+#[tokio::test]
+async fn the_retries_of_a_rival_do_not_postpone_the_campaign_against_it() {
+    let (setup, mut driver, _events) = Setup::start().await;
+    let [me, second, third] = setup.voters;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&[second, third, me], &setup.replica));
+    let own_turn = driver.groups[&GROUP].due.unwrap();
+    let mut due_after_nudge = |term| {
+        driver.nudged(CampaignRequest { group: GROUP, term });
+        driver.groups[&GROUP].due.unwrap()
+    };
+    let due = due_after_nudge(1);
+    assert!(due < own_turn);
+    assert_eq!(due_after_nudge(2), due);
+    setup.stop().await;
+}
+
 /// Regression: the successor of a stopping broker campaigned again at once, so most hand-overs took several terms.
 #[tokio::test]
 async fn the_election_of_a_hand_over_is_not_interrupted_by_a_campaign() {

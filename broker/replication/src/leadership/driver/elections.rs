@@ -124,8 +124,13 @@ impl Driver {
             }
             campaign.cancel();
         }
+        let due_before = group.due.filter(|_| group.rival_term.is_some());
         group.rival_term = group.rival_term.max(Some(nudge.term));
         self.go_ahead(nudge.group);
+        // The rival gets its time to win only once, or its retries would postpone this campaign again and again.
+        if let (Some(group), Some(before)) = (self.groups.get_mut(&nudge.group), due_before) {
+            group.due = group.due.map(|due| due.min(before));
+        }
     }
 
     /// Starts the campaign that a rival made necessary, if it still is and none runs.
