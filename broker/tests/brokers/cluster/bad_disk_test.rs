@@ -217,10 +217,17 @@ async fn compaction_frees_disks_that_the_active_segment_has_filled() {
         image.put_topic(Arc::new(topic));
     });
     until("every broker has compacted", || {
-        replicas.iter().for_each(|replica| replica.ask_upkeep());
-        replicas
-            .iter()
-            .all(|replica| replica.log().size_bytes() < 1 << 20)
+        let is_compacted = |replica: &Arc<Replica>| replica.log().size_bytes() < 1 << 20;
+        for (id, replica) in BROKERS.iter().zip(&replicas) {
+            // A broker that deletes old WAL files can get room without a compaction.
+            let disk = &cluster.disks[id];
+            let used_bytes = disk.used_bytes();
+            if !replica.log().is_disk_full() && !is_compacted(replica) {
+                disk.set_capacity(Some(used_bytes + RESERVE_BYTES - (1 << 20)));
+            }
+            replica.ask_upkeep();
+        }
+        replicas.iter().all(is_compacted)
     })
     .await;
     wait_for("records are accepted again", write).await;
