@@ -43,6 +43,8 @@ mod overlap_test;
 #[cfg(test)]
 mod replay_test;
 #[cfg(test)]
+mod script_test;
+#[cfg(test)]
 mod table_test;
 #[cfg(test)]
 mod time_test;

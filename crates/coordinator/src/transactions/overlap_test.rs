@@ -1,6 +1,6 @@
 //! Transcripts of transactions that begin while the previous one ends.
 
-use super::table_test::{Script, check};
+use super::script_test::{Script, check};
 
 #[test]
 fn a_transaction_is_stored_before_the_previous_one_has_its_markers() {
@@ -90,7 +90,7 @@ fn the_first_record_covers_the_partitions_of_the_previous_transaction() {
         Only the partitions that were added get markers.
         commit2 a 1/1 -> 1/2
         unmarked a -> t-0 t-1 t-2
-        The next coordinator cannot tell which those are.
+        The next coordinator does not know which those are.
         add2 a 1/2 t-0 -> after markers
         add2 a 1/2 t-1 -> after markers
         move 0 -> ok
@@ -145,7 +145,7 @@ fn a_transaction_can_end_in_every_way_while_the_previous_one_lacks_markers() {
         move 0 -> ok
         marked a -> commit2 1/1, abort2 1/2
         abort2 a 1/1 -> 1/2
-        By its timeout, at the next coordinator, which cannot tell whether it has records.
+        It times out at the next coordinator, which does not know whether it has records.
         add2 a 1/2 t-0 -> ok
         wait 50000 -> 0
         commit2 a 1/2 -> 1/3

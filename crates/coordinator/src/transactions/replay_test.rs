@@ -9,8 +9,8 @@ use proptest::sample::Index;
 
 use super::config::TransactionConfig;
 use super::record::parse_value;
+use super::script_test::Script;
 use super::table::TransactionTable;
-use super::table_test::Script;
 use super::transaction::{Status, Transaction, merge};
 use crate::runtime::batch::Record;
 use crate::runtime::{Moment, Now, StateMachine};

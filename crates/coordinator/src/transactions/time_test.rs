@@ -1,6 +1,6 @@
 //! Transcripts of timeouts, and of clocks that differ or are set.
 
-use super::table_test::check;
+use super::script_test::check;
 
 #[test]
 fn clocks_of_two_coordinators_are_not_compared() {

@@ -168,8 +168,8 @@ impl Transaction {
     }
 
     /// Whether the next transaction may begin while this one ends. A new coordinator repeats this one's markers, so
-    /// partitions have to tell from the epoch that they are not for the next one. They cannot in the epoch that is
-    /// reserved for markers.
+    /// partitions must recognize by the epoch that they are not for the next one. That is impossible in the epoch
+    /// that is reserved for markers.
     pub fn may_overlap(&self) -> bool {
         self.version >= EPOCH_PER_TRANSACTION
             && self.producer.epoch <= LAST_EPOCH

@@ -1,6 +1,6 @@
 //! Lists the partitions whose route may have changed lately, so that a fetch session need not check all of its own.
 //!
-//! Invariant: a reader gets every change since its cursor, or is told that it has to check all partitions.
+//! Invariant: a reader gets every change since its cursor, or else has to check all partitions.
 
 use std::collections::VecDeque;
 
