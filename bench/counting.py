@@ -36,7 +36,8 @@ class Count(NamedTuple):
 
 
 def rounded(value: float) -> str:
-    return f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"
+    decimals = 0 if value >= 100 else 1 if value >= 10 else 3 if 0 < value < 0.1 else 2
+    return f"{value:,.{decimals}f}"
 
 
 def chronik(
