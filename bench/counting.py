@@ -29,9 +29,9 @@ class Count(NamedTuple):
         is_low_enough = self.at_most is None or self.value <= self.at_most
         return is_low_enough and (self.at_least is None or self.value >= self.at_least)
 
-    def goal(self, unit: str = "") -> str:
+    def goal(self) -> str:
         bounds = {"at least": self.at_least, "at most": self.at_most}
-        parts = [f"{words} {bound:g}{unit}" for words, bound in bounds.items() if bound is not None]
+        parts = [f"{words} {bound:g}" for words, bound in bounds.items() if bound is not None]
         return ", ".join(parts if self.is_met() else [*parts, "missed"])
 
 
