@@ -188,7 +188,10 @@ class Report:
         if lines := self.lines(published=True):
             notes = [line.note() for line in lines if line.measure.detail]
             if jit := max(line.result.jit_percent() for line in lines):
-                notes.append(f"In no row did the JVMs' compilers take more than {jit:.1f}% of their CPU time.")
+                notes.append(
+                    f"The JVMs' compilers took at most {jit:.1f}% of their CPU time in a row. "
+                    "That is not checked for a start, a restart or a failover."
+                )
             blocks += [self.grid(lines, True), bullets(legend(lines) + notes)]
         if lines := self.lines(published=False):
             notes = [line.note() for line in lines if line.measure.detail]
