@@ -248,8 +248,9 @@ class Trials:
         while time.monotonic() < deadline:
             sizes = self.segments().values()
             if sum(sizes) <= bytes_max and len(sizes) <= files_max:
-                break
+                return
             time.sleep(LOOK_SECONDS)
+        print(f"warning: {self.name} still has files of {topic}, which may disturb the next run", file=sys.stderr)
 
     def release(self, timeout: str = TOPIC_TIMEOUT) -> None:
         """Deletes the topics that this object has created, and no others."""
