@@ -50,7 +50,7 @@ def per_record(cluster: Cluster, watched: int, *, written: int, rate: int, in_fl
     load(cluster, "create", topic, partitions=watched, replicas=1)
     small = {"partitions": written, "size": 256, "in_flight": in_flight, "linger": "0s", "read": False}
     count = rate * (WARM_UP_SECONDS + SECONDS + 1)
-    run = started(cluster, "records", topic, groups=1, rate=rate, records=count, **small)
+    run = started(cluster, "records", topic, groups=1, rate=rate, records=count, timeout="2m", **small)
     time.sleep(WARM_UP_SECONDS)
     before = so_far(cluster)
     time.sleep(SECONDS)
