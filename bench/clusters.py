@@ -41,8 +41,9 @@ JVM_FLAGS = [
     "-XX:MaxMetaspaceFreeRatio=80",
     "-XX:+ExplicitGCInvokesConcurrent",
     "-XX:MaxInlineLevel=15",
-    # No run pays for the first use of the heap's pages, or waits for the write-back of the JVM's statistics file.
+    # No load pays for the first use of the heap's pages. The rows of a start and a restart pay for all of them.
     "-XX:+AlwaysPreTouch",
+    # No run waits for the write-back of the JVM's statistics file.
     "-XX:+PerfDisableSharedMem",
     # The CPU time of a thread that has ended cannot be read.
     "-XX:-UseDynamicNumberOfCompilerThreads",

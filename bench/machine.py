@@ -78,7 +78,7 @@ def wait_for_steady_disk(folder: Path, seconds_max: float) -> bool:
 
 
 def replica_mb_per_second(folder: Path) -> float:
-    """The rate at which each of three writers can append to a file and sync it: the most that a topic can take."""
+    """The rate at which each of three writers can append to a file and sync it. A topic can be faster."""
 
     def append(path: Path) -> int:
         written = 0

@@ -95,7 +95,7 @@ class Trials:
             return self.write(topic, shape, duration=f"{seconds * self.factor:f}s")
 
     def sustained_bulk(self) -> Figures:
-        """The replicas get more than the page cache may keep unwritten, so Kafka waits for the disk too."""
+        """Above a factor of 0.5, the replicas get more than the page cache may keep unwritten, so Kafka waits too."""
         size_bytes = sustained_bytes() if self.cluster.is_local else BULK_BYTES_MAX
         shape = scale(Load(round(size_bytes / 1024)), self.factor)
         with self.topic(shape.partitions) as topic:

@@ -1,4 +1,4 @@
-// TLS and login for all commands but `groups`, `copy` and `relay`.
+// TLS and login for all commands but `groups`, `failover`, `copy` and `relay`.
 
 package main
 

@@ -46,6 +46,7 @@ type failoverResult struct {
 	CalmMaxMs float64 `json:"calm_max_ms"`
 	AckMaxMs  float64 `json:"ack_max_ms"`
 	// ServedMs is the time from the kill until every group has had a heartbeat answered by a living coordinator.
+	// With many groups, that takes at least the interval of the heartbeats.
 	ServedMs float64 `json:"served_ms"`
 	// Disturbed counts groups that have rebalanced, and Lost those whose offsets are not the last ones committed.
 	Disturbed int   `json:"disturbed"`
