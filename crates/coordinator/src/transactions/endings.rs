@@ -21,6 +21,7 @@ use futures::stream::{self, FuturesUnordered};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::markers::{CALL_TIMEOUT, Markers};
 use super::table::{Ending, TransactionTable, cost_of};
@@ -53,6 +54,7 @@ struct Marking {
     partitions: Partitions,
     /// Requests of the producer's next transaction.
     waiting: Vec<oneshot::Sender<Marked>>,
+    _replaced: DropGuard,
 }
 
 /// Proof that each partition of a transaction has its marker. Its holder may complete the transaction. The coordinator
@@ -96,14 +98,18 @@ impl Unmarked {
         marking.map_or_else(Vec::new, |one| std::mem::take(&mut one.waiting))
     }
 
-    fn add(&self, ending: &Ending, partitions: Partitions) {
+    /// The token is cancelled when the id's next ending takes the place. That one repeats the markers.
+    fn add(&self, ending: &Ending, partitions: Partitions) -> CancellationToken {
+        let replaced = CancellationToken::new();
         let unmarked = Marking {
             decided_at: ending.decided_at,
             partitions,
             waiting: Vec::new(),
+            _replaced: replaced.clone().drop_guard(),
         };
         self.lock()
             .insert(ending.transactional_id.clone(), unmarked);
+        replaced
     }
 
     fn remove(&self, ending: &Ending) {
@@ -197,17 +203,21 @@ impl Endings {
             let topic: Arc<str> = topic.as_str().into();
             partitions.extend(added.iter().map(|partition| (topic.clone(), *partition)));
         }
-        self.unmarked.add(ending, topics);
-        stream::iter(partitions)
-            .for_each_concurrent(MARKERS_OF_ONE_MAX, |(topic, partition)| async move {
+        let replaced = self.unmarked.add(ending, topics);
+        let mark_all = stream::iter(partitions).for_each_concurrent(
+            MARKERS_OF_ONE_MAX,
+            |(topic, partition)| async move {
                 let id = &ending.transactional_id;
                 for outcome in ending.outcomes_in(&topic, partition) {
                     self.mark(id, outcome, leader_epoch, &topic, partition)
                         .await;
                 }
                 self.unmarked.marked(ending, &topic, partition);
-            })
-            .await;
+            },
+        );
+        if replaced.run_until_cancelled(mark_all).await.is_none() {
+            return;
+        }
         if !self.is_completed_by_next(ending).await {
             self.complete(ending).await;
         }
@@ -367,6 +377,21 @@ mod tests {
     use chronik_types::id::ReplicaId;
 
     use super::*;
+
+    #[test]
+    fn the_work_on_an_ending_stops_when_the_next_one_takes_its_place() {
+        let unmarked = Unmarked::default();
+        let add = |id: &str, offset| {
+            let ending = Ending {
+                transactional_id: id.into(),
+                decided_at: Offset(offset),
+                outcomes: Vec::new(),
+            };
+            unmarked.add(&ending, Partitions::new())
+        };
+        let all = [add("a", 1), add("b", 2), add("a", 3)];
+        assert_eq!(all.map(|one| one.is_cancelled()), [true, false, false]);
+    }
 
     #[test]
     fn the_leader_is_found_without_a_current_image() {
