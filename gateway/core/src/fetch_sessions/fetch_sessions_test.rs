@@ -287,3 +287,20 @@ fn a_session_takes_memory_by_the_partitions_that_it_has_now() {
     let left = held_bytes() - before;
     assert!(left < 8192, "{left} bytes for two partitions");
 }
+
+#[test]
+fn a_session_forgets_the_denials_of_topics_that_it_no_longer_has() {
+    let (sessions, now) = (FetchSessions::default(), Instant::now());
+    let id = settled(&sessions, 1, now);
+    let mut other = wanted(1, END);
+    other.key.topic = Arc::new(TopicKey::Name("u".into()));
+    let mut first = running(&sessions, request(id, 2, vec![other.clone()]), now);
+    let denied = &mut first.fetch.at_brokers.conditions.denied;
+    denied.insert(other.key.topic.clone(), ErrorCode::TopicAuthorizationFailed);
+    answer(&sessions, first, now, |_| {});
+
+    let mut smaller = request(id, 3, Vec::new());
+    smaller.forgotten = vec![other.key];
+    let next = running(&sessions, smaller, now);
+    assert!(next.fetch.at_brokers.conditions.denied.is_empty());
+}

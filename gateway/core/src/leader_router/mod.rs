@@ -527,4 +527,20 @@ mod tests {
         assert!(entered.is_ok(), "{} of {clients}", polls.len());
         assert!(polls.iter().all(Option::is_some));
     }
+
+    #[test]
+    fn a_reported_leader_is_listed_at_once_while_the_router_follows_an_image() {
+        let (router, mut cursor) = (router(), ChangeCursor::default());
+        assert_eq!(router.route_changes(&mut cursor, 0, 9), None);
+        let (noted, done) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _following = router.groups.lock();
+            scope.spawn(|| {
+                router.note_leader(7, &hint(2, 4));
+                noted.send(()).unwrap();
+            });
+            done.recv_timeout(Duration::from_secs(10)).unwrap();
+        });
+        assert_eq!(router.route_changes(&mut cursor, 0, 9), Some(vec![7]));
+    }
 }
