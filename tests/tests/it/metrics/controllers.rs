@@ -95,8 +95,14 @@ fn a_stopping_leader_hands_over(cluster: &mut Cluster) {
     wait_for("a hand-over", DEADLINE, || {
         let name = format!("controller-{}", leader(cluster));
         cluster.stop_service(&name);
-        let log = cluster.log(&name);
-        assert!(!log.contains("check the addresses"), "{log}");
+        // Appends for the disk that was replaced are refused with the same words.
+        for line in cluster.log(&name).lines() {
+            let is_notice = line.contains("transfer_leader");
+            assert!(
+                !(is_notice && line.contains("check the addresses")),
+                "{line}"
+            );
+        }
         let successor = format!("controller-{}", leader(cluster));
         if cluster
             .metric(&successor, "chronik_controller_raft_leader_transfers_total")
