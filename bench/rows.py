@@ -108,7 +108,11 @@ SUSTAINED = [
     Measure("bulk, sustained: CPU ms per MB", "cpu_ms_per_mb", LESS),
 ]
 READ = Measure("cached reads: MB/s", "read_mb_per_second", MORE, ("read_factor", "disk bytes per byte"))
-WIDE = [percentiles("4,000 partitions: delivery", "tail"), Measure("4,000 partitions: records/s", "held_rate", MORE)]
+WIDE = [
+    # Not in the plot: a cluster that cannot take this rate has a latency that only grows with the load's length.
+    percentiles("4,000 partitions: delivery", "tail")._replace(better=0),
+    Measure("4,000 partitions: records/s", "held_rate", MORE),
+]
 WIDEST = [
     Measure("10,000 partitions: ack p99 ms", "ack_p99_ms"),
     Measure("10,000 partitions: read p99 ms", "tail_p99_ms"),
