@@ -144,7 +144,7 @@ impl Values {
         self.raft.write(scrape, PREFIX)?;
         let help = "Replicas that have had entries or messages within `replication.rest-after-ms`";
         scrape.gauge("chronik_broker_replicas_open", help, self.active)?;
-        let help = "Replicas that have been idle for longer than that";
+        let help = "Replicas that have been idle for longer than `replication.rest-after-ms`";
         scrape.gauge("chronik_broker_replicas_resting", help, self.idle)?;
         let help = "Replicas whose Raft has failed, and will start again";
         scrape.gauge("chronik_broker_replicas_failed", help, self.failed)?;

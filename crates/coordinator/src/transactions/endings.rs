@@ -204,19 +204,17 @@ impl Endings {
             partitions.extend(added.iter().map(|partition| (topic.clone(), *partition)));
         }
         let replaced = self.unmarked.add(ending, topics);
-        let mark_all = stream::iter(partitions).for_each_concurrent(
-            MARKERS_OF_ONE_MAX,
-            |(topic, partition)| async move {
-                let id = &ending.transactional_id;
-                for outcome in ending.outcomes_in(&topic, partition) {
-                    self.mark(id, outcome, leader_epoch, &topic, partition)
-                        .await;
-                }
-                self.unmarked.marked(ending, &topic, partition);
-            },
-        );
-        if replaced.run_until_cancelled(mark_all).await.is_none() {
-            return;
+        let mark_in = |(topic, partition): (Arc<str>, i32)| async move {
+            let id = &ending.transactional_id;
+            for outcome in ending.outcomes_in(&topic, partition) {
+                self.mark(id, outcome, leader_epoch, &topic, partition)
+                    .await;
+            }
+            self.unmarked.marked(ending, &topic, partition);
+        };
+        tokio::select! {
+            () = stream::iter(partitions).for_each_concurrent(MARKERS_OF_ONE_MAX, mark_in) => {}
+            () = replaced.cancelled() => return,
         }
         if !self.is_completed_by_next(ending).await {
             self.complete(ending).await;
