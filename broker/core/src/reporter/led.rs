@@ -189,11 +189,13 @@ impl LedTable {
         }
     }
 
-    /// Checks the partitions that are not settled.
-    pub fn scan(&mut self, now: Instant) {
-        for group in std::mem::take(&mut self.unsettled) {
-            self.observe(group, now);
+    /// Checks the partitions that are not settled, and returns their number.
+    pub fn scan(&mut self, now: Instant) -> usize {
+        let unsettled = std::mem::take(&mut self.unsettled);
+        for group in &unsettled {
+            self.observe(*group, now);
         }
+        unsettled.len()
     }
 
     /// Checks the current state of one partition.

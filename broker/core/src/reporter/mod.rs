@@ -24,8 +24,11 @@ use tracing::debug;
 use self::led::LedTable;
 use crate::controller_client::{ControllerClient, ReportError};
 
-/// How often partitions that are not settled are checked.
+/// How often partitions that are not settled are checked. Each active partition is among them, so the time is longer
+/// after a scan of many. Otherwise their checks would outnumber their batches.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
+const SCAN_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How often the progress of moves and copies is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Reports per call.
@@ -58,6 +61,15 @@ fn send_interval(reports: usize) -> Duration {
     SEND_INTERVAL.saturating_add(longer).min(SEND_INTERVAL_MAX)
 }
 
+/// A follower may count as caught up only as of the scan before, so several scans have to fit into `lag_max`.
+fn scan_interval(scanned: usize, lag_max: Duration) -> Duration {
+    let scanned = u32::try_from(scanned).unwrap_or(u32::MAX);
+    let longer = SCAN_INTERVAL_PER_PARTITION.saturating_mul(scanned);
+    longer
+        .min(lag_max / 4)
+        .clamp(SCAN_INTERVAL, SCAN_INTERVAL_MAX)
+}
+
 type Sending = BoxFuture<'static, Result<Vec<v1::PartitionReportResult>, ReportError>>;
 
 /// Runs until the token is cancelled.
@@ -74,6 +86,7 @@ async fn report_changes(mut options: ReporterOptions) {
     let mut copy_count = options.copies.count();
     let mut sending: Option<Sending> = None;
     let mut scan_at: Option<Instant> = None;
+    let mut scanned = 0;
     // Earliest time of the next call.
     let mut send_from = Instant::now();
     let mut progress_at = Instant::now();
@@ -121,7 +134,7 @@ async fn report_changes(mut options: ReporterOptions) {
             }
             () = sleep_until(scan_at.unwrap_or_else(Instant::now)), if scan_at.is_some() => {
                 scan_at = None;
-                table.scan(Instant::now());
+                scanned = table.scan(Instant::now());
             }
             () = sleep_until(send_at.unwrap_or_else(Instant::now)),
                 if send_at.is_some() && sending.is_none() => {}
@@ -148,7 +161,7 @@ async fn report_changes(mut options: ReporterOptions) {
             }
         }
         if scan_at.is_none() && (!table.is_settled() || *copy_count.borrow() > 0) {
-            scan_at = Some(now + SCAN_INTERVAL);
+            scan_at = Some(now + scan_interval(scanned, options.lag_max));
         }
         options
             .metrics
@@ -160,6 +173,19 @@ async fn report_changes(mut options: ReporterOptions) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scans_of_many_partitions_are_rarer_but_fit_into_the_lag_time() {
+        let ms = |scanned, lag_max_ms| {
+            scan_interval(scanned, Duration::from_millis(lag_max_ms)).as_millis()
+        };
+        let scanned = [0, 500, 1_000, 2_000, usize::MAX];
+        assert_eq!(
+            scanned.map(|count| ms(count, 30_000)),
+            [250, 250, 500, 1_000, 1_000]
+        );
+        assert_eq!([2_000, 500].map(|lag_max| ms(5_000, lag_max)), [500, 250]);
+    }
 
     #[test]
     fn single_changes_are_reported_soon_and_many_are_batched() {
