@@ -80,8 +80,8 @@ macro_rules! kafka_apis {
                 {WRITE_TRANSACTIONAL_ID(transactional_id), READ_GROUP(group_id)} "";
             EndTxn (26, 0..=5, flexible 3) end_txn [EndTxnResponse]
                 {WRITE_TRANSACTIONAL_ID(transactional_id)}
-                "A late copy of a request does not end a later transaction. Up to version 4, [one case \
-                remains](transactions.md#what-kafkas-protocol-leaves-open).";
+                "A late copy of a request does not end a later transaction. Up to version 4, [two cases \
+                remain](transactions.md#what-kafkas-protocol-leaves-open).";
             WriteTxnMarkers (27, 1..=2, flexible 1) write_txn_markers []
                 {; CLUSTER_ACTION, ALTER_CLUSTER "in place of that"} "";
             TxnOffsetCommit (28, 0..=6, flexible 3) txn_offset_commit []
