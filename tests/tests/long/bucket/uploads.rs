@@ -18,8 +18,10 @@ type Fault = fn(&Request) -> Vec<u8>;
 fn assert_tail_is_served(tiered: &Tiered, end: &mut u64, cause: &str) {
     write(&tiered.cluster, TOPIC, *end, STEP);
     let state = tiered.wait_for_failure(TOPIC, cause);
+    // After a restart, the leader may be a replica that was killed before it had deleted its older records.
+    let is_local = state["local_start_offset"].as_u64().expect("an offset") <= *end;
     assert!(
-        state["local_start_offset"] == *end && state["waiting_bytes"].as_u64() > Some(0),
+        is_local && state["bucket_end_offset"] == *end && state["waiting_bytes"].as_u64() > Some(0),
         "{state}"
     );
     let tail = tiered.kcat(TOPIC).read(&format!("-o {end} -f ."));
