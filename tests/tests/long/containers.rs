@@ -134,9 +134,6 @@ fn build_images(engine: &Engine) {
             let mut command = engine.docker(&["image", "inspect", "--format", format, &image]);
             run_ok(&mut command, "", DEADLINE).trim().to_owned()
         };
-        let size: f64 = inspect("{{.Size}}").parse().expect("a size in bytes");
-        report(&format!("image {image}: {:.1} MB", size / 1e6));
-        assert!(size < 100e6, "image {image} has {size} bytes");
         let user = inspect("{{.Config.User}}");
         assert!(
             !user.is_empty() && user != "root" && !user.starts_with("0"),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use chronik_tests::figures::watch;
+use chronik_tests::figures::{report, watch};
 use chronik_tests::machine::Machine;
 use chronik_tests::project_root;
 use chronik_tests::tools::run_ok;
@@ -176,6 +176,18 @@ fn every_package_has_its_version_and_the_licence_notices() {
             assert!(text.contains(wanted), "{kind} lacks {wanted:?}");
         }
     }
+}
+
+/// All images share one layer.
+#[test]
+fn the_images_are_smaller_than_100_mb() {
+    let count = r#"tar --extract --to-stdout --file "$1" ./layer.tar | wc --bytes"#;
+    let mut command = Command::new("bash");
+    command.args(["-o", "pipefail", "-c", count, "count"]);
+    let size = run_ok(command.arg(package("images")), "", BUILD_DEADLINE);
+    let size: f64 = size.trim().parse().expect("a size in bytes");
+    report(&format!("images: {:.1} MB", size / 1e6));
+    assert!(size < 100e6, "the images have {size} bytes");
 }
 
 /// Runs the commands in the tarball's INSTALL.md, unchanged.
