@@ -4,6 +4,7 @@
 mod features;
 mod layering;
 mod tidy;
+mod workspace;
 
 mod addresses;
 mod admin;

@@ -377,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_work_on_an_ending_stops_when_the_next_one_takes_its_place() {
+    fn the_token_of_an_ending_is_cancelled_when_the_next_one_takes_its_place() {
         let unmarked = Unmarked::default();
         let add = |id: &str, offset| {
             let ending = Ending {
