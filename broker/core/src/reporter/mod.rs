@@ -25,7 +25,8 @@ use self::led::LedTable;
 use crate::controller_client::{ControllerClient, ReportError};
 
 /// How often partitions that are not settled are checked. Each active partition is among them, so the time is longer
-/// after a scan of many. Otherwise their checks would outnumber their batches.
+/// after a scan of many. Otherwise their checks would outnumber their batches. A change of the ISR takes up to two
+/// scans to be reported, but no commit waits for that.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 const SCAN_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
