@@ -39,8 +39,10 @@ struct Refused {
     holder: BrokerSession,
     /// The holder has sent a heartbeat since the last refusal.
     was_renewed: bool,
-    /// How often that was so.
+    /// How often that was so, with a new counter.
     renewal_count: u8,
+    /// The holder's counter at the last of those times, or else at the first refusal.
+    counter: u64,
 }
 
 /// Sessions that expired in one check.
@@ -108,13 +110,19 @@ impl Liveness {
     /// Notes that `process` was refused because of `holder`. Returns whether the two have run at the same time. A
     /// broker that has only moved sees no heartbeats of its former process.
     pub fn refuse_broker(&mut self, process: Uuid, holder: BrokerSession) -> bool {
+        let highest = self.counters.get(&holder.broker_id);
+        let counter = highest.map_or(0, |(_, counter)| *counter);
         let refused = self.refused.entry(process).or_insert(Refused {
             holder,
             was_renewed: false,
             renewal_count: 0,
+            counter,
         });
         refused.holder = holder;
-        if std::mem::take(&mut refused.was_renewed) {
+        // A process may have sent one heartbeat to several controllers before it ended. Those have the same counter.
+        let is_repeated = counter != 0 && counter == refused.counter;
+        if std::mem::take(&mut refused.was_renewed) && !is_repeated {
+            refused.counter = counter;
             refused.renewal_count = HEARTBEATS_OF_PROOF.min(refused.renewal_count + 1);
         }
         refused.renewal_count == HEARTBEATS_OF_PROOF
@@ -286,6 +294,17 @@ mod tests {
         liveness.end_broker(session(1, 5));
         liveness.expire(now);
         assert!(liveness.refused.is_empty());
+    }
+
+    #[test]
+    fn one_heartbeat_through_several_controllers_proves_no_clone() {
+        let (mut liveness, holder) = (Liveness::new(TIMEOUT), session(1, 5));
+        let verdicts = [7, 7, 8, 8, 9].map(|counter| {
+            assert!(liveness.count_heartbeat(holder.broker_id, Uuid::max(), counter));
+            liveness.renew_broker(holder, Instant::now());
+            liveness.refuse_broker(Uuid::nil(), holder)
+        });
+        assert_eq!(verdicts, [false, false, false, false, true]);
     }
 
     #[test]

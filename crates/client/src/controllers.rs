@@ -8,6 +8,7 @@ use chronik_types::backoff::Backoff;
 use chronik_types::cluster_image::{ClusterImage, Controller};
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
+use futures::future::select_ok;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
@@ -72,6 +73,15 @@ struct Turn {
     spare: Vec<Channel>,
     failures: usize,
     learned: (Option<ClusterIdentity>, Vec<Controller>),
+}
+
+impl Turn {
+    /// Each connection once, in the order in which they get calls if all calls fail.
+    fn round(&self) -> Vec<Channel> {
+        let untried = self.in_use.len().saturating_sub(self.failures);
+        let (untried, failed) = self.in_use.split_at(untried);
+        [untried, &self.spare, failed].concat()
+    }
 }
 
 impl Controllers {
@@ -161,7 +171,7 @@ impl Controllers {
 
     pub(crate) fn choose(&self) -> Result<Channel, Status> {
         let first = self.turn.lock().in_use.first().cloned();
-        first.ok_or_else(|| Status::unavailable("no controller is configured"))
+        first.ok_or_else(unconfigured)
     }
 
     /// Notes that a controller has answered.
@@ -196,13 +206,42 @@ impl Controllers {
         F: Future<Output = Result<A, Status>>,
     {
         let chosen = self.choose()?;
-        let answer = timeout(limit, ask(chosen.clone())).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        let answer = within(limit, ask(chosen.clone())).await;
         match answer {
             Ok(_) => self.keep(),
             Err(_) => self.pass_over(&chosen),
         }
         answer
+    }
+
+    /// Calls another controller after each `stagger`, without waiting for the earlier calls, each for at most `limit`.
+    /// The first that succeeds ends the others, and its controller gets the next calls. The request may be executed
+    /// several times.
+    pub(crate) async fn ask_staggered<A, F>(
+        &self,
+        limit: Duration,
+        stagger: Duration,
+        ask: impl Fn(Channel) -> F,
+    ) -> Result<A, Status>
+    where
+        F: Future<Output = Result<A, Status>>,
+    {
+        let (channels, ask) = (self.turn.lock().round(), &ask);
+        if channels.is_empty() {
+            return Err(unconfigured());
+        }
+        let calls = channels.iter().zip(0..).map(|(channel, index)| {
+            Box::pin(async move {
+                sleep(stagger * index).await;
+                Ok::<_, Status>((channel, within(limit, ask(channel.clone())).await?))
+            })
+        });
+        let outcome = select_ok(calls).await.map(|(first, _others)| first);
+        let answered = outcome.as_ref().ok().map(|(channel, _)| *channel);
+        for failed in channels.iter().take_while(|one| Some(*one) != answered) {
+            self.pass_over(failed);
+        }
+        outcome.map(|(_, answer)| answer).inspect(|_| self.keep())
     }
 
     /// Calls one controller after the other, until one gives a result or `wait` has passed.
@@ -233,6 +272,18 @@ impl Controllers {
     }
 }
 
+async fn within<A>(
+    limit: Duration,
+    call: impl Future<Output = Result<A, Status>>,
+) -> Result<A, Status> {
+    let answer = timeout(limit, call).await;
+    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+}
+
+fn unconfigured() -> Status {
+    Status::unavailable("no controller is configured")
+}
+
 /// Clients start with different controllers, so that their watches spread over all of them.
 fn spread(channels: &mut [Channel]) {
     channels.rotate_left(rand::random_range(0..channels.len().max(1)));
@@ -241,6 +292,33 @@ fn spread(channels: &mut [Channel]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NEVER: Duration = Duration::from_secs(3600);
+    const STAGGER: Duration = Duration::from_millis(1);
+
+    fn image_with_controllers(count: u64) -> ClusterImage {
+        let mut image = ClusterImage::default();
+        for id in 1..=count {
+            let controller = Controller {
+                controller_id: ControllerId(id),
+                rpc_address: format!("c{id}.test:1"),
+                rest_address: String::new(),
+            };
+            image.controllers.insert(ControllerId(id), controller);
+        }
+        image
+    }
+
+    /// Three learned controllers are in use, of which one has failed. The seed is spare.
+    fn after_one_failure() -> Controllers {
+        let seeds = ["seed.test:1".to_owned()];
+        let controllers = Controllers::new(&seeds, &OwnCluster::default()).unwrap();
+        controllers.learn(&image_with_controllers(3));
+        for _seed_then_controller in 0..2 {
+            controllers.pass_over(&controllers.choose().unwrap());
+        }
+        controllers
+    }
 
     #[test]
     fn refusals_are_certain_and_the_rest_is_unknown() {
@@ -260,18 +338,8 @@ mod tests {
     async fn the_seed_is_tried_again_after_all_learned_controllers() {
         let controllers =
             Controllers::new(&["seed.test:1".to_owned()], &OwnCluster::default()).unwrap();
-        let mut image = ClusterImage::default();
-        for (id, count) in [(1, 1), (2, 3)] {
-            let (controller_id, rpc_address) = (ControllerId(id), format!("c{id}.test:1"));
-            image.controllers.insert(
-                controller_id,
-                Controller {
-                    controller_id,
-                    rpc_address,
-                    rest_address: String::new(),
-                },
-            );
-            controllers.learn(&image);
+        for (known, count) in [(1, 1), (2, 3)] {
+            controllers.learn(&image_with_controllers(known));
             assert_eq!(controllers.in_turn().len(), count);
         }
         let mut tried = [(); 4].map(|()| {
@@ -299,5 +367,45 @@ mod tests {
         let answer = controllers.ask(Duration::from_secs(1), |_| async { Ok(7) });
         assert_eq!(answer.await, Ok(7));
         assert_eq!(controllers.choose().unwrap(), second);
+    }
+
+    #[tokio::test]
+    async fn staggered_calls_overtake_silent_controllers_and_stay_with_the_one_that_answers() {
+        for position in 0..4 {
+            let controllers = after_one_failure();
+            let working = &controllers.in_turn()[position];
+            let answer = controllers.ask_staggered(NEVER, STAGGER, |channel| async move {
+                match channel == *working {
+                    true => Ok(7),
+                    false => std::future::pending().await,
+                }
+            });
+            assert_eq!(answer.await.unwrap(), 7);
+            assert_eq!(controllers.choose().unwrap(), *working);
+        }
+    }
+
+    #[tokio::test]
+    async fn staggered_calls_end_with_the_first_answer() {
+        let (controllers, called) = (after_one_failure(), Mutex::new(Vec::new()));
+        let first = controllers.choose().unwrap();
+        let answer = controllers.ask_staggered(NEVER, NEVER, |channel| {
+            called.lock().push(channel);
+            async { Ok(()) }
+        });
+        answer.await.unwrap();
+        assert_eq!(*called.lock(), [first]);
+    }
+
+    #[tokio::test]
+    async fn staggered_calls_try_the_seed_before_a_controller_that_has_failed() {
+        let (controllers, called) = (after_one_failure(), Mutex::new(Vec::new()));
+        let [second, third, failed, seed] = controllers.in_turn().try_into().unwrap();
+        let answer = controllers.ask_staggered(STAGGER, STAGGER, |channel| {
+            called.lock().push(channel);
+            std::future::pending::<Result<(), Status>>()
+        });
+        assert_eq!(answer.await.unwrap_err().code(), Code::DeadlineExceeded);
+        assert_eq!(*called.lock(), [second, third, seed, failed]);
     }
 }

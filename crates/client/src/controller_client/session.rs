@@ -21,7 +21,7 @@ use crate::{CALL_TIMEOUT, RETRY_MAX, RETRY_MIN};
 
 /// Used if a controller does not set an interval.
 const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
-/// A heartbeat without an answer by then goes to the next controller, before the session expires.
+/// A heartbeat without an answer by then has failed. It is repeated at other controllers before the session expires.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Marks the refusal of a process that has run at the same time as the registered one.
 const CLONE_HEADER: &str = "chronik-clone";
@@ -49,6 +49,8 @@ pub trait Member: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Registered<Self::Session>, Status>> + Send;
 
     /// Returns whether the session is still valid. `leaves` ends it, because the member is stopping.
+    ///
+    /// Calls may overlap. The first that returns `Ok` cancels the others, so it must not wait after its answer.
     fn heartbeat(
         &self,
         controller: Sessions,
@@ -142,12 +144,18 @@ impl<S: Copy + PartialEq + Send + Sync + 'static> Session<S> {
     {
         let (mut current, mut leaves) = (self.current.subscribe(), self.leaves.subscribe());
         let limit = interval.max(HEARTBEAT_TIMEOUT_MIN);
-        let mut is_failing = false;
+        let retry_delay = (interval / 4).max(RETRY_MIN);
+        let (controllers, mut is_failing) = (client.controllers(), false);
         loop {
             client.inner.place.progress().await;
             let is_leaving = *leaves.borrow_and_update();
             let beat = |channel| member.heartbeat(rpc::sessions(channel), session, is_leaving);
-            let wait = match client.controllers().ask_once(limit, beat).await {
+            let outcome = match is_failing {
+                false => controllers.ask_once(limit, beat).await,
+                // If it called one at a time, the session would expire during the wait for a second silent controller.
+                true => controllers.ask_staggered(limit, retry_delay, beat).await,
+            };
+            let wait = match outcome {
                 Ok(lives) => {
                     if std::mem::take(&mut is_failing) {
                         info!("a controller accepts heartbeats again");
@@ -164,8 +172,7 @@ impl<S: Copy + PartialEq + Send + Sync + 'static> Session<S> {
                         let error = status.message();
                         warn!(error, "a heartbeat failed; trying the next controller");
                     }
-                    // Another controller may answer before the session expires.
-                    (interval / 4).max(RETRY_MIN)
+                    retry_delay
                 }
             };
             tokio::select! {
@@ -257,5 +264,60 @@ async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Sessi
             }
         }
         sleep(backoff.next_delay_with_jitter()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::cluster_level::RecordedLevel;
+    use tokio::sync::Mutex;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::rpc::OwnCluster;
+    use crate::{ClientOptions, Joins};
+
+    /// A heartbeat gets an answer only while another one waits in vain.
+    #[derive(Default)]
+    struct BehindSilentControllers {
+        waiting: Mutex<()>,
+        answered: CancellationToken,
+    }
+
+    impl Member for BehindSilentControllers {
+        type Session = ();
+
+        const CHECKS_PASSWORDS: bool = false;
+
+        async fn register(&self, _: Sessions, _: String) -> Result<Registered<()>, Status> {
+            Err(Status::unimplemented("the test begins with a session"))
+        }
+
+        async fn heartbeat(&self, _: Sessions, (): (), _: bool) -> Result<bool, Status> {
+            if let Ok(_waiting) = self.waiting.try_lock() {
+                std::future::pending::<()>().await;
+            }
+            self.answered.cancel();
+            Ok(true)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_repeated_heartbeat_does_not_wait_for_a_silent_controller() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = ControllerClient::open(ClientOptions {
+            controllers: Vec::from_iter((1..=3).map(|id| format!("c{id}.test:1"))),
+            data_dir: folder.path().to_owned(),
+            joins: Joins::AnyCluster,
+            level: RecordedLevel::default(),
+            cluster: OwnCluster::default(),
+            stop: CancellationToken::new(),
+        });
+        let (client, member) = (client.unwrap(), BehindSilentControllers::default());
+        let session = Session::default();
+        session.current.send_replace(Some(()));
+        let heartbeats = session.heartbeats(&client, &member, (), RETRY_MIN);
+        let heartbeats = member.answered.run_until_cancelled(heartbeats);
+        assert_eq!(timeout(Duration::from_secs(30), heartbeats).await, Ok(None));
     }
 }
