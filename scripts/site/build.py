@@ -130,7 +130,8 @@ def main(program: Path, site: Path) -> None:
         (source / "all-settings.md").write_text(reference.settings_page(program))
         (source / "log-messages.md").write_text(messages.page(ROOT))
         (source / "SUMMARY.md").write_text(summary(source))
-        shutil.copy(HERE / "book.toml", book)
+        for name in ("book.toml", "search.js"):
+            shutil.copy(HERE / name, book)
         subprocess.run(["mdbook", "build", book, "--dest-dir", str(site)], check=True)
     if broken := broken_links(site):
         raise SystemExit("links without a target:\n  " + "\n  ".join(broken))

@@ -57,6 +57,27 @@ fn the_example_of_each_language_writes_reads_and_commits() {
 }
 
 #[test]
+fn the_user_for_a_secured_cluster_may_do_what_the_examples_do() {
+    let options = Options::secure().with_setting(
+        "CHRONIK_BROKER_CONSUMER_GROUPS__INITIAL_REBALANCE_DELAY_MS",
+        0,
+    );
+    let mut cluster = Cluster::start_with("connect-secured", options);
+    let heading = "Connect to a secured cluster";
+    let guide = Guide::open("connect.md", &cluster).with("KAFKA", &cluster.bootstrap());
+    guide.run(heading);
+    let for_librdkafka = guide.blocks(heading, "properties")[1];
+    fs::write(cluster.file("billing.conf"), for_librdkafka).unwrap();
+    fs::copy(cluster.ca_file(), cluster.file("ca.crt")).unwrap();
+    let read = guide.run_script(
+        r#"echo hello | kcat -F billing.conf -b "$KAFKA" -t orders -P
+        kcat -F billing.conf -b "$KAFKA" -X auto.offset.reset=earliest -c 1 -G billing orders"#,
+    );
+    assert_eq!(read, "hello\n");
+    cluster.stop();
+}
+
+#[test]
 fn the_commands_of_the_checklist_for_production_work() {
     let mut cluster = Cluster::start_with("production", Options::one_controller());
     let checklist = Guide::open("production.md", &cluster);

@@ -24,6 +24,7 @@ mod kafka;
 mod kept_logs;
 mod large_group;
 mod login_flood;
+mod manual_site;
 mod memory;
 mod mirror;
 mod monitoring;
