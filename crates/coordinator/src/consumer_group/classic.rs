@@ -66,7 +66,7 @@ pub struct ClassicGroup<W> {
     initial_rebalance: Option<InitialRebalance>,
     /// When the join phase ends even if members are missing.
     join_deadline: Option<Moment>,
-    /// When members that have not sent SyncGroup are removed.
+    /// When members that have not sent SyncGroup are removed, and a group without assignments rebalances again.
     sync_deadline: Option<Moment>,
 }
 
@@ -141,7 +141,7 @@ impl<W> ClassicGroup<W> {
     /// Gives each member its full session timeout. A group that was stored without a leader begins a rebalance.
     pub fn start_sessions(&mut self, now: Now) {
         for member in self.members.values_mut() {
-            member.deadline = Some(now.moment + member.session_timeout);
+            member.restart_session(now);
         }
         if self.state == GroupState::Stable && self.leader.is_none() {
             // No call waits yet, so there are no effects.
@@ -150,9 +150,9 @@ impl<W> ClassicGroup<W> {
     }
 
     /// Makes all waiting members join again.
-    pub fn interrupt(&mut self, out: &mut Out<W>) {
+    pub fn interrupt(&mut self, now: Now, out: &mut Out<W>) {
         for (id, member) in &mut self.members {
-            member.refuse_waiting(id, GroupError::RebalanceInProgress, out);
+            member.refuse_waiting(now, id, GroupError::RebalanceInProgress, out);
         }
     }
 

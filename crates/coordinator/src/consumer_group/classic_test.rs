@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::GroupError;
 use super::classic::{
     ClassicGroup, Effect, GroupState, JoinRefused, JoinRequest, Purpose, Reply, SyncRequest,
 };
 use super::config::GroupConfig;
 use super::records::GroupValue;
+use super::{GroupError, Limit};
 use crate::runtime::Now;
 
 struct Scene {
@@ -25,6 +25,7 @@ struct Scene {
     now: Duration,
     stores: VecDeque<Purpose>,
     last_value: Option<GroupValue>,
+    given_id: String,
 }
 
 fn config() -> Arc<GroupConfig> {
@@ -41,6 +42,7 @@ impl Scene {
             now: Duration::ZERO,
             stores: VecDeque::new(),
             last_value: None,
+            given_id: "none".to_owned(),
         }
     }
 
@@ -69,15 +71,16 @@ impl Scene {
             "commit" => lines.push(result(group.check_commit(now, generation, id, instance))),
             "leave" => lines.push(result(group.leave(now, id, instance, &mut out))),
             "stored" => {
-                let outcome = if rest[0] == "ok" {
-                    Ok(())
-                } else {
-                    Err(GroupError::TimedOut)
+                let outcome = match rest[0] {
+                    "ok" => Ok(()),
+                    "large" => Limit::BatchBytes.check(1, 0).map_err(GroupError::TooLarge),
+                    _ => Err(GroupError::TimedOut),
                 };
                 let purpose = self.stores.pop_front().expect("a write is under way");
                 group.stored(now, purpose, outcome, &mut out);
             }
             "time" => self.advance(rest[0].parse().unwrap(), &mut out),
+            "interrupt" => group.interrupt(now, &mut out),
             "show" => lines.push(self.show()),
             other => panic!("unknown command {other}"),
         }
@@ -101,6 +104,11 @@ impl Scene {
     }
 
     fn effect(&mut self, effect: Effect<String>) -> String {
+        if let Effect::Reply(_, Reply::Join(Err(refused))) = &effect
+            && refused.error == GroupError::MemberIdRequired
+        {
+            self.given_id.clone_from(&refused.member_id);
+        }
         match effect {
             Effect::Reply(call, reply) => format!("{call}: {}", describe(reply)),
             Effect::Store(purpose, value) => {
@@ -218,8 +226,8 @@ fn lines_of(transcript: &str) -> impl Iterator<Item = &str> {
 /// join CALL [id=ID] [new=ID] [instance=I] [protocols=a:META,b] [session=S] [rebalance=S] [require] [skip]
 /// sync CALL id=ID gen=N [instance=I] [give=ID:BYTES,ID:BYTES]
 /// heartbeat id=ID gen=N [instance=I]     commit id=ID gen=N
-/// leave id=ID [instance=I]               stored ok|timeout      (the oldest write)
-/// time SECONDS                           show
+/// leave id=ID [instance=I]               stored ok|timeout|large      (the oldest write)
+/// time SECONDS                           show                   interrupt
 /// ```
 fn check(transcript: &str) {
     let mut scene = Scene::new();
@@ -295,48 +303,72 @@ fn subscriptions_and_assignments_above_the_setting_are_refused() {
     );
 }
 
-/// Random commands of five clients.
+/// Random commands. `Scene::resolve` fills in their members and generations.
 fn command() -> impl Strategy<Value = String> {
-    let id = || prop::sample::select(vec!["A", "B", "C", "D", "E"]);
-    let instance = || prop::sample::select(vec!["", " instance=i", " instance=j"]);
-    let generation = || 0i32..4;
+    let id = || prop::sample::select(vec!["#0", "#1", "#2", "#given", "unknown"]);
+    let instance = || prop::sample::select(vec!["", "", "", " instance=i", " instance=j"]);
+    let session = || prop::sample::select(vec![10, 30]);
+    let generation = || prop::sample::select(vec!["#now", "#now", "#now", "0"]);
     prop_oneof![
-        (id(), instance(), any::<bool>()).prop_map(|(id, i, require)| {
+        (instance(), session(), any::<bool>()).prop_map(|(i, session, require)| {
             let require = if require { " require" } else { "" };
-            format!("join call new={id}{i}{require}")
+            format!("join call new=N session={session}{i}{require}")
         }),
-        (id(), instance()).prop_map(|(id, i)| format!("join call id={id}{i}")),
+        (
+            id(),
+            instance(),
+            prop::sample::select(vec!["range", "range:changed"])
+        )
+            .prop_map(|(id, i, protocols)| format!("join call id={id} protocols={protocols}{i}")),
         (id(), generation(), instance())
-            .prop_map(|(id, g, i)| format!("sync call id={id} gen={g} give=A:x,B:y{i}")),
+            .prop_map(|(id, g, i)| format!("sync call id={id} gen={g} give=#0:x,#1:y{i}")),
         (id(), generation()).prop_map(|(id, g)| format!("heartbeat id={id} gen={g}")),
         (id(), instance()).prop_map(|(id, i)| format!("leave id={id}{i}")),
-        (0u64..40).prop_map(|seconds| format!("time {seconds}")),
+        (0u64..20).prop_map(|seconds| format!("time {seconds}")),
     ]
 }
 
+impl Scene {
+    /// Replaces `#now` by the current generation, `#N` by the id of a current member, and `#given` by the id that was
+    /// given out last.
+    fn resolve(&self, command: &str) -> String {
+        let command = command.replace("#now", &self.group.generation().to_string());
+        let command = command.replace("#given", &self.given_id);
+        let ids = self.group.members().keys().enumerate();
+        ids.fold(command, |text, (at, id)| {
+            text.replace(&format!("#{at}"), id)
+        })
+    }
+}
+
 proptest! {
-    /// Whatever the clients do, every waiting call is answered in the end, the generation never falls, and the group
-    /// becomes empty once there are no more requests.
+    #![proptest_config(ProptestConfig::with_cases(4000))]
+
+    /// Whatever the clients do, every waiting call is answered in the end, the generation never falls, a member that
+    /// waits for no answer can time out, and the group becomes empty once there are no more requests.
     #[test]
     fn every_call_is_answered_and_the_group_becomes_empty(
-        commands in proptest::collection::vec((command(), any::<bool>()), 1..60),
+        commands in proptest::collection::vec((command(), prop::sample::select(vec!["ok", "ok", "timeout", "large"])), 1..60),
     ) {
         let mut scene = Scene::new();
         let mut calls = 0usize;
         let mut answers = 0usize;
         let mut generation = 0;
-        for (at, (command, is_writable)) in commands.iter().enumerate() {
+        for (at, (command, outcome)) in commands.iter().enumerate() {
             // New ids are unique, like those of the real coordinator.
-            let command = command.replace("new=", &format!("new={at}-"));
+            let command = scene.resolve(command).replace("new=", &format!("new={at}-"));
             let waits = command.starts_with("join") || command.starts_with("sync");
             calls += usize::from(waits);
             let mut lines = scene.run(&command);
             while !scene.stores.is_empty() {
-                lines.extend(scene.run(if *is_writable { "stored ok" } else { "stored timeout" }));
+                lines.extend(scene.run(&format!("stored {outcome}")));
             }
             answers += lines.iter().filter(|l| l.starts_with("call: ")).count();
             prop_assert!(scene.group.generation() >= generation);
             generation = scene.group.generation();
+            for (id, member) in scene.group.members() {
+                prop_assert!(member.is_awaiting() || member.deadline.is_some(), "{} cannot time out", id);
+            }
         }
         for _ in 0..20 {
             answers += scene.run("time 400").iter().filter(|l| l.starts_with("call: ")).count();

@@ -15,10 +15,15 @@ use super::transaction::{Status, Transaction, merge};
 use crate::runtime::batch::Record;
 use crate::runtime::{Moment, Now, StateMachine};
 
-/// Requests of a few producers for two transactional ids, among them late and invalid ones.
+/// Requests of a few producers for two transactional ids, among them late and invalid ones. `resolved` names their
+/// producers.
 fn command() -> impl Strategy<Value = String> {
     let id = prop_oneof![Just("a"), Just("b")];
-    let producer = (1i64..6, 0i16..4).prop_map(|(id, epoch)| format!("{id}/{epoch}"));
+    let producer = prop_oneof![
+        6 => Just("current".to_owned()),
+        1 => Just("late".to_owned()),
+        1 => (1i64..6, 0i16..4).prop_map(|(id, epoch)| format!("{id}/{epoch}")),
+    ];
     let end = prop_oneof![
         Just("commit1"),
         Just("abort1"),
@@ -35,6 +40,15 @@ fn command() -> impl Strategy<Value = String> {
         1 => prop_oneof![Just(1_000), Just(60_000), Just(604_800_000)]
             .prop_map(|ms| format!("wait {ms}")),
     ]
+}
+
+/// Replaces `current` by the producer that has the command's transactional id, and `late` by its epoch before.
+fn resolved(command: &str, table: &TransactionTable) -> String {
+    let transaction = command.split(' ').nth(1).and_then(|id| table.get(id));
+    let (id, epoch) = transaction.map_or((1, 0), |one| (one.producer.id.0, one.producer.epoch.0));
+    command
+        .replace("current", &format!("{id}/{epoch}"))
+        .replace("late", &format!("{id}/{}", (epoch - 1).max(0)))
 }
 
 /// Removes records that have a successor with the same key, below `clean_until`.
@@ -87,7 +101,7 @@ proptest! {
         let mut script = Script::new();
         for command in &commands {
             if command != "marked" {
-                script.step(command);
+                script.step(&resolved(command, &script.table));
             } else if let Some(ending) = script.table.next_ending(Offset::ZERO, Offset(i64::MAX)) {
                 script.step(&format!("marked {}", ending.transactional_id));
             }
@@ -120,7 +134,7 @@ proptest! {
         let mut script = Script::new();
         let mut decided = [("a", Vec::new()), ("b", Vec::new())];
         for command in commands.iter().filter(|command| *command != "marked") {
-            script.step(command);
+            script.step(&resolved(command, &script.table));
             for (id, before) in &mut decided {
                 let now = script.table.ending(id).map_or_else(Vec::new, |ending| ending.outcomes);
                 prop_assert!(now.starts_with(before), "{:?} became {:?}", before, now);

@@ -61,7 +61,13 @@ impl<W> ClassicGroup<W> {
                 .values()
                 .filter(|member| counts(member))
                 .count();
-            let count = self.pending_members.len().max(count + 1);
+            self.config
+                .check_member_count(GroupKind::Consumer, count + 1)?;
+        }
+        // Ids that were given out may belong to dead clients, so they only limit further ids.
+        let gets_id = request.require_known_member_id && request.group_instance_id.is_none();
+        if gets_id && request.member_id.is_empty() {
+            let count = self.pending_members.len();
             self.config.check_member_count(GroupKind::Consumer, count)?;
         }
         let instance = request.group_instance_id.as_ref();
@@ -233,7 +239,7 @@ impl<W> ClassicGroup<W> {
         let Some(mut member) = self.members.remove(&old_id) else {
             return;
         };
-        member.refuse_waiting(&old_id, GroupError::FencedInstance, out);
+        member.refuse_waiting(now, &old_id, GroupError::FencedInstance, out);
         if let Some(instance) = &member.group_instance_id {
             self.static_members.insert(instance.clone(), new_id.clone());
         }

@@ -1,14 +1,14 @@
 //! One member of a classic consumer group, and how members choose their common protocol.
 //!
 //! Invariant: a member waits for at most one answer to JoinGroup and one to SyncGroup. A second call replaces the
-//! first.
+//! first. A member that waits for no answer has a deadline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Effect, GroupError, JoinRequest, Out, Reply};
+use super::{Effect, GroupError, JoinRequest, NEW_MEMBER_JOIN_TIMEOUT, Now, Out, Reply};
 use crate::consumer_group::config::{millis, whole_millis};
 use crate::consumer_group::records::MemberValue;
 use crate::runtime::Moment;
@@ -46,12 +46,40 @@ impl<W> Member<W> {
         self.awaiting_join.is_some() || self.awaiting_sync.is_some()
     }
 
+    pub(super) fn restart_session(&mut self, now: Now) {
+        let timeout = match self.is_new {
+            true => NEW_MEMBER_JOIN_TIMEOUT,
+            false => self.session_timeout,
+        };
+        self.deadline = Some(now.moment + timeout);
+    }
+
+    /// Takes the waiting JoinGroup in order to answer it. The session starts again with every answer.
+    pub(super) fn take_join(&mut self, now: Now) -> Option<W> {
+        let waiter = self.awaiting_join.take()?;
+        self.restart_session(now);
+        Some(waiter)
+    }
+
+    /// Like `take_join`, for SyncGroup.
+    pub(super) fn take_sync(&mut self, now: Now) -> Option<W> {
+        let waiter = self.awaiting_sync.take()?;
+        self.restart_session(now);
+        Some(waiter)
+    }
+
     /// Answers the member's waiting calls with an error.
-    pub(super) fn refuse_waiting(&mut self, id: &str, error: GroupError, out: &mut Out<W>) {
-        if let Some(waiter) = self.awaiting_join.take() {
+    pub(super) fn refuse_waiting(
+        &mut self,
+        now: Now,
+        id: &str,
+        error: GroupError,
+        out: &mut Out<W>,
+    ) {
+        if let Some(waiter) = self.take_join(now) {
             out.push(Effect::refuse_join(waiter, error, id));
         }
-        if let Some(waiter) = self.awaiting_sync.take() {
+        if let Some(waiter) = self.take_sync(now) {
             out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
         }
     }

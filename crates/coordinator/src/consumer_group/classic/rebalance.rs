@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::member::{Member, elect_protocol};
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, InitialRebalance, Moment,
-    NEW_MEMBER_JOIN_TIMEOUT, Now, Out, POSTPONED_REBALANCE_MIN, Purpose, Reply,
+    ClassicGroup, Effect, GroupError, GroupState, InitialRebalance, Moment, Now, Out,
+    POSTPONED_REBALANCE_MIN, Purpose, Reply,
 };
 
 impl<W> ClassicGroup<W> {
@@ -74,11 +74,12 @@ impl<W> ClassicGroup<W> {
             .filter(|(_, member)| member.sync_pending)
             .map(|(id, _)| id.clone())
             .collect();
-        if missing.is_empty() {
+        // All members have called, but the group is not stable if the leader's assignments were refused.
+        if missing.is_empty() && self.state == GroupState::Stable {
             return;
         }
         for id in missing {
-            self.remove(&id, out);
+            self.remove(now, &id, out);
         }
         self.prepare_rebalance(now, out);
     }
@@ -91,12 +92,7 @@ impl<W> ClassicGroup<W> {
     /// Restarts the member's session timeout.
     pub(super) fn refresh(&mut self, now: Now, id: &str) {
         if let Some(member) = self.members.get_mut(id) {
-            let timeout = if member.is_new {
-                NEW_MEMBER_JOIN_TIMEOUT
-            } else {
-                member.session_timeout
-            };
-            member.deadline = Some(now.moment + timeout);
+            member.restart_session(now);
         }
     }
 
@@ -136,7 +132,7 @@ impl<W> ClassicGroup<W> {
 
     pub(super) fn prepare_rebalance(&mut self, now: Now, out: &mut Out<W>) {
         if self.state == GroupState::CompletingRebalance {
-            self.answer_syncs(GroupError::RebalanceInProgress, out);
+            self.answer_syncs(now, GroupError::RebalanceInProgress, out);
         }
         for member in self.members.values_mut() {
             member.sync_pending = false;
@@ -169,7 +165,7 @@ impl<W> ClassicGroup<W> {
             .map(|(id, _)| id.clone())
             .collect();
         for id in missing {
-            self.remove(&id, out);
+            self.remove(now, &id, out);
         }
         if !self.elect_joined_leader() && !self.members.is_empty() {
             let wait = self.rebalance_timeout().max(POSTPONED_REBALANCE_MIN);
@@ -218,8 +214,8 @@ impl<W> ClassicGroup<W> {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
-            member.deadline = Some(now.moment + member.session_timeout);
             member.is_new = false;
+            member.restart_session(now);
             member.sync_pending = true;
             if let Some(waiter) = member.awaiting_join.take() {
                 out.push(Effect::Reply(waiter, Reply::Join(Ok(joined))));
@@ -228,7 +224,7 @@ impl<W> ClassicGroup<W> {
     }
 
     pub(super) fn remove_and_rebalance(&mut self, now: Now, id: &str, out: &mut Out<W>) {
-        if !self.remove(id, out) {
+        if !self.remove(now, id, out) {
             return;
         }
         match self.state {
@@ -241,11 +237,11 @@ impl<W> ClassicGroup<W> {
     }
 
     /// Removes a member and answers its waiting calls, so that a live client joins again.
-    pub(super) fn remove(&mut self, id: &str, out: &mut Out<W>) -> bool {
+    pub(super) fn remove(&mut self, now: Now, id: &str, out: &mut Out<W>) -> bool {
         let Some(mut member) = self.members.remove(id) else {
             return false;
         };
-        member.refuse_waiting(id, GroupError::UnknownMember, out);
+        member.refuse_waiting(now, id, GroupError::UnknownMember, out);
         if let Some(instance) = &member.group_instance_id {
             self.static_members.remove(instance);
         }

@@ -85,9 +85,8 @@ impl<W> ClassicGroup<W> {
     /// Only the leader gets the error, which ends most clients. The others rebalance without it, and may then fit.
     fn refuse_assignments(&mut self, now: Now, error: GroupError, out: &mut Out<W>) {
         let leader = self.leader.clone().unwrap_or_default();
-        self.refresh(now, &leader);
         let member = self.members.get_mut(&leader);
-        if let Some(waiter) = member.and_then(|member| member.awaiting_sync.take()) {
+        if let Some(waiter) = member.and_then(|member| member.take_sync(now)) {
             out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
         }
     }
@@ -106,7 +105,7 @@ impl<W> ClassicGroup<W> {
                 Ok(()) => self.become_stable(now, assignments, out),
                 Err(error @ GroupError::TooLarge(_)) => self.refuse_assignments(now, error, out),
                 Err(error) => {
-                    self.answer_syncs(error, out);
+                    self.answer_syncs(now, error, out);
                     self.prepare_rebalance(now, out);
                 }
             },
@@ -118,9 +117,8 @@ impl<W> ClassicGroup<W> {
                 let waiter = self
                     .members
                     .get_mut(&member_id)
-                    .and_then(|m| m.awaiting_join.take());
+                    .and_then(|member| member.take_join(now));
                 let Some(waiter) = waiter else { return };
-                self.refresh(now, &member_id);
                 let reply = match outcome {
                     Ok(()) => {
                         let skip = skip_assignment && reported_leader == member_id;
@@ -147,8 +145,7 @@ impl<W> ClassicGroup<W> {
         self.enter(now, GroupState::Stable);
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
-            if let Some(waiter) = member.awaiting_sync.take() {
-                member.deadline = Some(now.moment + member.session_timeout);
+            if let Some(waiter) = member.take_sync(now) {
                 let synced = v1::SyncGroupResponse {
                     protocol_type: self.protocol_type.clone(),
                     protocol_name: self.protocol_name.clone(),
@@ -160,10 +157,10 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    pub(super) fn answer_syncs(&mut self, error: GroupError, out: &mut Out<W>) {
+    pub(super) fn answer_syncs(&mut self, now: Now, error: GroupError, out: &mut Out<W>) {
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
-            if let Some(waiter) = member.awaiting_sync.take() {
+            if let Some(waiter) = member.take_sync(now) {
                 out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
             }
         }

@@ -242,3 +242,26 @@ fn a_full_group_refuses_more_members() {
          > d: GroupFull",
     );
 }
+
+#[test]
+fn ids_that_were_given_out_limit_only_further_ids() {
+    check_from_stable(
+        "join c new=C require
+         > c: MemberIdRequired C
+         join d new=D require
+         > d: MemberIdRequired D
+         join e new=E require
+         > e: MemberIdRequired E
+         join f new=F require
+         > f: MemberIdRequired F
+         join g new=G require
+         > g: GroupFull
+         join a id=A
+         join b id=B
+         join c id=C require
+         time 10
+         > a: A in gen=2 range leader=A A B C
+         > b: B in gen=2 range leader=A
+         > c: C in gen=2 range leader=A",
+    );
+}

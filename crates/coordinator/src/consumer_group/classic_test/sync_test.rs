@@ -59,3 +59,67 @@ fn a_sync_that_the_log_does_not_take_fails_and_the_group_rebalances() {
          > PreparingRebalance gen=1 [A B]",
     );
 }
+
+/// B waits for its assignment for longer than its session timeout, and dies meanwhile.
+const LONG_WAIT: &str = "
+    join a new=A session=30
+    join b new=B session=10
+    time 6
+    > a: A in gen=1 range leader=A A B
+    > b: B in gen=1 range leader=A
+    sync b id=B gen=1
+";
+
+#[test]
+fn the_session_of_a_waiting_member_starts_again_when_the_leader_times_out() {
+    check(&format!(
+        "{LONG_WAIT}
+         time 30
+         > b: RebalanceInProgress
+         time 9
+         show
+         > PreparingRebalance gen=1 [B]
+         time 1
+         > write gen=2
+         show
+         > Empty gen=2 []"
+    ));
+}
+
+#[test]
+fn the_session_of_a_waiting_member_starts_again_when_it_is_interrupted() {
+    check(&format!(
+        "{LONG_WAIT}
+         time 15
+         interrupt
+         > b: RebalanceInProgress
+         time 9
+         show
+         > CompletingRebalance gen=1 [A B]
+         time 1
+         show
+         > PreparingRebalance gen=1 [A]"
+    ));
+}
+
+#[test]
+fn a_leader_whose_assignments_are_refused_does_not_hold_the_others_for_ever() {
+    check(&format!(
+        "{LONG_WAIT}
+         sync a id=A gen=1 give=A:p0,B:p1
+         > write gen=1 A:p0 B:p1
+         stored large
+         > a: TooLarge
+         time 25
+         heartbeat id=A gen=1
+         > ok
+         time 25
+         heartbeat id=A gen=1
+         > ok
+         time 10
+         > b: RebalanceInProgress
+         join a id=A
+         time 10
+         > a: A in gen=2 range leader=A A"
+    ));
+}

@@ -54,7 +54,7 @@ impl GroupTable {
         })?;
         let mut effects = Vec::new();
         if let Some(Group::Classic(group)) = self.get_mut(id) {
-            group.interrupt(&mut effects);
+            group.interrupt(step.now, &mut effects);
         }
         self.carry_out(step, id, effects);
         step.write(self, all)?;
