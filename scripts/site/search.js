@@ -1,20 +1,25 @@
 // Lets mdBook's search find a pasted line of an error or a log.
 //
-// mdBook needs all words of a query in one section, but no section has the line's time, addresses and names. If it finds
-// nothing, the sections are ranked by the longest phrase that they share with the query. Rare words count more.
+// mdBook needs all words of a query in one section, but no section has the line's time, addresses and names. If it
+// finds nothing, each section is ranked by the best phrase that it shares with the query. Rare words weigh more.
 
 /* global elasticlunr */
 
 (() => {
+  // The pages with remedies come before others that have the same phrase.
   const REMEDIES = /^(Troubleshooting|Runbooks|Log messages) /;
   const REMEDY_BOOST = 1.5;
-  const QUERY_WORDS_MAX = 100;
-
-  /** @type {(text: string) => string[]} */
-  const words = (text) => text.toLowerCase().match(/[\p{L}_]+/gu) ?? [];
+  // mdBook takes seconds for a whole pasted log.
+  const QUERY_LENGTH_MAX = 1000;
 
   /**
-   * The weight of the heaviest run of words that both lists have.
+   * Leaves numbers out, which differ from one message to the next.
+   * @type {(text: string) => string[]}
+   */
+  const words = (text) => text.toLowerCase().match(/\p{L}+/gu) ?? [];
+
+  /**
+   * The weight of the heaviest run of words that both lists have. `weights` has one for each word of the query.
    * @type {(query: string[], text: string[], weights: number[]) => number}
    */
   function sharedPhrase(query, text, weights) {
@@ -22,6 +27,7 @@
     // The weight of the run that ends at each word of the query, and at the current word of the text.
     const runs = weights.map(() => 0);
     for (const word of text) {
+      // Going backwards, `runs[at - 1]` is still that of the previous word.
       for (let at = query.length - 1; at >= 0; at--) {
         runs[at] = query[at] === word ? (runs[at - 1] ?? 0) + weights[at] : 0;
         best = Math.max(best, runs[at]);
@@ -42,21 +48,25 @@
       doc,
       text: words(`${doc.title} ${doc.body}`),
     }));
-    const query = words(line).slice(0, QUERY_WORDS_MAX);
+    const query = words(line);
     const weights = query.map((word) => {
       const count = sections.filter(({ text }) => text.includes(word)).length;
       return Math.log(sections.length / Math.max(count, 1));
     });
+    // A phrase that says less than a word of only two sections is a match by chance.
+    const weightMin = Math.log(sections.length / 2);
     return sections
-      .map(({ ref, doc, text }) => {
+      .map(({ ref, doc, text }) => ({ ref, doc, weight: sharedPhrase(query, text, weights) }))
+      .filter(({ weight }) => weight >= weightMin)
+      .map(({ ref, doc, weight }) => {
         const boost = REMEDIES.test(doc.breadcrumbs) ? REMEDY_BOOST : 1;
-        return { ref, doc, score: boost * sharedPhrase(query, text, weights) };
+        return { ref, doc, score: boost * weight };
       })
-      .filter(({ score }) => score > 0)
       .toSorted((one, other) => other.score - one.score);
   };
 
-  // mdBook searches after a key, which pasting with the mouse does not press.
   const box = document.getElementById("mdbook-searchbar");
+  box.maxLength = QUERY_LENGTH_MAX;
+  // mdBook searches on keyup, which a paste with the mouse does not fire.
   box.addEventListener("input", () => box.dispatchEvent(new Event("keyup")));
 })();

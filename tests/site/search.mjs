@@ -27,7 +27,20 @@ const REMEDIES = {
     "Problems without an alert",
   '{"timestamp":"2027-01-04T14:33:43.030102Z","level":"WARN","fields":{"message":"a heartbeat failed; trying the next controller","error":"no answer in time"},"target":"chronik_client::controller_client::session"}':
     "a heartbeat failed; trying the next controller",
+  "%3|1799078345.905|FAIL|rdkafka#producer-1| [thrd:ssl://127.0.0.1:9092/bootstrap]: ssl://127.0.0.1:9092/bootstrap: error:0A000126:SSL routines::unexpected eof while reading (after 1ms in state SSL_HANDSHAKE)":
+    "SSL handshake failed",
+  "% ERROR: Topic nosuch error: Broker: Unknown topic or partition": "What clients get",
+  "Error while executing topic command : Unknown topic config name: foo.bar": "What clients get",
+  "%3|1799078347.920|FAIL|rdkafka#producer-1| [thrd:127.0.0.1:8090/bootstrap]: 127.0.0.1:8090/bootstrap: Receive failed: Invalid response size 1213486160 (0..100000000): increase receive.message.max.bytes (after 0ms in state APIVERSION_QUERY)":
+    "Invalid response size",
+  "% ERROR: Local: Broker transport failure: 127.0.0.1:9093/1: Disconnected: verify that security.protocol is correctly configured, broker might require SASL authentication (after 106ms in state UP)":
+    "Disconnected",
+  "chronik: no controller processed the request: http://127.0.0.1:8080: Connection refused (os error 111); is the cluster up? set its address with --rest-url or CHRONIK_REST_URL":
+    "No controller processed the request",
+  "2027-01-04T15:59:29.197904Z  WARN chronik_controller_core::leader: broker missed its heartbeats: fenced broker_id=3 broker_epoch=2":
+    "broker missed its heartbeats: fenced",
   NotEnoughReplicasException: "Not enough in-sync replicas",
+  "the zzzqq": undefined,
 };
 
 const browser = await chromium.launch({
