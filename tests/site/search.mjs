@@ -1,5 +1,5 @@
-// Pastes whole lines of clients, commands and logs into the search of the built site, in Chromium. The first result must
-// be the section with the remedy.
+// Pastes whole lines of clients, commands and logs into the search of the built site, in Chromium. The first result
+// must be the section with the remedy.
 //
 // Usage, in the folder of the console, whose packages it uses: node search.mjs SITE
 
