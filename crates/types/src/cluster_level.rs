@@ -24,8 +24,10 @@ impl ClusterLevel {
     pub const V0_3: Self = Self(3);
     /// Everything that release 0.3 cannot read.
     pub const V0_4: Self = Self(4);
+    /// Everything that release 0.4 cannot read.
+    pub const V0_5: Self = Self(5);
     /// The highest level that this program supports.
-    pub const TOP: Self = Self::V0_4;
+    pub const TOP: Self = Self::V0_5;
 
     /// The highest level that a member supports. Releases without levels report 0.
     pub fn reported(number: u32) -> Self {

@@ -118,6 +118,13 @@ impl Segments for SegmentsService {
         }))
     }
 
+    async fn get_log_starts(
+        &self,
+        _: Request<v1::GetLogStartsRequest>,
+    ) -> Result<Response<v1::GetLogStartsResponse>, Status> {
+        Err(Status::unimplemented("not yet"))
+    }
+
     async fn read(
         &self,
         request: Request<v1::ReadCopyRequest>,

@@ -48,6 +48,8 @@ impl CopiesInProgress {
                 raft_group_id: group.0,
                 copied_bytes: copy.received_bytes(),
                 total_bytes: copy.manifest().total_bytes(),
+                lacking_bytes: 0,
+                is_repair: false,
             })
         };
         listed.iter().filter_map(progress).collect()

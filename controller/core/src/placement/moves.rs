@@ -116,6 +116,8 @@ impl Moves {
         is_fresh(copy.reported_at, now).then_some(v1::CopyProgress {
             raft_group_id: group.0,
             copied_bytes: copy.copied,
+            lacking_bytes: 0,
+            is_repair: false,
             total_bytes: copy.total,
         })
     }
@@ -228,6 +230,8 @@ mod tests {
         let copy = |group, copied_bytes| v1::CopyProgress {
             raft_group_id: group,
             copied_bytes,
+            lacking_bytes: 0,
+            is_repair: false,
             total_bytes: 100,
         };
         let shown = |moves: &Moves, now| {

@@ -25,7 +25,7 @@ pub(super) const RIGHTS: &[(&str, &[&str], &[ServiceRole])] = &[
     ("Transactions", &["InitProducer", "AddPartitions", "CommitOffsets"], &[Gateway]),
     ("Transactions", &["DescribeTransactions", "ListTransactions", "EndTransaction"], &[Gateway, Controller]),
     ("Peers", &["Exchange"], &[Broker]),
-    ("Segments", &["Describe", "Read"], &[Broker]),
+    ("Segments", &["Describe", "Read", "GetLogStarts"], &[Broker]),
     ("Tier", &["DescribeTierReplicas"], &[Broker]),
     ("Tier", &["DescribeTier"], &[Controller]),
     ("BrokerHealth", &["DescribeHealth"], &[Controller]),

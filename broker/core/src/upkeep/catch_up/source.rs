@@ -119,6 +119,7 @@ impl CatchUpSource {
         let request = v1::DescribeCopyRequest {
             raft_group_id: self.group.0,
             rebuild: self.rebuild,
+            split_at_index: None,
         };
         let mut client = self.client.clone();
         let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))
@@ -164,6 +165,7 @@ impl CatchUpSource {
             },
             position,
             rebuild: self.rebuild,
+            generation: None,
         };
         let mut client = self.client.clone();
         let stream = timeout(DESCRIBE_TIMEOUT, client.read(request))
