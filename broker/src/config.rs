@@ -119,8 +119,8 @@ settings! {
         /// Time between two checks for retention, sealing and compaction: `log.retention.check.interval.ms` of Apache
         /// Kafka.
         retention_check_interval_ms: u64 = 300_000, at_least 1;
-        /// Bytes of each log that Raft keeps for followers that are behind. A follower that is further behind copies
-        /// segment files.
+        /// A new replica copies the segment files of a larger log than this, and gets the entries of a smaller one from
+        /// Raft. It does not limit how far a follower may fall behind.
         raft_keep_bytes: u64 = 64 * 1024 * 1024, at_least 1024 * 1024;
         /// Time between two further checks of compacted topics only: `log.cleaner.backoff.ms` of Apache Kafka.
         compaction_check_interval_ms: u64 = 15_000, at_least 1;
@@ -129,9 +129,9 @@ settings! {
         /// Memory for the keys of all compactions: `log.cleaner.dedupe.buffer.size` of Apache Kafka. More keys are
         /// sorted on the disk. Not set: a share of `memory-budget-bytes`, at most 128 MiB.
         compaction_map_max_bytes: Option<usize> = None, at_least 1024 * 1024;
-        /// Limit for all copies from other brokers together, in bytes per second; 0: no limit. Copies share disk and
-        /// cores with clients.
-        copy_bytes_per_second: u64 = 125_000_000;
+        /// Limit for all copies from other brokers together, in bytes per second; 0: no limit. Copies slow down by
+        /// themselves when commits are late, but they share the network and the cores with clients.
+        copy_bytes_per_second: u64 = 0;
         /// Logs copied from other brokers at the same time.
         copies_max: usize = 4, at_least 1;
     }

@@ -263,7 +263,7 @@ impl Parts {
                 shards: shards.clone(),
                 loops: ShardLoops::default(),
                 wanted: Some(wanted),
-                keep_bytes: config.log.raft_keep_bytes,
+                copy_from_bytes: config.log.raft_keep_bytes,
                 replay_memory: memory.replay.clone(),
                 producer_memory: memory.producers.clone(),
                 log_waits: memory.log_waits.clone(),

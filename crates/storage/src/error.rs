@@ -114,6 +114,9 @@ pub enum StorageError {
         group: RaftGroupId,
         why: &'static str,
     },
+    /// Another replica has asked for entries that are deleted, compacted or not committed here.
+    #[error("this replica does not have these entries")]
+    Unavailable,
     /// The log has changed since the operation was prepared.
     #[error("the log has changed meanwhile")]
     Superseded,

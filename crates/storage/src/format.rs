@@ -16,6 +16,8 @@ pub enum Format {
     ProducerState,
     /// What a replica saves with its log.
     ReplicaState,
+    /// The description of a log for a copy.
+    Manifest,
 }
 
 impl Format {
@@ -27,10 +29,12 @@ impl Format {
             | (Self::WalPayload, 0..=4)
             | (Self::Checkpoint, 1..=3)
             | (Self::ProducerState, 1..=2)
+            | (Self::Manifest, 1)
             | (Self::ReplicaState, 1..=3) => ClusterLevel::V0_1,
             // Only a mirror's entry causes it. Its leader has checked the level, which a follower may get later.
             (Self::ReplicaState, 4) => ClusterLevel::V0_1,
             (Self::WalRecord, 11) | (Self::Checkpoint, 4) => ClusterLevel::V0_3,
+            (Self::Manifest, 2) => ClusterLevel::V0_5,
             _ => ClusterLevel(u32::MAX),
         }
     }

@@ -120,7 +120,11 @@ fn manifest(random: &mut Random) -> Vec<u8> {
         next_index: 5 * number + 5,
         log_bytes: 1000,
         sidecar_bytes: 5 * SLOT_SIZE as u64,
-        is_compacted: false,
+        is_compacted: number == 2,
+        compacted_file: (number == 2).then_some(crate::CompactedFile {
+            storage_id: uuid::Uuid::from_u128(6),
+            generation: 2,
+        }),
         created_ms: 7,
         appended_ms: 8,
     };
@@ -137,7 +141,7 @@ fn manifest(random: &mut Random) -> Vec<u8> {
         cleaned_offset: Offset::ZERO,
         segments: (0..count).map(segment).collect(),
     };
-    manifest.encode().to_vec()
+    manifest.encode(ClusterLevel::TOP).to_vec()
 }
 
 fn entry(random: &mut Random) -> LogEntry {
@@ -259,7 +263,10 @@ fn broken_input_is_refused() {
         }),
         Subject::new("a manifest", manifest, |input| {
             if let Ok(manifest) = LogManifest::decode(&sealed(input, 1, 5)) {
-                assert_eq!(LogManifest::decode(&manifest.encode()).unwrap(), manifest);
+                assert_eq!(
+                    LogManifest::decode(&manifest.encode(ClusterLevel::TOP)).unwrap(),
+                    manifest
+                );
             }
         }),
     ];

@@ -17,6 +17,7 @@ mod counters;
 mod driver;
 mod flusher;
 mod recovery;
+mod remover;
 mod scrub;
 
 mod budget;
@@ -51,7 +52,9 @@ mod producer_state_test;
 mod thread_pool_test;
 
 pub use budget::BudgetStats;
-pub use compaction::{CompactionReason, CompactionReport, CompactionRequest, CompactionSettings};
+pub use compaction::{
+    CompactionReason, CompactionReport, CompactionRequest, CompactionSettings, DueCompaction,
+};
 pub use config::StorageConfig;
 pub use counters::StorageStats;
 pub use disk::{Disk, RealDisk};
@@ -61,7 +64,7 @@ pub use entry::{LogEntry, OnDurable, Payload, Purged, TermStart};
 pub use error::{Damage, OpenError, StorageError};
 pub use folders::{Folder, Folders};
 pub use format::Format;
-pub use manifest::{LogManifest, ManifestSegment, SegmentFile};
+pub use manifest::{CompactedFile, LogManifest, ManifestSegment, SegmentFile};
 pub use pace::Priority;
 pub use partition_log::{
     AbortedTransaction, DamageChanges, Held, Located, PartitionLog, SegmentState, SegmentSummary,
@@ -72,5 +75,5 @@ pub use recovery::SetAside;
 pub use space::FreeSpace;
 pub use storage::Storage;
 pub use thread_pool::{ThreadPool, in_parallel};
-pub use transfer::{Export, Installer, Rebuild};
+pub use transfer::{Decoded, EntryDecoder, Installer, Rebuild, SegmentSource, WantedSegment};
 pub use wal::{WalProgress, WriteBatch};

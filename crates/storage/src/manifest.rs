@@ -3,19 +3,27 @@
 //! Invariant: a manifest that `check` accepts describes a log that can exist: the segments follow each other in index
 //! and offset, and end at the manifest's last entry. Any bytes decode to such a manifest, or to an error.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::crc32c;
+use uuid::Uuid;
 
 use crate::codec::Reader;
 use crate::entry::TermStart;
 use crate::error::StorageError;
+use crate::format::Format;
 use crate::segment::sidecar::SLOT_SIZE;
 use crate::segment::{FileKind, Segment, SegmentId};
 
 const VERSION: u8 = 1;
+/// Only for a manifest that names the file of a compacted segment.
+const VERSION_WITH_FILES: u8 = 2;
+/// The kind of a segment that is followed by its `CompactedFile`. Kind 1 is compacted too, and kind 0 is not.
+const KIND_WITH_FILE: u8 = 2;
 const SEGMENT_SIZE: usize = 65;
 const TERM_START_SIZE: usize = 24;
 /// Positions in a segment's index have 32 bits. Only the last entry may reach beyond them.
@@ -31,6 +39,8 @@ pub enum SegmentFile {
 }
 
 impl SegmentFile {
+    pub const BOTH: [SegmentFile; 2] = [SegmentFile::Log, SegmentFile::Sidecar];
+
     pub(crate) fn kind(self) -> FileKind {
         match self {
             SegmentFile::Log => FileKind::Log,
@@ -63,8 +73,17 @@ pub struct ManifestSegment {
     pub log_bytes: u64,
     pub sidecar_bytes: u64,
     pub is_compacted: bool,
+    /// Absent below cluster level 5.
+    pub compacted_file: Option<CompactedFile>,
     pub created_ms: i64,
     pub appended_ms: i64,
+}
+
+/// Which of the versions of a compacted segment is meant. Each replica compacts by itself, and again and again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CompactedFile {
+    pub storage_id: Uuid,
+    pub generation: u32,
 }
 
 impl ManifestSegment {
@@ -78,12 +97,13 @@ impl ManifestSegment {
     /// Whether the files of this segment are the beginning of the other's, if both belong to the
     /// same log. Committed entries are the same on every replica; only compaction rewrites them.
     pub fn is_start_of(&self, other: &ManifestSegment) -> bool {
+        if self.is_compacted || other.is_compacted {
+            return self == other && self.compacted_file.is_some();
+        }
         self.base_offset == other.base_offset
             && self.first_index == other.first_index
             && self.log_bytes <= other.log_bytes
             && self.sidecar_bytes <= other.sidecar_bytes
-            && !self.is_compacted
-            && !other.is_compacted
     }
 
     pub(crate) fn of(segment: &Segment) -> Self {
@@ -95,6 +115,7 @@ impl ManifestSegment {
             log_bytes: segment.log_bytes,
             sidecar_bytes: segment.slots * SLOT_SIZE as u64,
             is_compacted: segment.is_compacted,
+            compacted_file: None,
             created_ms: segment.created_ms,
             appended_ms: segment.appended_ms,
         }
@@ -159,8 +180,29 @@ impl LogManifest {
         Some(starts.get(after.checked_sub(1)?)?.term)
     }
 
-    pub fn encode(&self) -> Bytes {
-        let mut out = vec![VERSION, 0, 0, 0, 0];
+    /// The segments that have all of these entries, if none is compacted or left out.
+    pub fn segments_with(&self, entries: RangeInclusive<u64>) -> Option<&[ManifestSegment]> {
+        let (first, last) = entries.into_inner();
+        let start = self.segments.partition_point(|it| it.next_index <= first);
+        let end = self.segments.partition_point(|it| it.first_index <= last);
+        let found = self.segments.get(start..end)?;
+        let follows = |pair: &[ManifestSegment]| pair[0].next_index == pair[1].first_index;
+        let has_all = found.first()?.first_index <= first
+            && found.last()?.next_index > last
+            && found.windows(2).all(follows)
+            && found.iter().all(|segment| !segment.is_compacted);
+        has_all.then_some(found)
+    }
+
+    pub fn encode(&self, level: ClusterLevel) -> Bytes {
+        let has_files = Format::Manifest.level_of(VERSION_WITH_FILES) <= level
+            && self.segments.iter().any(|it| it.compacted_file.is_some());
+        let version = if has_files {
+            VERSION_WITH_FILES
+        } else {
+            VERSION
+        };
+        let mut out = vec![Format::Manifest.checked(version, level), 0, 0, 0, 0];
         for offset in [self.log_start_offset, self.next_offset, self.cleaned_offset] {
             out.extend_from_slice(&offset.0.to_le_bytes());
         }
@@ -186,7 +228,14 @@ impl LogManifest {
             ] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
-            out.push(u8::from(segment.is_compacted));
+            match segment.compacted_file.filter(|_| has_files) {
+                Some(file) => {
+                    out.push(KIND_WITH_FILE);
+                    out.extend_from_slice(file.storage_id.as_bytes());
+                    out.extend_from_slice(&file.generation.to_le_bytes());
+                }
+                None => out.push(u8::from(segment.is_compacted)),
+            }
             for number in [segment.created_ms, segment.appended_ms] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
@@ -200,14 +249,22 @@ impl LogManifest {
     pub fn decode(bytes: &[u8]) -> Result<LogManifest, StorageError> {
         let mut reader = Reader::new(bytes);
         let (version, crc) = (reader.u8(), reader.u32());
-        if version != Some(VERSION) {
+        let Some(version @ (VERSION | VERSION_WITH_FILES)) = version else {
             return Err(invalid("the manifest has another version"));
-        }
+        };
         if crc != Some(crc32c(bytes.get(5..).unwrap_or_default())) {
             return Err(invalid("the manifest's checksum is wrong"));
         }
         let manifest = Self::decode_fields(&mut reader, bytes.len());
         let manifest = manifest.ok_or_else(|| invalid("the manifest is cut short"))?;
+        // The checksum does not cover the version.
+        let has_files = manifest
+            .segments
+            .iter()
+            .any(|it| it.compacted_file.is_some());
+        if has_files != (version == VERSION_WITH_FILES) {
+            return Err(invalid("the manifest's version is wrong"));
+        }
         manifest.check()?;
         Ok(manifest)
     }
@@ -236,14 +293,26 @@ impl LogManifest {
             return None;
         }
         let segment = |reader: &mut Reader<'_>| {
+            let (base_offset, next_offset) = (Offset(reader.i64()?), Offset(reader.i64()?));
+            let (first_index, next_index) = (reader.u64()?, reader.u64()?);
+            let (log_bytes, sidecar_bytes) = (reader.u64()?, reader.u64()?);
+            let kind = reader.u8()?;
+            let compacted_file = match kind {
+                KIND_WITH_FILE => Some(CompactedFile {
+                    storage_id: Uuid::from_slice(reader.take(16)?).ok()?,
+                    generation: reader.u32()?,
+                }),
+                _ => None,
+            };
             Some(ManifestSegment {
-                base_offset: Offset(reader.i64()?),
-                next_offset: Offset(reader.i64()?),
-                first_index: reader.u64()?,
-                next_index: reader.u64()?,
-                log_bytes: reader.u64()?,
-                sidecar_bytes: reader.u64()?,
-                is_compacted: reader.u8()? != 0,
+                base_offset,
+                next_offset,
+                first_index,
+                next_index,
+                log_bytes,
+                sidecar_bytes,
+                is_compacted: kind != 0,
+                compacted_file,
                 created_ms: reader.i64()?,
                 appended_ms: reader.i64()?,
             })
@@ -316,6 +385,7 @@ fn invalid(why: &'static str) -> StorageError {
 
 #[cfg(test)]
 mod tests {
+    use chronik_fuzz::formats::{assert_pinned, hex};
     use proptest::prelude::*;
 
     use super::*;
@@ -329,6 +399,10 @@ mod tests {
             log_bytes: 1000,
             sidecar_bytes: 5 * SLOT_SIZE as u64,
             is_compacted: number == 0,
+            compacted_file: (number == 0).then_some(CompactedFile {
+                storage_id: Uuid::from_u128(6),
+                generation: 2,
+            }),
             created_ms: 7,
             appended_ms: 8,
         };
@@ -350,7 +424,7 @@ mod tests {
 
     #[test]
     fn a_manifest_round_trips_and_damage_to_it_is_found() {
-        let bytes = manifest().encode();
+        let bytes = manifest().encode(ClusterLevel::TOP);
         assert_eq!(LogManifest::decode(&bytes).unwrap(), manifest());
         assert_eq!(manifest().total_bytes(), 3 * (1000 + 5 * SLOT_SIZE as u64));
         for bit in 0..bytes.len() * 8 {
@@ -364,12 +438,40 @@ mod tests {
     }
 
     #[test]
+    fn the_file_of_a_compacted_segment_is_named_only_from_level_5_on() {
+        assert_pinned(ClusterLevel::TOP.0, &|level| {
+            let bytes = manifest().encode(ClusterLevel(level));
+            if ClusterLevel(level) >= ClusterLevel::V0_5 {
+                return vec![("manifest with a compacted segment", hex(&bytes))];
+            }
+            let first = LogManifest::decode(&bytes).unwrap().segments[0];
+            assert_eq!((bytes[0], first.compacted_file), (VERSION, None));
+            assert!(first.is_compacted && !first.is_start_of(&first));
+            Vec::new()
+        });
+    }
+
+    #[test]
+    fn entries_are_found_only_in_segments_that_have_them_all() {
+        let count =
+            |manifest: &LogManifest, entries| manifest.segments_with(entries).map(<[_]>::len);
+        let mut manifest = manifest();
+        assert_eq!(count(&manifest, 5..=14), Some(2));
+        assert_eq!(count(&manifest, 9..=9), Some(1));
+        assert_eq!(count(&manifest, 4..=9), None, "compacted");
+        assert_eq!(count(&manifest, 12..=15), None, "past the end");
+        manifest.segments[2].first_index += 1;
+        assert_eq!(count(&manifest, 9..=11), None, "left out");
+        assert_eq!(count(&manifest, 10..=11), None, "left out");
+    }
+
+    #[test]
     fn an_impossible_log_is_rejected() {
         let check = |change: &dyn Fn(&mut LogManifest)| {
             let mut manifest = manifest();
             change(&mut manifest);
             assert!(
-                LogManifest::decode(&manifest.encode()).is_err(),
+                LogManifest::decode(&manifest.encode(ClusterLevel::TOP)).is_err(),
                 "{manifest:?}"
             );
         };

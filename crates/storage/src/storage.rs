@@ -31,6 +31,7 @@ use crate::partition_log::signals::Signals;
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
 use crate::recovery::{self, SetAside};
+use crate::remover::RemovalQueue;
 use crate::scrub::{Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
 use crate::thread_pool::ThreadPool;
@@ -59,10 +60,9 @@ struct Owner {
     core: Arc<Core>,
     logs: Arc<Logs>,
     wal_files: Arc<WalFiles>,
-    storage_id: Uuid,
     budget: Arc<Budget>,
     stop_scrub: Arc<Stop>,
-    /// In start order: the scrub (if enabled), the prewrite thread, the WAL thread, the flusher.
+    /// In start order: the scrub (if enabled), the remover, the prewrite thread, the WAL thread, the flusher.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Released when all threads have ended.
     lock: Mutex<Option<Arc<LockGuard>>>,
@@ -83,6 +83,8 @@ impl Storage {
             };
             owner.start("scrub", move || scrub.run())?;
         }
+        let core = owner.core.clone();
+        owner.start("remover", move || core.run_remover())?;
         let (prewriter, queue) = (owner.core.prewriter.clone(), owner.core.wal.clone());
         owner.start("prewrite", move || prewriter.run(queue))?;
         owner.start("wal", move || writer.run())?;
@@ -113,7 +115,7 @@ impl Storage {
 
     /// Random id, created with the storage and kept for its whole life.
     pub fn storage_id(&self) -> Uuid {
-        self.owner.storage_id
+        self.owner.core.storage_id
     }
 
     pub fn level(&self) -> &RecordedLevel {
@@ -270,7 +272,23 @@ impl Storage {
         manifest: LogManifest,
     ) -> Result<Installer, StorageError> {
         manifest.check()?;
-        Installer::begin(self.open_log(group)?.log, manifest)
+        match self.take_unfinished_copy(group)? {
+            Some(installer) => installer.go_on(manifest),
+            None => Installer::begin(self.open_log(group)?.log, manifest),
+        }
+    }
+
+    /// The copy that an earlier process left, with the manifest that it had then.
+    pub fn take_unfinished_copy(
+        &self,
+        group: RaftGroupId,
+    ) -> Result<Option<Installer>, StorageError> {
+        Ok(Installer::left_for(self.open_log(group)?.log))
+    }
+
+    /// Waits until the files are gone that have left their logs so far, or that a dropped installer has received.
+    pub fn wait_for_removals(&self) {
+        self.core().removals.wait(None);
     }
 
     /// Raft groups for which an earlier process left an unfinished copy: `install` continues it,
@@ -279,7 +297,7 @@ impl Storage {
         self.core().unfinished.groups()
     }
 
-    /// Removes the copy that an earlier process left, unless an installer has continued it. Waits for the disk.
+    /// Removes the copy that an earlier process left, unless an installer has continued it.
     pub fn forget_unfinished_copy(&self, group: RaftGroupId) {
         forget_left(self.core(), group);
     }
@@ -352,6 +370,8 @@ impl Owner {
             buffers,
         );
         let core = Arc::new(Core {
+            storage_id,
+            removals: RemovalQueue::default(),
             level: config.level.clone(),
             checkpoint_level: RecordedLevel::at(checkpoint_level),
             has_asked_for_checkpoint: AtomicBool::new(false),
@@ -372,7 +392,7 @@ impl Owner {
             damage: Arc::default(),
             has_announced_files: AtomicBool::new(false),
             first_generation: AtomicU32::new(first_generation),
-            unfinished: Unfinished::new(recovered.unfinished),
+            unfinished: Unfinished::new(recovered.remains.unfinished),
             segment_bytes: config.segment_bytes,
             is_driven,
         });
@@ -406,6 +426,9 @@ impl Owner {
             },
         );
         writer.open_first()?;
+        for (group, id) in recovered.remains.superseded {
+            logs[&group].remove_later([id]);
+        }
         let logs = Arc::new(Logs::new(logs, recovered.deleted_at));
         let flusher = Flusher {
             writer: LogWriter {
@@ -420,7 +443,6 @@ impl Owner {
             wal_files,
             disk,
             dir: config.dir.clone(),
-            storage_id,
             spacing: Spacing::new(&config),
             flush_threads,
             sync_threads: Arc::new(sync_threads),
@@ -434,7 +456,6 @@ impl Owner {
             wal_files: flusher.wal_files.clone(),
             budget,
             stop_scrub: Arc::default(),
-            storage_id,
             threads: Mutex::default(),
             lock: Mutex::new(Some(Arc::new(guard))),
         };
@@ -464,6 +485,7 @@ impl Owner {
         self.stop_scrub.set();
         self.core.wal.close();
         self.core.signals.stop();
+        self.core.removals.stop();
         let threads = std::mem::take(&mut *self.threads.lock());
         // A callback may drop the last handle on the WAL thread itself. That thread cannot join
         // itself, and the flusher may be waiting for it.

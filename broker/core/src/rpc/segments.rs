@@ -1,21 +1,22 @@
 //! The gRPC service `Segments`: sends copies of partitions' logs to replicas on other brokers.
 //!
 //! Invariant: only committed entries are sent. A stream reads one file from its position to the end, no faster than the
-//! receiver takes it.
+//! receiver takes it. No call depends on an earlier one, and none keeps a file from being deleted.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::{CopyError, OfferedCopy};
+use chronik_broker_replication::replica::copy::CopyError;
 use chronik_broker_replication::replica::recovery::vote_term;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_proto::v1;
 use chronik_proto::v1::segments_server::Segments;
-use chronik_storage::{Export, ManifestSegment, SegmentFile, StorageError};
+use chronik_storage::{SegmentFile, SegmentSource, StorageError, WantedSegment};
 use chronik_types::id::{BrokerId, RaftGroupId};
-use futures::Stream;
+use chronik_types::offset::Offset;
 use futures::stream::{BoxStream, try_unfold};
 use prometheus_client::metrics::counter::Counter;
 use tonic::{Request, Response, Status};
@@ -30,29 +31,14 @@ pub struct SegmentsService {
     metrics: BrokerMetrics,
 }
 
-/// What another replica reads.
-#[derive(Clone)]
-enum Given {
-    /// The whole log. The copy is kept for a while and shared by all calls.
-    Copy(Arc<OfferedCopy>),
-    /// Files for a rebuild, exported again for every call.
-    Files(Arc<Export>, Arc<Replica>, BrokerId),
-}
-
-impl Given {
-    fn export(&self) -> &Export {
-        match self {
-            Given::Copy(offer) => &offer.export,
-            Given::Files(export, _, _) => export,
-        }
-    }
-
-    fn touch(&self) {
-        match self {
-            Given::Copy(offer) => offer.touch(),
-            Given::Files(_, replica, broker) => replica.note_rebuilding(*broker),
-        }
-    }
+/// One file that another replica reads.
+struct FileStream {
+    replica: Arc<Replica>,
+    source: SegmentSource,
+    file: SegmentFile,
+    /// The broker whose replica is being repaired with it.
+    rebuilding: Option<BrokerId>,
+    served: Counter,
 }
 
 impl SegmentsService {
@@ -65,26 +51,6 @@ impl SegmentsService {
             .get(RaftGroupId(raft_group_id))
             .ok_or_else(|| Status::not_found("this broker has no replica of the partition"))
     }
-
-    async fn given(
-        replica: &Arc<Replica>,
-        rebuild: Option<v1::RebuildFor>,
-    ) -> Result<Given, Status> {
-        let given = match rebuild {
-            None => replica.offer_copy().await.map(Given::Copy),
-            Some(rebuild) => {
-                let broker = BrokerId(rebuild.broker_id);
-                let files = replica.files_for(broker, rebuild.upto_index).await;
-                files.map(|files| Given::Files(Arc::new(files), replica.clone(), broker))
-            }
-        };
-        given.map_err(|error| match error {
-            CopyError::Storage(StorageError::NotRebuilt { .. }) => {
-                Status::out_of_range(error.to_string())
-            }
-            _ => Status::unavailable(error.to_string()),
-        })
-    }
 }
 
 #[tonic::async_trait]
@@ -95,34 +61,33 @@ impl Segments for SegmentsService {
         &self,
         request: Request<v1::DescribeCopyRequest>,
     ) -> Result<Response<v1::CopyDescription>, Status> {
-        let request = request.into_inner();
+        let mut request = request.into_inner();
         let replica = self.replica(request.raft_group_id)?;
-        let given = Self::given(&replica, request.rebuild).await?;
-        let manifest = given.export().manifest();
-        let ((term, index), state) = match &given {
-            Given::Copy(offer) => (
-                (offer.last_log_id.term, offer.last_log_id.index),
-                offer.state.clone(),
-            ),
-            Given::Files(..) => {
-                let last = (manifest.last_term, manifest.last_index);
-                (last, bytes::Bytes::new())
+        request.split_at_indexes.sort_unstable();
+        request.split_at_indexes.dedup();
+        let described = match request.rebuild {
+            None => (replica.describe_copy(request.split_at_indexes).await)
+                .map(|copy| (copy.manifest, copy.state)),
+            Some(rebuild) => {
+                let files = replica.files_for(BrokerId(rebuild.broker_id), rebuild.upto_index);
+                files.await.map(|manifest| (manifest, Bytes::new()))
             }
         };
+        let (manifest, state) = described.map_err(|error| match error {
+            CopyError::Storage(StorageError::NotRebuilt { .. }) => {
+                Status::out_of_range(error.to_string())
+            }
+            _ => Status::unavailable(error.to_string()),
+        })?;
+        let (term, index) = (manifest.last_term, manifest.last_index);
         Ok(Response::new(v1::CopyDescription {
             last_log_id: Some(v1::RaftLogId { term, index }),
-            manifest: manifest.encode(),
+            manifest: manifest.encode(replica.log().level().get()),
             state,
             is_damaged: replica.log().is_damaged(),
             term: Some(vote_term(replica.log())),
+            sends_any_entries: true,
         }))
-    }
-
-    async fn get_log_starts(
-        &self,
-        _: Request<v1::GetLogStartsRequest>,
-    ) -> Result<Response<v1::GetLogStartsResponse>, Status> {
-        Err(Status::unimplemented("not yet"))
     }
 
     async fn read(
@@ -130,67 +95,76 @@ impl Segments for SegmentsService {
         request: Request<v1::ReadCopyRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
-        let file = match request.file() {
-            v1::read_copy_request::File::Log => SegmentFile::Log,
-            v1::read_copy_request::File::Sidecar => SegmentFile::Sidecar,
-        };
         let replica = self.replica(request.raft_group_id)?;
-        let given = Self::given(&replica, request.rebuild).await?;
-        let segments = &given.export().manifest().segments;
-        let segment = segments
-            .iter()
-            .position(|segment| is_asked(segment, &request))
-            .ok_or_else(|| Status::failed_precondition("this replica has no such segment"))?;
-        Ok(Response::new(Box::pin(chunks(
-            given,
-            segment,
-            file,
-            request.position,
-            self.metrics.copied_bytes_served.clone(),
-        ))))
+        let wanted = WantedSegment {
+            indexes: request.first_index..request.next_index,
+            offsets: Offset(request.base_offset)..Offset(request.next_offset),
+            log_bytes: request.log_bytes,
+            sidecar_bytes: request.sidecar_bytes,
+            generation: request.generation,
+        };
+        let log = replica.log().clone();
+        let stream = Arc::new(FileStream {
+            source: read_disk(move || log.segment_source(&wanted)).await?,
+            replica,
+            file: match request.file() {
+                v1::read_copy_request::File::Log => SegmentFile::Log,
+                v1::read_copy_request::File::Sidecar => SegmentFile::Sidecar,
+            },
+            rebuilding: request.rebuild.map(|rebuild| BrokerId(rebuild.broker_id)),
+            served: self.metrics.copied_bytes_served.clone(),
+        });
+        let chunks = try_unfold(request.position, move |at| stream.clone().chunk_at(at));
+        Ok(Response::new(Box::pin(chunks)))
+    }
+
+    async fn get_log_starts(
+        &self,
+        request: Request<v1::GetLogStartsRequest>,
+    ) -> Result<Response<v1::GetLogStartsResponse>, Status> {
+        let log_start = |route: v1::RaftRoute| {
+            let replica = self.replicas.get(RaftGroupId(route.raft_group_id))?;
+            let start = replica.log_start_for(route.from?.into())?;
+            Some((route.raft_group_id, start.0))
+        };
+        let routes = request.into_inner().routes.into_iter();
+        let log_start_offsets = routes.filter_map(log_start).collect();
+        Ok(Response::new(v1::GetLogStartsResponse {
+            log_start_offsets,
+        }))
     }
 }
 
-/// Committed entries are the same on all replicas, so segments with the same bounds and sizes are interchangeable.
-fn is_asked(segment: &ManifestSegment, request: &v1::ReadCopyRequest) -> bool {
-    segment.base_offset.0 == request.base_offset
-        && segment.next_offset.0 == request.next_offset
-        && segment.first_index == request.first_index
-        && segment.next_index == request.next_index
-        && segment.log_bytes == request.log_bytes
-        && segment.sidecar_bytes == request.sidecar_bytes
+impl FileStream {
+    /// The chunk and the position after it. `None` at the end of the file.
+    async fn chunk_at(
+        self: Arc<Self>,
+        position: u64,
+    ) -> Result<Option<(v1::CopyChunk, u64)>, Status> {
+        self.replica.note_copy_read();
+        if let Some(broker) = self.rebuilding {
+            self.replica.note_rebuilding(broker);
+            if self.source.is_compacted() {
+                self.replica.note_rebuild_of_compacted();
+            }
+        }
+        let stream = self.clone();
+        let read = move || stream.source.read_chunk(stream.file, position, CHUNK_SIZE);
+        let data = read_disk(read).await?;
+        self.served.inc_by(data.len() as u64);
+        let next = position.saturating_add(data.len() as u64);
+        Ok((!data.is_empty()).then_some((v1::CopyChunk { position, data }, next)))
+    }
 }
 
-fn chunks(
-    given: Given,
-    segment: usize,
-    file: SegmentFile,
-    position: u64,
-    served: Counter,
-) -> impl Stream<Item = Result<v1::CopyChunk, Status>> + Send + 'static {
-    try_unfold(
-        (given, position, served),
-        move |(given, position, served)| async move {
-            given.touch();
-            let reading = given.clone();
-            let read = move || {
-                reading
-                    .export()
-                    .read_chunk(segment, file, position, CHUNK_SIZE)
-            };
-            let data = blocking::spawn(read)
-                .await
-                .map_err(|error| Status::internal(error.to_string()))?
-                .map_err(|error| Status::data_loss(error.to_string()))?;
-            if data.is_empty() {
-                return Ok(None);
-            }
-            served.inc_by(data.len() as u64);
-            let next = position.saturating_add(data.len() as u64);
-            Ok(Some((
-                v1::CopyChunk { position, data },
-                (given, next, served),
-            )))
-        },
-    )
+async fn read_disk<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, Status> {
+    let done = blocking::spawn(read).await;
+    let done = done.map_err(|error| Status::internal(error.to_string()))?;
+    done.map_err(|error| match error {
+        StorageError::Unavailable => Status::failed_precondition(error.to_string()),
+        StorageError::Corrupt { .. } => Status::data_loss(error.to_string()),
+        _ => Status::unavailable(error.to_string()),
+    })
 }

@@ -49,6 +49,8 @@ pub struct Link {
     metrics: BrokerMetrics,
     /// Memory of entries that were read from the log, and wait for the budget.
     pub(super) reads: Pool,
+    /// The same for entries from the disk, until they are confirmed.
+    pub(super) catch_up: Pool,
     table: watch::Sender<LinkTable>,
     pub(super) folder: Arc<DataFolder>,
     /// Since when the peer has not answered, while it is dialled.
@@ -73,7 +75,8 @@ impl Link {
             budget: LinkBudget::new(budget_bytes),
             session_window: ArcSwap::from_pointee(SessionWindow::FIXED),
             metrics,
-            reads: Pool::new(budget_bytes / 2),
+            reads: Pool::new(budget_bytes / 8 * 3),
+            catch_up: Pool::new(budget_bytes / 8),
             table,
             folder,
             unanswered_since: Mutex::default(),

@@ -81,6 +81,8 @@ pub struct LogCopyRequest {
     pub leader: ReplicaId,
     /// The leader's term.
     pub term: u64,
+    /// The last entry that the leader has purged.
+    pub purged_index: u64,
 }
 
 /// Maximum number of brokers to which this one keeps links.

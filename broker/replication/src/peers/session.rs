@@ -48,7 +48,7 @@ struct Unsent {
     /// When the session got it; `None` if it has no entries.
     since: Option<Instant>,
     budget: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
-    _memory: Option<Held>,
+    memory: Option<Held>,
 }
 
 struct Unanswered {
@@ -57,6 +57,7 @@ struct Unanswered {
     sent_at: Instant,
     /// Its share of the link's budget.
     _permit: Option<OwnedSemaphorePermit>,
+    _catch_up_memory: Option<Held>,
 }
 
 impl Session {
@@ -95,6 +96,7 @@ impl Session {
             size,
             has_records,
             since,
+            memory,
             ..
         }) = self.unsent.take()
         else {
@@ -114,6 +116,7 @@ impl Session {
             since,
             sent_at: Instant::now(),
             _permit: permit,
+            _catch_up_memory: memory.filter(|held| held.pool().is(&self.link.catch_up)),
         });
         Poll::Ready(())
     }
@@ -215,7 +218,7 @@ impl OutboundSession for Session {
             has_records,
             since,
             budget: None,
-            _memory: memory,
+            memory,
         });
         assert!(earlier.is_none(), "the session was not ready");
     }
@@ -235,5 +238,9 @@ impl OutboundSession for Session {
 
     fn read_memory(&self) -> &Pool {
         &self.link.reads
+    }
+
+    fn catch_up_memory(&self) -> &Pool {
+        &self.link.catch_up
     }
 }

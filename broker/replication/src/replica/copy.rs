@@ -4,13 +4,12 @@
 //! that lacks this entry, so the receiver loses no entry that can be committed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_broker_raft::LogId;
 use chronik_storage::versioned::DecodeError;
-use chronik_storage::{Export, Installer, StorageError};
+use chronik_storage::{Installer, LogManifest, StorageError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -20,10 +19,8 @@ use super::raft::applied::Applied;
 use super::raft::stored;
 use crate::disk::blocking;
 
-/// A copy that was not read for this long is released, and Raft may purge past it.
-const OFFER_TTL: Duration = Duration::from_secs(60);
 /// Attempts to get a matching state and log while the log start moves.
-const OFFER_ATTEMPTS: usize = 8;
+const DESCRIBE_ATTEMPTS: usize = 8;
 
 /// Why a copy could not be provided or installed.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +37,8 @@ pub enum CopyError {
     Mismatch { manifest: u64, state: Option<u64> },
     #[error("cannot purge the log: {0}")]
     Purge(std::io::Error),
+    #[error("the replica has refused the entries that it had missed: {0}")]
+    NotAppended(String),
     #[error("a task was cancelled")]
     Cancelled,
     #[error("the copy is of another history than this replica's log")]
@@ -48,28 +47,11 @@ pub enum CopyError {
     Closed,
 }
 
-/// A copy of this replica's log that other replicas can read.
-pub struct OfferedCopy {
-    pub last_log_id: LogId,
-    pub export: Export,
-    /// The replica's state as of `last_log_id`.
+/// What a copy of this replica's log consists of.
+pub struct DescribedCopy {
+    pub manifest: LogManifest,
+    /// The replica's state as of the manifest's last entry.
     pub state: Bytes,
-    created: Instant,
-    /// When it was last read, in milliseconds after `created`.
-    used_ms: AtomicU64,
-}
-
-impl OfferedCopy {
-    /// Extends the lifetime of the copy.
-    pub fn touch(&self) {
-        let since = u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.used_ms.fetch_max(since, Ordering::Relaxed);
-    }
-
-    fn expires_at(&self) -> Instant {
-        let used = Duration::from_millis(self.used_ms.load(Ordering::Relaxed));
-        self.created + used + OFFER_TTL
-    }
 }
 
 /// Complete and verified files of another replica's log, with the state as of their end.
@@ -101,97 +83,75 @@ impl FetchedCopy {
     }
 }
 
-/// The copy that this replica provides.
+/// When other replicas last asked for this one's log.
 #[derive(Default)]
-pub struct Copies {
-    offer: Mutex<Option<Arc<OfferedCopy>>>,
-    /// Held while a copy is made.
-    making: tokio::sync::Mutex<()>,
+pub struct CopyActivity {
+    described_at: Mutex<Option<Instant>>,
+    read_at: Mutex<Option<Instant>>,
 }
 
-impl Copies {
-    /// The end of the copy that other replicas may be reading now.
-    pub fn offered(&self) -> Option<LogId> {
-        self.current().map(|offer| offer.last_log_id)
-    }
-
-    fn current(&self) -> Option<Arc<OfferedCopy>> {
-        let offer = self.offer.lock();
-        let offer = offer.as_ref()?;
-        (Instant::now() < offer.expires_at()).then(|| offer.clone())
-    }
-
-    /// Releases the copy once it was not read for `OFFER_TTL`. Runs as a task until then.
-    async fn expire(
-        state: std::sync::Weak<super::raft::state_machine::ReplicaState>,
-        partition: String,
-    ) {
-        loop {
-            let Some(at) = state.upgrade().and_then(|state| {
-                let mut offer = state.copies.offer.lock();
-                let at = offer.as_ref()?.expires_at();
-                if at <= Instant::now() {
-                    *offer = None;
-                    return None;
-                }
-                Some(at)
-            }) else {
-                tracing::debug!(%partition, "copy of the replica's log released");
-                return;
-            };
-            tokio::time::sleep_until(at).await;
-        }
-    }
+fn is_within(at: &Mutex<Option<Instant>>, time: Duration) -> bool {
+    at.lock().is_some_and(|at| at.elapsed() < time)
 }
 
 impl Replica {
-    /// Returns the copy that other replicas are already reading, or a new one of all applied entries. A new one has to
-    /// wait until entries in memory are written to segments. Only reads extend its lifetime, so a receiver that keeps
-    /// failing does not stop purges here.
-    pub fn offer_copy(&self) -> BoxFuture<'_, Result<Arc<OfferedCopy>, CopyError>> {
+    /// Describes a copy of all applied entries, with segments that begin at the sorted entries `split_at`. Waits until
+    /// the entries in memory are written to segments.
+    pub fn describe_copy(
+        &self,
+        split_at: Vec<u64>,
+    ) -> BoxFuture<'_, Result<DescribedCopy, CopyError>> {
         Box::pin(async move {
-            let _one = self.state.copies.making.lock().await;
-            // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could
-            // not continue from its end.
-            let purged = stored::purged(self.log());
-            let is_usable = |offer: &Arc<OfferedCopy>| Some(offer.last_log_id) >= purged;
-            if let Some(offer) = self.state.copies.current().filter(is_usable) {
-                return Ok(offer);
-            }
-            for _ in 0..OFFER_ATTEMPTS {
+            *self.state.copies.described_at.lock() = Some(Instant::now());
+            for _ in 0..DESCRIBE_ATTEMPTS {
                 let applied = self.state.snapshot();
-                let last_log_id = applied.log_id.ok_or(CopyError::Empty)?;
+                let last_index = applied.log_id.ok_or(CopyError::Empty)?.index;
                 // The receiver reads the rest from the bucket.
-                let from = applied
-                    .tier
-                    .filter(|tier| !tier.is_closed)
-                    .map(|tier| tier.end_offset)
-                    .unwrap_or_default();
-                let export = blocking::run(self.log(), move |log| {
-                    log.export_from(from, last_log_id.index)
-                })
-                .await;
-                let export = export.map_err(|_| CopyError::Cancelled)??;
-                // A log start that was applied in between may be above the end of this copy.
-                if export.manifest().log_start_offset > applied.high_watermark {
-                    continue;
-                }
-                let offer = Arc::new(OfferedCopy {
-                    last_log_id,
-                    export,
-                    state: applied.encode(self.log.level().get()),
-                    created: Instant::now(),
-                    used_ms: AtomicU64::new(0),
+                let tier = applied.tier.filter(|tier| !tier.is_closed);
+                let from = tier.map(|tier| tier.end_offset).unwrap_or_default();
+                let split_at = split_at.clone();
+                let described = blocking::run(self.log(), move |log| {
+                    log.describe(from, last_index, &split_at)
                 });
-                let before = self.state.copies.offer.lock().replace(offer.clone());
-                if before.is_none() {
-                    let state = Arc::downgrade(&self.state);
-                    tokio::spawn(Copies::expire(state, self.log().name().to_string()));
+                match described.await.map_err(|_| CopyError::Cancelled)? {
+                    // Retention has purged or deleted entries meanwhile.
+                    Err(StorageError::Unavailable) => {}
+                    Err(StorageError::IndexOutOfRange { first_index, .. }) if first_index > 0 => {}
+                    // A log start that was applied in between may be above the end of this copy.
+                    Ok(manifest) if manifest.log_start_offset > applied.high_watermark => {}
+                    described => {
+                        let (manifest, state) =
+                            (described?, applied.encode(self.log.level().get()));
+                        return Ok(DescribedCopy { manifest, state });
+                    }
                 }
-                return Ok(offer);
             }
             Err(CopyError::Unsteady)
         })
+    }
+
+    /// Call this whenever another replica reads a piece of this log's files.
+    pub fn note_copy_read(&self) {
+        *self.state.copies.read_at.lock() = Some(Instant::now());
+    }
+
+    pub fn is_copy_read_within(&self, time: Duration) -> bool {
+        is_within(&self.state.copies.read_at, time)
+    }
+
+    /// Whether another replica has asked what a copy consists of, or has read one.
+    pub fn is_copy_wanted_within(&self, time: Duration) -> bool {
+        is_within(&self.state.copies.described_at, time) || self.is_copy_read_within(time)
+    }
+
+    /// Fails if the described log, whose replica has seen `term`, contradicts the entries that are committed here.
+    pub fn check_history(&self, term: u64, manifest: &LogManifest) -> Result<(), CopyError> {
+        let committed = self.log().committed();
+        let theirs = committed.and_then(|index| Some(LogId::new(manifest.term_at(index)?, index)));
+        match theirs.is_some_and(|theirs| self.is_contradicted(term, theirs)) {
+            true => Err(CopyError::OtherHistory),
+            false => Ok(()),
+        }
     }
 
     /// Whether the log lacks the entry with which a copy ends, so that the copy may replace it.

@@ -21,8 +21,8 @@ pub struct ReplicaDependencies {
     pub loops: ShardLoops,
     /// None: there is no upkeep (tests).
     pub wanted: Option<mpsc::UnboundedSender<RaftGroupId>>,
-    /// Bytes of entries that Raft keeps for followers that are slightly behind.
-    pub keep_bytes: u64,
+    /// A new replica copies the files of a larger log than this, and gets the entries of a smaller one from Raft.
+    pub copy_from_bytes: u64,
     pub replay_memory: Pool,
     pub producer_memory: ProducerMemory,
     /// The appends that wait for the `log` pool.
@@ -47,7 +47,7 @@ impl Default for ReplicaDependencies {
             shards: Shards::default(),
             loops: ShardLoops::default(),
             wanted: None,
-            keep_bytes: 64 * 1024 * 1024,
+            copy_from_bytes: 64 * 1024 * 1024,
             replay_memory: Pool::new(usize::MAX),
             producer_memory: ProducerMemory::new(usize::MAX / 2),
             log_waits: Waits::default(),

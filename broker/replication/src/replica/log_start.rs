@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use chronik_storage::StorageError;
+use chronik_types::id::ReplicaId;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use futures::future::BoxFuture;
@@ -57,6 +59,26 @@ impl Replica {
             }
             Ok(self.log_start_offset())
         })
+    }
+
+    /// Where this replica's local log starts, for a member of its group that cannot append the entries which say so.
+    /// `None` for any other replica, whose log may be of another history.
+    pub fn log_start_for(&self, member: ReplicaId) -> Option<Offset> {
+        let is_member = self
+            .state
+            .with_membership(|it| it.members().contains(&member));
+        is_member.then(|| self.log.log_start_offset())
+    }
+
+    /// Deletes the applied records below `offset` from this disk, without an entry of its own. The bucket must have
+    /// them, or another member must have deleted them.
+    pub fn follow_log_start(&self, offset: Offset) -> Result<(), StorageError> {
+        let offset = offset.min(self.high_watermark());
+        if offset > self.log.log_start_offset() {
+            self.log.set_log_start(offset, Box::new(|_| {}))?;
+            self.ask_upkeep();
+        }
+        Ok(())
     }
 
     /// Proposes an entry past the partition's queue, and waits until it is applied.

@@ -24,6 +24,7 @@ pub mod error;
 mod gauges;
 mod growth;
 pub(crate) mod log_start;
+mod missed_entries;
 mod rebuild;
 pub mod recovery;
 mod tier_state;
@@ -224,6 +225,7 @@ pub struct Replica {
     log: PartitionLog,
     engine: Arc<Engine>,
     commit_patience: Duration,
+    copy_from_bytes: u64,
     pub(crate) state: Arc<ReplicaState>,
     queue: Queue,
     window: pipeline::Window,
@@ -263,6 +265,7 @@ impl Replica {
             ),
             log,
             commit_patience: timing.commit_patience,
+            copy_from_bytes: dependencies.copy_from_bytes,
             state,
             queue: Queue::default(),
             window: pipeline::Window::default(),

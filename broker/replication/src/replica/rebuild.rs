@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use chronik_storage::Export;
+use chronik_storage::LogManifest;
 use chronik_types::id::BrokerId;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -26,6 +26,8 @@ const REBUILDING_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub struct Rebuilding {
     asked: Mutex<HashMap<BrokerId, Instant>>,
+    /// When one of them last read a compacted segment.
+    compacted_read_at: Mutex<Option<Instant>>,
 }
 
 impl Rebuilding {
@@ -51,18 +53,29 @@ impl Replica {
         &self,
         broker: BrokerId,
         upto_index: u64,
-    ) -> BoxFuture<'_, Result<Export, CopyError>> {
+    ) -> BoxFuture<'_, Result<LogManifest, CopyError>> {
         Box::pin(async move {
             self.note_rebuilding(broker);
             let log = self.log().clone();
-            let export = blocking::spawn(move || log.export_files(upto_index)).await;
-            Ok(export.map_err(|_| CopyError::Cancelled)??)
+            let described = blocking::spawn(move || log.describe_files(upto_index)).await;
+            Ok(described.map_err(|_| CopyError::Cancelled)??)
         })
     }
 
     /// Records that the broker's replica requested files or is reading them.
     pub fn note_rebuilding(&self, broker: BrokerId) {
         self.state.rebuilding.note(broker);
+    }
+
+    /// Records that a replica which is being rebuilt reads a compacted segment.
+    pub fn note_rebuild_of_compacted(&self) {
+        *self.state.rebuilding.compacted_read_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether a compaction here would make another replica begin its rebuild again.
+    pub fn serves_rebuild_of_compacted(&self) -> bool {
+        let read_at = *self.state.rebuilding.compacted_read_at.lock();
+        read_at.is_some_and(|at| at.elapsed() < REBUILD_TTL)
     }
 
     /// Whether the broker's replica was recently found damaged, so that another one should lead.

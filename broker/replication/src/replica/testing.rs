@@ -8,35 +8,19 @@ use chronik_types::id::ReplicaId;
 use tokio::sync::mpsc;
 
 use crate::replica::Replica;
+use crate::replica::missed_entries::LocalSession;
 use crate::replica::raft::engine::Raft;
 use crate::replica::raft::entry::{AppendRequest, Entry};
-use crate::replica::raft::network::InboundSession;
 use crate::replica::raft::stored;
 use crate::testing::wait::{until, wait_for};
 
 /// The outcomes of a session's appends.
 pub type Outcomes = mpsc::UnboundedReceiver<Result<AppendResponse, String>>;
 
-struct Session(mpsc::UnboundedSender<Result<AppendResponse, String>>);
-
-impl InboundSession for Session {
-    fn respond(&self, response: AppendResponse, _: bool) {
-        let _ = self.0.send(Ok(response));
-    }
-
-    fn fail(&self, why: &str) {
-        let _ = self.0.send(Err(why.to_owned()));
-    }
-
-    fn has_ended(&self) -> bool {
-        self.0.is_closed()
-    }
-}
-
 /// Passes the appends to the replica in a new session, which ends when the outcomes are dropped.
 pub fn send(replica: &Replica, requests: impl IntoIterator<Item = AppendRequest>) -> Outcomes {
     let (sender, outcomes) = mpsc::unbounded_channel();
-    let session = Arc::new(Session(sender));
+    let session = Arc::new(LocalSession(sender));
     for request in requests {
         replica.engine().append(session.clone(), request);
     }

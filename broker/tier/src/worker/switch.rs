@@ -85,7 +85,7 @@ pub fn wanted(
 /// Deletes the objects of a closed tier that no replica needs. Does nothing until all replicas have answered.
 pub async fn release(pass: &Pass, tier: &Tier, writer: &mut Writer) -> Result<(), PassError> {
     // A replica's local start can rise until it has closed the tier, or while it is copied.
-    if pass.replica.offers_copy() {
+    if pass.replica.may_be_copied() {
         return Ok(());
     }
     let replicas = describe_replicas(tier, &pass.replica).await;

@@ -41,6 +41,11 @@ impl Pool {
         }))
     }
 
+    /// Whether both are handles to one pool.
+    pub fn is(&self, other: &Pool) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     pub fn size_bytes(&self) -> usize {
         self.0.size_bytes
     }

@@ -21,5 +21,5 @@ mod scratch;
 mod sorter;
 mod writer;
 
-pub use plan::{CompactionReason, CompactionSettings};
+pub use plan::{CompactionReason, CompactionSettings, DueCompaction};
 pub use run::{CompactionReport, CompactionRequest};

@@ -35,23 +35,32 @@ pub enum CompactionReason {
     DiskFull,
 }
 
+/// A compaction that should run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DueCompaction {
+    pub reason: CompactionReason,
+    /// The last entry that it would cover. Raft has to purge up to it first.
+    pub last_index: u64,
+}
+
 impl PartitionLog {
     /// Whether and why the log should be compacted at `now_ms` (milliseconds since the Unix epoch),
-    /// below `limit`.
+    /// below `limit`. Entries that are not purged yet count too.
     pub fn compaction_due(
         &self,
         settings: &CompactionSettings,
         limit: Offset,
         now_ms: i64,
-    ) -> Option<CompactionReason> {
+    ) -> Option<DueCompaction> {
         let folder = &self.log.core.space.data;
         let (space, room_now) = (folder.space(), folder.compaction_room());
         let state = self.log.lock();
         if state.is_deleted || state.is_compacting {
             return None;
         }
-        let segments = state.cleanable(settings, now_ms, limit);
-        let (cleaned, end) = (state.cleaned_offset, segments.last()?.next_offset);
+        let segments = state.cleanable_below(u64::MAX, settings, now_ms, limit);
+        let last = segments.last()?;
+        let (cleaned, end) = (state.cleaned_offset, last.next_offset);
         let is_blocked = state
             .compaction_obstacle
             .is_some_and(|obstacle| match obstacle {
@@ -69,8 +78,10 @@ impl PartitionLog {
             return None;
         }
         let may_free_disk = space.is_full && end > cleaned;
-        due(&segments, cleaned, settings, now_ms)
-            .or(may_free_disk.then_some(CompactionReason::DiskFull))
+        let reason = due(&segments, cleaned, settings, now_ms)
+            .or(may_free_disk.then_some(CompactionReason::DiskFull))?;
+        let last_index = last.next_index.saturating_sub(1);
+        Some(DueCompaction { reason, last_index })
     }
 }
 
@@ -83,6 +94,17 @@ impl LogState {
         limit: Offset,
     ) -> Vec<Segment> {
         let purged_next = self.durable_purged.map_or(0, |purged| purged.index + 1);
+        self.cleanable_below(purged_next, settings, now_ms, limit)
+    }
+
+    /// Like `cleanable`, if the entries below `purged_next` were purged.
+    fn cleanable_below(
+        &self,
+        purged_next: u64,
+        settings: &CompactionSettings,
+        now_ms: i64,
+        limit: Offset,
+    ) -> Vec<Segment> {
         let young_from = now_ms.saturating_sub(settings.min_compaction_lag_ms);
         let may_be = |segment: &&Segment| {
             let is_old = settings.min_compaction_lag_ms <= 0

@@ -278,6 +278,8 @@ impl<'a> Run<'a> {
             // The log has the segment now, or may have it: only the next start finds out.
             group.taken();
         }
+        // The next group may need the room of the old files.
+        self.log.core.removals.wait(None);
         Ok(replaced?)
     }
 }

@@ -23,6 +23,7 @@ use crate::counters::Counters;
 use crate::error::StorageError;
 use crate::partition_log::signals::Reply;
 use crate::partition_log::{Log, Replacement};
+use crate::remover::Removal;
 use crate::segment::Segment;
 use crate::wal::recovery::WalStart;
 use crate::wal::{Record, WalFile};
@@ -152,6 +153,8 @@ impl Flusher {
 
     fn capture(&self, first_kept: WalFile, is_close: bool) -> Captured {
         assert!(self.under_way.is_none(), "two checkpoints at once");
+        // Read first, so that the directories of finished removals are among the dirty ones.
+        let is_removing = !self.core.removals.is_idle() || self.logs.has_leftovers();
         let (mut groups, mut logs, mut dirty) = (Vec::new(), Vec::new(), DirtyFiles::default());
         for log in self.logs.all() {
             let mut state = log.lock();
@@ -170,9 +173,9 @@ impl Flusher {
             confirmed_frame,
         };
         // With files that no log refers to, the next start has to search the directories.
-        let is_clean = is_close && !self.core.unfinished.has_any();
+        let is_clean = is_close && !is_removing && !self.core.unfinished.has_any();
         let checkpoint = Checkpoint {
-            storage_id: self.storage_id,
+            storage_id: self.core.storage_id,
             wal,
             clean_at_record: is_clean.then_some(next_record),
             groups,
@@ -225,7 +228,9 @@ impl Flusher {
         }
         self.core.missed.reset();
         if self.oldest_wal_file().sequence < checkpoint.wal.sequence {
-            self.wal_files.retire_before(checkpoint.wal.sequence)?;
+            let remove = |path| self.core.remove_later(Removal::WalFile(path));
+            self.wal_files
+                .retire_before(checkpoint.wal.sequence, remove)?;
             self.logs.forget_deleted_before(checkpoint.wal.record);
         }
         Ok(())

@@ -22,8 +22,8 @@ use crate::wal::Record;
 const REMOVE_ROUNDS: usize = 100;
 
 impl Flusher {
-    /// Writes the WAL records that delete the logs. An unfinished copy that an earlier process left is removed at
-    /// once, whether there is a log or not.
+    /// Writes the WAL records that delete the logs. An unfinished copy that an earlier process left is removed,
+    /// whether there is a log or not.
     pub fn delete(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
         self.core.poison.check()?;
         let mut answers = Vec::with_capacity(groups.len());
@@ -47,6 +47,19 @@ impl Flusher {
             if self.core.incomplete.set(group, false) {
                 self.core.signals.store_marks();
             }
+        }
+        Ok(())
+    }
+
+    /// Writes the deletions before this WAL record again if their logs still have files. Without its record, recovery
+    /// would not know that those may be removed.
+    pub(super) fn renew_deletions_before(&self, record_number: u64) -> Result<(), StorageError> {
+        let (_guard, groups) = self.logs.hold_leftovers_before(record_number);
+        let push = |group| (group, self.writer.push(Record::delete(group), false));
+        let pushed: Vec<_> = groups.into_iter().map(push).collect();
+        for (group, answer) in pushed {
+            let written = self.writer.wait_for(answer)?;
+            self.logs.remove(group, written.record_number);
         }
         Ok(())
     }

@@ -48,17 +48,9 @@ impl Flusher {
             )
         };
         let written = self.writer.wait_for(answer)?;
-        let gone: Vec<SegmentId> = {
-            let mut state = log.lock();
-            // A later checkpoint contains at least this content, so the record need not be replayed on top.
-            state.replay_from_record = written.record_number + 1;
-            old.into_iter()
-                .filter(|id| state.mark_removed(*id))
-                .collect()
-        };
-        for id in gone {
-            self.core.files.remove(log.group, id);
-        }
+        // A later checkpoint contains at least this content, so the record need not be replayed on top.
+        log.lock().replay_from_record = written.record_number + 1;
+        log.remove_later(old);
         Ok(())
     }
 

@@ -26,8 +26,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uuid::Uuid;
-
 use self::checkpoint::UnderWay;
 use crate::counters::Counters;
 use crate::disk::Disk;
@@ -57,7 +55,6 @@ pub struct Flusher {
     pub wal_files: Arc<WalFiles>,
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
-    pub storage_id: Uuid,
     pub spacing: Spacing,
     pub writer: LogWriter,
     pub flush_threads: ThreadPool,

@@ -9,16 +9,17 @@
 //!                                                  Recycling stops here if the disk is full
 //! 2. append the rest, and small logs, to the WAL   replayed twice, the second time without
 //!    again; wait until that is durable             effect
-//! 3. remove the files of logs that the old files   as in 2
-//!    delete; fsync the segments
+//! 3. repeat the deletions of logs that still have  as in 2
+//!    files; fsync the segments
 //! 4. replace the checkpoint                        the old files are no longer needed
 //! 5. turn the old files into spares                leftovers are recycled at the next start
 //! ```
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::Flusher;
 use super::log_writer::Answer;
-use super::{Flusher, finish_deletions};
 use crate::error::StorageError;
 use crate::partition_log::Log;
 use crate::wal::{Record, WalFile, Written};
@@ -27,6 +28,8 @@ use crate::wal::{Record, WalFile, Written};
 /// than syncing files of its own. So an idle partition has no files.
 pub(super) const RELOCATE_BELOW_BYTES: usize = 64 << 10;
 const RELOCATE_BELOW_BYTES_AT_CLOSE: usize = 4 << 10;
+/// Files that are not removed in this time are left to the next start.
+const REMOVALS_WAIT_AT_CLOSE: Duration = Duration::from_secs(2);
 
 /// A log whose entries were appended to the WAL again, with the answer for each part.
 struct Relocated {
@@ -50,10 +53,13 @@ impl Flusher {
         let live = self.wal_files.live();
         let first_kept = live.into_iter().find(|file| file.sequence == sequence);
         let first_kept = first_kept.expect("the mark's file is in use until it is recycled");
-        self.trim_all()?;
+        self.logs.all().iter().try_for_each(|log| self.trim(log))?;
+        self.core.removals.wait(Some(REMOVALS_WAIT_AT_CLOSE));
         self.empty_files_before(first_kept, RELOCATE_BELOW_BYTES_AT_CLOSE)?;
         self.wal_files.set_stretched(false);
         self.checkpoint_now(first_kept, true)?;
+        // The checkpoint has retired WAL files.
+        self.core.removals.wait(Some(REMOVALS_WAIT_AT_CLOSE));
         self.core.incomplete.store()
     }
 
@@ -102,11 +108,7 @@ impl Flusher {
                     .relocated(first.record_number, first.file_sequence);
             }
         }
-        // Without its record, recovery would not know that the files of a deleted log may be removed.
-        if self.logs.has_leftovers_before(first_kept.first_record) {
-            finish_deletions(&self.core, &self.logs)?;
-        }
-        Ok(())
+        self.renew_deletions_before(first_kept.first_record)
     }
 
     /// Appends all entries of a log that are in no segment to the WAL again, so that earlier WAL

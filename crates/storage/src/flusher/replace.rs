@@ -19,9 +19,21 @@ use crate::wal::Record;
 
 impl Flusher {
     /// Replaces the segments now, or at the end of a checkpoint that names them.
-    pub(super) fn begin_replace(&mut self, log: Arc<Log>, replacement: Replacement, reply: Reply) {
+    pub(super) fn begin_replace(
+        &mut self,
+        log: Arc<Log>,
+        mut replacement: Replacement,
+        reply: Reply,
+    ) {
         let needs_checkpoint = {
             let state = log.lock();
+            // Retention may have deleted the first old segments while the new ones were fetched. It deletes those next.
+            if let Some(first) = state.segments.first()
+                && let Some(left) = replacement.old.iter().position(|id| *id == first.id())
+                && replacement.origin == Origin::Replica
+            {
+                replacement.old.drain(..left);
+            }
             let place = state
                 .place_of(&replacement.old)
                 .filter(|_| !state.is_deleted);
@@ -91,23 +103,17 @@ impl Flusher {
                 "content changed beside the flusher"
             );
             let gone = state.apply_replacement(&replacement);
-            state.has_new_files |= !gone.is_empty();
             // The copies in memory still have the removed records.
             let next = replacement.new.last().map_or(0, |new| new.next_index);
             self.core.memory.evicted(state.evict_below(next));
             if state.forget_damage() {
                 self.core.damage.notify();
             }
-            let gone = gone
-                .into_iter()
-                .filter(|id| state.mark_removed(*id))
-                .collect();
+            gone.iter().for_each(|id| state.retire_name(*id));
             log.trim_if_due(state);
             gone
         };
-        for id in gone {
-            self.core.files.remove(log.group, id);
-        }
+        log.remove_later(gone);
         Ok(())
     }
 }

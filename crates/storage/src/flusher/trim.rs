@@ -6,6 +6,7 @@ use super::Flusher;
 use crate::counters::Counters;
 use crate::error::StorageError;
 use crate::partition_log::Log;
+use crate::segment::{Segment, SegmentId};
 
 impl Flusher {
     /// Deletes segments and entries that are durably below the log start and purged.
@@ -36,43 +37,23 @@ impl Flusher {
         Ok(())
     }
 
-    fn delete_below_start(&self, log: &Log) {
-        let (gone, _pause) = {
-            let mut state = log.lock();
-            state.is_trim_queued = false;
-            if !state.has_to_trim() {
-                return;
-            }
-            let mut gone = state.trim(Some(&self.core.memory));
-            let bytes = gone.iter().map(|segment| segment.log_bytes).sum();
-            Counters::add(&self.core.counters.segments_deleted, gone.len() as u64);
-            Counters::add(&self.core.counters.segment_bytes_deleted, bytes);
-            // The next checkpoint then fsyncs the directory, which makes the deletion durable.
-            state.has_new_files |= !gone.is_empty();
-            gone.retain(|segment| state.mark_removed(segment.id()));
-            if state.forget_damage() {
-                self.core.damage.notify();
-            }
-            // After a segment without batches, the next one has the same name.
-            let pause = state.segments.is_empty().then(|| log.pause_prewrites());
-            (gone, pause)
-        };
-        for segment in gone {
-            self.core.files.remove(log.group, segment.id());
+    fn delete_below_start(&self, log: &Arc<Log>) {
+        let mut state = log.lock();
+        state.is_trim_queued = false;
+        if !state.has_to_trim() {
+            return;
         }
-    }
-
-    /// Deletes everything that is due, pinned files included: a start after a clean shutdown does
-    /// not look for files without a log.
-    pub(super) fn trim_all(&self) -> Result<(), StorageError> {
-        for log in self.logs.all() {
-            self.trim(&log)?;
-            let removed = log.lock().take_removed();
-            for id in removed {
-                self.core.files.remove(log.group, id);
-            }
+        let gone = state.trim(Some(&self.core.memory));
+        let bytes = gone.iter().map(|segment| segment.log_bytes).sum();
+        Counters::add(&self.core.counters.segments_deleted, gone.len() as u64);
+        Counters::add(&self.core.counters.segment_bytes_deleted, bytes);
+        let gone: Vec<SegmentId> = gone.iter().map(Segment::id).collect();
+        gone.iter().for_each(|id| state.retire_name(*id));
+        if state.forget_damage() {
+            self.core.damage.notify();
         }
-        Ok(())
+        drop(state);
+        log.remove_later(gone);
     }
 
     /// Flushes all committed entries, and seals the active segment.

@@ -10,6 +10,7 @@ use std::sync::mpsc::sync_channel;
 use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, MutexGuard};
+use uuid::Uuid;
 
 use super::damage::DamageSignal;
 use super::signals::Signals;
@@ -21,12 +22,14 @@ use crate::folders::Folders;
 use crate::incomplete::Incomplete;
 use crate::memory::Memory;
 use crate::poison::Poison;
+use crate::remover::RemovalQueue;
 use crate::segment::open_files::OpenFiles;
 use crate::segment::{FileKind, SegmentId};
 use crate::unfinished::Unfinished;
 use crate::wal::{Done, Prewriter, Record, WalEnd, WalQueue};
 
 pub struct Core {
+    pub storage_id: Uuid,
     pub level: RecordedLevel,
     /// The checkpoint file is at least of this level.
     pub checkpoint_level: RecordedLevel,
@@ -35,6 +38,7 @@ pub struct Core {
     /// A frame of the WAL has become durable since the start.
     pub has_written_wal: AtomicBool,
     pub files: OpenFiles,
+    pub removals: RemovalQueue,
     pub wal: Arc<WalQueue>,
     pub wal_end: WalEnd,
     pub incomplete: Incomplete,
@@ -207,6 +211,8 @@ impl Evictable {
 pub struct Logs {
     inner: Mutex<Inner>,
     removal: Mutex<()>,
+    /// Held while the WAL gets a deletion again, so that its group gets no new log before that record.
+    renewal: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -230,6 +236,7 @@ impl Logs {
                 leftovers: BTreeMap::new(),
             }),
             removal: Mutex::default(),
+            renewal: Mutex::default(),
         }
     }
 
@@ -269,10 +276,20 @@ impl Logs {
         inner.leftovers.insert(group, record_number);
     }
 
-    /// Whether a log that was deleted before this WAL record still has files.
-    pub fn has_leftovers_before(&self, record_number: u64) -> bool {
+    /// Whether a deleted log still has files.
+    pub fn has_leftovers(&self) -> bool {
+        !self.inner.lock().leftovers.is_empty()
+    }
+
+    /// The logs that were deleted before this WAL record, and still have files. They stay deleted while the guard lives.
+    pub fn hold_leftovers_before(
+        &self,
+        record_number: u64,
+    ) -> (MutexGuard<'_, ()>, Vec<RaftGroupId>) {
+        let guard = self.renewal.lock();
         let leftovers = &self.inner.lock().leftovers;
-        leftovers.values().any(|record| *record < record_number)
+        let old = leftovers.iter().filter(|(_, at)| **at < record_number);
+        (guard, old.map(|(group, _)| *group).collect())
     }
 
     /// The deleted logs that still have files. Only the holder of the guard may remove those.
@@ -282,6 +299,7 @@ impl Logs {
     }
 
     pub fn forget_leftovers(&self, group: RaftGroupId) {
+        let _guard = self.renewal.lock();
         self.inner.lock().leftovers.remove(&group);
     }
 

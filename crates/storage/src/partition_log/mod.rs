@@ -8,7 +8,6 @@ pub mod core;
 pub mod damage;
 mod flush;
 mod located;
-mod pins;
 mod prewrite;
 mod read;
 mod replacement;

@@ -78,6 +78,14 @@ impl PartitionLog {
                 .sum::<u64>()
     }
 
+    /// Waits until the segments that are durably below the log start and purged have left the disk.
+    pub fn wait_until_trimmed(&self) -> Result<(), StorageError> {
+        // The flusher trims before it takes a call.
+        self.log.core.signals.flush_now(self.log.clone())?;
+        self.log.core.removals.wait(None);
+        Ok(())
+    }
+
     /// Moves all committed entries to segments, and seals the last one. Waits for the disk.
     pub fn roll(&self) -> Result<(), StorageError> {
         self.log.core.poison.check()?;

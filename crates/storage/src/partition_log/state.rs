@@ -19,7 +19,6 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
 use super::damage::DamagedSegment;
-use super::pins::Pins;
 use crate::entry::{LogEntry, Purged, ReplicaState, TermStart};
 use crate::memory::size_of;
 use crate::segment::{Prewritten, Segment, SegmentId};
@@ -105,7 +104,6 @@ pub struct LogState {
     /// Wall clock when the first entry arrived that is in no segment.
     pub unflushed_since_ms: i64,
     pub appended_ms: i64,
-    pub pins: Pins,
     /// In the order in which they were found.
     pub damaged: Vec<DamagedSegment>,
     pub is_deleted: bool,
@@ -438,7 +436,6 @@ impl LogState {
             next_generation: old.next_generation.max(new.generation + 1),
             incarnation: old.incarnation + 1,
             has_new_files: old.has_new_files,
-            pins: old.pins,
             is_compacting: old.is_compacting,
             is_compaction_outdated: true,
             is_flush_queued: old.is_flush_queued,

@@ -8,7 +8,7 @@ use chronik_types::offset::Offset;
 
 use super::state::LogState;
 use crate::memory::{Memory, size_of};
-use crate::segment::{Prewritten, Segment};
+use crate::segment::{Prewritten, Segment, SegmentId};
 
 impl LogState {
     /// Whether anything should be removed.
@@ -62,6 +62,15 @@ impl LogState {
         memory.inspect(|memory| memory.evicted(bytes));
         self.forget_terms();
         gone
+    }
+
+    /// Call this for a segment that has left the log. If it had no records, the next one begins at the same offset, and
+    /// needs another name while the files of this one wait for their removal.
+    pub fn retire_name(&mut self, id: SegmentId) {
+        if (id.base_offset, id.generation) == (self.flushed_offset(), self.generation) {
+            self.generation = self.next_generation.max(self.generation + 1);
+            self.next_generation = self.generation + 1;
+        }
     }
 
     /// The active segment stays as long as the WAL refers to entries behind its end.

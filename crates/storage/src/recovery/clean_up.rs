@@ -5,7 +5,7 @@
 //! over from a flush, a copy, a compaction or a recorded deletion. That holds only if the WAL and the log are whole.
 //! Otherwise such bytes may be the last copy of records, and are set aside.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::Path;
 
@@ -27,13 +27,21 @@ pub struct CleanUp<'a> {
     pub has_lost_frames: bool,
 }
 
+/// The files that a clean-up has left on the disk.
+#[derive(Default)]
+pub struct Remains {
+    /// At most one copy for each Raft group.
+    pub unfinished: HashMap<RaftGroupId, BegunCopy>,
+    /// Segments that have left their logs. There may be thousands, so the start does not wait for their removal.
+    pub superseded: BTreeSet<(RaftGroupId, SegmentId)>,
+}
+
 impl CleanUp<'_> {
-    /// Returns the unfinished copies, which stay: at most one for each Raft group.
     pub fn run(
         &self,
         logs: &HashMap<RaftGroupId, Replayed>,
         deleted_at: &HashMap<RaftGroupId, u64>,
-    ) -> Result<HashMap<RaftGroupId, BegunCopy>, OpenError> {
+    ) -> Result<Remains, OpenError> {
         let (disk, partitions) = (self.disk, self.partitions);
         // Lost frames may have started a new log of a deleted group.
         let is_gone = |group: &RaftGroupId| !logs.contains_key(group) && !self.has_lost_frames;
@@ -44,7 +52,7 @@ impl CleanUp<'_> {
             disk.list(dir)
                 .map_err(|e| OpenError::io("cannot list", dir, e))
         };
-        let mut unfinished = HashMap::new();
+        let mut remains = Remains::default();
         for group in list(partitions)?
             .iter()
             .filter_map(|name| name.parse().ok().map(RaftGroupId))
@@ -58,6 +66,10 @@ impl CleanUp<'_> {
             for name in names {
                 let path = dir.join(&name);
                 let done = match (parse_file_name(&name), log) {
+                    (Some((id, _)), Some(log)) if self.is_superseded(id, log) => {
+                        remains.superseded.insert((group, id));
+                        Ok(())
+                    }
                     (Some((id, kind)), Some(log)) => self.cut_back(group, &path, id, kind, log),
                     // A copy for a log that was never created has a generation.
                     (Some((id, kind)), None) => self.remove(group, &path, kind, id.generation > 0),
@@ -72,13 +84,26 @@ impl CleanUp<'_> {
                     bytes = left.total_bytes(),
                     "found an unfinished copy of a log; its files are kept"
                 );
-                unfinished.insert(group, left);
+                remains.unfinished.insert(group, left);
             } else if log.is_none() && list(&dir)?.is_empty() {
                 disk.remove_dir(&dir)
                     .map_err(|e| OpenError::io("cannot remove", &dir, e))?;
             }
         }
-        Ok(unfinished)
+        Ok(remains)
+    }
+
+    /// Whether the segment is a leftover whose name the log cannot use again.
+    fn is_superseded(&self, id: SegmentId, Replayed { state, .. }: &Replayed) -> bool {
+        !self.has_lost_frames
+            && state.damage().is_none()
+            && id.base_offset < state.flushed_offset()
+            && id.generation < state.next_generation
+            && !state.has_taken_prewrites(id)
+            && state
+                .segments
+                .binary_search_by_key(&id, Segment::id)
+                .is_err()
     }
 
     /// Truncates a file to the size that the log has for it.

@@ -17,7 +17,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use uuid::Uuid;
 
-use self::clean_up::{CleanUp, find_missing};
+use self::clean_up::{CleanUp, Remains, find_missing};
 use self::load::Loader;
 use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::config::StorageConfig;
@@ -27,7 +27,6 @@ use crate::incomplete::Incomplete;
 use crate::partition_log::replay::{Replay, Replayed};
 use crate::partition_log::state::LogState;
 use crate::segment::open_files::OpenFiles;
-use crate::unfinished::BegunCopy;
 use crate::wal::files::path_of;
 use crate::wal::recovery::{Frame, WalStart, recover as recover_wal};
 use crate::wal::writer::WalPosition;
@@ -39,7 +38,7 @@ pub struct Recovered {
     /// Deleted Raft groups, with the number of the WAL record that deleted them.
     pub deleted_at: HashMap<RaftGroupId, u64>,
     pub position: WalPosition,
-    pub unfinished: HashMap<RaftGroupId, BegunCopy>,
+    pub remains: Remains,
     /// Logs that were cut at a damaged entry, with its index. The WAL does not have that yet.
     pub cuts: Vec<(RaftGroupId, u64)>,
     pub wal_end: WalEnd,
@@ -49,7 +48,7 @@ pub struct Recovered {
 impl Recovered {
     /// First generation for new logs: above that of all unfinished copies without a log.
     pub fn first_generation(&self) -> u32 {
-        let left = self.unfinished.iter();
+        let left = self.remains.unfinished.iter();
         let without_log = left.filter(|(group, _)| !self.logs.contains_key(group));
         let after = without_log.map(|(_, left)| left.generation.saturating_add(1));
         after.max().unwrap_or(0)
@@ -120,7 +119,7 @@ pub fn recover(
     find_missing(&**disk, files.partitions(), &mut logs)?;
     let set_aside = SetAside::new(&**disk, &config.dir);
     let is_clean = checkpoint.clean_at_record == Some(position.next_record);
-    let mut unfinished = HashMap::new();
+    let mut remains = Remains::default();
     if !is_clean || has_lost_frames || logs.values().any(|log| log.has_leftovers) {
         let clean_up = CleanUp {
             disk: &**disk,
@@ -128,9 +127,9 @@ pub fn recover(
             set_aside: &set_aside,
             has_lost_frames,
         };
-        unfinished = clean_up.run(&logs, &replays.deleted_at)?;
+        remains = clean_up.run(&logs, &replays.deleted_at)?;
     }
-    for (group, left) in &unfinished {
+    for (group, left) in &remains.unfinished {
         if let Some(Replayed { state, .. }) = logs.get_mut(group) {
             let after = left.generation.saturating_add(1);
             state.next_generation = state.next_generation.max(after);
@@ -158,7 +157,7 @@ pub fn recover(
             .collect(),
         deleted_at: replays.deleted_at,
         position,
-        unfinished,
+        remains,
         cuts,
         wal_end,
         incomplete,

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_types::id::RaftGroupId;
@@ -124,8 +124,7 @@ impl OpenFiles {
     /// A segment without batches has no such file.
     pub fn cut(&self, group: RaftGroupId, id: SegmentId, log_bytes: u64) -> io::Result<()> {
         if log_bytes == 0 {
-            let key = (group, id, FileKind::Log);
-            self.inner.lock().retain(|other| *other != key);
+            self.close(|key| *key == (group, id, FileKind::Log));
             return self.disk.remove_file(&self.path(group, id, FileKind::Log));
         }
         let file = self.open(group, id, FileKind::Log, false)?;
@@ -137,34 +136,42 @@ impl OpenFiles {
 
     /// Drops the files of a deleted log from the cache.
     pub fn forget(&self, group: RaftGroupId) {
-        self.inner.lock().retain(|key| key.0 != group);
+        self.close(|key| key.0 == group);
     }
 
-    /// Removes the files of a segment that has left its log. If a file cannot be removed, the next
-    /// start does it, since no log refers to it.
-    pub fn remove(&self, group: RaftGroupId, id: SegmentId) {
-        self.inner
-            .lock()
-            .retain(|key| (key.0, key.1) != (group, id));
-        for kind in FileKind::ALL {
-            let path = self.path(group, id, kind);
-            match self.disk.remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(file = %path.display(), %error, "cannot delete a segment file");
-                }
-                _ => {}
-            }
-        }
+    /// Removes the files of a segment that has left its log, and returns whether there were any. If a file cannot be
+    /// removed, the next start does it, since no log refers to it.
+    pub fn remove(&self, group: RaftGroupId, id: SegmentId) -> bool {
+        let remove = |kind| remove_file(&*self.disk, &self.path(group, id, kind));
+        let removed = FileKind::ALL.map(remove);
+        // Only now, because a reader could open a file again until it is removed.
+        self.close(|key| (key.0, key.1) == (group, id));
+        removed.contains(&true)
+    }
+
+    fn close(&self, is_closed: impl Fn(&Key) -> bool) {
+        let mut inner = self.inner.lock();
+        inner.order.retain(|key| !is_closed(key));
+        let cached: Vec<_> = inner.files.extract_if(|key, _| is_closed(key)).collect();
+        let unsynced: Vec<_> = inner.unsynced.extract_if(|key, _| is_closed(key)).collect();
+        drop(inner);
+        // Not under the lock: closing a removed file frees its blocks, which takes long.
+        drop((cached, unsynced));
     }
 }
 
-impl Inner {
-    fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
-        self.files.retain(|key, _| stays(key));
-        self.unsynced.retain(|key, _| stays(key));
-        self.order.retain(stays);
+/// Returns whether the file was there and is removed now. A failure is only logged.
+pub fn remove_file(disk: &dyn Disk, path: &Path) -> bool {
+    let removed = disk.remove_file(path);
+    if let Err(error) = &removed
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(file = %path.display(), %error, "cannot delete a file that is no longer needed");
     }
+    removed.is_ok()
+}
 
+impl Inner {
     /// Drops the oldest file that was not used since the last time it was considered.
     fn make_room(&mut self, files_max: usize) {
         while self.files.len() >= files_max {

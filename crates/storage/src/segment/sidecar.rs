@@ -142,6 +142,15 @@ fn finish(
     out.extend_from_slice(&slot);
 }
 
+/// Adds `by` to the position in the `encoded` form of a slot. It wraps around, so the position may fall.
+pub fn shift(encoded: &mut [u8], slot: &Slot, by: u64) {
+    if by != 0 && slot.kind != SlotKind::Continuation {
+        encoded[16..24].copy_from_slice(&slot.position.wrapping_add(by).to_le_bytes());
+        let crc = crc32c(&encoded[..CRC_AT]);
+        encoded[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
+    }
+}
+
 /// Decodes one slot; `None` if its checksum or kind is wrong.
 pub fn decode(bytes: &[u8]) -> Option<Slot> {
     let mut reader = Reader::new(bytes);

@@ -15,6 +15,7 @@ use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 use parking_lot::Mutex;
 
+use super::resume::{self, BegunSegment};
 use super::unfinished::{self, UnfinishedFiles};
 use crate::checkpoint::GroupCheckpoint;
 use crate::entry::{Purged, ReplicaState};
@@ -33,7 +34,7 @@ use crate::unfinished::{BegunCopy, Received};
 const STATE_MAX_BYTES: usize = 256 << 20;
 
 /// Received data is fsynced after this many bytes. An fsync of the WAL may have to wait for one of these.
-const SYNC_BYTES: usize = 256 << 10;
+const SYNC_BYTES: usize = 2 << 20;
 
 /// Segment files that are being copied into a log. Nothing in the log changes before `commit`.
 pub struct Installer {
@@ -65,13 +66,16 @@ fn received_of(parts: &[Mutex<Part>]) -> u64 {
 }
 
 impl Installer {
-    /// Starts or continues the copy of a whole log. The manifest must have been checked.
+    /// The copy of a whole log that an earlier process left.
+    pub(crate) fn left_for(log: Arc<Log>) -> Option<Installer> {
+        let left = log.core.unfinished.take(log.group)?;
+        let mut installer = Installer::of(log, left, None);
+        installer.is_described = true;
+        Some(installer)
+    }
+
+    /// Starts the copy of a whole log. The manifest must have been checked.
     pub(crate) fn begin(log: Arc<Log>, manifest: LogManifest) -> Result<Installer, StorageError> {
-        if let Some(left) = log.core.unfinished.take(log.group) {
-            let mut installer = Installer::of(log, left, None);
-            installer.is_described = true;
-            return installer.go_on(manifest);
-        }
         let mut installer = Installer::new(log, manifest)?;
         unfinished::begin(&installer.log.core)?;
         installer.is_described = true;
@@ -120,9 +124,31 @@ impl Installer {
         &self.manifest
     }
 
+    /// The entries at which a new description should begin segments, for `keep_begun`.
+    pub fn split_points(&self) -> Vec<u64> {
+        resume::split_points(&self.begun())
+    }
+
+    /// Changes a description of the same log so that it has the segments that this copy has begun, as far as they fit.
+    /// Its source has to be able to send any entries as a segment.
+    pub fn keep_begun(&self, manifest: &mut LogManifest) {
+        resume::keep_begun(&self.begun(), manifest);
+    }
+
+    fn begun(&self) -> Vec<BegunSegment> {
+        let begun = |(segment, part): (&ManifestSegment, &Mutex<Part>)| {
+            let received = part.lock().received;
+            (received.bytes() > 0).then_some(BegunSegment {
+                segment: *segment,
+                is_whole: received == Received::all_of(segment),
+            })
+        };
+        let parts = self.manifest.segments.iter().zip(&self.parts);
+        parts.filter_map(begun).collect()
+    }
+
     /// Continues with another description of the same log, such as a later one from another
-    /// replica. Keeps what was received of segments that are in both. Compacted segments are
-    /// received again, because each replica compacts its log by itself.
+    /// replica. Keeps what was received of segments that are in both. Waits for the disk.
     pub fn go_on(mut self, manifest: LogManifest) -> Result<Installer, StorageError> {
         manifest.check()?;
         self.log.check_usable(&self.log.lock())?;
@@ -292,12 +318,14 @@ impl Installer {
         written
     }
 
-    fn content(&self, segments: Vec<Segment>, replica_state: Bytes) -> GroupCheckpoint {
-        // A segment without records adds nothing: the fields below cover its entries.
-        let has_records = |segment: &Segment| segment.base_offset < segment.next_offset;
-        let segments: Vec<Segment> = segments.into_iter().filter(has_records).collect();
+    fn content(&self, mut segments: Vec<Segment>, replica_state: Bytes) -> GroupCheckpoint {
         let manifest = &self.manifest;
         let next_index = manifest.last_index + 1;
+        // A last segment without records has the name of its successor, so it has to stay open or to go.
+        if let Some(last) = segments.last_mut() {
+            last.is_sealed = last.base_offset < last.next_offset;
+        }
+        segments.pop_if(|last| !last.is_sealed && last.next_index != next_index);
         GroupCheckpoint {
             group: self.log.group,
             first_index: segments.first().map_or(next_index, |s| s.first_index),
@@ -329,7 +357,7 @@ impl Installer {
         found.ok_or_else(|| invalid("the manifest has no such segment"))
     }
 
-    /// Removes the received files of a segment.
+    /// Removes the received files of a segment at once, because another segment may take their names.
     fn remove(&self, described: &ManifestSegment) {
         let id = described.id(self.generation);
         self.log.core.files.remove(self.log.group, id);
@@ -405,7 +433,8 @@ impl Drop for Installer {
         // Also if the log was deleted: a later log of its Raft group may have created the directory
         // again, with other names.
         let segments = self.manifest.segments.iter();
-        segments.for_each(|described| self.remove(described));
+        let ids = segments.map(|described| described.id(self.generation));
+        self.log.remove_later(ids);
         self.remove_description();
     }
 }

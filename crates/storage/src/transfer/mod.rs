@@ -1,15 +1,19 @@
-//! Copies a log's content to another broker. `export` sends what a manifest describes, `install` receives
-//! it, and `rebuild` replaces only damaged segments.
+//! Copies a log's content to another broker. `describe` lists it as segments, `segment_source` sends those, and
+//! `install` receives them. `rebuild` replaces only damaged segments, and `entry_decoder` reads entries from them.
 //!
-//! Invariant: what is sent cannot change while it is sent. What is received becomes a log, or a
-//! part of one, in one step, and only after every byte was checked.
+//! Invariant: a transfer names committed entries, so any replica can send them unless it has compacted them. What is
+//! received becomes a log, or a part of one, in one step, and only after every byte was checked.
 
-mod export;
+mod describe;
+mod entry_decoder;
 mod install;
 mod rebuild;
+mod resume;
+mod segment_source;
 mod unfinished;
 
-pub use export::Export;
+pub use entry_decoder::{Decoded, EntryDecoder};
 pub use install::Installer;
 pub use rebuild::Rebuild;
+pub use segment_source::{SegmentSource, WantedSegment};
 pub use unfinished::{UnfinishedFiles, find_left, forget_left, is_description};

@@ -1,5 +1,8 @@
-//! Replaces damaged segments of a log by segments of another replica. The two replicas may have divided the same
-//! entries into different segments.
+//! Replaces damaged segments of a log with the help of another replica.
+//!
+//! Usually that sends just the entries of a damaged segment (`begin_repair`). If it has compacted them or deleted the
+//! first ones, or is of a release before 0.5, it sends its own segments instead (`rebuild`). The two replicas may have
+//! divided the same entries differently:
 //!
 //! ```text
 //! own    |   a   |   b X   |   c   |  d  |- tail ->      X: damaged
@@ -58,8 +61,40 @@ impl PartitionLog {
         Ok(last.map(|segment| segment.next_index.saturating_sub(1)))
     }
 
+    /// Starts to replace the first damaged segment from entry `from_index` on that is not compacted, by one with the
+    /// same entries. `None`: there is none. Call `rebuild_end` first, which seals it. Waits for the disk.
+    pub fn begin_repair(
+        &self,
+        from_index: u64,
+    ) -> Result<Option<(Installer, Rebuild)>, StorageError> {
+        let state = self.log.lock();
+        self.log.check_usable(&state)?;
+        let is_next = |segment: &&Segment| {
+            segment.first_index >= from_index && !segment.is_compacted && state.is_damaged(segment)
+        };
+        let Some(damaged) = state.segments.iter().find(is_next).copied() else {
+            return Ok(None);
+        };
+        let last_index = damaged.next_index.saturating_sub(1);
+        let manifest = LogManifest {
+            log_start_offset: damaged.base_offset,
+            next_offset: damaged.next_offset,
+            last_index,
+            last_term: state.stored_term_at(last_index),
+            term_starts: state.term_starts.clone(),
+            cleaned_offset: state.cleaned_offset,
+            segments: vec![ManifestSegment::of(&damaged)],
+        };
+        drop(state);
+        let old = vec![damaged.id()];
+        Ok(Some((
+            Installer::new(self.log.clone(), manifest)?,
+            Rebuild { old },
+        )))
+    }
+
     /// Starts to replace the damaged segments, and as few others as possible, by segments of
-    /// `manifest`, which describes an `export_files`. The installer's manifest has those that must
+    /// `manifest`, which comes from `describe_files`. The installer's manifest has those that must
     /// be received. `None`: nothing is damaged. Waits for the disk.
     pub fn rebuild(
         &self,
@@ -156,6 +191,13 @@ impl LogState {
     /// How far the log is clean after the new segments have replaced this range; `None`: they do not fit.
     pub fn cleaned_with(&self, place: &Range<usize>, replacement: &Replacement) -> Option<Offset> {
         let new: Vec<_> = replacement.new.iter().map(ManifestSegment::of).collect();
+        // The same entries again change no record, whatever was compacted around them.
+        if let ([old], [new]) = (&self.segments[place.clone()], &new[..])
+            && !old.is_compacted
+            && ManifestSegment::of(old) == *new
+        {
+            return Some(self.cleaned_offset);
+        }
         let cleaned = replacement.cleaned_offset;
         self.may_take(place, &new, cleaned)
             .then_some(match place.start {

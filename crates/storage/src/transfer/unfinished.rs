@@ -14,6 +14,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use chronik_types::record_batch::crc32c;
 
@@ -22,6 +23,7 @@ use crate::disk::{Disk, read_all};
 use crate::error::StorageError;
 use crate::manifest::{LogManifest, SegmentFile};
 use crate::partition_log::core::Core;
+use crate::remover::Removal;
 use crate::segment::{dir_of, file_name};
 use crate::unfinished::{BegunCopy, Received};
 
@@ -76,7 +78,14 @@ pub fn describe(
     let write = || -> io::Result<()> {
         let file = disk.open(&temporary, true)?;
         file.set_size(0)?;
-        file.write_at(&[IoSlice::new(&encode(generation, manifest))], 0)?;
+        file.write_at(
+            &[IoSlice::new(&encode(
+                generation,
+                manifest,
+                core.level.get(),
+            ))],
+            0,
+        )?;
         // The earlier description stays until the new one is complete.
         disk.rename(&temporary, &path)
     };
@@ -118,7 +127,7 @@ pub fn forget_left(core: &Core, group: RaftGroupId) {
         return;
     };
     for segment in &left.manifest.segments {
-        core.files.remove(group, segment.id(left.generation));
+        core.remove_later(Removal::Leftover(group, segment.id(left.generation)));
     }
     remove_description(core, group, left.generation);
 }
@@ -151,7 +160,7 @@ pub fn find_left(
     let mut kept = HashSet::from([name_of(generation)]);
     for segment in &left.manifest.segments {
         let mut received = Received::default();
-        for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+        for file in SegmentFile::BOTH {
             let name = file_name(segment.id(generation), file.kind());
             let size = disk.file_size(&dir.join(&name))?.unwrap_or(0);
             // A longer file belongs to a description that was lost.
@@ -189,12 +198,12 @@ fn path_of(core: &Core, group: RaftGroupId, generation: u32) -> PathBuf {
     dir_of(core.files.partitions(), group).join(name_of(generation))
 }
 
-fn encode(generation: u32, manifest: &LogManifest) -> Vec<u8> {
+fn encode(generation: u32, manifest: &LogManifest, level: ClusterLevel) -> Vec<u8> {
     let mut out = vec![0; PREFIX_SIZE];
     out[..MAGIC.len()].copy_from_slice(MAGIC);
     out[MAGIC.len()] = VERSION;
     out.extend_from_slice(&generation.to_le_bytes());
-    out.extend_from_slice(&manifest.encode());
+    out.extend_from_slice(&manifest.encode(level));
     let crc = crc32c(&out[PREFIX_SIZE..]);
     out[CRC_AT..PREFIX_SIZE].copy_from_slice(&crc.to_le_bytes());
     out
@@ -214,7 +223,6 @@ fn decode(bytes: &[u8], generation: u32) -> Option<LogManifest> {
 #[cfg(test)]
 mod tests {
     use chronik_fuzz::formats::{assert_pinned, hex};
-    use chronik_types::cluster_level::ClusterLevel;
     use chronik_types::offset::Offset;
 
     use super::*;
@@ -230,6 +238,7 @@ mod tests {
             log_bytes: 1000,
             sidecar_bytes: 0,
             is_compacted: false,
+            compacted_file: None,
             created_ms: 7,
             appended_ms: 8,
         };
@@ -251,17 +260,18 @@ mod tests {
 
     #[test]
     fn the_format_is_that_of_the_level() {
-        assert_pinned(ClusterLevel::TOP.0, &|_| {
+        assert_pinned(ClusterLevel::TOP.0, &|level| {
+            let level = ClusterLevel(level);
             vec![
-                ("manifest of a copy", hex(&manifest().encode())),
-                ("description of a copy", hex(&encode(3, &manifest()))),
+                ("manifest of a copy", hex(&manifest().encode(level))),
+                ("description of a copy", hex(&encode(3, &manifest(), level))),
             ]
         });
     }
 
     #[test]
     fn a_description_round_trips_and_damage_to_it_is_found() {
-        let bytes = encode(3, &manifest());
+        let bytes = encode(3, &manifest(), ClusterLevel::TOP);
         assert_eq!(decode(&bytes, 3), Some(manifest()));
         assert_eq!(decode(&bytes, 4), None);
         for bit in 0..bytes.len() * 8 {

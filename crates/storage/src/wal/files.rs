@@ -246,8 +246,13 @@ impl WalFiles {
         Ok((file, capacity))
     }
 
-    /// Recycles the files before `sequence`, which the checkpoint no longer needs.
-    pub fn retire_before(&self, sequence: u64) -> Result<(), StorageError> {
+    /// Recycles the files before `sequence`, which the checkpoint no longer needs. `remove` gets those that are not
+    /// kept as spares, under names that are not used again.
+    pub fn retire_before(
+        &self,
+        sequence: u64,
+        remove: impl Fn(PathBuf),
+    ) -> Result<(), StorageError> {
         let (spares_max, surplus) = {
             let mut inner = self.inner.lock();
             let newest = inner.live.back();
@@ -263,14 +268,20 @@ impl WalFiles {
             let kept = inner.spares.len().min(spares_max);
             (spares_max, inner.spares.split_off(kept))
         };
-        for path in surplus {
-            self.recycle(&path, 0)?;
-        }
+        surplus.into_iter().for_each(&remove);
         let first = || self.inner.lock().live.front().copied();
         while let Some(file) = first().filter(|file| file.sequence < sequence) {
             // If a file cannot be renamed for lack of room, it stays in use with all later ones,
             // for the next try.
-            self.recycle(&path_of(&self.dir, file.sequence), spares_max)?;
+            let path = path_of(&self.dir, file.sequence);
+            if !self.keep_as_spare(&path, spares_max)? {
+                let retired = self.next_spare_path();
+                match self.disk.rename(&path, &retired) {
+                    Ok(()) => remove(retired),
+                    // A rename may need room, which the removal makes.
+                    Err(_) => self.remove_now(&path)?,
+                }
+            }
             self.inner.lock().live.pop_front();
         }
         self.disk
@@ -278,31 +289,29 @@ impl WalFiles {
             .map_err(|e| StorageError::io(CANNOT_SYNC, &self.dir, e))
     }
 
-    /// Turns an unused file into a spare, or removes it.
-    fn recycle(&self, path: &Path, spares_max: usize) -> Result<(), StorageError> {
+    /// Turns an unused file into a spare. Returns false if it has another size, or there are enough.
+    fn keep_as_spare(&self, path: &Path, spares_max: usize) -> Result<bool, StorageError> {
         let failed = |e| StorageError::io("cannot recycle", path, e);
-        let size = self
-            .disk
-            .open(path, false)
-            .and_then(|file| file.size())
-            .map_err(failed)?;
-        let target = {
-            let mut inner = self.inner.lock();
-            if size == self.file_size_bytes && inner.spares.len() < spares_max {
-                inner.spares_made += 1;
-                Some(self.dir.join(format!("spare-{}", inner.spares_made)))
-            } else {
-                None
-            }
-        };
-        let Some(target) = target else {
-            return self.disk.remove_file(path).map_err(failed);
-        };
-        if path != target {
-            self.disk.rename(path, &target).map_err(failed)?;
+        let size = self.disk.open(path, false).and_then(|file| file.size());
+        let size = size.map_err(failed)?;
+        if size != self.file_size_bytes || self.inner.lock().spares.len() >= spares_max {
+            return Ok(false);
         }
+        let target = self.next_spare_path();
+        self.disk.rename(path, &target).map_err(failed)?;
         self.inner.lock().spares.push(target);
-        Ok(())
+        Ok(true)
+    }
+
+    fn remove_now(&self, path: &Path) -> Result<(), StorageError> {
+        let removed = self.disk.remove_file(path);
+        removed.map_err(|e| StorageError::io("cannot recycle", path, e))
+    }
+
+    fn next_spare_path(&self) -> PathBuf {
+        let mut inner = self.inner.lock();
+        inner.spares_made += 1;
+        self.dir.join(format!("spare-{}", inner.spares_made))
     }
 
     /// Turns the files that the last run left behind into spares.
@@ -310,9 +319,12 @@ impl WalFiles {
         // New spares get higher numbers than all existing ones, so that no rename replaces a file.
         let highest = paths.iter().filter_map(|path| spare_number_of(path)).max();
         self.inner.lock().spares_made = highest.unwrap_or(0);
-        paths
-            .iter()
-            .try_for_each(|path| self.recycle(path, SPARES_MAX))
+        for path in &paths {
+            if !self.keep_as_spare(path, SPARES_MAX)? {
+                self.remove_now(path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes what is due of a new spare. A failure costs only speed, and no disk space: the file gets its final name
@@ -350,12 +362,7 @@ impl WalFiles {
         }
         file.set_size(self.file_size_bytes)?;
         file.sync_data()?;
-        let number = {
-            let mut inner = self.inner.lock();
-            inner.spares_made += 1;
-            inner.spares_made
-        };
-        let spare = self.dir.join(format!("spare-{number}"));
+        let spare = self.next_spare_path();
         self.disk.rename(temporary, &spare)?;
         self.inner.lock().spares.push(spare);
         Ok(())

@@ -1,16 +1,20 @@
-//! Copies segment files from other brokers: to replicas whose log ends before their leader's log begins, because
-//! they are far behind or new, and to replicas with damaged files. Raft continues from the copied state.
+//! Fetches from other brokers what Raft does not send: for replicas whose log ends before their leader's Raft log
+//! begins, because they are new or retention or compaction has passed them, and for replicas with damaged files.
 //!
-//! Invariant: a replica changes only once its copy is complete and verified. After a source failed, the leader changed
-//! or this broker restarted, the next attempt resumes the copy. All copies of a broker together keep to the configured
+//! Invariant: a replica takes over only what is complete and verified. After a source failed, the leader changed or
+//! this broker restarted, the next attempt resumes the copy. All copies of a broker together keep to the configured
 //! rate.
 
-mod fetch;
+mod download;
+mod log_starts;
+mod missed_entries;
 mod rebuild;
+mod shared;
 mod source;
 mod unfinished;
+mod whole_log;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +39,18 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub use fetch::FetchError;
+use self::missed_entries::MissedEntries;
+pub use self::shared::FetchError;
+use self::shared::Shared;
 
 /// Delay after a failed copy. The leader repeats its request meanwhile.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Longest delay after a failed rebuild.
 const REBUILD_DELAY_MAX: Duration = Duration::from_secs(60);
+/// A copy that lacks room is no longer reported if it was not tried again for this long.
+const LACK_OF_ROOM_REPORTED_FOR: Duration = REBUILD_DELAY_MAX.saturating_mul(2);
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Inputs of [`run_catch_up`].
 pub struct CatchUpOptions {
@@ -71,7 +80,7 @@ enum Ended {
 }
 
 struct Worker {
-    shared: Arc<fetch::Shared>,
+    shared: Arc<Shared>,
     parallel_max: usize,
     /// Copies in progress.
     running: HashSet<RaftGroupId>,
@@ -81,6 +90,9 @@ struct Worker {
     rebuild_failures: RetryDelays,
     /// Earliest retry of a failed rebuild.
     rebuild_at: Option<Instant>,
+    /// The copies and repairs that did not fit on the disk, each with the time of its last attempt.
+    lacking_room: HashMap<RaftGroupId, Instant>,
+    next_room_check_at: Instant,
     tasks: JoinSet<Ended>,
 }
 
@@ -107,7 +119,7 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
     let mut damage = storage.damage_changes();
     let unfinished = unfinished::Unfinished::new(&storage, Instant::now());
     let mut worker = Worker {
-        shared: Arc::new(fetch::Shared {
+        shared: Arc::new(Shared {
             storage,
             replicas,
             throttle: Throttle::new(
@@ -129,8 +141,12 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
         rebuilding: HashSet::new(),
         rebuild_failures: RetryDelays::new(RETRY_DELAY_MIN, REBUILD_DELAY_MAX),
         rebuild_at: None,
+        lacking_room: HashMap::new(),
+        next_room_check_at: Instant::now(),
         tasks: JoinSet::new(),
     };
+    let shared = worker.shared.clone();
+    let mut log_starts = std::pin::pin!(log_starts::follow_while_full(&shared));
     loop {
         let wake_at = worker.wake_at();
         tokio::select! {
@@ -139,9 +155,11 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
                 Some(request) => worker.requested(request),
                 None => return worker.tasks.shutdown().await,
             },
+            () = &mut log_starts => {}
             () = damage.changed() => worker.start_rebuilds(),
             () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
                 worker.remove_expired_copies();
+                worker.forget_unwanted_copies();
                 worker.start_rebuilds();
             }
             Some(ended) = worker.tasks.join_next() => match ended {
@@ -150,6 +168,25 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
             },
         }
     }
+}
+
+/// Brings a replica that is behind its leader's Raft log up to that. Returns whether it has installed a copy.
+async fn catch_up(shared: Arc<Shared>, request: LogCopyRequest) -> Result<bool, FetchError> {
+    let replica = shared.replicas.get(request.group);
+    let replica = replica.ok_or(FetchError::NoReplica)?;
+    let leader = shared.source(&replica, request.leader.broker_id)?;
+    let description = leader.describe(Vec::new()).await?;
+    // A leader of an earlier release has sent its term only with its request.
+    let term = description.term.unwrap_or(request.term);
+    if term != request.term || replica.log().committed() >= Some(request.purged_index) {
+        // The request is outdated. The leader sends another if there is still a need.
+        return Ok(false);
+    }
+    replica.check_history(term, &description.manifest)?;
+    if let Some(missed) = MissedEntries::find(&replica, &request, &description) {
+        return missed.fetch(&shared, &replica).await.map(|()| false);
+    }
+    whole_log::replace_log(&shared, &replica, (leader, description), term).await
 }
 
 impl Worker {
@@ -163,7 +200,23 @@ impl Worker {
 
     fn wake_at(&self) -> Option<Instant> {
         let unfinished = self.shared.unfinished.expires_at();
-        self.rebuild_at.into_iter().chain(unfinished).min()
+        let lacking_room = (!self.lacking_room.is_empty()).then_some(self.next_room_check_at);
+        [self.rebuild_at, unfinished, lacking_room]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Stops reporting a lack of room for replicas that have left, or that no longer need their copy.
+    fn forget_unwanted_copies(&mut self) {
+        let replicas = &self.shared.replicas;
+        self.lacking_room.retain(|group, tried_at| {
+            tried_at.elapsed() < LACK_OF_ROOM_REPORTED_FOR && replicas.get(*group).is_some()
+        });
+        // A running attempt may have listed its lack of room already.
+        let is_wanted = |group| self.lacking_room.contains_key(&group) || self.is_working_on(group);
+        self.shared.copies.forget_waiting(|group| !is_wanted(group));
+        self.next_room_check_at = Instant::now() + ROOM_CHECK_INTERVAL;
     }
 
     fn remove_expired_copies(&self) {
@@ -191,7 +244,7 @@ impl Worker {
             .replicas
             .get(group)
             .map(|replica| replica.assigned_step("broker.copy_log"));
-        let copy = step.unwrap_or_default().finish(fetch::run(shared, behind));
+        let copy = step.unwrap_or_default().finish(catch_up(shared, behind));
         self.tasks
             .spawn(async move { Ended::Copy(group, copy.await) }.boxed());
     }
@@ -223,10 +276,16 @@ impl Worker {
     }
 
     fn ended(&mut self, ended: Ended) {
+        let (Ended::Copy(group, result) | Ended::Rebuild(group, result)) = &ended;
+        match result {
+            Err(FetchError::LacksRoom(_)) => self.lacking_room.insert(*group, Instant::now()),
+            _ => self.lacking_room.remove(group),
+        };
         match ended {
             Ended::Copy(group, result) => self.copy_ended(group, result),
             Ended::Rebuild(group, result) => self.rebuild_ended(group, result),
         }
+        self.forget_unwanted_copies();
         self.start_rebuilds();
     }
 

@@ -11,15 +11,19 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use chronik_broker_replication::leadership::{HandOverOutcome, hand_over_to, is_caught_up};
+use chronik_broker_replication::leadership::{hand_over_to, is_caught_up};
+use chronik_broker_replication::replica::copy_progress::CopyKind;
 use chronik_broker_replication::replica::{EngineStatus, RaftMembers, Replica};
 use chronik_proto::v1;
+use chronik_storage::{Installer, Rebuild};
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tracing::{debug, info};
 
-use super::fetch::{Copy, FetchError, Shared, blocking, replace_log};
+use super::download::download;
+use super::shared::{FetchError, Shared, blocking};
 use super::source::{CatchUpSource, Description};
+use super::whole_log::replace_log;
 
 /// A peer and the description of its log.
 type Peer = (CatchUpSource, Description);
@@ -82,7 +86,7 @@ async fn continue_from(
     broker: BrokerId,
 ) -> Result<bool, FetchError> {
     let source = shared.source(replica, broker)?;
-    let description = source.describe().await?;
+    let description = source.describe(Vec::new()).await?;
     // An earlier release reports its term only as a leader that has purged this replica's end.
     let Some(term) = description.term else {
         return Ok(false);
@@ -94,34 +98,43 @@ async fn continue_from(
     }
 }
 
-/// A failure changes nothing.
-async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<bool, FetchError> {
+/// Segments that were replaced before a failure stay.
+async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, FetchError> {
+    let Some(sealed_end) = rebuild_end(replica, false).await? else {
+        return Ok(false);
+    };
+    // Every in-sync replica certainly has the sealed segments.
     let mut failure = FetchError::NoPeer;
-    let mut may_hand_over = true;
-    // First only up to the end of the sealed segments, which every in-sync replica certainly has. If no peer's files
-    // fit there, up to the last committed entry.
-    for all in [false, true] {
-        let log = replica.log().clone();
-        let upto_index = blocking(move || log.rebuild_end(all)).await??;
-        let Some(upto_index) = upto_index else {
-            return Ok(false);
+    let peers = describe_peers(shared, replica, sealed_end, &mut failure).await;
+    hand_over_first(replica, &peers).await;
+    repair_each(shared, replica).await?;
+    if !replica.log().is_damaged() {
+        return Ok(true);
+    }
+    if peers.is_empty() && matches!(failure, FetchError::NoPeer) {
+        // No peer can help, so do not seal the active segment for a further attempt.
+        return Err(failure);
+    }
+    // The peers' own segments have to do: as few as reach the damage, then the sealed ones, then all that is committed.
+    let mut tried_end = None;
+    for all in [None, Some(false), Some(true)] {
+        let end = match all {
+            None => replica.log().last_damaged_index(),
+            Some(all) => rebuild_end(replica, all).await?,
         };
-        let mut peers = Vec::new();
-        for brokers in others(shared, replica) {
-            if peers.is_empty() {
-                peers = describe_all(shared, replica, brokers, upto_index, &mut failure).await;
-            }
+        let Some(end) = end else { return Ok(true) };
+        if tried_end.replace(end) == Some(end) {
+            continue;
         }
-        if peers.is_empty() && matches!(failure, FetchError::NoPeer) {
-            // No peer can help, so do not seal the active segment for a second attempt.
-            break;
-        }
-        if may_hand_over {
-            may_hand_over = hand_over_first(replica, &peers).await != HandOverOutcome::Failed;
-        }
-        for (source, description) in peers {
-            match from_peer(shared, replica, source, description).await {
-                Ok(is_rebuilt) => return Ok(is_rebuilt),
+        for (source, description) in describe_peers(shared, replica, end, &mut failure).await {
+            let log = replica.log().clone();
+            let replaced = match blocking(move || log.rebuild(description.manifest)).await {
+                Ok(Some(begun)) => replace(shared, replica, begun, &[source]).await,
+                other => other.map(drop),
+            };
+            match replaced {
+                Ok(()) => return Ok(true),
+                Err(error @ FetchError::LacksRoom(_)) => return Err(error),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
                     debug!(partition = %replica.log().name(), error = cause, "replica rebuild from one peer failed");
@@ -131,6 +144,35 @@ async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<boo
         }
     }
     Err(failure)
+}
+
+async fn rebuild_end(replica: &Replica, all: bool) -> Result<Option<u64>, FetchError> {
+    let log = replica.log().clone();
+    blocking(move || log.rebuild_end(all)).await
+}
+
+/// Replaces each damaged segment whose entries some peer can send. It fails only if the peers' own segments would not
+/// help either.
+async fn repair_each(shared: &Shared, replica: &Replica) -> Result<(), FetchError> {
+    let mut from_index = 0;
+    loop {
+        let log = replica.log().clone();
+        let Some(begun) = blocking(move || log.begin_repair(from_index)).await? else {
+            return Ok(());
+        };
+        let last_index = begun.0.manifest().last_index;
+        from_index = last_index + 1;
+        let brokers = others(shared, replica).concat().into_iter();
+        let sources = brokers.filter_map(|broker| peer(shared, replica, broker, last_index).ok());
+        match replace(shared, replica, begun, &Vec::from_iter(sources)).await {
+            Ok(()) => {}
+            Err(error @ FetchError::LacksRoom(_)) => return Err(error),
+            Err(error) => {
+                let cause = &error as &dyn std::error::Error;
+                debug!(partition = %replica.log().name(), error = cause, "no peer has sent the entries of a damaged segment");
+            }
+        }
+    }
 }
 
 /// Keeps the latest error, unless an earlier one has shown that a peer's files do not fit.
@@ -161,35 +203,49 @@ fn others(shared: &Shared, replica: &Replica) -> [Vec<BrokerId>; 2] {
     ]
 }
 
-/// Describes the logs on `brokers`. Errors are noted in `failure`.
-async fn describe_all(
+/// The replica on `broker`, which is asked for files up to this entry.
+fn peer(
     shared: &Shared,
     replica: &Replica,
-    brokers: Vec<BrokerId>,
+    broker: BrokerId,
+    upto_index: u64,
+) -> Result<CatchUpSource, FetchError> {
+    Ok(shared.source(replica, broker)?.rebuilding(v1::RebuildFor {
+        broker_id: replica.replica_id().broker_id.0,
+        upto_index,
+    }))
+}
+
+/// Describes the logs of the in-sync replicas, or else those of the others. Errors are noted in `failure`.
+async fn describe_peers(
+    shared: &Shared,
+    replica: &Replica,
     upto_index: u64,
     failure: &mut FetchError,
 ) -> Vec<Peer> {
-    let asked = brokers.into_iter().map(async |broker| {
-        let source = shared.source(replica, broker)?.rebuilding(v1::RebuildFor {
-            broker_id: replica.replica_id().broker_id.0,
-            upto_index,
-        });
-        let description = source.describe().await?;
+    let describe = async |broker| {
+        let source = peer(shared, replica, broker, upto_index)?;
+        let description = source.describe(Vec::new()).await?;
         Ok::<_, FetchError>((source, description))
-    });
-    let answers = futures::future::join_all(asked).await.into_iter();
-    answers
-        .filter_map(|answer| answer.map_err(|error| note(failure, error)).ok())
-        .collect()
+    };
+    for brokers in others(shared, replica) {
+        let responses = futures::future::join_all(brokers.into_iter().map(describe)).await;
+        let keep = |response: Result<_, _>| response.map_err(|error| note(failure, error)).ok();
+        let peers: Vec<Peer> = responses.into_iter().filter_map(keep).collect();
+        if !peers.is_empty() {
+            return peers;
+        }
+    }
+    Vec::new()
 }
 
 /// If this replica leads, hands leadership over to a replica with an undamaged log, if there is one.
-async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOverOutcome {
+async fn hand_over_first(replica: &Replica, peers: &[Peer]) {
     if !replica.leadership().borrow().is_leader {
-        return HandOverOutcome::Done;
+        return;
     }
     let Some(members) = RaftMembers::of(replica) else {
-        return HandOverOutcome::NoneReady;
+        return;
     };
     let voters = members.all_voters();
     let sound = peers.iter().filter(|(_, found)| !found.is_damaged);
@@ -199,50 +255,32 @@ async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOverOutcome {
         .copied()
         .collect();
     if successors.is_empty() {
-        return HandOverOutcome::NoneReady;
+        return;
     }
     info!(
         partition = %replica.log().name(),
         "partition hand-over starts: the log on this broker is damaged"
     );
-    hand_over_to(replica, &successors).await
+    // If it fails, this replica is repaired while it leads.
+    hand_over_to(replica, &successors).await;
 }
 
-async fn from_peer(
-    shared: &Arc<Shared>,
+/// Fetches the installer's segments, and puts them in the place of the damaged ones.
+async fn replace(
+    shared: &Shared,
     replica: &Replica,
-    source: CatchUpSource,
-    description: Description,
-) -> Result<bool, FetchError> {
-    let began = Instant::now();
-    let log = replica.log().clone();
-    let begun = blocking(move || log.rebuild(description.manifest)).await??;
-    let Some((installer, rebuild)) = begun else {
-        return Ok(false);
-    };
-    let from = source.broker;
-    let (segments, bytes) = {
-        let manifest = installer.manifest();
-        (manifest.segments.len(), manifest.total_bytes())
-    };
-    info!(
-        partition = %replica.log().name(),
-        from = from.0,
-        segments,
-        bytes,
-        "replica rebuild starts: fetching damaged segments"
-    );
-    let copy = Copy::of_files(shared.clone(), installer, source);
-    copy.fetch_all().await?;
-    let installer = copy.into_installer()?;
-    blocking(move || rebuild.commit(installer)).await??;
-    info!(
-        partition = %replica.log().name(),
-        from = from.0,
-        segments,
-        bytes,
-        seconds = began.elapsed().as_secs_f64(),
-        "damaged segments of a log are rebuilt"
-    );
-    Ok(true)
+    (installer, rebuild): (Installer, Rebuild),
+    sources: &[CatchUpSource],
+) -> Result<(), FetchError> {
+    let (began, partition) = (Instant::now(), replica.log().name());
+    let manifest = installer.manifest();
+    let (segments, bytes) = (manifest.segments.len(), manifest.total_bytes());
+    info!(%partition, segments, bytes, "replica rebuild starts: fetching damaged segments");
+    let installer = Arc::new(installer);
+    download(shared, (&installer, CopyKind::Repair), sources).await?;
+    let installer = Arc::into_inner(installer).ok_or(FetchError::Cancelled)?;
+    blocking(move || rebuild.commit(installer)).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    info!(%partition, segments, bytes, seconds, "damaged segments of a log are rebuilt");
+    Ok(())
 }

@@ -19,6 +19,8 @@ use tonic::Streaming;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream that delivers nothing for this long has failed.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
+/// Short, because the source responds from memory, and the next request to all leaders waits for it.
+const LOG_STARTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a request to a source failed.
 #[derive(Debug, thiserror::Error)]
@@ -30,14 +32,14 @@ pub enum SourceError {
         broker: BrokerId,
         source: InvalidAddress,
     },
-    #[error("broker {broker} answered: {}", .status.message())]
+    #[error("broker {broker} responded: {}", .status.message())]
     Status {
         broker: BrokerId,
         status: Box<tonic::Status>,
     },
-    #[error("broker {0} did not answer in time")]
+    #[error("broker {0} did not respond in time")]
     TimedOut(BrokerId),
-    #[error("broker {broker} sent an invalid answer: {what}")]
+    #[error("broker {broker} sent an invalid response: {what}")]
     Invalid { broker: BrokerId, what: String },
 }
 
@@ -51,6 +53,8 @@ pub struct Description {
     pub is_damaged: bool,
     /// The source's term; None if it is of an earlier release.
     pub term: Option<u64>,
+    /// False for a release before 0.5, which sends only its own segments.
+    pub sends_any_entries: bool,
 }
 
 /// One replica to copy from. Has its own connection, so that bulk data never delays Raft messages.
@@ -107,19 +111,19 @@ impl CatchUpSource {
         SourceError::TimedOut(self.broker)
     }
 
-    fn invalid(&self, what: impl Into<String>) -> SourceError {
+    pub fn invalid(&self, what: impl Into<String>) -> SourceError {
         SourceError::Invalid {
             broker: self.broker,
             what: what.into(),
         }
     }
 
-    /// Asks the source what a copy of its log consists of.
-    pub async fn describe(&self) -> Result<Description, SourceError> {
+    /// Asks the source what a copy of its log consists of. Its segments should begin with these entries.
+    pub async fn describe(&self, split_at_indexes: Vec<u64>) -> Result<Description, SourceError> {
         let request = v1::DescribeCopyRequest {
             raft_group_id: self.group.0,
             rebuild: self.rebuild,
-            split_at_index: None,
+            split_at_indexes,
         };
         let mut client = self.client.clone();
         let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))
@@ -141,7 +145,20 @@ impl CatchUpSource {
             state: described.state,
             is_damaged: described.is_damaged,
             term: described.term,
+            sends_any_entries: described.sends_any_entries,
         })
+    }
+
+    /// Asks where the logs of these replicas begin on the source's broker.
+    pub async fn log_starts(
+        &self,
+        routes: Vec<v1::RaftRoute>,
+    ) -> Result<v1::GetLogStartsResponse, SourceError> {
+        let mut client = self.client.clone();
+        let call = client.get_log_starts(v1::GetLogStartsRequest { routes });
+        let response = timeout(LOG_STARTS_TIMEOUT, call).await;
+        let response = response.map_err(|elapsed| self.timed_out(elapsed))?;
+        Ok(response.map_err(|status| self.status(status))?.into_inner())
     }
 
     /// Streams a segment file from `position` on.
@@ -165,7 +182,7 @@ impl CatchUpSource {
             },
             position,
             rebuild: self.rebuild,
-            generation: None,
+            generation: segment.compacted_file.map(|file| file.generation),
         };
         let mut client = self.client.clone();
         let stream = timeout(DESCRIBE_TIMEOUT, client.read(request))

@@ -4,7 +4,6 @@
 //! Invariant: each copy is kept for a limited time and then deleted together with its files.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_storage::{Installer, Storage};
@@ -18,11 +17,6 @@ use super::RETRY_DELAY_MAX;
 /// while.
 const KEPT_FOR: Duration = RETRY_DELAY_MAX.saturating_mul(4);
 
-/// The previous attempt still has a write in progress.
-#[derive(Debug, thiserror::Error)]
-#[error("the previous attempt is still writing")]
-pub struct StillBusy;
-
 struct Kept {
     until: Instant,
     copy: BrokenOff,
@@ -30,7 +24,7 @@ struct Kept {
 
 enum BrokenOff {
     /// Interrupted in this process.
-    Here(Arc<Installer>),
+    Here(Box<Installer>),
     /// Interrupted by a restart. The storage holds it, and the next install resumes it automatically.
     Before,
 }
@@ -54,28 +48,17 @@ impl Unfinished {
         self.0.lock()
     }
 
-    pub fn put(&self, group: RaftGroupId, installer: Arc<Installer>, now: Instant) {
+    pub fn put(&self, group: RaftGroupId, installer: Installer, now: Instant) {
         let until = now + KEPT_FOR;
-        let copy = BrokenOff::Here(installer);
+        let copy = BrokenOff::Here(Box::new(installer));
         self.lock().insert(group, Kept { until, copy });
     }
 
     /// Takes the copy that the last attempt of this process left, if any.
-    pub fn take(&self, group: RaftGroupId) -> Result<Option<Installer>, StillBusy> {
-        let mut all = self.lock();
-        let Some(Kept { until, copy }) = all.remove(&group) else {
-            return Ok(None);
-        };
-        let BrokenOff::Here(installer) = copy else {
-            return Ok(None);
-        };
-        match Arc::try_unwrap(installer) {
-            Ok(installer) => Ok(Some(installer)),
-            Err(installer) => {
-                let copy = BrokenOff::Here(installer);
-                all.insert(group, Kept { until, copy });
-                Err(StillBusy)
-            }
+    pub fn take(&self, group: RaftGroupId) -> Option<Installer> {
+        match self.lock().remove(&group)?.copy {
+            BrokenOff::Here(installer) => Some(*installer),
+            BrokenOff::Before => None,
         }
     }
 
@@ -116,6 +99,7 @@ impl Expired {
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
+    use std::sync::Arc;
 
     use chronik_faulty_disk::FaultyDisk;
     use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, StorageConfig, TermStart};
@@ -143,6 +127,7 @@ mod tests {
             log_bytes: 100,
             sidecar_bytes: 0,
             is_compacted: false,
+            compacted_file: None,
             created_ms: 0,
             appended_ms: 0,
         };
@@ -178,7 +163,7 @@ mod tests {
         now += KEPT_FOR / 2;
         assert!(unfinished.take_expired(now).is_empty());
         // The storage itself hands it to the next install.
-        assert!(unfinished.take(GROUP).unwrap().is_none());
+        assert!(unfinished.take(GROUP).is_none());
         assert_eq!(unfinished.expires_at(), None);
         assert_eq!(storage.unfinished_copies(), [GROUP]);
         let unfinished = Unfinished::new(&storage, now);
@@ -194,22 +179,18 @@ mod tests {
         let storage = open(FaultyDisk::new());
         let mut now = Instant::now();
         let unfinished = Unfinished::new(&storage, now);
-        assert!(unfinished.take(GROUP).unwrap().is_none());
-        let written = Arc::new(installer(&storage));
-        unfinished.put(GROUP, written.clone(), now);
-        // Two attempts never write at once.
-        assert!(unfinished.take(GROUP).is_err());
-        drop(written);
+        assert!(unfinished.take(GROUP).is_none());
+        unfinished.put(GROUP, installer(&storage), now);
         now += KEPT_FOR / 2;
         unfinished.renew(GROUP, now);
         now += KEPT_FOR / 2;
         assert!(unfinished.take_expired(now).is_empty());
         assert_eq!(unfinished.expires_at(), Some(now + KEPT_FOR / 2));
-        let taken = unfinished.take(GROUP).unwrap().unwrap();
+        let taken = unfinished.take(GROUP).unwrap();
         assert_eq!(unfinished.expires_at(), None);
-        unfinished.put(GROUP, Arc::new(taken), now);
+        unfinished.put(GROUP, taken, now);
         now += KEPT_FOR;
         assert_eq!(unfinished.take_expired(now).len(), 1);
-        assert!(unfinished.take(GROUP).unwrap().is_none());
+        assert!(unfinished.take(GROUP).is_none());
     }
 }

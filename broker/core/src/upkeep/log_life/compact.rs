@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use chronik_broker_replication::replica::{LogConfig, Replica};
 use chronik_broker_replication::throttle::Throttle;
-use chronik_storage::{CompactionRequest, CompactionSettings, StorageError};
+use chronik_storage::{
+    CompactionReason, CompactionRequest, CompactionSettings, DueCompaction, StorageError,
+};
 use chronik_types::broker_config::CLEANER_RATE;
 use chronik_types::clock::now_ms;
 use tokio::runtime::Handle;
@@ -18,10 +20,13 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::rules::{self, CompactionCircumstances};
 use super::{COMPACTIONS_MAX, Shared};
 
 /// How long a compaction waits for an upload of the log's backup. After that, it is left to the next check.
 const BACKUP_WAIT: Duration = Duration::from_secs(10);
+/// A replica that is behind still counts as copying this long after its last read. It may be verifying or restarting.
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
 fn settings(replica: &Replica, config: &LogConfig) -> CompactionSettings {
     CompactionSettings {
@@ -36,16 +41,28 @@ fn settings(replica: &Replica, config: &LogConfig) -> CompactionSettings {
     }
 }
 
-/// Whether there is enough to compact.
-pub fn is_due(replica: &Replica, config: &LogConfig) -> bool {
+/// The compaction to run now. `None` if there is not enough to compact, or if it waits for another replica.
+pub fn due(replica: &Replica, config: &LogConfig) -> Option<DueCompaction> {
     // The configs contradict the log, as after a restore of the controllers.
     if replica.tier_state().is_some_and(|tier| !tier.is_closed) {
-        return false;
+        return None;
     }
-    let limit = replica.ends().last_stable_offset;
-    let settings = settings(replica, config);
-    let due = replica.log().compaction_due(&settings, limit, now_ms());
-    due.is_some()
+    let (log, limit) = (replica.log(), replica.ends().last_stable_offset);
+    let due = log.compaction_due(&settings(replica, config), limit, now_ms());
+    let mut waiting_since = replica.compaction_waiting_since();
+    let since = waiting_since.take().unwrap_or_else(Instant::now);
+    let due = due?;
+    let has_member_behind = replica.has_member_behind(due.last_index);
+    let now = CompactionCircumstances {
+        is_copied: (has_member_behind && replica.is_copy_read_within(COPY_PAUSE_MAX))
+            || replica.serves_rebuild_of_compacted(),
+        has_member_behind,
+        waited: since.elapsed(),
+        is_disk_full: log.is_disk_full(),
+        is_late: due.reason == CompactionReason::MaxLag,
+    };
+    *waiting_since = Some(if now.is_copied { Instant::now() } else { since });
+    (!rules::compaction_waits(now)).then_some(due)
 }
 
 /// Compacts the log if that is still due.
@@ -55,10 +72,16 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
     };
     let config = replica.log_config();
     // The config or the log may have changed while this waited for its turn.
-    if !config.compacts || !is_due(replica, &config) {
+    let Some(due) = due(replica, &config).filter(|_| config.compacts) else {
+        return;
+    };
+    let partition = replica.log().name();
+    let purged = replica.purge(due.last_index).await;
+    if purged.is_err() || replica.log().first_index() <= due.last_index {
+        debug!(%partition, ?purged, "replica log not purged for its compaction, will retry");
         return;
     }
-    let partition = replica.log().name();
+    *replica.compaction_waiting_since() = None;
     let request = CompactionRequest {
         settings: settings(replica, &config),
         now_ms: now_ms(),

@@ -241,15 +241,15 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> Option<DueLog> {
         }
     }
     retain(shared, replica).await;
-    let need = rules::purge_need(&log.segments(), &config, log.log_start_offset());
-    let need = need.max(replica.purge_target());
-    if let Some(index) = need
-        && let Err(error) = replica.purge(index).await
-    {
+    let purged = match rules::purge_need(&log.segments(), log.log_start_offset()) {
+        Some(index) => replica.purge(index).await,
+        None => replica.purge_for_new_replica().await,
+    };
+    if let Err(error) = purged {
         let partition = replica.log().name();
         debug!(%partition, %error, "replica log not purged, will retry");
     }
-    (config.compacts && compact::is_due(replica, &config)).then(|| {
+    (config.compacts && compact::due(replica, &config).is_some()).then(|| {
         let segments = log.segments().into_iter();
         let sealed = segments.filter(|segment| segment.state == SegmentState::Sealed);
         DueLog {

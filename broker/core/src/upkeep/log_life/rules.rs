@@ -1,4 +1,6 @@
-//! Decides when to seal a segment and how far to purge the Raft log. Pure functions.
+//! Decides when to seal a segment, how far to purge the Raft log, and when a compaction waits. Pure functions.
+
+use std::time::Duration;
 
 use chronik_broker_replication::replica::LogConfig;
 use chronik_storage::{SegmentState, SegmentSummary};
@@ -7,6 +9,8 @@ use chronik_types::offset::Offset;
 /// A full disk seals an active segment that is more than this part of its log. Followers still take records there, and
 /// each sealed segment costs a compaction of the whole log.
 const FULL_DISK_PARTS: u64 = 100;
+/// How long a compaction waits for a replica that is behind. It covers a restart, and the replacement of a machine.
+const MEMBER_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// Whether the active segment is old enough to be sealed: by `segment.ms`, and for compacted topics also by
 /// `max.compaction.lag.ms`, since only sealed segments are compacted.
@@ -33,26 +37,35 @@ pub fn is_roll_due_on_full_disk(segments: &[SegmentSummary], config: &LogConfig)
     config.compacts && unsealed_bytes > log_bytes / FULL_DISK_PARTS
 }
 
-/// How far the Raft log must be purged, so that segments below the log start offset can be deleted and sealed segments
-/// of a compacted topic can be compacted.
-pub fn purge_need(
-    segments: &[SegmentSummary],
-    config: &LogConfig,
-    log_start_offset: Offset,
-) -> Option<u64> {
-    let deleted = segments
+/// How far the Raft log must be purged, so that the segments below the log start offset can be deleted.
+pub fn purge_need(segments: &[SegmentSummary], log_start_offset: Offset) -> Option<u64> {
+    segments
         .iter()
         .take_while(|segment| segment.next_offset <= log_start_offset)
         // A new log has deleted nothing. Without its first entries, a replica that opens late would need a copy.
         .filter(|segment| segment.next_offset > Offset(0))
         .map(|segment| segment.last_index)
-        .last();
-    let compacted = segments
-        .iter()
-        .rev()
-        .find(|segment| config.compacts && matches!(segment.state, SegmentState::Sealed))
-        .map(|segment| segment.last_index);
-    deleted.max(compacted)
+        .last()
+}
+
+/// What a compaction that is due would do to the other replicas, and what waiting would cost.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CompactionCircumstances {
+    /// Another replica is copying this log, and would have to begin again.
+    pub is_copied: bool,
+    /// Another replica may lack entries that would be compacted, and would have to copy the whole log.
+    pub has_member_behind: bool,
+    /// Since the compaction became due, or since the last copy ended.
+    pub waited: Duration,
+    pub is_disk_full: bool,
+    /// `max.compaction.lag.ms` has passed.
+    pub is_late: bool,
+}
+
+/// Whether the compaction is left to a later check. A copy outranks `max.compaction.lag.ms`, or it might never end.
+pub fn compaction_waits(now: CompactionCircumstances) -> bool {
+    let waits_for_member = now.has_member_behind && !now.is_late && now.waited < MEMBER_WAIT_MAX;
+    !now.is_disk_full && (now.is_copied || waits_for_member)
 }
 
 #[cfg(test)]
@@ -112,21 +125,36 @@ mod tests {
     }
 
     #[test]
-    fn the_raft_log_is_purged_for_deletion_and_compaction() {
+    fn the_raft_log_is_purged_only_below_the_log_start() {
         let log = segments(&[(Sealed, 10, 0), (Sealed, 10, 0), (Active, 10, 0)]);
-        let compacted = LogConfig {
-            compacts: true,
-            ..config()
-        };
-        let need = |config, start| purge_need(&log, &config, Offset(start));
-        assert_eq!(need(compacted, 0), Some(200));
-        assert_eq!(need(compacted, 300), Some(300));
-        assert_eq!(need(config(), 99), None);
-        assert_eq!(need(config(), 100), Some(100));
-        assert_eq!(need(config(), 250), Some(200));
-        assert_eq!(purge_need(&[], &compacted, Offset(0)), None);
+        let needs = [0, 99, 100, 250, 300].map(|start| purge_need(&log, Offset(start)));
+        assert_eq!(needs, [None, None, Some(100), Some(200), Some(300)]);
+        assert_eq!(purge_need(&[], Offset(0)), None);
         let mut without_records = segments(&[(Active, 0, 0)]);
         without_records[0].next_offset = Offset(0);
-        assert_eq!(purge_need(&without_records, &config(), Offset(0)), None);
+        assert_eq!(purge_need(&without_records, Offset(0)), None);
+    }
+
+    #[test]
+    fn a_compaction_waits_for_a_copy_and_for_a_while_for_a_replica_that_is_behind() {
+        let waits = |change: &dyn Fn(&mut CompactionCircumstances)| {
+            let mut now = CompactionCircumstances {
+                has_member_behind: true,
+                ..CompactionCircumstances::default()
+            };
+            change(&mut now);
+            compaction_waits(now)
+        };
+        assert!(waits(&|now| now.waited = MEMBER_WAIT_MAX / 2));
+        assert!(!waits(&|now| now.has_member_behind = false));
+        assert!(!waits(&|now| now.waited = MEMBER_WAIT_MAX));
+        assert!(!waits(&|now| now.is_late = true));
+        assert!(!waits(&|now| now.is_disk_full = true));
+        assert!(waits(
+            &|now| (now.is_copied, now.is_late, now.waited) = (true, true, MEMBER_WAIT_MAX)
+        ));
+        assert!(!waits(
+            &|now| (now.is_copied, now.is_disk_full) = (true, true)
+        ));
     }
 }

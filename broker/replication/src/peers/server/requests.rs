@@ -154,6 +154,7 @@ fn follow_up(
                 group,
                 leader,
                 term,
+                purged_index: request.last_log_id.index,
             });
         }
         _ => {}

@@ -33,7 +33,7 @@ use chronik_service::memory::{Pool, Waits};
 use chronik_storage::{PartitionLog, WriteBatch};
 use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::ReplicaId;
+use chronik_types::id::{BrokerId, ReplicaId};
 use chronik_types::leadership::Leadership;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -342,12 +342,17 @@ impl Engine {
         used_at.is_some_and(|at| at.elapsed() < time)
     }
 
-    /// The highest index up to `wanted` that no connected follower still needs. If that is less, the replica asks for
-    /// upkeep once they have all of it.
-    pub(super) fn purgeable(&self, wanted: u64) -> Option<u64> {
+    /// The highest index up to `wanted` that need not wait for a follower in the `isr`. If that is less, the replica asks
+    /// for upkeep once the wait is over.
+    pub(super) fn purgeable(&self, wanted: u64, isr: &[BrokerId]) -> Option<u64> {
         let mut inner = self.inner.lock();
         let running = inner.running().ok()?;
-        running.followers.purgeable(&running.raft, wanted)
+        let limit = running.followers.purgeable(&running.raft, wanted, isr);
+        if limit < Some(wanted) {
+            // The next step sets the timer.
+            self.waker.wake_by_ref();
+        }
+        limit
     }
 
     /// Stops Raft, moves on to `term` if the replica has not reached it, runs `work`, and starts Raft on the log as it

@@ -49,7 +49,8 @@ pub trait OutboundSession: Send {
     /// Ready when the session takes another append. Those to a learner may be throttled.
     fn poll_ready(&mut self, context: &mut Context<'_>, is_voter: bool) -> Poll<()>;
 
-    /// Call `poll_ready` before and after. `memory` is released once the append has left the replica.
+    /// Call `poll_ready` before and after. `memory` is released once the append has left the replica, or with the
+    /// response if it is `catch_up_memory`.
     fn send(&mut self, request: AppendRequest, memory: Option<Held>);
 
     /// The next response, and whether consumers wait for records at the follower. An error ends the session.
@@ -63,6 +64,12 @@ pub trait OutboundSession: Send {
 
     /// The memory for entries that were read for this follower's broker. So a follower that is stuck delays no other.
     fn read_memory(&self) -> &Pool;
+
+    /// The same for entries that come from the disk. It is small, so that replicas which catch up leave most of the link
+    /// and of the follower's disk to those whose commits wait.
+    fn catch_up_memory(&self) -> &Pool {
+        self.read_memory()
+    }
 }
 
 /// The follower's end of a session.

@@ -23,11 +23,11 @@ use tokio::sync::watch;
 use super::applied::Applied;
 use super::entry::{Batches, Control, Entry, EntryData, batch_bytes};
 use super::history::Contradicted;
-use super::purge::PurgeMarks;
+use super::purge::UpkeepRequests;
 use super::traces::Traces;
 use crate::memory::producers::ProducerPart;
 use crate::replica::ReplicaDependencies;
-use crate::replica::copy::Copies;
+use crate::replica::copy::CopyActivity;
 use crate::replica::error::OpenError;
 use crate::replica::growth::Growth;
 use crate::replica::manifest_view::ManifestView;
@@ -53,10 +53,8 @@ pub struct ReplicaState {
     /// Called after each change of the leadership, or of the followers that are absent.
     pub observer: Mutex<Option<Box<dyn Fn() + Send>>>,
     pub traces: Arc<Traces>,
-    /// Log indexes at certain log sizes, to find how far the log may be purged.
-    pub marks: PurgeMarks,
-    /// The copy of the log that other replicas read.
-    pub copies: Copies,
+    pub upkeep: UpkeepRequests,
+    pub copies: CopyActivity,
     pub rebuilding: Rebuilding,
     pub growth: Arc<Growth>,
     /// A copy of the applied one, which reads get without waiting for `applied`.
@@ -66,6 +64,7 @@ pub struct ReplicaState {
     pub is_other_registered: watch::Receiver<bool>,
     pub contradicted: Contradicted,
     pub compaction_turn: tokio::sync::Mutex<()>,
+    pub compaction_waiting_since: Mutex<Option<std::time::Instant>>,
     /// Held while a retry is compared with the stored batch.
     pub retry_turn: tokio::sync::Mutex<()>,
     pub metrics: Arc<RaftMetrics>,
@@ -102,9 +101,10 @@ impl ReplicaState {
             metrics: dependencies.metrics.clone(),
             producers_held: Mutex::new(dependencies.producer_memory.part(topic)),
             compaction_turn: tokio::sync::Mutex::default(),
+            compaction_waiting_since: Mutex::default(),
             retry_turn: tokio::sync::Mutex::default(),
-            marks: PurgeMarks::new(log.group_id(), dependencies),
-            copies: Copies::default(),
+            upkeep: UpkeepRequests::new(log.group_id(), dependencies),
+            copies: CopyActivity::default(),
             rebuilding: Rebuilding::default(),
             growth: Arc::default(),
             log,
@@ -259,6 +259,14 @@ impl ReplicaState {
             Payload::Membership(membership) => {
                 applied.membership = membership.clone();
                 applied.membership_log_id = Some(entry.log_id);
+                // See `Replica::purge_for_new_replica`.
+                if membership
+                    .members()
+                    .iter()
+                    .any(|id| !membership.is_voter(*id))
+                {
+                    self.upkeep.request();
+                }
             }
             Payload::Data(EntryData::Control(Control::LogStart(offset))) => {
                 // Leaders propose at most their high watermark. Enforced here too, so that no uncommitted record is
@@ -270,7 +278,7 @@ impl ReplicaState {
                         self.set_tier(&mut applied, tier);
                     }
                     self.set_log_start(offset).map_err(io::Error::other)?;
-                    self.marks.ask();
+                    self.upkeep.request();
                 }
             }
             Payload::Data(EntryData::Control(Control::Tier(tier))) => {
@@ -315,9 +323,7 @@ impl ReplicaState {
     pub fn apply(&self, entry: &Entry, now_ms: i64) -> io::Result<usize> {
         let ends = self.change(entry, now_ms)?;
         self.entry_applied(&entry.log_id, ends);
-        let size = batch_bytes(entry).unwrap_or(0) + ENTRY_OVERHEAD_BYTES;
-        self.marks.applied(entry.log_id.index, size);
-        Ok(size)
+        Ok(batch_bytes(entry).unwrap_or(0) + ENTRY_OVERHEAD_BYTES)
     }
 
     fn entry_applied(&self, log_id: &LogId, ends: ReadLimits) {

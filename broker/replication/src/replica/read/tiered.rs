@@ -23,6 +23,9 @@ use crate::replica::{
     AppendError, ReadError, ReadRequest, ReadResult, Replica, TierState, TopicIdPartition, filler,
 };
 
+/// A copy of the log may still be under way this long after its last request.
+const COPY_PAUSE_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+
 /// How the replicas of a broker read from its bucket. The tier implements it, and records the failures.
 pub trait TierReader: fmt::Debug + Send + Sync {
     /// At least one batch, and then up to `max_bytes`. None: `from` has been deleted. Ready at once if the batches are
@@ -108,12 +111,7 @@ impl Replica {
 
     /// Deletes the local records below `offset`, as far as this broker has seen them in its bucket.
     pub fn trim_local(&self, offset: Offset) -> Result<(), StorageError> {
-        let offset = offset.min(self.droppable_end()).min(self.high_watermark());
-        if offset > self.log.log_start_offset() {
-            self.log.set_log_start(offset, Box::new(|_| {}))?;
-            self.ask_upkeep();
-        }
-        Ok(())
+        self.follow_log_start(offset.min(self.droppable_end()))
     }
 
     /// Returns the state once the entry is applied.
@@ -168,9 +166,16 @@ impl Replica {
         self.state.compaction_turn.lock().await
     }
 
+    /// Since when a compaction that is due has not run. `log_life` keeps it.
+    pub fn compaction_waiting_since(
+        &self,
+    ) -> parking_lot::MutexGuard<'_, Option<std::time::Instant>> {
+        self.state.compaction_waiting_since.lock()
+    }
+
     /// Whether another replica may be copying this log, without the records that the bucket has.
-    pub fn offers_copy(&self) -> bool {
-        self.state.copies.offered().is_some()
+    pub fn may_be_copied(&self) -> bool {
+        self.is_copy_wanted_within(COPY_PAUSE_MAX)
     }
 
     /// Completes a read that `is_cold`. Ready at once if the records are in the cache; if the future is dropped, their

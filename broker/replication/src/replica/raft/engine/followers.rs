@@ -15,7 +15,7 @@ use chronik_broker_raft::{AppendResponse, Due, Request, Response, SnapshotRespon
 use chronik_service::memory::Held;
 use chronik_storage::LogEntry;
 use chronik_types::backoff::Backoff;
-use chronik_types::id::ReplicaId;
+use chronik_types::id::{BrokerId, ReplicaId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, Sleep, sleep};
@@ -37,6 +37,9 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_millis(50);
 /// A follower can free the memory of an entry only once it is committed, so that of a larger one is sent at once. Reads
 /// up to this size are not counted either, so they never wait behind bulk.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
+/// How long a purge waits for a follower in the ISR. The ISR cannot be the only limit: it does not change while the
+/// controllers are down.
+const PURGE_HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// Empty unless the replica leads.
 #[derive(Default)]
@@ -44,8 +47,10 @@ pub struct Followers {
     term: u64,
     /// In the order of `Raft::followers`.
     all: Vec<Follower>,
-    /// A purge up to this index waits for a follower.
-    held_purge: Option<u64>,
+    /// A purge up to this index waits for a follower, until the timer is ready.
+    held_purge: Option<(u64, Timer)>,
+    /// No follower holds back a purge up to this index any more.
+    released_purge: Option<u64>,
 }
 
 struct Follower {
@@ -87,11 +92,15 @@ impl Followers {
                 engine.state.notify_observer();
             }
         }
-        if let Some(wanted) = self.held_purge
-            && self.purgeable(raft, wanted) == Some(wanted)
-        {
-            self.held_purge = None;
-            engine.state.marks.ask_to_purge(wanted);
+        if let Some((index, mut timer)) = self.held_purge.take() {
+            let deadline = || Instant::now() + PURGE_HOLD_MAX;
+            let is_needed = self.least_matched(raft, index, |_| true) < Some(index);
+            if is_needed && timer.poll(context, deadline).is_pending() {
+                self.held_purge = Some((index, timer));
+            } else {
+                self.released_purge = Some(index);
+                engine.state.upkeep.request();
+            }
         }
     }
 
@@ -168,19 +177,29 @@ impl Followers {
         absent.map(|follower| follower.id)
     }
 
-    /// A follower that is being served keeps its entries. Otherwise it would have to copy the whole log.
-    pub fn purgeable(&mut self, raft: &Raft, wanted: u64) -> Option<u64> {
+    /// Retention may delete up to the high watermark, which any follower can be a moment behind. Without a short wait,
+    /// that follower would have to stop its Raft for a copy.
+    pub fn purgeable(&mut self, raft: &Raft, wanted: u64, isr: &[BrokerId]) -> Option<u64> {
         self.track(raft);
-        let served = raft
-            .followers()
-            .zip(&self.all)
-            .filter(|(_, it)| it.is_open());
-        let matched = served.map(|(progress, _)| progress.matched);
-        let limit = matched.fold(Some(wanted), Option::min);
+        let matched = self.least_matched(raft, wanted, |id| isr.contains(&id.broker_id));
+        let limit = matched.max(self.released_purge.min(Some(wanted)));
         if limit < Some(wanted) {
-            self.held_purge = Some(wanted);
+            self.held_purge.get_or_insert((wanted, Timer::default()));
         }
         limit
+    }
+
+    /// The last entry up to `index` that all followers have which count and are being served.
+    fn least_matched(
+        &self,
+        raft: &Raft,
+        index: u64,
+        counts: impl Fn(ReplicaId) -> bool,
+    ) -> Option<u64> {
+        let followers = raft.followers().zip(&self.all);
+        let served = followers.filter(|(_, it)| it.is_open() && counts(it.id));
+        let matched = served.map(|(progress, _)| progress.matched);
+        matched.fold(Some(index), Option::min)
     }
 }
 
@@ -363,18 +382,20 @@ impl Session {
         range: Range<u64>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<(Vec<LogEntry>, Option<Held>)>> {
-        let pool = self.network.read_memory();
-        if self.reading.is_none()
-            && let Some(entries) = stored::read_cached(&engine.log, &range)
-        {
-            let bytes = stored::size_bytes(&entries);
-            if entries.is_empty() {
+        let mut pool = self.network.read_memory();
+        if self.reading.is_none() {
+            match stored::read_cached(&engine.log, &range) {
                 // Their append waits for memory, and wakes the replica when the log has them.
-                return Poll::Pending;
-            } else if bytes <= SMALL_BYTES_MAX {
-                return Poll::Ready(Ok((entries, None)));
-            } else if let Some(memory) = pool.try_take(bytes) {
-                return Poll::Ready(Ok((entries, Some(memory))));
+                Some(entries) if entries.is_empty() => return Poll::Pending,
+                Some(entries) => {
+                    let bytes = stored::size_bytes(&entries);
+                    if bytes <= SMALL_BYTES_MAX {
+                        return Poll::Ready(Ok((entries, None)));
+                    } else if let Some(memory) = pool.try_take(bytes) {
+                        return Poll::Ready(Ok((entries, Some(memory))));
+                    }
+                }
+                None => pool = self.network.catch_up_memory(),
             }
         }
         let read = || stored::read(engine.log.clone(), pool.clone(), range).boxed();

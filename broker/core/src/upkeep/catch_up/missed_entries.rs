@@ -1,0 +1,140 @@
+//! Fetches the entries that a follower has missed from its leader's files, if the leader has purged them from its Raft
+//! log but still stores them. That is so if it got its own log as a copy, or ran release 0.4, which purges by size.
+//!
+//! Invariant: the entries are committed, and come from the leader in the term in which it has asked for a copy.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use chronik_broker_raft::{LogId, Vote};
+use chronik_broker_replication::peers::LogCopyRequest;
+use chronik_broker_replication::replica::Replica;
+use chronik_storage::{Decoded, EntryDecoder, LogEntry, ManifestSegment, SegmentFile};
+use tracing::info;
+
+use super::shared::{FetchError, Shared};
+use super::source::{CatchUpSource, Chunks, Description};
+
+/// An append takes entries until it has so many bytes, or so many of them.
+const APPEND_BYTES: usize = 2 << 20;
+const APPEND_ENTRIES: usize = 4096;
+
+/// Entries of the leader's files that continue a follower's log.
+pub struct MissedEntries<'a> {
+    leader: Vote,
+    /// The last entry that the follower has.
+    previous: LogId,
+    last_index: u64,
+    segments: &'a [ManifestSegment],
+}
+
+/// One file of the segment that is being read.
+struct FileReader {
+    /// Each file has a connection of its own, so that unread bytes of one cannot hold up the other.
+    source: CatchUpSource,
+    chunks: Option<Chunks>,
+}
+
+impl<'a> MissedEntries<'a> {
+    /// `None` if the replica needs the whole log: it is empty, or entries after its end are deleted or compacted.
+    pub fn find(
+        replica: &Replica,
+        request: &LogCopyRequest,
+        description: &'a Description,
+    ) -> Option<MissedEntries<'a>> {
+        let (manifest, committed) = (&description.manifest, replica.log().committed()?);
+        // Raft sends the entries after the purged ones.
+        let last_index = request.purged_index.min(manifest.last_index);
+        Some(MissedEntries {
+            leader: Vote::committed(request.term, request.leader),
+            previous: LogId::new(manifest.term_at(committed)?, committed),
+            last_index,
+            segments: manifest.segments_with(committed + 1..=last_index)?,
+        })
+    }
+
+    /// Appends the entries to the replica's log. Those that were appended stay after a failure.
+    pub async fn fetch(mut self, shared: &Shared, replica: &Replica) -> Result<(), FetchError> {
+        let (fetched, bytes) = (Arc::new(AtomicU64::new(0)), self.estimated_bytes());
+        let _listed = (shared.copies).begin_entries(replica.group_id(), fetched.clone(), bytes);
+        let (from, first_index) = (self.leader.voted_for.broker_id, self.previous.index + 1);
+        info!(
+            partition = %replica.log().name(),
+            from = from.0,
+            first_index,
+            last_index = self.last_index,
+            bytes,
+            "replica fetches the entries that it has missed from its leader's files"
+        );
+        let reader = || {
+            let (source, chunks) = (shared.source(replica, from)?, None);
+            Ok::<_, FetchError>(FileReader { source, chunks })
+        };
+        let (mut log, mut sidecar) = (reader()?, reader()?);
+        let (mut entries, mut size_bytes) = (Vec::<LogEntry>::new(), 0);
+        for segment in self.segments {
+            let mut decoder = EntryDecoder::new(segment, first_index);
+            (log.chunks, sidecar.chunks) = (None, None);
+            while self.previous.index < self.last_index {
+                match decoder.decode()? {
+                    Decoded::End => break,
+                    Decoded::Needs(file, position) => {
+                        let reader = match file {
+                            SegmentFile::Log => &mut log,
+                            SegmentFile::Sidecar => &mut sidecar,
+                        };
+                        let bytes = reader.next(segment, file, position).await?;
+                        decoder.push(file, &bytes);
+                        fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                        shared.count_fetched(bytes.len()).await;
+                    }
+                    Decoded::Entry(entry) => {
+                        let is_last = entry.index == self.last_index;
+                        size_bytes += entry.payload.size_bytes();
+                        entries.push(entry);
+                        if is_last || size_bytes >= APPEND_BYTES || entries.len() >= APPEND_ENTRIES
+                        {
+                            let entries = std::mem::take(&mut entries);
+                            let appended =
+                                replica.append_missed(self.leader, self.previous, entries);
+                            (self.previous, size_bytes) = (appended.await?, 0);
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A segment counts with its share of the entries.
+    fn estimated_bytes(&self) -> u64 {
+        let share = |segment: &ManifestSegment| {
+            let first = segment.first_index.max(self.previous.index + 1);
+            let count = segment
+                .next_index
+                .min(self.last_index + 1)
+                .saturating_sub(first);
+            let all = (segment.next_index - segment.first_index).max(1);
+            ((segment.log_bytes + segment.sidecar_bytes) as f64 * count as f64 / all as f64) as u64
+        };
+        self.segments.iter().map(share).sum()
+    }
+}
+
+impl FileReader {
+    /// The next bytes of the file. The first call for a segment begins at `position`.
+    async fn next(
+        &mut self,
+        segment: &ManifestSegment,
+        file: SegmentFile,
+        position: u64,
+    ) -> Result<bytes::Bytes, FetchError> {
+        let chunks = match &mut self.chunks {
+            Some(chunks) => chunks,
+            none => none.insert(self.source.read(segment, file, position).await?),
+        };
+        let chunk = chunks.next().await?;
+        let (_, bytes) = chunk.ok_or_else(|| self.source.invalid("a file ends too early"))?;
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,109 @@
+//! What all copies and repairs of a broker share, and how they fail.
+
+use chronik_broker_replication::disk::blocking;
+use chronik_broker_replication::metrics::BrokerMetrics;
+use chronik_broker_replication::replica::Replica;
+use chronik_broker_replication::replica::copy::CopyError;
+use chronik_broker_replication::replica::copy_progress::{CopiesInProgress, LacksRoom};
+use chronik_broker_replication::replicas::Replicas;
+use chronik_broker_replication::throttle::Throttle;
+use chronik_client::ClusterView;
+use chronik_client::rpc::OwnCluster;
+use chronik_storage::{Storage, StorageError, ThreadPool};
+use chronik_types::id::BrokerId;
+use tokio::sync::watch;
+use tonic::Code;
+
+use super::source::{CatchUpSource, SourceError};
+use super::unfinished::Unfinished;
+
+/// Shared by all copies of this broker.
+pub struct Shared {
+    pub storage: Storage,
+    pub replicas: Replicas,
+    pub view: watch::Receiver<ClusterView>,
+    pub cluster: OwnCluster,
+    pub throttle: Throttle,
+    /// Writes and verifies received data.
+    pub background: ThreadPool,
+    pub unfinished: Unfinished,
+    pub copies: CopiesInProgress,
+    pub metrics: BrokerMetrics,
+}
+
+/// Why a copy or a repair has not finished.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    #[error("the replica no longer runs on this broker")]
+    NoReplica,
+    #[error("no other replica in sync can be reached")]
+    NoPeer,
+    #[error(transparent)]
+    CatchUpSource(#[from] SourceError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Copy(#[from] CopyError),
+    #[error(transparent)]
+    LacksRoom(#[from] LacksRoom),
+    #[error("a task was cancelled")]
+    Cancelled,
+}
+
+impl Shared {
+    /// The replica of the same partition on `broker`.
+    pub fn source(
+        &self,
+        replica: &Replica,
+        broker: BrokerId,
+    ) -> Result<CatchUpSource, SourceError> {
+        let image = self.view.borrow().image.clone();
+        CatchUpSource::new(broker, replica.group_id(), &image, &self.cluster)
+    }
+
+    /// Counts bytes from another broker, and waits until the rate allows more.
+    pub async fn count_fetched(&self, size_bytes: usize) {
+        self.metrics.copied_bytes.inc_by(size_bytes as u64);
+        self.throttle.passed(size_bytes).await;
+    }
+}
+
+impl FetchError {
+    /// Whether another replica has responded, but has deleted or compacted the entries that were asked for.
+    pub(super) fn is_unfit(&self) -> bool {
+        matches!(self, FetchError::Storage(StorageError::NotRebuilt { .. }))
+            || self.code() == Some(Code::OutOfRange)
+    }
+
+    /// Whether a source does not have a segment as it was asked for.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.code() == Some(Code::FailedPrecondition)
+    }
+
+    /// Whether a source would fail for other segments too.
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(self, FetchError::CatchUpSource(_))
+            && !matches!(self.code(), Some(Code::FailedPrecondition | Code::DataLoss))
+    }
+
+    /// Whether this broker's storage has failed, and not because of the bytes that it was given.
+    pub(super) fn is_of_own_disk(&self) -> bool {
+        matches!(self, FetchError::Storage(error)
+            if !matches!(error, StorageError::Corrupt { .. } | StorageError::InvalidManifest { .. }))
+    }
+
+    fn code(&self) -> Option<Code> {
+        match self {
+            FetchError::CatchUpSource(SourceError::Status { status, .. }) => Some(status.code()),
+            _ => None,
+        }
+    }
+}
+
+/// Runs work that waits for the disk.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, FetchError> {
+    let done = blocking::spawn(work).await;
+    Ok(done.map_err(|_| FetchError::Cancelled)??)
+}

@@ -1,0 +1,250 @@
+//! Reads a range of entries as the files of one segment, however this log has divided them.
+//!
+//! ```text
+//! this log   |    a    |    b    |    c    |
+//! wanted          |<--- pieces --->|           the end of a, all of b, the start of c
+//! ```
+//!
+//! Invariant: committed entries are the same on every replica, so each gives the same files for them. Only a compacted
+//! segment is a replica's own, and is sent only as a whole.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_types::offset::Offset;
+use uuid::Uuid;
+
+use crate::error::StorageError;
+use crate::manifest::{CompactedFile, ManifestSegment, SegmentFile};
+use crate::partition_log::{Log, PartitionLog};
+use crate::segment::sidecar::{self, SLOT_SIZE};
+use crate::segment::{FileKind, Segment};
+
+/// Most bytes that one read returns.
+const CHUNK_MAX_BYTES: usize = 8 << 20;
+
+/// The entries that another replica wants as one segment, with the sizes that it expects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WantedSegment {
+    pub indexes: Range<u64>,
+    pub offsets: Range<Offset>,
+    pub log_bytes: u64,
+    pub sidecar_bytes: u64,
+    /// Of a compacted segment, if this log's description had it.
+    pub generation: Option<u32>,
+}
+
+/// The files of a wanted segment. It holds nothing back: reads fail once their part has left the log.
+pub struct SegmentSource {
+    log: Arc<Log>,
+    pieces: Vec<Piece>,
+}
+
+/// Some entries of a segment.
+pub(super) struct Piece {
+    segment: Segment,
+    start: Boundary,
+    end: Boundary,
+}
+
+/// Where an entry begins in its segment, or where the segment ends.
+#[derive(Clone, Copy)]
+struct Boundary {
+    index: u64,
+    offset: Offset,
+    position: u64,
+    slot: u64,
+}
+
+impl From<&ManifestSegment> for WantedSegment {
+    fn from(segment: &ManifestSegment) -> WantedSegment {
+        WantedSegment {
+            indexes: segment.first_index..segment.next_index,
+            offsets: segment.base_offset..segment.next_offset,
+            log_bytes: segment.log_bytes,
+            sidecar_bytes: segment.sidecar_bytes,
+            generation: segment.compacted_file.map(|file| file.generation),
+        }
+    }
+}
+
+impl PartitionLog {
+    /// `Unavailable`: the log does not have these entries as they are wanted. Waits for the disk.
+    pub fn segment_source(&self, wanted: &WantedSegment) -> Result<SegmentSource, StorageError> {
+        let (log, Range { start, end }) = (&self.log, wanted.indexes.clone());
+        log.flush_below(end)?;
+        let segments: Vec<Segment> = {
+            let state = log.lock();
+            log.check_usable(&state)?;
+            let first = state.segments.partition_point(|it| it.next_index <= start);
+            let later = state.segments[first..].iter().copied();
+            later.take_while(|it| it.first_index < end).collect()
+        };
+        let (mut pieces, mut next) = (Vec::new(), start);
+        for segment in &segments {
+            let is_whole = (segment.first_index, segment.next_index) == (start, end);
+            let is_usable = match wanted.generation {
+                Some(generation) => is_whole && segment.generation == generation,
+                None => is_whole || !segment.is_compacted,
+            };
+            if !is_usable || segment.first_index > next || next >= end {
+                return Err(StorageError::Unavailable);
+            }
+            let piece = Piece::of(log, segment, next..end.min(segment.next_index))?;
+            next = piece.end.index;
+            pieces.push(piece);
+        }
+        let (first, last) = (pieces.first(), pieces.last());
+        let (first, last) = first.zip(last).ok_or(StorageError::Unavailable)?;
+        let size = |file| pieces.iter().map(|piece| piece.size_bytes(file)).sum();
+        let found = WantedSegment {
+            indexes: start..next,
+            offsets: first.start.offset..last.end.offset,
+            log_bytes: size(SegmentFile::Log),
+            sidecar_bytes: size(SegmentFile::Sidecar),
+            generation: wanted.generation,
+        };
+        if found != *wanted {
+            return Err(StorageError::Unavailable);
+        }
+        let log = log.clone();
+        Ok(SegmentSource { log, pieces })
+    }
+}
+
+impl SegmentSource {
+    pub fn is_compacted(&self) -> bool {
+        self.pieces.iter().any(|piece| piece.segment.is_compacted)
+    }
+
+    /// Returns up to `max_bytes` of a file from `position` on, and nothing only at its end. Reads the disk. The
+    /// receiver checks the bytes.
+    pub fn read_chunk(
+        &self,
+        file: SegmentFile,
+        mut position: u64,
+        max_bytes: usize,
+    ) -> Result<Bytes, StorageError> {
+        self.log.check_usable(&self.log.lock())?;
+        let mut log_bytes_before = 0;
+        for piece in &self.pieces {
+            if position >= piece.size_bytes(file) {
+                position -= piece.size_bytes(file);
+                log_bytes_before += piece.size_bytes(SegmentFile::Log);
+                continue;
+            }
+            let size = max_bytes.min(CHUNK_MAX_BYTES) as u64;
+            let bytes = position..piece.size_bytes(file).min(position + size);
+            let read = match file {
+                SegmentFile::Log => piece.read_log(&self.log, bytes),
+                SegmentFile::Sidecar => piece.read_sidecar(&self.log, bytes, log_bytes_before),
+            };
+            let read = self.log.explain(&piece.segment, read)?;
+            return read.ok_or(StorageError::Unavailable);
+        }
+        Ok(Bytes::new())
+    }
+}
+
+impl Piece {
+    /// Reads the disk, unless the piece is the whole segment. A compacted one has no other pieces.
+    pub fn of(log: &Log, segment: &Segment, indexes: Range<u64>) -> Result<Piece, StorageError> {
+        let boundary = |index| {
+            let found = log.explain(segment, Boundary::before(log, segment, index))?;
+            found.ok_or(StorageError::Unavailable)
+        };
+        Ok(Piece {
+            segment: *segment,
+            start: boundary(indexes.start)?,
+            end: boundary(indexes.end)?,
+        })
+    }
+
+    /// As a segment of its own, of the storage with this id.
+    pub fn describe(&self, storage_id: Uuid) -> ManifestSegment {
+        let compacted_file = self.segment.is_compacted.then_some(CompactedFile {
+            storage_id,
+            generation: self.segment.generation,
+        });
+        ManifestSegment {
+            base_offset: self.start.offset,
+            next_offset: self.end.offset,
+            first_index: self.start.index,
+            next_index: self.end.index,
+            log_bytes: self.size_bytes(SegmentFile::Log),
+            sidecar_bytes: self.size_bytes(SegmentFile::Sidecar),
+            compacted_file,
+            ..ManifestSegment::of(&self.segment)
+        }
+    }
+
+    fn size_bytes(&self, file: SegmentFile) -> u64 {
+        match file {
+            SegmentFile::Log => self.end.position - self.start.position,
+            SegmentFile::Sidecar => (self.end.slot - self.start.slot) * SLOT_SIZE as u64,
+        }
+    }
+
+    fn read_log(&self, log: &Log, bytes: Range<u64>) -> Result<Bytes, StorageError> {
+        let (size, position) = (bytes.end - bytes.start, self.start.position + bytes.start);
+        let view = log.view(self.segment);
+        let read = view.read_exact(FileKind::Log, size as usize, position);
+        read.map(Bytes::from)
+    }
+
+    /// Slots have the positions of their batches. In the wanted segment, those of this piece begin at `log_position`.
+    fn read_sidecar(
+        &self,
+        log: &Log,
+        bytes: Range<u64>,
+        log_position: u64,
+    ) -> Result<Bytes, StorageError> {
+        let (view, slot_size) = (log.view(self.segment), SLOT_SIZE as u64);
+        let (first, end) = (bytes.start / slot_size, bytes.end.div_ceil(slot_size));
+        let mut slots = view.slot_bytes(self.start.slot + first, end - first)?;
+        let numbers = self.start.slot + first..;
+        for (number, encoded) in numbers.zip(slots.chunks_exact_mut(SLOT_SIZE)) {
+            let slot = view.decode_slot(number, encoded)?;
+            sidecar::shift(
+                encoded,
+                &slot,
+                log_position.wrapping_sub(self.start.position),
+            );
+        }
+        let skipped = (bytes.start % slot_size) as usize;
+        Ok(Bytes::from(slots).slice(skipped..skipped + (bytes.end - bytes.start) as usize))
+    }
+}
+
+impl Boundary {
+    fn before(log: &Log, segment: &Segment, index: u64) -> Result<Boundary, StorageError> {
+        let (offset, position, slot) = if index == segment.first_index {
+            (segment.base_offset, 0, 0)
+        } else if index == segment.next_index {
+            (segment.next_offset, segment.log_bytes, segment.slots)
+        } else {
+            let view = log.view(*segment);
+            let (number, slot) = view.slot_of_index(index)?;
+            (view.slot(number - 1)?.next_offset, slot.position, number)
+        };
+        Ok(Boundary {
+            index,
+            offset,
+            position,
+            slot,
+        })
+    }
+}
+
+impl Log {
+    /// Moves the entries below `next_index` to segments, as far as they are committed.
+    pub(super) fn flush_below(self: &Arc<Self>, next_index: u64) -> Result<(), StorageError> {
+        self.core.poison.check()?;
+        let is_flushed = self.lock().flushed_next >= next_index;
+        match is_flushed {
+            true => Ok(()),
+            false => self.core.signals.flush_now(self.clone()),
+        }
+    }
+}
