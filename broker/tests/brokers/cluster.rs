@@ -7,6 +7,7 @@ mod links;
 
 mod bad_disk_test;
 mod budget_test;
+mod catch_up_test;
 mod clone_test;
 mod cut_off_test;
 mod idle_test;

@@ -1,5 +1,5 @@
 //! Copies a leader's log to a replica that is behind its purge point, in place of `upkeep/catch_up` and its gRPC calls.
-//! The export, the checks of the files and their installation are the real ones.
+//! The description, the checks of the files and their installation are the real ones.
 //!
 //! Invariant: each process touches only its own replicas and disk, and a copy takes time, in which anything may happen.
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use chronik_broker_raft::LogId;
 use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::{CopyError, FetchedCopy};
+use chronik_broker_replication::replica::copy::{CopyError, DescribedCopy, FetchedCopy};
 use chronik_broker_replication::replica::recovery::vote_term;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_storage::{LogManifest, SegmentFile, Storage};
@@ -118,24 +118,22 @@ pub async fn purge_every(interval: Duration, replicas: Replicas) {
 }
 
 async fn read_files(replica: &Replica) -> Result<Files, CopyError> {
-    let offer = replica.offer_copy().await?;
-    let manifest = offer.export.manifest().clone();
+    let DescribedCopy { manifest, state } = replica.describe_copy(Vec::new()).await?;
     let mut chunks = Vec::new();
     for (segment, described) in manifest.segments.iter().enumerate() {
-        for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+        let source = replica.log().segment_source(&described.into())?;
+        for file in SegmentFile::BOTH {
             for position in (0..described.file_bytes(file)).step_by(CHUNK_BYTES) {
-                let bytes = offer
-                    .export
-                    .read_chunk(segment, file, position, CHUNK_BYTES)?;
+                let bytes = source.read_chunk(file, position, CHUNK_BYTES)?;
                 chunks.push((segment, file, position, bytes));
             }
         }
     }
     Ok(Files {
-        last_log_id: offer.last_log_id,
+        last_log_id: LogId::new(manifest.last_term, manifest.last_index),
         term: vote_term(replica.log()),
         manifest,
-        state: offer.state.clone(),
+        state,
         chunks,
     })
 }

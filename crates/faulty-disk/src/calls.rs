@@ -59,6 +59,7 @@ impl Disk for FaultyDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.wait_to_remove(path);
         let mut inner = self.inner.lock();
         if !inner.names.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
@@ -67,12 +68,8 @@ impl Disk for FaultyDisk {
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.wait_to_remove(path);
         let mut inner = self.inner.lock();
-        inner.stalled_removals += 1;
-        while inner.stalls_removals {
-            self.resumed.wait(&mut inner);
-        }
-        inner.stalled_removals -= 1;
         inner.enter(Operation::Other, path, false)?;
         match inner.names.keys().any(|name| name.starts_with(path)) {
             true => Err(io::ErrorKind::DirectoryNotEmpty.into()),

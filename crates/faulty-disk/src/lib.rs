@@ -123,10 +123,20 @@ impl FaultyDisk {
         self.inner.lock().faults.clear();
     }
 
-    /// While this is on, the removal of a directory blocks.
+    /// While this is on, removals below a directory `partitions` block.
     pub fn stall_removals(&self, is_on: bool) {
         self.inner.lock().stalls_removals = is_on;
         self.resumed.notify_all();
+    }
+
+    fn wait_to_remove(&self, path: &Path) {
+        let mut inner = self.inner.lock();
+        if inner.stalls_removals && path.iter().any(|part| part == "partitions") {
+            inner.stalled_removals += 1;
+            self.resumed
+                .wait_while(&mut inner, |inner| inner.stalls_removals);
+            inner.stalled_removals -= 1;
+        }
     }
 
     /// Number of calls that block because of `stall_removals`.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_proto::v1;
-use chronik_storage::Installer;
+use chronik_storage::{FreeSpace, Installer};
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -48,21 +48,23 @@ enum CopyState {
 }
 
 impl CopiesInProgress {
-    /// Lists the copy as running if it fits into `room_bytes`, and otherwise as lacking room, until `forget_waiting`.
+    /// Lists the copy as running if it fits beside the reserve, and otherwise as lacking room, until `forget_waiting`.
     pub fn begin(
         &self,
         group: RaftGroupId,
         (installer, kind): (&Arc<Installer>, CopyKind),
-        room_bytes: u64,
+        space: FreeSpace,
     ) -> Result<ListedCopy, LacksRoom> {
         self.change(|listed| {
             let running = listed.iter().filter_map(|(group, it)| it.progress(*group));
             let running = running.filter(|copy| copy.lacking_bytes == 0);
             let promised_bytes: u64 = running.map(|copy| missing_bytes(&copy)).sum();
             let own = progress_of(group, installer, kind);
-            let lacking_bytes =
-                missing_bytes(&own).saturating_sub(room_bytes.saturating_sub(promised_bytes));
-            if lacking_bytes > 0 {
+            let needed_bytes = missing_bytes(&own) + promised_bytes;
+            let lacking_bytes = (needed_bytes.saturating_add(space.reserve_bytes))
+                .saturating_sub(space.available_bytes);
+            // A copy without records frees room, even on a full disk.
+            if lacking_bytes > 0 && missing_bytes(&own) > 0 {
                 let waiting = v1::CopyProgress {
                     lacking_bytes,
                     ..own
@@ -151,4 +153,76 @@ fn progress_of(group: RaftGroupId, installer: &Installer, kind: CopyKind) -> v1:
 
 fn missing_bytes(copy: &v1::CopyProgress) -> u64 {
     copy.total_bytes - copy.copied_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_faulty_disk::FaultyDisk;
+    use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, Storage, StorageConfig};
+    use chronik_types::offset::Offset;
+
+    use super::*;
+
+    /// A copy of 1,000 bytes, of which 100 were received.
+    fn installer(storage: &Storage, group: u64) -> Arc<Installer> {
+        let segment = ManifestSegment {
+            base_offset: Offset::ZERO,
+            next_offset: Offset(1),
+            first_index: 0,
+            next_index: 1,
+            log_bytes: 1000,
+            sidecar_bytes: 0,
+            is_compacted: false,
+            compacted_file: None,
+            created_ms: 0,
+            appended_ms: 0,
+        };
+        let manifest = LogManifest {
+            log_start_offset: Offset::ZERO,
+            next_offset: Offset(1),
+            last_index: 0,
+            last_term: 1,
+            term_starts: Vec::new(),
+            cleaned_offset: Offset::ZERO,
+            segments: vec![segment],
+        };
+        let installer = storage.install(RaftGroupId(group), manifest).unwrap();
+        installer.write(0, SegmentFile::Log, 0, &[0; 100]).unwrap();
+        Arc::new(installer)
+    }
+
+    #[test]
+    fn a_copy_begins_only_if_it_fits_beside_the_rest_of_those_that_run() {
+        let config = StorageConfig {
+            dir: "/data".into(),
+            ..StorageConfig::default()
+        };
+        let storage = Storage::open(config, Arc::new(FaultyDisk::new())).unwrap();
+        let (copies, installers) = (
+            CopiesInProgress::default(),
+            [0, 1].map(|n| installer(&storage, n)),
+        );
+        let space = FreeSpace {
+            available_bytes: 2000,
+            reserve_bytes: 500,
+            ..FreeSpace::default()
+        };
+        let begin = |n: usize| {
+            copies.begin(
+                RaftGroupId(n as u64),
+                (&installers[n], CopyKind::WholeLog),
+                space,
+            )
+        };
+        let lacking = || Vec::from_iter(copies.progress().iter().map(|it| it.lacking_bytes));
+        let first = begin(0).unwrap();
+        assert_eq!(begin(1).err(), Some(LacksRoom { lacking_bytes: 300 }));
+        assert_eq!(lacking(), [0, 300]);
+        copies.forget_waiting(|_| true);
+        assert_eq!(lacking(), [0]);
+        assert!(begin(1).is_err());
+        drop(first);
+        let _second = begin(1).unwrap();
+        assert_eq!((lacking(), *copies.count().borrow()), (vec![0], 1));
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_broker_raft::{AppendResponse, Membership};
+use chronik_broker_raft::{AppendResponse, LogId, Membership, Vote};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
@@ -304,19 +304,52 @@ async fn the_state_of_a_group_with_other_members_is_refused() {
 }
 
 #[tokio::test]
-async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
+async fn missed_entries_are_appended_only_for_the_current_leader_and_at_the_end_of_the_log() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    cluster.wait_for_watermark(2, 1).await;
+    cluster.router.cut(cluster.nodes[2].id);
+    for n in 0..5 {
+        cluster.ack(0, idempotent(9, 0, n, 1)).await;
+    }
+    let (leader, follower) = (cluster.replica(0).clone(), cluster.replica(2).clone());
+    let (known, last) = (
+        last_log_id(&follower).unwrap(),
+        last_log_id(&leader).unwrap(),
+    );
+    let append = async |vote, previous: LogId| {
+        let missed = (leader.log()).read_entries(previous.index + 1..last.index + 1, usize::MAX);
+        follower
+            .append_missed(vote, previous, missed.unwrap())
+            .await
+    };
+    let after_gap = LogId::new(known.term, known.index + 1);
+    assert!(append(leader.vote(), after_gap).await.is_err());
+    let earlier = Vote::committed(leader.vote().term - 1, leader.replica_id());
+    assert!(append(earlier, known).await.is_err());
+    assert_eq!(last_log_id(&follower), Some(known));
+    assert_eq!(append(leader.vote(), known).await.unwrap(), last);
+    cluster.wait_for_watermark(2, 6).await;
+    assert_eq!(cluster.read_all(2).await, cluster.read_all(0).await);
+    drop((leader, follower));
+    cluster.router.heal();
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_follower_takes_over_a_log_start_only_from_its_group_and_for_applied_records() {
     let mut cluster = with_a_follower_left_behind().await;
-    let follower = cluster.replica(2).clone();
-    let earlier = follower.offer_copy().await.unwrap().last_log_id;
-    copy_to_follower(&cluster).await.unwrap();
-    let last = last_log_id(cluster.replica(0));
-    assert!(Some(earlier) < last);
-    until("the copy is installed", || {
-        follower.high_watermark() == Offset(31)
-    })
-    .await;
-    assert_eq!(Some(follower.offer_copy().await.unwrap().last_log_id), last);
-    drop(follower);
+    assert_eq!(raise(&cluster, 0, Some(20)).await, Ok(20));
+    let (leader, follower) = (cluster.replica(0).clone(), cluster.replica(2).clone());
+    let mut recovered = follower.replica_id();
+    recovered.incarnation += 1;
+    assert_eq!(leader.log_start_for(recovered), None);
+    let start = leader.log_start_for(follower.replica_id()).unwrap();
+    assert_eq!(start, Offset(20));
+    follower.follow_log_start(start).unwrap();
+    assert_eq!(follower.log_start_offset(), follower.high_watermark());
+    drop((leader, follower));
+    cluster.router.heal();
     cluster.stop_all().await;
 }
 

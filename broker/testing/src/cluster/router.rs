@@ -325,16 +325,24 @@ pub async fn copy_log(
     term: u64,
 ) -> Result<bool, String> {
     let failed = |error: &dyn std::fmt::Display| error.to_string();
-    let offer = leader.offer_copy().await.map_err(|e| failed(&e))?;
-    let group = follower.group_id();
+    let described = leader
+        .describe_copy(Vec::new())
+        .await
+        .map_err(|e| failed(&e))?;
+    let (group, log, manifest) = (
+        follower.group_id(),
+        leader.log().clone(),
+        described.manifest,
+    );
+    let index = manifest.last_index;
     let copied = tokio::task::spawn_blocking(move || {
-        let manifest = offer.export.manifest().clone();
         let installer = storage.install(group, manifest.clone())?;
-        for segment in 0..manifest.segments.len() {
-            for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+        for (segment, wanted) in manifest.segments.iter().enumerate() {
+            let source = log.segment_source(&wanted.into())?;
+            for file in SegmentFile::BOTH {
                 loop {
                     let position = installer.received(segment, file);
-                    let bytes = offer.export.read_chunk(segment, file, position, 1000)?;
+                    let bytes = source.read_chunk(file, position, 1000)?;
                     if bytes.is_empty() {
                         break;
                     }
@@ -343,14 +351,13 @@ pub async fn copy_log(
             }
             installer.check_segment(segment)?;
         }
-        Ok::<_, chronik_storage::StorageError>((installer, offer))
+        Ok::<_, chronik_storage::StorageError>(installer)
     });
-    let (installer, offer) = copied
+    let installer = copied
         .await
         .map_err(|e| failed(&e))?
         .map_err(|e| failed(&e))?;
-    let index = offer.last_log_id.index;
-    let fetched = FetchedCopy::new(installer, &offer.state, index).map_err(|e| failed(&e))?;
+    let fetched = FetchedCopy::new(installer, &described.state, index).map_err(|e| failed(&e))?;
     let installed = follower.install_copy(term, fetched).await;
     installed.map_err(|e| failed(&e))
 }

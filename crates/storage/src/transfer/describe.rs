@@ -127,10 +127,12 @@ impl LogState {
     fn content_up_to(&self, index: u64, log_start: Offset) -> (Vec<Segment>, Vec<TermStart>) {
         let is_wanted =
             |segment: &&Segment| segment.first_index <= index && segment.next_offset > log_start;
+        let segments = self.segments.iter().filter(is_wanted).copied();
+        (segments.collect(), self.terms_up_to(index))
+    }
+
+    pub(super) fn terms_up_to(&self, index: u64) -> Vec<TermStart> {
         let has_begun = |start: &&TermStart| start.first_index <= index;
-        (
-            self.segments.iter().filter(is_wanted).copied().collect(),
-            self.term_starts.iter().filter(has_begun).copied().collect(),
-        )
+        self.term_starts.iter().filter(has_begun).copied().collect()
     }
 }

@@ -133,6 +133,7 @@ impl Installer {
     /// Its source has to be able to send any entries as a segment.
     pub fn keep_begun(&self, manifest: &mut LogManifest) {
         resume::keep_begun(&self.begun(), manifest);
+        resume::keep_terms(&self.manifest.term_starts, manifest);
     }
 
     fn begun(&self) -> Vec<BegunSegment> {

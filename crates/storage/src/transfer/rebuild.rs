@@ -81,7 +81,7 @@ impl PartitionLog {
             next_offset: damaged.next_offset,
             last_index,
             last_term: state.stored_term_at(last_index),
-            term_starts: state.term_starts.clone(),
+            term_starts: state.terms_up_to(last_index),
             cleaned_offset: state.cleaned_offset,
             segments: vec![ManifestSegment::of(&damaged)],
         };
@@ -142,7 +142,12 @@ impl Rebuild {
             cleaned_offset: installer.manifest().cleaned_offset,
             origin: Origin::Replica,
         };
-        installer.commit_by(|log| log.core.signals.replace(log.clone(), replacement))
+        installer.commit_by(|log| {
+            log.core.signals.replace(log.clone(), replacement)?;
+            // The next repair may need the room of the old files.
+            log.core.removals.wait(None);
+            Ok(())
+        })
     }
 }
 

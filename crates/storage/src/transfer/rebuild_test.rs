@@ -239,7 +239,10 @@ fn the_clean_offset_is_copied_only_with_the_front_of_the_log() {
         assert_eq!(cleaned, expected.map(Offset));
     };
     check(0..2, 100, 30, Some(30));
-    check(1..2, 50, 30, Some(50));
+    check(1..3, 50, 30, Some(50));
     // Compaction has continued since the segments were chosen.
-    check(1..2, 60, 0, None);
+    check(1..3, 60, 0, None);
+    // That does not matter for one segment with the same entries.
+    check(1..2, 60, 0, Some(60));
+    check(0..1, 100, 30, Some(100));
 }

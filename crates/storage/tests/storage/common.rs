@@ -11,8 +11,8 @@ use bytes::Bytes;
 use chronik_faulty_disk::{Fault, FaultyDisk, Operation};
 use chronik_storage::disk::RealDisk;
 use chronik_storage::{
-    Export, Installer, LogEntry, LogManifest, OnDurable, OpenError, PartitionLog, Payload,
-    SegmentFile, Storage, StorageConfig, StorageError,
+    Installer, LogEntry, LogManifest, OnDurable, OpenError, PartitionLog, Payload, SegmentFile,
+    Storage, StorageConfig, StorageError,
 };
 use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::epoch::LeaderEpoch;
@@ -47,7 +47,7 @@ pub fn open(disk: &FaultyDisk) -> Storage {
 pub fn open_with(disk: &FaultyDisk, change: impl FnOnce(&mut StorageConfig)) -> Storage {
     let mut config = small_config();
     change(&mut config);
-    Storage::open(config, Arc::new(disk.clone())).unwrap()
+    open_settled(config, disk).unwrap()
 }
 
 /// Opens a storage whose WAL file is so large that nothing is recycled.
@@ -88,11 +88,16 @@ pub fn open_tight(disk: &FaultyDisk) -> Result<Storage, OpenError> {
         wal_files_max: StorageConfig::default().wal_files_max,
         ..small_config()
     };
-    Storage::open(config, Arc::new(disk.clone()))
+    open_settled(config, disk)
 }
 
 pub fn try_open(disk: &FaultyDisk) -> Result<Storage, OpenError> {
-    Storage::open(small_config(), Arc::new(disk.clone()))
+    open_settled(small_config(), disk)
+}
+
+/// Opens the storage, and waits until the files are gone that its start has found superfluous.
+fn open_settled(config: StorageConfig, disk: &FaultyDisk) -> Result<Storage, OpenError> {
+    Storage::open(config, Arc::new(disk.clone())).inspect(Storage::wait_for_removals)
 }
 
 /// One batch with `records` records and a body of `body_size` bytes.
@@ -239,6 +244,66 @@ pub fn set_log_start(log: &PartitionLog, offset: Offset) -> Result<(), StorageEr
     durably(|done| log.set_log_start(offset, done))
 }
 
+/// A description of a log, and the replica that sends its segments.
+pub struct Export {
+    log: PartitionLog,
+    manifest: LogManifest,
+}
+
+/// Describes a log as a source does for another broker.
+pub trait Exporting {
+    fn export(&self, upto_index: u64) -> Result<Export, StorageError>;
+    fn export_files(&self, upto_index: u64) -> Result<Export, StorageError>;
+}
+
+impl Exporting for PartitionLog {
+    fn export(&self, upto_index: u64) -> Result<Export, StorageError> {
+        Ok(Export::of(
+            self,
+            self.describe(Offset::ZERO, upto_index, &[])?,
+        ))
+    }
+
+    fn export_files(&self, upto_index: u64) -> Result<Export, StorageError> {
+        Ok(Export::of(self, self.describe_files(upto_index)?))
+    }
+}
+
+impl Export {
+    /// The manifest passes its encoding.
+    pub fn of(log: &PartitionLog, manifest: LogManifest) -> Export {
+        Export {
+            log: log.clone(),
+            manifest: LogManifest::decode(&manifest.encode(ClusterLevel::TOP)).unwrap(),
+        }
+    }
+
+    pub fn manifest(&self) -> &LogManifest {
+        &self.manifest
+    }
+
+    /// Fewer than `max_bytes` only at the end of the file.
+    pub fn read_chunk(
+        &self,
+        segment: usize,
+        file: SegmentFile,
+        position: u64,
+        max_bytes: usize,
+    ) -> Result<Bytes, StorageError> {
+        let (wanted, mut out) = (&self.manifest.segments[segment], Vec::new());
+        let end = wanted.file_bytes(file).min(position + max_bytes as u64);
+        while position + (out.len() as u64) < end {
+            let source = self.log.segment_source(&wanted.into())?;
+            out.extend(source.read_chunk(
+                file,
+                position + out.len() as u64,
+                max_bytes - out.len(),
+            )?);
+        }
+        Ok(out.into())
+    }
+}
+
 /// An installer that has received every file of the export, each in one piece.
 pub fn receive_all(storage: &Storage, id: RaftGroupId, export: &Export) -> Installer {
     let installer = storage.install(id, export.manifest().clone()).unwrap();
@@ -259,7 +324,7 @@ pub fn rebuild(log: &PartitionLog, peer: &PartitionLog, all: bool) -> Result<boo
         return Ok(false);
     };
     let export = peer.export_files(upto)?;
-    let manifest = LogManifest::decode(&export.manifest().encode()).unwrap();
+    let manifest = export.manifest().clone();
     let Some((installer, rebuild)) = log.rebuild(manifest)? else {
         return Ok(false);
     };

@@ -17,6 +17,7 @@ mod no_room;
 mod page_cache;
 mod prewrite;
 mod rebuild;
+mod removals;
 mod start;
 mod transfer;
 mod wal_folder;

@@ -41,8 +41,7 @@ pub async fn download(
 ) -> Result<(), FetchError> {
     let group = sources.first().ok_or(FetchError::NoPeer)?.group();
     let space = shared.storage.folders().data.space();
-    let room_bytes = space.available_bytes.saturating_sub(space.reserve_bytes);
-    let _listed = shared.copies.begin(group, (installer, kind), room_bytes)?;
+    let _listed = shared.copies.begin(group, (installer, kind), space)?;
     let source = |client: &CatchUpSource| Source {
         client: client.clone(),
         is_unreachable: AtomicBool::new(false),

@@ -178,11 +178,11 @@ async fn catch_up(shared: Arc<Shared>, request: LogCopyRequest) -> Result<bool, 
     let description = leader.describe(Vec::new()).await?;
     // A leader of an earlier release has sent its term only with its request.
     let term = description.term.unwrap_or(request.term);
+    replica.check_history(term, &description.manifest)?;
     if term != request.term || replica.log().committed() >= Some(request.purged_index) {
         // The request is outdated. The leader sends another if there is still a need.
         return Ok(false);
     }
-    replica.check_history(term, &description.manifest)?;
     if let Some(missed) = MissedEntries::find(&replica, &request, &description) {
         return missed.fetch(&shared, &replica).await.map(|()| false);
     }

@@ -110,6 +110,7 @@ async fn a_replica_behind_the_start_of_the_leaders_log_requests_a_copy() {
         group: RaftGroupId(5),
         leader: replica(ONE),
         term: 3,
+        purged_index: HAS_UP_TO + 1,
     };
     assert_eq!(two.behind.recv().await, Some(behind));
 }

@@ -4,6 +4,7 @@ use super::*;
 
 fn due_at(log: &PartitionLog, now_ms: i64) -> Option<CompactionReason> {
     log.compaction_due(&SETTINGS, log.log_end_offset(), now_ms)
+        .map(|due| due.reason)
 }
 
 #[test]
@@ -46,8 +47,9 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_segments_are_merged() {
     log.roll().unwrap();
     write(&log, &[("a", "3")]);
     log.roll().unwrap();
-    // Raft may still need the entries.
-    assert!(due_at(&log, 100).is_none());
+    // Raft has to purge the entries first.
+    let due = log.compaction_due(&SETTINGS, log.log_end_offset(), 100);
+    assert_eq!(due.unwrap().last_index, next_index(&log) - 1);
     assert_eq!(compact_at(&log, 100).records_removed, 0);
     purge_all(&log).unwrap();
     assert_eq!(due_at(&log, 100), Some(CompactionReason::DirtyRatio));

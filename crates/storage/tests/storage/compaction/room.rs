@@ -49,6 +49,7 @@ impl Full {
         };
         self.log
             .compaction_due(&settings, self.log.log_end_offset(), 0)
+            .map(|due| due.reason)
     }
 }
 

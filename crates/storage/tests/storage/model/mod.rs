@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{
-    Export, Installer, LogEntry, LogManifest, OpenError, PartitionLog, Payload, SegmentState,
-    Storage, StorageError,
+    Installer, LogEntry, OpenError, PartitionLog, Payload, SegmentState, Storage, StorageError,
 };
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batches as batches_in;

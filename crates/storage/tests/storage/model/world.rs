@@ -300,7 +300,7 @@ impl World {
 
     /// Copies everything; `None` if the power fails or the disk is full.
     fn send(&self, export: &Export, to: u64) -> Option<Installer> {
-        let manifest = LogManifest::decode(&export.manifest().encode()).unwrap();
+        let manifest = export.manifest().clone();
         let storage = self.storage.as_ref()?;
         // Normally, all copies for a Raft group are of the same log. Here they are not.
         storage.forget_unfinished_copy(group(to));

@@ -73,12 +73,13 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
     storage_of_peer.close().unwrap();
     let path = files(&disk)[4].clone();
     assert!(damage(&disk, &path, Damage::Flip(50)));
-    let (_storage, log) = open_with_log(&disk);
+    let (storage, log) = open_with_log(&disk);
     notice(&log);
     let before = (facts(&log), files(&disk));
     // The peer has the same damage.
     assert!(damage(&peer_disk, &path, Damage::Flip(50)));
     assert!(rebuild(&log, &peer, false).unwrap_err().is_damage());
+    storage.wait_for_removals();
     assert_eq!((facts(&log), files(&disk)), before);
     // A peer that is behind, and one with another history.
     let (_, _short, short) = replica(20, 3000);
@@ -94,6 +95,7 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
         matches!(refused, StorageError::NotRebuilt { .. }),
         "{refused}"
     );
+    storage.wait_for_removals();
     assert_eq!((facts(&log), files(&disk)), before);
     assert!(log.is_damaged());
 }

@@ -1,13 +1,12 @@
-//! Copies a log's content from one broker to another: an export never changes, damaged data is
+//! Copies a log's content from one broker to another: a copy holds no deletion back, damaged data is
 //! refused, and a log is replaced as a whole or not at all.
 
+mod entries;
 mod restart;
 
 use bytes::Bytes;
 use chronik_faulty_disk::FaultyDisk;
-use chronik_storage::{
-    Disk, Export, Installer, LogManifest, PartitionLog, Purged, SegmentFile, Storage, StorageError,
-};
+use chronik_storage::{Disk, Installer, PartitionLog, Purged, SegmentFile, Storage, StorageError};
 
 use crate::common::*;
 
@@ -62,7 +61,7 @@ fn send_rest(export: &Export, installer: &Installer, segment: usize) -> u64 {
 }
 
 fn send(export: &Export, storage: &Storage, group_id: u64) -> Installer {
-    let manifest = LogManifest::decode(&export.manifest().encode()).unwrap();
+    let manifest = export.manifest().clone();
     let installer = storage.install(group(group_id), manifest).unwrap();
     (0..export.manifest().segments.len())
         .for_each(|segment| send_segment(export, &installer, segment));
@@ -187,11 +186,11 @@ fn an_install_replaces_a_log_that_is_in_use_and_an_incomplete_one_changes_nothin
     ));
     let dropped = send(&export, &storage, 1);
     drop(dropped);
+    storage.wait_for_removals();
     assert_eq!(
         (entries(&old), read_all(&old), paths_with(&disk, "/1/")),
         before
     );
-    let reader = old.export(11).unwrap();
     // This append is in flight while the content changes.
     let (done, receiver) = callback();
     old.append(vec![blank(14, 3)], done).unwrap();
@@ -199,15 +198,8 @@ fn an_install_replaces_a_log_that_is_in_use_and_an_incomplete_one_changes_nothin
     answer(&receiver).unwrap();
     assert_eq!(old.last_entry_id(), Some((39, 6)));
     assert_eq!(read_all(&old), read_all(&log));
-    // An export still reads the old files.
-    let first = &before.2[0];
-    assert!(disk.content(first).is_some());
-    assert_eq!(
-        pieces(&reader, 0, SegmentFile::Log).concat(),
-        before.1.concat()
-    );
-    drop(reader);
-    assert!(disk.content(first).is_none());
+    storage.wait_for_removals();
+    assert!(disk.content(&before.2[0]).is_none());
     fill_mixed(&old, 40..45);
     storage.close().unwrap();
     let (_again, log) = open_with_log(&disk.crash(&mut || false));
@@ -215,22 +207,22 @@ fn an_install_replaces_a_log_that_is_in_use_and_an_incomplete_one_changes_nothin
 }
 
 #[test]
-fn exported_segments_stay_readable_after_their_deletion() {
+fn retention_deletes_segments_that_a_copy_is_reading() {
     let (disk, storage, log) = replica(60, 3000);
     log.roll().unwrap();
-    let count = log.segments().len();
     let export = log.export(59).unwrap();
-    let expected = read_all(&log);
-    let first = paths_with(&disk, "/1/")[0].clone();
+    let reading = log
+        .segment_source(&(&export.manifest().segments[0]).into())
+        .unwrap();
+    assert_eq!(
+        reading.read_chunk(SegmentFile::Log, 0, 10).unwrap().len(),
+        10
+    );
     log.save_replica_state(59, Bytes::new());
     set_log_start(&log, log.log_end_offset()).unwrap();
     purge(&log, 59).unwrap();
-    eventually("the segments leave the log", || log.segments().is_empty());
-    let sent: Vec<Bytes> = (0..count)
-        .map(|segment| pieces(&export, segment, SegmentFile::Log).concat().into())
-        .collect();
-    assert_eq!(sent.concat(), expected.concat());
-    assert!(disk.content(&first).is_some());
+    log.wait_until_trimmed().unwrap();
+    assert!(paths_with(&disk, "/1/").is_empty());
     // An empty log can be sent too.
     let empty = log.export(59).unwrap();
     assert!(empty.manifest().segments.is_empty());
@@ -238,8 +230,6 @@ fn exported_segments_stay_readable_after_their_deletion() {
     let copy = storage.open_log(group(2)).unwrap();
     assert_eq!(copy.last_entry_id(), Some((59, 9)));
     assert_eq!(copy.log_start_offset(), log.log_end_offset());
-    drop(export);
-    assert!(paths_with(&disk, "/1/").is_empty());
     fill_mixed(&copy, 60..64);
     let export = copy.export(63).unwrap();
     storage.delete_logs(&[group(2)]).unwrap();
@@ -252,7 +242,7 @@ fn exported_segments_stay_readable_after_their_deletion() {
 
 /// A segment without records ends where it begins, and so would the next one.
 #[test]
-fn the_end_of_an_export_removes_no_files_that_came_later() {
+fn a_late_removal_takes_no_files_that_came_later() {
     let (disk, storage, log) = replica(5, 3000);
     log.roll().unwrap();
     append(&log, vec![blank(5, 1)]).unwrap();
@@ -261,13 +251,15 @@ fn the_end_of_an_export_removes_no_files_that_came_later() {
     let end = log.log_end_offset();
     assert_eq!(export.manifest().segments.last().unwrap().base_offset, end);
     log.save_replica_state(5, Bytes::new());
+    disk.stall_removals(true);
     set_log_start(&log, end).unwrap();
     purge(&log, 5).unwrap();
     eventually("the segments leave the log", || log.segments().is_empty());
     fill_mixed(&log, 6..10);
     log.roll().unwrap();
     let expected = read_all(&log);
-    drop(export);
+    disk.stall_removals(false);
+    storage.wait_for_removals();
     storage.close().unwrap();
     let again = open(&disk.crash(&mut || false));
     assert!(again.damaged().is_empty(), "{:?}", again.damaged());
@@ -325,6 +317,7 @@ fn an_interrupted_copy_continues_with_the_received_data() {
     let installer = installer.go_on(second.manifest().clone()).unwrap();
     assert!(!paths_with(&disk, "/6/").is_empty());
     drop(installer);
+    storage.wait_for_removals();
     assert!(paths_with(&disk, "/6/").is_empty());
 }
 

@@ -99,6 +99,7 @@ fn check_in_force(disk: &FaultyDisk, storage: Storage, log: &PartitionLog) {
     assert_eq!(copy.last_entry_id(), log.last_entry_id());
     assert_eq!(read_all(&copy), read_all(log));
     assert!(!is_left(&storage));
+    storage.wait_for_removals();
     let names = files(disk);
     assert!(descriptions(disk).is_empty(), "{names:?}");
     // A start that cleans up finds nothing to remove.
@@ -349,6 +350,7 @@ fn a_discarded_copy_is_deleted_and_its_file_names_are_not_reused() {
         let storage = open(&disk);
         storage.forget_unfinished_copy(group(GROUP));
         assert!(!is_left(&storage));
+        storage.wait_for_removals();
         assert!(files(&disk).is_empty(), "{:?}", files(&disk));
         let installer = half(&storage, &export);
         let new = files(&disk);

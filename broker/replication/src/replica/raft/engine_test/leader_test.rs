@@ -1,7 +1,7 @@
 //! Tests of what a leader sends to its followers, and of what a follower that lags may hold up.
 
 use chronik_faulty_disk::FaultyDisk;
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::mpsc;
 
 use super::bench::Bench;
@@ -102,12 +102,28 @@ async fn upkeep_is_requested_when_a_purge_is_no_longer_held_back() {
     let mut bench = Bench::on(FaultyDisk::new(), 64 << 20, dependencies);
     bench.lead();
     bench.propose(100);
-    assert_eq!(bench.replica.engine().purgeable(2), Some(1));
+    assert_eq!(
+        bench.replica.engine().purgeable(2, &[]),
+        Some(2),
+        "outside the ISR"
+    );
+    assert_eq!(bench.replica.engine().purgeable(2, &[BrokerId(2)]), Some(1));
     bench.step();
     assert!(upkeep.is_empty());
     bench.confirm(false);
     assert_eq!(upkeep.try_recv(), Ok(RaftGroupId(1)));
-    assert_eq!(bench.replica.purge_target(), Some(2));
+    assert_eq!(bench.replica.engine().purgeable(2, &[BrokerId(2)]), Some(2));
+}
+
+/// The ISR does not change while the controllers are down.
+#[tokio::test]
+async fn a_stuck_follower_in_the_isr_holds_a_purge_back_only_briefly() {
+    let mut bench = Bench::new();
+    bench.lead();
+    bench.propose(100);
+    let purgeable = || bench.replica.engine().purgeable(2, &[BrokerId(2)]);
+    assert_eq!(purgeable(), Some(1));
+    until("the purge is released", || purgeable() == Some(2)).await;
 }
 
 #[tokio::test]
