@@ -46,9 +46,10 @@ settings! {
         /// Records are rejected while the disk has less free space than this. By default a twentieth of the disk,
         /// between 1 and 4 GiB, but at most a tenth of it.
         reserve_bytes: Option<u64> = None;
-        /// How fast sealed segments are read to detect damage; 0: never.
-        scrub_bytes_per_second: u64 = 1024 * 1024;
-        /// How often all sealed segments are read, if `scrub-bytes-per-second` allows it.
+        /// How fast sealed segments are read to detect damage; 0: never. Not set: at least 1 MiB/s, and fast enough to
+        /// read all in 12 days, or in `scrub-interval-ms` if that is longer.
+        scrub_bytes_per_second: Option<u64> = None;
+        /// How often all sealed segments are read, if the rate allows it.
         scrub_interval_ms: u64 = 24 * 60 * 60 * 1000, at_least 1;
     }
 }

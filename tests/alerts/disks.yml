@@ -105,3 +105,17 @@ tests:
               summary: "Damaged logs on b1: 1."
               runbook: docs/runbooks.md#chroniklogsdamaged
       - { alertname: ChronikLogsDamaged, eval_time: 25m }
+
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_broker_scrub_round_seconds{instance="b1"}', values: 1209360+60x24 0x9 }
+    alert_rule_test:
+      - { alertname: ChronikScrubLate, eval_time: 14m }
+      - alertname: ChronikScrubLate
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: b1 }
+            exp_annotations:
+              summary: "The scrub on b1 has not completed its round in two weeks."
+              runbook: docs/runbooks.md#chronikscrublate
+      - { alertname: ChronikScrubLate, eval_time: 25m }

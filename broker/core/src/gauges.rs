@@ -57,6 +57,7 @@ struct Values {
     producer_ids: usize,
     producer_state_bytes: usize,
     log_bytes: u64,
+    log_disk_bytes: u64,
     total: Traffic,
     topics: Vec<TopicValues>,
     topics_left_out: usize,
@@ -100,6 +101,7 @@ impl ReplicaGauges {
             values.in_flight_bytes += replica.in_flight_bytes();
             values.producer_ids += replica.producer_count();
             values.producer_state_bytes += replica.producer_state_bytes();
+            values.log_disk_bytes += replica.log().disk_bytes();
             *sizes
                 .entry(replica.log_config().place.topic_id)
                 .or_default() += replica.log().size_bytes();
@@ -168,6 +170,9 @@ impl Values {
         )?;
         let help = "Topics without series of their own, beyond `telemetry.metrics-series-max`";
         scrape.gauge("chronik_broker_topics_left_out", help, self.topics_left_out)?;
+        let help =
+            "Bytes that the replicas take on this disk: their records, `.raft` files and indexes";
+        scrape.gauge("chronik_broker_log_disk_bytes", help, self.log_disk_bytes)?;
         let help = "Bytes of records in the replicas on this disk";
         scrape.gauge("chronik_broker_log_bytes", help, self.log_bytes)?;
         let sizes = self

@@ -3,6 +3,7 @@
 //! Invariant: every metric registered here is updated by the code that holds its handle.
 
 pub mod disks;
+mod scrub;
 mod traffic;
 mod writes;
 
@@ -15,6 +16,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
+pub use scrub::ScrubMetrics;
 pub use traffic::{TopicTraffic, Traffic, TrafficCounters};
 pub use writes::WriteMetrics;
 
@@ -72,6 +74,7 @@ pub struct BrokerMetrics {
     pub wal_files: Gauge,
     wal_written_bytes: Counter,
     pub writes: WriteMetrics,
+    pub scrub: ScrubMetrics,
     pub replicas_incomplete: Gauge,
     pub peers_connected: Gauge,
     pub peer_connections: Gauge,
@@ -172,6 +175,7 @@ impl BrokerMetrics {
             wal_files: add_to(registry, WAL_FILES, "Files of the WAL that are in use"),
             wal_written_bytes: add_to(registry, WAL_WRITTEN_BYTES, "Bytes written to the WAL"),
             writes: WriteMetrics::register(registry),
+            scrub: ScrubMetrics::register(registry),
             forced_recoveries: add_to(
                 registry,
                 FORCED_RECOVERIES,

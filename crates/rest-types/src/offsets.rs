@@ -23,7 +23,7 @@ pub struct PartitionOffsets {
     pub end_offset: Option<i64>,
     /// Below `end_offset` while a transaction is open.
     pub last_stable_offset: Option<i64>,
-    /// Bytes on the leader's disk.
+    /// Bytes of the records on the leader's disk.
     pub size_bytes: Option<u64>,
     /// In the order of the assignment.
     pub replicas: Vec<ReplicaOffsets>,

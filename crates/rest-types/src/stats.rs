@@ -29,7 +29,7 @@ pub struct Stats {
 pub struct ClusterStats {
     #[serde(flatten)]
     pub rates: Rates,
-    /// Bytes of all replicas on the disks.
+    /// Bytes of all replicas on the disks, with their `.raft` files and indexes.
     pub disk_bytes: Option<u64>,
     /// Free bytes. A file system that brokers share counts once for each.
     pub available_bytes: Option<u64>,
@@ -46,7 +46,7 @@ pub struct BrokerStats {
     pub broker_id: i32,
     #[serde(flatten)]
     pub rates: Rates,
-    /// Bytes of its replicas.
+    /// Bytes of its replicas, with their `.raft` files and indexes.
     pub disk_bytes: Option<u64>,
     /// Null if the broker did not answer, or is older than 0.2.
     pub disk: Option<Disk>,
@@ -168,11 +168,11 @@ pub struct TopicStats {
 pub struct TopicUsage {
     #[serde(flatten)]
     pub rates: Rates,
-    /// Bytes of one copy on the disks, without what is only in the tier.
+    /// Bytes of the records in one copy on the disks, without what is only in the tier.
     pub size_bytes: Option<u64>,
     /// Bytes of one copy, with what is only in the tier. The order by size uses it.
     pub total_bytes: Option<u64>,
-    /// Bytes of all replicas, on the brokers that answered.
+    /// Bytes of all replicas with their `.raft` files and indexes, on the brokers that answered.
     pub disk_bytes: Option<u64>,
     /// End offsets minus start offsets. With compaction or transactions, there are fewer records than that.
     pub offset_count: Option<u64>,

@@ -38,9 +38,10 @@ pub struct StorageConfig {
     /// Records are refused when the disk has less free space than this. `None`: a twentieth of the
     /// disk, between 1 and 4 GiB, but at most a tenth of it.
     pub reserve_bytes: Option<u64>,
-    /// Read rate of the scrub, which checks sealed segments for bit rot; 0 turns it off.
-    pub scrub_bytes_per_second: u64,
-    /// Time from the start of one scrub pass to the start of the next, if the rate allows it.
+    /// Read rate of the scrub, which checks sealed segments for bit rot; 0 turns it off. `None`: it follows the stored
+    /// bytes.
+    pub scrub_bytes_per_second: Option<u64>,
+    /// Time from the start of one scrub round to the start of the next, if the rate allows it.
     pub scrub_interval: Duration,
 }
 
@@ -59,7 +60,7 @@ impl Default for StorageConfig {
             open_files_max: 1024,
             unsynced_files_max: 64 << 10,
             reserve_bytes: None,
-            scrub_bytes_per_second: 1 << 20,
+            scrub_bytes_per_second: None,
             scrub_interval: Duration::from_secs(24 * 60 * 60),
         }
     }

@@ -1,25 +1,30 @@
 //! Counters and statistics of the storage, for metrics.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
+
+use chronik_types::clock::now_ms;
 
 /// Gets the size of each frame of the WAL, and the time that its write and fsync took. Must not block.
 pub type WalObserver = Box<dyn Fn(u64, Duration) + Send + Sync>;
 
-/// Counters that only rise.
+/// Counters that only rise, and the start of the scrub's round.
 #[derive(Default)]
 pub struct Counters {
     pub wal_observer: OnceLock<WalObserver>,
     wal_syncs: AtomicU64,
     wal_sync_micros: AtomicU64,
     pub checkpoints: AtomicU64,
+    pub checkpoint_bytes: AtomicU64,
     pub checkpoint_syncs: AtomicU64,
     pub flush_retries: AtomicU64,
     pub segments_deleted: AtomicU64,
     pub segment_bytes_deleted: AtomicU64,
     pub scrubbed_bytes: AtomicU64,
-    pub scrub_passes: AtomicU64,
+    pub scrub_rounds: AtomicU64,
+    /// In ms since the Unix epoch; 0 between two rounds.
+    pub scrub_began_ms: AtomicI64,
     pub compactions: AtomicU64,
 }
 
@@ -56,6 +61,8 @@ pub struct StorageStats {
     /// The size from which an append is prewritten now.
     pub prewrite_threshold_bytes: u64,
     pub checkpoints: u64,
+    /// The sum of their files' sizes.
+    pub checkpoint_bytes: u64,
     /// Their fsyncs of segment files and folders.
     pub checkpoint_syncs: u64,
     /// How often the flusher retried because the disk had been full.
@@ -64,7 +71,9 @@ pub struct StorageStats {
     pub segment_bytes_deleted: u64,
     pub scrubbed_bytes: u64,
     /// How often the scrub has checked all segments.
-    pub scrub_passes: u64,
+    pub scrub_rounds: u64,
+    /// For how long its present round has run, also in earlier processes; zero between two rounds.
+    pub scrub_round_age: Duration,
     pub compactions: u64,
 }
 
@@ -75,12 +84,19 @@ impl StorageStats {
             wal_syncs: get(&counters.wal_syncs),
             wal_sync_micros: get(&counters.wal_sync_micros),
             checkpoints: get(&counters.checkpoints),
+            checkpoint_bytes: get(&counters.checkpoint_bytes),
             checkpoint_syncs: get(&counters.checkpoint_syncs),
             flush_retries: get(&counters.flush_retries),
             segments_deleted: get(&counters.segments_deleted),
             segment_bytes_deleted: get(&counters.segment_bytes_deleted),
             scrubbed_bytes: get(&counters.scrubbed_bytes),
-            scrub_passes: get(&counters.scrub_passes),
+            scrub_rounds: get(&counters.scrub_rounds),
+            scrub_round_age: match counters.scrub_began_ms.load(Ordering::Relaxed) {
+                0 => Duration::ZERO,
+                began_ms => {
+                    Duration::from_millis(now_ms().saturating_sub(began_ms).try_into().unwrap_or(0))
+                }
+            },
             compactions: get(&counters.compactions),
             ..StorageStats::default()
         }

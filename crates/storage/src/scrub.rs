@@ -1,21 +1,35 @@
 //! The scrub: reads sealed segments at a low rate and checks every byte, so that bit rot is found
 //! while the other replicas still have the data.
 //!
-//! Invariant: the scrub changes nothing. It reports damage in the same way as a read does.
+//! Invariant: the scrub changes no log. It reports damage in the same way as a read does. A round checks each log up to
+//! the last segment that was sealed when it got there, so it ends however fast the logs grow.
+
+mod place;
+
+pub use place::PlaceFile;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use chronik_types::clock::now_ms;
 use parking_lot::{Condvar, Mutex};
 
+use self::place::{ScrubPlace, SegmentEnd};
 use crate::counters::Counters;
 use crate::partition_log::Log;
 use crate::partition_log::core::{Core, Logs};
 use crate::segment::Segment;
 
 /// Leaves the disk to the broker while it starts up.
-const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
+const FIRST_READ_AFTER: Duration = Duration::from_secs(60);
+/// The time for which the default rate plans a round. The manual promises two weeks, which leaves two days for restarts
+/// and for times in which commits come first.
+const PLANNED_ROUND: Duration = Duration::from_secs(12 * 24 * 60 * 60);
+const DEFAULT_RATE_MIN: u64 = 1 << 20;
+/// How often the default rate follows the stored bytes.
+const RATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Longest pause after one read, however low the rate.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -50,54 +64,179 @@ pub struct Scrub {
     pub core: Arc<Core>,
     pub logs: Arc<Logs>,
     pub stop: Arc<Stop>,
-    pub bytes_per_second: u64,
-    /// Time from the start of one pass to the start of the next; a longer pass delays the next one.
+    pub file: PlaceFile,
+    /// `None`: it follows the stored bytes.
+    pub bytes_per_second: Option<u64>,
+    /// Time from the start of one round to the start of the next; a longer round delays the next one.
     pub interval: Duration,
+}
+
+/// Spaces the reads of a round.
+struct Pacer<'a> {
+    scrub: &'a Scrub,
+    bytes_per_second: u64,
+    rate_set_at: Instant,
+    last_pause_ended_at: Instant,
 }
 
 impl Scrub {
     /// Runs until `stop` is set.
     pub fn run(self) {
-        let mut pause = FIRST_PASS_AFTER.min(self.interval);
-        while self.stop.wait(pause).is_continue() {
-            let started = Instant::now();
-            if self.pass().is_break() {
+        let mut last = self.file.read();
+        last.inspect(|place| self.publish(place));
+        let mut pause_min = FIRST_READ_AFTER.min(self.interval);
+        loop {
+            let due_in = last.map_or(Duration::ZERO, |last| {
+                due_in(&last, self.interval, now_ms())
+            });
+            if self.stop.wait(due_in.max(pause_min)).is_break() {
                 return;
             }
-            Counters::add(&self.core.counters.scrub_passes, 1);
-            pause = self.interval.saturating_sub(started.elapsed());
+            let unfinished = last.filter(|last| !last.is_complete);
+            let mut place = unfinished.unwrap_or_else(|| ScrubPlace::at_start(now_ms()));
+            if self.finish_round(&mut place).is_break() {
+                return;
+            }
+            Counters::add(&self.core.counters.scrub_rounds, 1);
+            (last, pause_min) = (Some(place), Duration::ZERO);
         }
     }
 
-    fn pass(&self) -> ControlFlow<()> {
-        for log in self.logs.all() {
-            let segments: Vec<Segment> = {
-                let state = log.lock();
-                let sealed = state.segments.iter().filter(|segment| segment.is_sealed);
-                sealed.copied().collect()
-            };
-            for segment in segments {
-                self.segment(&log, segment)?;
+    fn finish_round(&self, place: &mut ScrubPlace) -> ControlFlow<()> {
+        self.save(place);
+        let mut pacer = Pacer {
+            scrub: self,
+            bytes_per_second: self.rate(),
+            rate_set_at: Instant::now(),
+            last_pause_ended_at: Instant::now(),
+        };
+        let mut groups = self.logs.group_ids();
+        groups.retain(|group| *group >= place.group);
+        for log in groups.into_iter().filter_map(|group| self.logs.get(group)) {
+            if log.group != place.group {
+                (place.group, place.end) = (log.group, SegmentEnd::default());
+            }
+            let last = last_sealed_end(&log);
+            while place.end < last
+                && let Some(segment) = sealed_after(&log, place.end)
+            {
+                check(&log, segment, &mut pacer)?;
+                place.end = SegmentEnd::of(&segment);
+                self.save(place);
             }
         }
+        place.is_complete = true;
+        self.save(place);
         ControlFlow::Continue(())
     }
 
-    fn segment(&self, log: &Log, segment: Segment) -> ControlFlow<()> {
-        let mut pace = |bytes: u64| {
-            Counters::add(&self.core.counters.scrubbed_bytes, bytes);
-            let nanos =
-                u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_per_second.max(1));
-            let pause = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-            self.stop.wait(pause.min(PAUSE_MAX))
-        };
-        let verified = log
-            .view(segment)
-            .verify(&mut |_, _, _, _| Ok(()), &mut pace);
-        match log.explain(&segment, verified) {
-            Ok(Some(flow)) => flow,
-            // The segment has left the log, or its damage is recorded now.
-            Ok(None) | Err(_) => ControlFlow::Continue(()),
+    fn save(&self, place: &ScrubPlace) {
+        self.file.write(place);
+        self.publish(place);
+    }
+
+    fn publish(&self, place: &ScrubPlace) {
+        let began_ms = if place.is_complete { 0 } else { place.began_ms };
+        let published = &self.core.counters.scrub_began_ms;
+        published.store(began_ms, Ordering::Relaxed);
+    }
+
+    fn rate(&self) -> u64 {
+        self.bytes_per_second.unwrap_or_else(|| {
+            let logs = self.logs.all().into_iter();
+            let sizes = logs.map(|log| log.lock().segments.sizes().disk_bytes);
+            default_rate(sizes.sum(), self.interval)
+        })
+    }
+}
+
+impl Pacer<'_> {
+    /// Waits until these bytes have taken their time. The read counts, but a slow one earns no burst.
+    fn pass(&mut self, bytes: u64) -> ControlFlow<()> {
+        Counters::add(&self.scrub.core.counters.scrubbed_bytes, bytes);
+        if self.rate_set_at.elapsed() >= RATE_INTERVAL {
+            (self.bytes_per_second, self.rate_set_at) = (self.scrub.rate(), Instant::now());
         }
+        let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_per_second.max(1));
+        let time = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        let pause = time.saturating_sub(self.last_pause_ended_at.elapsed());
+        self.scrub.stop.wait(pause.min(PAUSE_MAX))?;
+        self.last_pause_ended_at = Instant::now();
+        ControlFlow::Continue(())
+    }
+}
+
+/// An interval that is longer than the planned round asks for less work, so the round may take all of it.
+fn default_rate(stored_bytes: u64, interval: Duration) -> u64 {
+    let seconds = PLANNED_ROUND.max(interval).as_secs();
+    stored_bytes.div_ceil(seconds).max(DEFAULT_RATE_MIN)
+}
+
+/// Time until the scrub goes on from this place. It is at most the interval, even if the clock was set back.
+fn due_in(place: &ScrubPlace, interval: Duration, now_ms: i64) -> Duration {
+    if !place.is_complete {
+        return Duration::ZERO;
+    }
+    let passed_ms = u64::try_from(now_ms.saturating_sub(place.began_ms)).unwrap_or(0);
+    interval.saturating_sub(Duration::from_millis(passed_ms))
+}
+
+fn last_sealed_end(log: &Log) -> SegmentEnd {
+    let state = log.lock();
+    let last = state.segments.iter().rfind(|segment| segment.is_sealed);
+    last.map(SegmentEnd::of).unwrap_or_default()
+}
+
+fn sealed_after(log: &Log, end: SegmentEnd) -> Option<Segment> {
+    let state = log.lock();
+    let at = state
+        .segments
+        .partition_point(|segment| SegmentEnd::of(segment) <= end);
+    let next = state.segments.get(at).copied();
+    next.filter(|segment| segment.is_sealed && !state.is_deleted)
+}
+
+fn check(log: &Log, segment: Segment, pacer: &mut Pacer<'_>) -> ControlFlow<()> {
+    let verified = log
+        .view(segment)
+        .verify(&mut |_, _, _, _| Ok(()), &mut |bytes| pacer.pass(bytes));
+    match log.explain(&segment, verified) {
+        Ok(Some(flow)) => flow,
+        // The segment has left the log, or its damage is recorded now.
+        Ok(None) | Err(_) => ControlFlow::Continue(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+    const TB: u64 = 1_000_000_000_000;
+
+    #[test]
+    fn the_default_rate_finishes_a_round_in_twelve_days_at_any_size() {
+        assert_eq!(default_rate(0, DAY), 1 << 20);
+        assert_eq!(default_rate(TB, DAY), 1 << 20);
+        assert_eq!(default_rate(10 * TB, DAY), 9_645_062);
+        for stored_bytes in [TB, 2 * TB, 10 * TB, 100 * TB] {
+            assert!(default_rate(stored_bytes, DAY) * 12 * DAY.as_secs() >= stored_bytes);
+        }
+        assert_eq!(default_rate(10 * TB, Duration::from_millis(1)), 9_645_062);
+        assert_eq!(default_rate(10 * TB, 60 * DAY), 1_929_013);
+    }
+
+    #[test]
+    fn the_interval_counts_from_the_start_of_the_last_complete_round() {
+        let unfinished = ScrubPlace::at_start(5_000);
+        let complete = ScrubPlace {
+            is_complete: true,
+            ..unfinished
+        };
+        let due_ms = |place, now_ms| due_in(place, Duration::from_secs(10), now_ms).as_millis();
+        assert_eq!(due_ms(&unfinished, 6_000), 0);
+        assert_eq!(due_ms(&complete, 6_000), 9_000);
+        assert_eq!(due_ms(&complete, 16_000), 0);
+        assert_eq!(due_ms(&complete, 0), 10_000);
     }
 }

@@ -31,7 +31,7 @@ use crate::partition_log::signals::Signals;
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
 use crate::recovery::{self, SetAside};
-use crate::scrub::{Scrub, Stop};
+use crate::scrub::{PlaceFile, Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
 use crate::thread_pool::ThreadPool;
 use crate::transfer::{Installer, forget_left};
@@ -73,11 +73,12 @@ impl Storage {
     pub fn open(config: StorageConfig, disk: Arc<dyn Disk>) -> Result<Storage, OpenError> {
         let (bytes_per_second, interval) = (config.scrub_bytes_per_second, config.scrub_interval);
         let (owner, writer, flusher) = Owner::open(config, disk, false)?;
-        if bytes_per_second > 0 {
+        if bytes_per_second != Some(0) {
             let scrub = Scrub {
                 core: owner.core.clone(),
                 logs: owner.logs.clone(),
                 stop: owner.stop_scrub.clone(),
+                file: PlaceFile::new(flusher.disk.clone(), &owner.dir),
                 bytes_per_second,
                 interval,
             };

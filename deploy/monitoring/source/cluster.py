@@ -102,7 +102,12 @@ DASHBOARD = page(
                 "bytes",
                 {"{{instance}}": "clamp_min(chronik_broker_disk_free_bytes - chronik_broker_disk_reserved_bytes, 0)"},
             ),
-            chart("Size of logs", "All replicas on a broker.", "bytes", {"{{instance}}": "chronik_broker_log_bytes"}),
+            chart(
+                "Size of logs",
+                "All replicas on a broker, with their indexes.",
+                "bytes",
+                {"{{instance}}": "chronik_broker_log_disk_bytes or chronik_broker_log_bytes"},
+            ),
             chart(
                 "Fsync time, p99",
                 "Every commit waits for the fsync of a majority.",

@@ -141,7 +141,7 @@ DASHBOARD = page(
         ],
         "Log": [
             chart("Log entries", "Not yet purged.", "short", {"{{instance}}": f"{RAFT}_log_entries"}),
-            chart("Log size", "Bytes of the Raft log.", "bytes", {"{{instance}}": f"{RAFT}_log_bytes"}),
+            chart("Log size", "Bytes not yet purged.", "bytes", {"{{instance}}": f"{RAFT}_log_bytes"}),
             chart(
                 "Replicated bytes",
                 "Entries sent to followers.",

@@ -119,7 +119,7 @@ fn large_batches_are_written_once_and_survive_kill_9() {
     cluster.expect_metrics(
         "broker",
         "prewritten_bytes_total > 3e7; prewrite_fsyncs_total > 0; prewrite_threshold_bytes > 65535;
-        checkpoints_total > 0; checkpoint_fsyncs_total > 0",
+        checkpoints_total > 0; checkpoint_bytes_total > 0; checkpoint_fsyncs_total > 0",
     );
     cluster.crash_and_restart("broker-1", DEADLINE);
     assert_eq!(

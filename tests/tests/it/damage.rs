@@ -78,6 +78,35 @@ fn leader(cluster: &Cluster, topic: &str) -> String {
 }
 
 #[test]
+fn a_round_of_the_scrub_outlasts_a_kill() {
+    const ROUND_SECONDS: &str = "chronik_broker_scrub_round_seconds";
+    // At this rate, each record takes the scrub ten seconds.
+    let settings = [
+        ("SCRUB_INTERVAL_MS", "500"),
+        ("SCRUB_BYTES_PER_SECOND", "100"),
+    ];
+    let options = Options::smallest().with_settings("CHRONIK_BROKER_STORAGE__", &settings);
+    let mut cluster = Cluster::start_with("scrub", options);
+    let (rest, configs) = (cluster.rest(), json!({"segment.bytes": "1048576"}));
+    rest.create_topic("slow", 1, 1, configs);
+    rest.wait_until_healthy("slow", DEADLINE);
+    let record = format!("{}\n", "x".repeat(300_000));
+    Kcat::of(&cluster, "slow", DEADLINE).write("", &record.repeat(20));
+    let age = wait_for("a round under way", DEADLINE, || {
+        let age = cluster.metric("broker-1", ROUND_SECONDS)?;
+        holds(age >= 5.0, age).map(|()| age)
+    });
+    cluster.kill_9("broker-1");
+    cluster.start_service("broker-1");
+    let first_age = wait_for("the round to go on", DEADLINE, || {
+        let age = cluster.metric("broker-1", ROUND_SECONDS)?;
+        holds(age > 0.0, age).map(|()| age)
+    });
+    assert!(first_age >= age, "{first_age} s after {age} s");
+    cluster.assert_no_panic();
+}
+
+#[test]
 fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_written() {
     let mut cluster = cluster("damage", Options::one_controller());
     let rest = cluster.rest();
@@ -103,6 +132,10 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
         .lines()
         .any(|line| line.contains("a log is damaged") && line.contains(&name));
     assert!(told, "{follower} does not name the file in its log");
+    cluster.expect_metrics(
+        "broker",
+        "chronik_broker_scrub_rounds_total > 0; chronik_broker_scrub_checked_bytes_total > 1000000",
+    );
 
     wait_until_sealed(&cluster, &first, 8);
     let damaged = {

@@ -52,7 +52,7 @@ impl Reconciler {
                 voters: voters.into_iter().map(to_proto).collect(),
                 last_index: log.last_entry_id().map_or(0, |(index, _)| index),
                 log_end_offset: log.log_end_offset().0,
-                size_bytes: log.size_bytes(),
+                size_bytes: log.disk_bytes(),
                 last_term: recovery::last_term(&log),
                 vote_term: recovery::vote_term(&log),
                 name: log.name().to_string(),

@@ -143,6 +143,7 @@ fn sampled(replica: &Replica, total_bytes: fn(&Replica) -> u64) -> v1::SampledLo
     let mut log = v1::SampledLog {
         raft_group_id: replica.group_id().0,
         size_bytes: replica.log().size_bytes(),
+        disk_bytes: Some(replica.log().disk_bytes()),
         ..Default::default()
     };
     if leadership.ready {

@@ -74,6 +74,14 @@ impl Retention {
         ends.take_while(|next| *next <= high_watermark).last()
     }
 
+    /// Whether `target` is `None` for every log that begins with this segment and has at most so many bytes. That saves
+    /// a frequent check the list of all segments.
+    pub fn keeps_all(self, oldest: &SegmentExtent, log_bytes: u64, now_ms: i64) -> bool {
+        let rest_bytes = log_bytes.saturating_sub(oldest.size_bytes);
+        !self.is_expired(oldest.newest_ms, now_ms)
+            && !u64::try_from(self.bytes).is_ok_and(|keep| rest_bytes >= keep)
+    }
+
     pub fn is_expired(self, newest_ms: i64, now_ms: i64) -> bool {
         self.ms >= 0 && newest_ms < now_ms.saturating_sub(self.ms)
     }
@@ -107,6 +115,23 @@ mod tests {
     use super::*;
 
     const DAY: i64 = 24 * 60 * 60 * 1000;
+
+    #[test]
+    fn the_oldest_segment_and_the_size_show_whether_anything_is_deleted() {
+        let log = segments(&[(Sealed, 100, 10), (Sealed, 100, 0), (Active, 100, 20)]);
+        let log: Vec<SegmentExtent> = log.iter().map(SegmentExtent::from).collect();
+        for ms in [-1, 0, 19, 20, 30] {
+            for bytes in [-1, 0, 199, 200, 201, 300] {
+                let retention = Retention { ms, bytes };
+                let target = retention.target(&log, 30, Offset::ZERO, Offset(i64::MAX));
+                assert_eq!(
+                    retention.keeps_all(&log[0], 300, 30),
+                    target.is_none(),
+                    "{retention:?}"
+                );
+            }
+        }
+    }
 
     fn config(retention_ms: i64, retention_bytes: i64) -> LogConfig {
         LogConfig {

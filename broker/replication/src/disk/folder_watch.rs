@@ -136,6 +136,7 @@ impl FolderWatch {
         metrics.wal_files.set(gauge(stats.wal_files));
         metrics.disk_reserved_bytes.set(gauge(stats.reserve_bytes));
         metrics.writes.publish(&stats);
+        metrics.scrub.publish(&stats);
         let incomplete = self.storage.incomplete_logs().len();
         metrics.replicas_incomplete.set(gauge(incomplete as u64));
     }

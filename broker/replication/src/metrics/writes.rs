@@ -13,6 +13,7 @@ pub struct WriteMetrics {
     prewrite_syncs: Counter,
     prewrite_threshold_bytes: Gauge,
     checkpoints: Counter,
+    checkpoint_bytes: Counter,
     checkpoint_syncs: Counter,
 }
 
@@ -39,6 +40,11 @@ impl WriteMetrics {
                 "chronik_broker_checkpoints",
                 "Checkpoints written",
             ),
+            checkpoint_bytes: add_to(
+                registry,
+                "chronik_broker_checkpoint_bytes",
+                "Bytes written to the checkpoint file, which names every segment",
+            ),
             checkpoint_syncs: add_to(
                 registry,
                 "chronik_broker_checkpoint_fsyncs",
@@ -53,6 +59,7 @@ impl WriteMetrics {
             (&self.prewritten_bytes, stats.prewritten_bytes),
             (&self.prewrite_syncs, stats.prewrite_syncs),
             (&self.checkpoints, stats.checkpoints),
+            (&self.checkpoint_bytes, stats.checkpoint_bytes),
             (&self.checkpoint_syncs, stats.checkpoint_syncs),
         ] {
             counter.inc_by(total - counter.get());

@@ -59,7 +59,7 @@ const FAMILIES: [(&str, MetricType, &[&str], &str); 7] = [
         "chronik_topic_size_bytes",
         MetricType::Gauge,
         &["topic"],
-        "Bytes of one copy of a topic on the disks; on the leader.",
+        "Bytes of the records in one copy of a topic on the disks; on the leader.",
     ),
     (
         "chronik_sample_series_omitted",

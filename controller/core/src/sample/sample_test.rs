@@ -32,6 +32,7 @@ fn answers(end: u32, groups: &[(&str, &[i64])]) -> Vec<Answer> {
         let log = |(raft_group_id, leader)| v1::SampledLog {
             raft_group_id,
             size_bytes: u64::from(end) * 10,
+            disk_bytes: None,
             leader_epoch: (leader == broker).then_some(1),
             start_offset: 0,
             high_watermark: end.into(),
@@ -143,6 +144,22 @@ fn scraped(view: &View, max: usize) -> String {
     metrics.publish(metrics::Series::of(view, max), Duration::ZERO);
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
     text
+}
+
+#[test]
+fn disk_use_and_placement_count_all_files_and_a_topic_s_size_only_its_records() {
+    let mut answers = answers(10, &[]);
+    // Broker 2 is of an earlier release.
+    for log in &mut answers[0].sample.logs {
+        log.disk_bytes = Some(131);
+    }
+    let view = first(answers);
+    let topic = usage(&view, &cluster());
+    assert_eq!([topic.size_bytes, topic.disk_bytes], [200, 462].map(Some));
+    let of_broker = |id| view.sample.brokers[&BrokerId(id)].disk_bytes;
+    assert_eq!([1, 2].map(of_broker), [393, 300]);
+    let of_partition = |id| view.sample.sizes[&RaftGroupId(id)];
+    assert_eq!([0, 1].map(of_partition), [131, 100]);
 }
 
 #[test]

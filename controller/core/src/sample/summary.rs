@@ -42,6 +42,7 @@ pub struct Sample {
     pub topics: HashMap<TopicId, TopicSums>,
     pub groups: HashMap<Arc<str>, GroupSums>,
     pub has_all_groups: bool,
+    /// What one replica of each partition takes on a disk.
     pub sizes: Arc<HashMap<RaftGroupId, u64>>,
     pub high_watermarks: Arc<HashMap<RaftGroupId, i64>>,
 }
@@ -100,6 +101,7 @@ pub struct Progress {
 struct Replicas {
     leader: Option<(BrokerId, v1::SampledLog)>,
     largest_bytes: u64,
+    largest_disk_bytes: u64,
     disk_bytes: u64,
 }
 
@@ -120,7 +122,7 @@ impl Sample {
             clock,
         } in answers
         {
-            let disk_bytes = report.logs.iter().map(|log| log.size_bytes).sum();
+            let disk_bytes = report.logs.iter().map(disk_bytes_of).sum();
             for log in take(&mut report.logs) {
                 logs.entry(log.raft_group_id)
                     .or_default()
@@ -188,7 +190,7 @@ impl Sample {
             topics: topics(&image, &logs, &groups),
             groups,
             has_all_groups: silent.is_empty() && !image.brokers.is_empty(),
-            sizes: by_group(&logs, |one| Some(one.size_bytes())),
+            sizes: by_group(&logs, |one| Some(one.replica_disk_bytes())),
             high_watermarks: by_group(&logs, |one| Some(one.leader?.1.high_watermark)),
             image,
         }
@@ -278,7 +280,8 @@ impl GroupSums {
 
 impl Replicas {
     fn add(&mut self, broker_id: BrokerId, log: v1::SampledLog) {
-        self.disk_bytes += log.size_bytes;
+        self.disk_bytes += disk_bytes_of(&log);
+        self.largest_disk_bytes = self.largest_disk_bytes.max(disk_bytes_of(&log));
         self.largest_bytes = self.largest_bytes.max(log.size_bytes);
         if log.leader_epoch > self.leader.and_then(|(_, log)| log.leader_epoch) {
             self.leader = Some((broker_id, log));
@@ -289,6 +292,15 @@ impl Replicas {
         self.leader
             .map_or(self.largest_bytes, |(_, log)| log.size_bytes)
     }
+
+    fn replica_disk_bytes(&self) -> u64 {
+        self.leader
+            .map_or(self.largest_disk_bytes, |(_, log)| disk_bytes_of(&log))
+    }
+}
+
+fn disk_bytes_of(log: &v1::SampledLog) -> u64 {
+    log.disk_bytes.unwrap_or(log.size_bytes)
 }
 
 pub fn topic_id(bytes: &[u8]) -> Option<TopicId> {

@@ -168,3 +168,13 @@ fn a_checkpoint_of_the_previous_version_is_read() {
         Ok(checkpoint.clone())
     );
 }
+
+#[test]
+fn the_estimate_of_a_log_is_its_encoded_size() {
+    let mut group = checkpoint().groups.remove(0);
+    group.segments = vec![group.segments[0]; 100];
+    let mut bytes = Vec::new();
+    group.encode(&mut bytes);
+    let estimate = GroupCheckpoint::estimated_bytes(100, 1, "vote".len() + "state".len());
+    assert_eq!(estimate, bytes.len() as u64);
+}

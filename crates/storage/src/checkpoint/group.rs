@@ -24,6 +24,10 @@ const FLAG_COMPACTED: u8 = 2;
 const FLAG_RECORD_TIMES: u8 = 4;
 /// The number of transaction markers follows. Only in version 3.
 const FLAG_MARKERS: u8 = 8;
+/// Size in the present version, without transaction markers.
+const SEGMENT_SIZE: usize = 125;
+/// Size of a purged log in the present version, without its repeated parts and opaque values.
+const GROUP_SIZE: usize = 117;
 const TERM_START_SIZE: usize = 24;
 const NONE: u32 = u32::MAX;
 
@@ -49,6 +53,12 @@ pub struct GroupCheckpoint {
 }
 
 impl GroupCheckpoint {
+    /// About how many bytes `encode` writes. The vote and the replica's state are opaque.
+    pub fn estimated_bytes(segment_count: usize, term_count: usize, opaque_bytes: usize) -> u64 {
+        let repeated = segment_count * SEGMENT_SIZE + term_count * TERM_START_SIZE;
+        (GROUP_SIZE + repeated + opaque_bytes) as u64
+    }
+
     /// Encodes the state and its version, for a WAL record.
     pub fn encode_alone(&self, level: ClusterLevel) -> Bytes {
         let mut out = vec![version_for(&self.segments, level)];

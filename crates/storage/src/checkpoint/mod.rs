@@ -119,14 +119,15 @@ impl Checkpoint {
         reader.is_at_end().then_some(checkpoint)
     }
 
-    /// Replaces the checkpoint of the storage in `dir`; durable when this returns.
+    /// Replaces the checkpoint of the storage in `dir`; durable when this returns. Returns the file's size.
     pub fn write(
         &self,
         disk: &dyn Disk,
         dir: &Path,
         level: ClusterLevel,
-    ) -> Result<(), StorageError> {
-        replace_file(disk, dir, NAME, &self.encode(level))
+    ) -> Result<u64, StorageError> {
+        let bytes = self.encode(level);
+        replace_file(disk, dir, NAME, &bytes).map(|()| bytes.len() as u64)
     }
 
     /// The level that the checkpoint file in `dir` needs. Call this after `read` has checked the file.

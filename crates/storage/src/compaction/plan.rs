@@ -164,7 +164,7 @@ mod tests {
             })
         };
         let mut state = LogState {
-            segments: (0..5).map(|i| segment(i, 100 * i)).collect(),
+            segments: Vec::from_iter((0..5).map(|i| segment(i, 100 * i))).into(),
             durable_purged: purged(100),
             ..LogState::default()
         };

@@ -68,6 +68,8 @@ impl Flusher {
 
     /// Begins a checkpoint of everything that is in segments now. No log may need a WAL file before `first_kept`.
     pub(super) fn begin_checkpoint(&mut self, first_kept: WalFile) -> &mut UnderWay {
+        self.quiet
+            .checkpoint_began(self.core.prewriter.written_bytes());
         self.begin(self.capture(first_kept, false))
     }
 
@@ -213,9 +215,10 @@ impl Flusher {
 
     fn write_file(&self, checkpoint: &Checkpoint, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         let level = self.core.level.get();
-        checkpoint.write(&*self.disk, &self.dir, level)?;
+        let size_bytes = checkpoint.write(&*self.disk, &self.dir, level)?;
         self.core.checkpoint_level.raise(level);
         Counters::add(&self.core.counters.checkpoints, 1);
+        Counters::add(&self.core.counters.checkpoint_bytes, size_bytes);
         for (log, group) in logs.iter().zip(&checkpoint.groups) {
             let mut state = log.lock();
             state.recorded_next = group.flushed_next;

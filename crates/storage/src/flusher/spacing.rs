@@ -1,10 +1,12 @@
-//! Decides when a checkpoint is due. It costs two or three fsyncs for each partition that was written, so it waits
-//! until enough bytes have paid for them. The WAL is *stretched* meanwhile: it has more files than usual.
+//! Decides when a checkpoint is due. It costs two or three fsyncs for each partition that was written, and a file that
+//! names every segment, so it waits until enough bytes have paid for both. The WAL is *stretched* meanwhile: it has
+//! more files than usual.
 //!
 //! Invariant: the WAL is stretched only as far as the settings, the free space and the memory of a start allow.
 
 use super::Flusher;
 use super::recycle::RELOCATE_BELOW_BYTES;
+use crate::checkpoint::GroupCheckpoint;
 use crate::config::StorageConfig;
 use crate::error::StorageError;
 use crate::partition_log::MissedPrewrites;
@@ -13,11 +15,11 @@ use crate::partition_log::MissedPrewrites;
 const BYTES_PER_SYNC: u64 = 512 << 10;
 /// Small WAL files ask for a small WAL, so each pays for at least this many fsyncs.
 const SYNCS_PER_FILE_MIN: u64 = 128;
-/// What the checkpoint's own file counts for: this many fsyncs, and one more for every `LOGS_PER_SYNC` logs.
+/// What the checkpoint's own file counts for: this many fsyncs, which cover its first `OWN_BYTES`.
 const OWN_SYNCS: u64 = 8;
-const LOGS_PER_SYNC: u64 = 256;
-/// Bytes between two checkpoints for each byte of the replicas' states, which every checkpoint writes again.
-const BYTES_PER_STATE_BYTE: u64 = 8;
+const OWN_BYTES: u64 = 64 << 10;
+/// Bytes between two checkpoints for each further byte of the file.
+const BYTES_PER_FILE_BYTE: u64 = 8;
 /// Memory that a start needs for each entry after the checkpoint, before it reads any batches.
 const REPLAY_BYTES_PER_ENTRY: u64 = 256;
 
@@ -35,6 +37,8 @@ pub struct Spacing {
 pub struct Backlog {
     /// The bytes of appends that pay for its fsyncs and its size.
     pub price_bytes: u64,
+    /// The part of the price that is for the size.
+    pub size_price_bytes: u64,
     flushed_entries: u64,
 }
 
@@ -105,15 +109,10 @@ impl Flusher {
     }
 
     pub(super) fn backlog(&self) -> Backlog {
-        let logs = self.logs.all();
-        let (mut syncs, mut flushed_entries) = (OWN_SYNCS + logs.len() as u64 / LOGS_PER_SYNC, 0);
-        let mut state_bytes = 0;
-        for log in logs {
+        let (mut syncs, mut file_bytes, mut flushed_entries) = (OWN_SYNCS, 0, 0);
+        for log in self.logs.all() {
             let state = log.lock();
-            state_bytes += state
-                .replica_state
-                .as_ref()
-                .map_or(0, |saved| saved.state.len() as u64);
+            file_bytes += GroupCheckpoint::bytes_for(&state);
             let is_flushed_first =
                 state.ready_bytes >= RELOCATE_BELOW_BYTES || state.has_missed_prewrite;
             // A flush writes the log file and the sidecar, and may create them.
@@ -124,8 +123,10 @@ impl Flusher {
             syncs += files + u64::from(has_new_files);
             flushed_entries += state.flushed_next.saturating_sub(state.recorded_next);
         }
+        let size_price_bytes = file_bytes.saturating_sub(OWN_BYTES) * BYTES_PER_FILE_BYTE;
         Backlog {
-            price_bytes: syncs * self.spacing.bytes_per_sync + state_bytes * BYTES_PER_STATE_BYTE,
+            price_bytes: syncs * self.spacing.bytes_per_sync + size_price_bytes,
+            size_price_bytes,
             flushed_entries,
         }
     }

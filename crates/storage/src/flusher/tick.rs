@@ -5,16 +5,19 @@
 use super::Flusher;
 use crate::error::StorageError;
 
-/// A checkpoint is written after this many ticks without a prewrite.
+/// A series of prewrites ends after this many ticks without one.
 const QUIET_TICKS: u32 = 10;
 /// With this much written per tick, a checkpoint of many files is left to `spacing`.
 const BUSY_BYTES: u64 = 1 << 20;
 
-/// Finds the end of a series of prewrites. Until a checkpoint has them, a start has to read them all.
+/// Finds the end of a series of prewrites. Until a checkpoint has them, a start has to read them all. That is
+/// cheaper than a large checkpoint after each few of them, and the size of the WAL bounds it in any case.
 pub struct QuietWatch {
     prewritten_bytes: u64,
+    /// `prewritten_bytes` at the last checkpoint of all logs; `None` if none has the prewrites of an earlier process.
+    checkpointed_bytes: Option<u64>,
     wal_used_bytes: u64,
-    /// Since the last prewrite; `None` if the checkpoint has it.
+    /// Since the last prewrite; `None` once its series has ended.
     ticks: Option<u32>,
 }
 
@@ -22,9 +25,20 @@ impl QuietWatch {
     pub fn new(has_recovered_prewrites: bool) -> Self {
         QuietWatch {
             prewritten_bytes: 0,
+            checkpointed_bytes: (!has_recovered_prewrites).then_some(0),
             wal_used_bytes: 0,
             ticks: has_recovered_prewrites.then_some(0),
         }
+    }
+
+    pub fn checkpoint_began(&mut self, prewritten_bytes: u64) {
+        self.checkpointed_bytes = Some(prewritten_bytes);
+    }
+
+    /// Whether the prewrites since the last checkpoint pay this price. Those that a start has found always do.
+    fn has_paid(&self, price_bytes: u64) -> bool {
+        self.checkpointed_bytes
+            .is_none_or(|before| self.prewritten_bytes >= before + price_bytes)
     }
 }
 
@@ -61,7 +75,9 @@ impl Flusher {
                 self.writer.flush(&log)?;
             }
         }
-        self.begin_checkpoint(self.oldest_wal_file());
+        if self.quiet.has_paid(self.backlog().size_price_bytes) {
+            self.begin_checkpoint(self.oldest_wal_file());
+        }
         Ok(())
     }
 }

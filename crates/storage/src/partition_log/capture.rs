@@ -44,6 +44,14 @@ impl GroupCheckpoint {
         }
     }
 
+    /// About how many bytes the log adds to the checkpoint's file.
+    pub fn bytes_for(state: &LogState) -> u64 {
+        let saved = state.replica_state.as_ref().map(|saved| &saved.state);
+        let opaque = saved.into_iter().chain(&state.vote);
+        let opaque_bytes = opaque.map(|bytes| bytes.len()).sum();
+        Self::estimated_bytes(state.segments.len(), state.term_starts.len(), opaque_bytes)
+    }
+
     pub fn into_state(self, segment_bytes: u64) -> LogState {
         let flushed_next = self.flushed_next;
         LogState {
@@ -62,7 +70,7 @@ impl GroupCheckpoint {
             durable_next: flushed_next,
             // Limited to the end of the log after the WAL was read.
             committed_next: self.committed_next.max(flushed_next),
-            segments: self.segments,
+            segments: self.segments.into(),
             term_starts: self.term_starts,
             vote: self.vote,
             durable_replica_state: self.replica_state.clone(),

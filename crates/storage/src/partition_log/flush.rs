@@ -56,8 +56,7 @@ impl LogState {
         for sealed in segments.iter().filter(|segment| segment.is_sealed) {
             self.prewritten.retain(|one| one.segment != sealed.id());
         }
-        self.segments.truncate(active_at);
-        self.segments.extend(segments);
+        self.segments.replace_from(active_at, segments);
         let first_new = self.flushed_next;
         self.dirty_from.get_or_insert(first_new);
         self.set_flushed(next)
@@ -68,10 +67,8 @@ impl LogState {
     /// instead would take too long for each fetch.
     pub fn dirty_files(&self, with_indexes: bool) -> impl Iterator<Item = (SegmentId, FileKind)> {
         let dirty_from = self.dirty_from.unwrap_or(u64::MAX);
-        let dirty = self
-            .segments
-            .iter()
-            .filter(move |segment| segment.next_index > dirty_from);
+        let is_clean = |segment: &Segment| segment.next_index <= dirty_from;
+        let dirty = self.segments[self.segments.partition_point(is_clean)..].iter();
         dirty.flat_map(move |segment| {
             let is_needed = move |kind: &FileKind| {
                 let may_be_lost = kind.is_index() && *kind != FileKind::MarkerIndex;

@@ -13,6 +13,7 @@ mod prewrite;
 mod read;
 mod replacement;
 pub mod replay;
+mod segment_list;
 mod segments;
 pub mod signals;
 pub mod state;
@@ -336,18 +337,6 @@ impl PartitionLog {
             .replica_state
             .as_ref()
             .map(|saved| (saved.index, saved.state.clone()))
-    }
-
-    /// Bytes of all record batches in the log.
-    pub fn size_bytes(&self) -> u64 {
-        let state = self.log.lock();
-        let flushed: u64 = state.segments.iter().map(|segment| segment.log_bytes).sum();
-        let from = (state.flushed_next - state.tail_first) as usize;
-        let batches = state
-            .tail
-            .range(from..)
-            .filter_map(|entry| entry.entry.batches());
-        flushed + batches.map(|bytes| bytes.len() as u64).sum::<u64>()
     }
 
     /// `Full`: the disk has no room for this many bytes of new records. Refuse them before they get

@@ -187,23 +187,24 @@ impl Log {
     }
 
     pub(super) fn bytes_in_segments(&self, range: Range<u64>) -> u64 {
-        let overlaps = |segment: &&Segment| {
-            segment.first_index < range.end && range.start < segment.next_index
-        };
         let state = self.lock();
-        let segments: Vec<Segment> = state.segments.iter().filter(overlaps).copied().collect();
+        let segments = &state.segments;
+        let from = segments.partition_point(|segment| segment.next_index <= range.start);
+        let to = segments.partition_point(|segment| segment.first_index < range.end);
+        if range.is_empty() || from >= to {
+            return 0;
+        }
+        let (first, last) = (segments[from], segments[to - 1]);
+        let before_last = segments.sizes_of(from..to - 1).log_bytes;
         drop(state);
-        let bytes_in = |segment: Segment| {
-            // After an error the rest of the segment counts. The read that follows reports the error.
-            let position = |index: u64| {
-                let is_inside = segment.first_index < index && index < segment.next_index;
-                let found = is_inside.then(|| self.view(segment).slot_of_index(index));
-                found.and_then(Result::ok).map(|(_, slot)| slot.position)
-            };
-            let end = position(range.end).unwrap_or(segment.log_bytes);
-            end.saturating_sub(position(range.start).unwrap_or(0))
+        // After an error the rest of the segment counts. The read that follows reports the error.
+        let position = |segment: Segment, index: u64| {
+            let is_inside = segment.first_index < index && index < segment.next_index;
+            let found = is_inside.then(|| self.view(segment).slot_of_index(index));
+            found.and_then(Result::ok).map(|(_, slot)| slot.position)
         };
-        segments.into_iter().map(bytes_in).sum()
+        let end = before_last + position(last, range.end).unwrap_or(last.log_bytes);
+        end.saturating_sub(position(first, range.start).unwrap_or(0))
     }
 
     pub(super) fn read_entries_cached(

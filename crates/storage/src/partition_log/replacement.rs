@@ -195,7 +195,8 @@ mod tests {
                 segment(10, 0),
                 segment(20, 2),
                 segment(30, 0),
-            ],
+            ]
+            .into(),
             ..LogState::default()
         }
     }
@@ -231,7 +232,7 @@ mod tests {
         assert_eq!(ids, [id(0, 0), id(10, 3), id(30, 0)]);
         assert_eq!(state.cleaned_offset, Offset(25));
         assert!(state.apply_replacement(&replacement).is_empty());
-        state.segments = vec![segment(10, 0), segment(30, 0)];
+        state.segments = vec![segment(10, 0), segment(30, 0)].into();
         assert!(state.apply_replacement(&replacement).is_empty());
     }
 
@@ -246,7 +247,7 @@ mod tests {
         };
         check_codec(&mark);
         assert!(state.apply_replacement(&mark).is_empty());
-        assert_eq!(state.segments, log().segments);
+        assert_eq!(*state.segments, *log().segments);
         assert_eq!(state.cleaned_offset, Offset(25));
         state.apply_replacement(&Replacement {
             old: vec![id(0, 0)],

@@ -234,7 +234,7 @@ impl Replay {
         state.committed_next = committed_next.max(next);
         state.set_flushed(next);
         state.evict_below(next);
-        state.segments = synced.segments;
+        state.segments = synced.segments.into();
         state.first_index = synced.first_index;
         state.generation = state.generation.max(synced.generation);
         state.recorded_next = next;

@@ -51,31 +51,40 @@ impl PartitionLog {
         infos
     }
 
+    /// Like `segments`, without those that end at or below `offset`.
+    pub fn segments_above(&self, offset: Offset) -> Vec<SegmentSummary> {
+        self.log.lock().summaries_above(offset).collect()
+    }
+
+    /// The first part of the log that ends above `offset`.
+    pub fn segment_at(&self, offset: Offset) -> Option<SegmentSummary> {
+        self.log.lock().summaries_above(offset).next()
+    }
+
+    /// Bytes of all record batches in the log. This is the size that retention and Kafka's tools use.
+    pub fn size_bytes(&self) -> u64 {
+        let state = self.log.lock();
+        state.segments.sizes().log_bytes + state.unflushed_bytes_from(0)
+    }
+
+    /// Like `size_bytes`, with the `.raft` files and the indexes.
+    pub fn disk_bytes(&self) -> u64 {
+        let state = self.log.lock();
+        state.segments.sizes().disk_bytes + state.unflushed_bytes_from(0)
+    }
+
     /// Bytes of the record batches that Raft may still read. A segment that is partly purged counts in proportion.
     pub fn unpurged_bytes(&self) -> u64 {
         let state = self.log.lock();
-        let first = state.first_visible_index();
-        let share = |segment: &Segment| {
+        let (first, segments) = (state.first_visible_index(), &state.segments);
+        let at = segments.partition_point(|segment| segment.next_index <= first);
+        let purged_share = segments.get(at).map_or(0, |segment| {
             let entries = segment.next_index - segment.first_index;
-            let kept = entries.min(segment.next_index - first);
-            (segment.log_bytes as f64 * kept as f64 / entries.max(1) as f64) as u64
-        };
-        let segments = state
-            .segments
-            .iter()
-            .rev()
-            .take_while(|segment| segment.next_index > first);
-        let flushed: u64 = segments.map(share).sum();
-        let tail = state
-            .tail
-            .iter()
-            .rev()
-            .take_while(|one| one.entry.index >= first.max(state.flushed_next));
-        flushed
-            + tail
-                .filter_map(|one| one.entry.batches())
-                .map(|bytes| bytes.len() as u64)
-                .sum::<u64>()
+            let purged = first.saturating_sub(segment.first_index);
+            (segment.log_bytes as f64 * purged as f64 / entries.max(1) as f64) as u64
+        });
+        segments.sizes_of(at..segments.len()).log_bytes - purged_share
+            + state.unflushed_bytes_from(first)
     }
 
     /// Moves all committed entries to segments, and seals the last one. Waits for the disk.
@@ -87,6 +96,23 @@ impl PartitionLog {
 }
 
 impl LogState {
+    fn summaries_above(&self, offset: Offset) -> impl Iterator<Item = SegmentSummary> {
+        let at = self
+            .segments
+            .partition_point(|segment| segment.next_offset <= offset);
+        let flushed = self.segments[at..].iter().map(|segment| self.info(segment));
+        let unflushed = std::iter::once_with(|| self.unflushed_info()).flatten();
+        flushed.chain(unflushed.filter(move |last| last.next_offset > offset))
+    }
+
+    /// Bytes of the batches that are in no segment, from entry `index` on.
+    fn unflushed_bytes_from(&self, index: u64) -> u64 {
+        let from = index.clamp(self.flushed_next, self.next_index()) - self.tail_first;
+        let entries = self.tail.range(from as usize..);
+        let batches = entries.filter_map(|one| one.entry.batches());
+        batches.map(|bytes| bytes.len() as u64).sum()
+    }
+
     fn info(&self, segment: &Segment) -> SegmentSummary {
         let last_index = segment.next_index.saturating_sub(1);
         SegmentSummary {

@@ -20,9 +20,10 @@ use chronik_types::offset::Offset;
 
 use super::damage::DamagedSegment;
 use super::pins::Pins;
+use super::segment_list::SegmentList;
 use crate::entry::{LogEntry, Purged, ReplicaState, TermStart};
 use crate::memory::size_of;
-use crate::segment::{Prewritten, Segment, SegmentId};
+use crate::segment::{Prewritten, SegmentId};
 
 /// An entry in memory.
 #[derive(Debug, Clone)]
@@ -47,7 +48,7 @@ pub enum Obstacle {
 pub struct LogState {
     /// Set by the broker, for log lines.
     pub name: Option<Arc<str>>,
-    pub segments: Vec<Segment>,
+    pub segments: SegmentList,
     /// Segments that reach beyond this index hold bytes that are not fsynced.
     pub dirty_from: Option<u64>,
     /// Segments up to this index are in the checkpoint, or in a WAL record.

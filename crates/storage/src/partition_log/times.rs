@@ -114,14 +114,21 @@ impl Log {
                 largest = largest.max(header.max_timestamp);
                 ControlFlow::Continue(())
             });
-            (state.segments.clone(), state.log_start, largest)
+            // Only a segment at either end has to be read.
+            let mut partial = Vec::new();
+            for segment in state.segments.iter() {
+                if state.log_start <= segment.base_offset && segment.next_offset <= limit {
+                    largest = largest.max(segment.max_timestamp);
+                } else if segment.base_offset < limit && segment.next_offset > state.log_start {
+                    partial.push(*segment);
+                }
+            }
+            (partial, state.log_start, largest)
         };
         for segment in segments {
-            if segment.base_offset < limit && segment.next_offset > log_start {
-                let below = self.view(segment).max_timestamp_in(log_start, limit);
-                // A segment that has left the log is below the log start, or was compacted.
-                largest = largest.max(self.explain(&segment, below)?.unwrap_or(i64::MIN));
-            }
+            let below = self.view(segment).max_timestamp_in(log_start, limit);
+            // A segment that has left the log is below the log start, or was compacted.
+            largest = largest.max(self.explain(&segment, below)?.unwrap_or(i64::MIN));
         }
         if largest < 0 {
             return Ok(None);

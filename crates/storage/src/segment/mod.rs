@@ -208,6 +208,12 @@ impl Segment {
         }
     }
 
+    /// Size of all files of this segment, according to the metadata.
+    pub fn disk_bytes(&self) -> u64 {
+        let sizes = FileKind::ALL.map(|kind| self.file_bytes(kind));
+        sizes.iter().sum()
+    }
+
     /// Size of a file of this segment, according to the metadata.
     pub fn file_bytes(&self, kind: FileKind) -> u64 {
         match kind {

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, HEADER_SIZE, LENGTH_PREFIX_SIZE};
 
+use super::FileKind;
 use super::lookup::SegmentView;
 use super::sidecar::{self, SLOT_SIZE, Slot, SlotKind};
-use super::{FileKind, Segment};
 use crate::entry::{LogEntry, Payload};
 use crate::error::StorageError;
 
@@ -318,17 +318,8 @@ impl<'a> SegmentView<'a> {
 
     /// The largest timestamp of the batches that end above `from`, and at or below `limit`.
     pub fn max_timestamp_in(&self, from: Offset, limit: Offset) -> Result<i64, StorageError> {
-        let Segment {
-            base_offset,
-            next_offset,
-            max_timestamp,
-            ..
-        } = self.segment;
-        if from <= base_offset && next_offset <= limit {
-            return Ok(max_timestamp);
-        }
         let mut largest = i64::MIN;
-        let from = from.max(base_offset);
+        let from = from.max(self.segment.base_offset);
         let _ = self.visit_batches(from, Extent::All, &mut |header, _| {
             if header.next_offset() > limit {
                 return ControlFlow::Break(());

@@ -43,7 +43,7 @@ impl Case {
     fn new(own: &[Segment], damaged: &[usize], theirs: &[Segment]) -> Case {
         let mut state = LogState {
             first_index: own[0].first_index,
-            segments: own.to_vec(),
+            segments: own.to_vec().into(),
             term_starts: vec![TERM],
             ..LogState::default()
         };

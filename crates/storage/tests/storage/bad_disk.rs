@@ -254,12 +254,12 @@ fn the_scrub_finds_any_flipped_bit_of_sealed_segments() {
     let disk = closed();
     let scrubbing = |disk: &FaultyDisk| {
         open_with(disk, |config| {
-            config.scrub_bytes_per_second = u64::MAX;
+            config.scrub_bytes_per_second = Some(u64::MAX);
             config.scrub_interval = Duration::from_millis(1);
         })
     };
     let storage = scrubbing(&disk);
-    eventually("several passes", || storage.stats().scrub_passes >= 2);
+    eventually("several rounds", || storage.stats().scrub_rounds >= 2);
     assert!(storage.stats().scrubbed_bytes > 20_000);
     assert!(storage.damaged().is_empty());
     drop(storage);
@@ -283,7 +283,7 @@ fn the_scrub_keeps_to_its_rate_and_stops_at_once() {
     let disk = closed();
     let storage = open_with(&disk, |config| {
         // At this rate, the scrub now pauses for ten seconds.
-        config.scrub_bytes_per_second = 100;
+        config.scrub_bytes_per_second = Some(100);
         config.scrub_interval = Duration::from_millis(1);
     });
     eventually("it has begun", || storage.stats().scrubbed_bytes > 0);

@@ -17,6 +17,8 @@ mod no_room;
 mod page_cache;
 mod prewrite;
 mod rebuild;
+mod scrub;
+mod sizes;
 mod start;
 mod transfer;
 mod wal_folder;

@@ -60,7 +60,7 @@ fn has_uncached_reads(file: &File) -> bool {
 fn open_in(dir: &Path) -> Storage {
     let config = StorageConfig {
         dir: dir.to_owned(),
-        scrub_bytes_per_second: 0,
+        scrub_bytes_per_second: Some(0),
         ..StorageConfig::default()
     };
     Storage::open(config, Arc::new(RealDisk)).unwrap()
@@ -72,7 +72,7 @@ fn open_prewriting(dir: &Path) -> (Storage, PartitionLog) {
         level: RecordedLevel::at(ClusterLevel::TOP),
         wal_file_size_bytes: 4 << 20,
         prewrite_from_bytes: 1000,
-        scrub_bytes_per_second: 0,
+        scrub_bytes_per_second: Some(0),
         ..StorageConfig::default()
     };
     let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();

@@ -56,3 +56,11 @@ groups:
         annotations:
           summary: "Damaged logs on {{ $labels.instance }}: {{ $value }}."
           runbook: docs/runbooks.md#chroniklogsdamaged
+
+      - alert: ChronikScrubLate
+        expr: chronik_broker_scrub_round_seconds > 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The scrub on {{ $labels.instance }} has not completed its round in two weeks."
+          runbook: docs/runbooks.md#chronikscrublate

@@ -60,6 +60,7 @@ fn publish(world: &World, image: Arc<ClusterImage>) {
             let log = v1::SampledLog {
                 raft_group_id: now.raft_group_id.0,
                 size_bytes: 100 << 20,
+                disk_bytes: Some(100 << 20),
                 leader_epoch: (now.leader == Some(id)).then_some(now.leader_epoch.0),
                 start_offset: 0,
                 high_watermark: 1_000_000,

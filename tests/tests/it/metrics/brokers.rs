@@ -157,7 +157,7 @@ fn the_busiest_topics_have_series_until_they_are_deleted() {
             topic_produced_bytes_total{{topic=payments}} = {size}; topic_log_bytes{{topic=payments}} = {size};
             topic_fetched_records_total{{topic=payments}} > 99; topic_fetched_bytes_total{{topic=payments}} > {less};
             topic_fetched_bytes_total{{topic=orders}} = 0; topic_log_bytes{{topic=jobs}} absent; topics_left_out = 1;
-            produced_records_total = 151; produced_bytes_total > {size}; log_bytes > {size};
+            produced_records_total = 151; produced_bytes_total > {size}; log_bytes > {size}; log_disk_bytes > {size};
             fetched_records_total > 99; fetched_bytes_total > {less}"
         ),
     );

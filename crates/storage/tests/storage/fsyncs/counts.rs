@@ -62,6 +62,36 @@ impl Load {
         }
     }
 
+    /// One log that is written, beside one of 50,000 segments. Also returns the size of their checkpoint's file.
+    fn with_history(config: StorageConfig) -> (Load, u64) {
+        let mut load = Load::new(1, config, HollowDisk::default());
+        load.storage.level().raise(ClusterLevel::V0_3);
+        let old = load.storage.open_log(group(2)).unwrap();
+        old.set_segment_bytes(1);
+        for first in (0..50_000).step_by(100) {
+            let entries = (first..first + 100).map(|index| data(index, 1, index as i64, b"x"));
+            old.append(entries.collect(), Box::new(Result::unwrap))
+                .unwrap();
+            old.set_committed(first + 99);
+            load.round(1);
+        }
+        old.roll().unwrap();
+        load.until_checkpoint(800_000);
+        let before = load.storage.stats().checkpoint_bytes;
+        load.until_checkpoint(800_000);
+        let file_bytes = load.storage.stats().checkpoint_bytes - before;
+        assert!((6_250_000..6_260_000).contains(&file_bytes), "{file_bytes}");
+        (load, file_bytes)
+    }
+
+    /// Returns how many checkpoints follow a record of 0.8 MB and the quiet time after it.
+    fn burst(&mut self) -> u64 {
+        let before = self.storage.stats().checkpoints;
+        self.round(800_000);
+        (0..13).for_each(|_| self.driver.tick().unwrap());
+        self.storage.stats().checkpoints - before
+    }
+
     fn files_in_wal_folder(&self) -> usize {
         self.disk
             .files
@@ -122,6 +152,44 @@ fn the_wal_is_bounded_by_its_setting_the_free_space_and_the_memory_of_a_start() 
     assert!(most_files(7, 1_000, 5_000) <= 8);
     assert!(most_files(100, 128, 5_000) <= 8);
     assert!(most_files(100, 1_000, 400) <= 6);
+}
+
+#[test]
+fn bursts_get_a_quiet_checkpoint_once_they_have_paid_for_its_size() {
+    let mut young = Load::new(1, StorageConfig::default(), HollowDisk::default());
+    young.until_checkpoint(800_000);
+    assert_eq!([(); 3].map(|()| young.burst()), [1; 3]);
+
+    let (mut old, file_bytes) = Load::with_history(StorageConfig {
+        wal_file_size_bytes: 16 << 20,
+        checkpoint_interval_max_bytes: 128 << 20,
+        ..StorageConfig::default()
+    });
+    let before = old.disk.counts.written_bytes.load(Relaxed);
+    assert_eq!([(); 3].map(|()| old.burst()), [0; 3]);
+    let written = old.disk.counts.written_bytes.load(Relaxed) - before;
+    assert!(written < 2_410_000, "{written} bytes for 2,400,000");
+    // A start never reads more of them than eight times the checkpoint.
+    let count = (4..100).find(|_| old.burst() == 1);
+    assert_eq!((count, 8 * file_bytes / 800_000), (Some(62), 62));
+}
+
+#[test]
+fn a_large_checkpoint_stretches_the_wal_as_far_as_its_setting_allows() {
+    let bytes_between_checkpoints = |interval_mib: u64| {
+        let (mut load, file_bytes) = Load::with_history(StorageConfig {
+            wal_file_size_bytes: 4 << 20,
+            checkpoint_interval_max_bytes: interval_mib << 20,
+            ..StorageConfig::default()
+        });
+        let before = load.bytes;
+        load.until_checkpoint(800_000);
+        (load.bytes - before, file_bytes)
+    };
+    let (bytes, file_bytes) = bytes_between_checkpoints(100);
+    assert!((8..10).contains(&(bytes / file_bytes)), "{bytes}");
+    let (bytes, _) = bytes_between_checkpoints(24);
+    assert!(bytes <= 24 << 20, "{bytes}");
 }
 
 #[test]
