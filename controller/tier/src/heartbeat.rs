@@ -110,11 +110,8 @@ pub async fn is_uploading(
     bucket: &Bucket,
     keys: &HashSet<String>,
 ) -> Result<bool, TierError> {
-    let list = || async {
-        let mut listed = bucket.list(TOPICS, None).await?;
-        listed.retain(|one| keys.contains(&one.key));
-        Ok::<_, TierError>(listed)
-    };
+    let is_wanted = |one: &Listed| keys.contains(&one.key);
+    let list = || bucket.list_wanted(TOPICS, &is_wanted);
     let before = list().await?;
     let Some(last_ms) = before.iter().map(|one| one.modified_ms).max() else {
         return Ok(false);

@@ -33,7 +33,7 @@ use crate::object::Listed;
 use crate::{TierError, manifest};
 
 /// Most keys in one request for deletion (S3's limit).
-const DELETED_MAX: usize = 1_000;
+pub(crate) const DELETED_MAX: usize = 1_000;
 
 pub type Result<T> = std::result::Result<T, TierError>;
 
@@ -96,6 +96,15 @@ pub struct Part {
     etag: String,
     /// S3 wants it again when the upload is completed.
     crc32c: Option<u32>,
+}
+
+/// A listing that is under way. Objects that it has returned may be deleted meanwhile.
+pub struct Listing {
+    bucket: Bucket,
+    prefix: String,
+    until: Option<String>,
+    token: Option<String>,
+    has_ended: bool,
 }
 
 /// Some of the objects under a prefix, in the order of their keys, and the token for the next page.
@@ -217,20 +226,34 @@ impl Bucket {
 
     /// The objects under a prefix, in the order of their keys. Stops after a page whose last key is above `until`.
     pub async fn list(&self, prefix: &str, until: Option<&str>) -> Result<Vec<Listed>> {
-        let (mut all, mut token) = (Vec::<Listed>::new(), None);
-        loop {
-            let prefix = prefix.to_owned();
-            let (page, next) = self.request("list", 0, call!(list(prefix, token))).await?;
+        let (mut all, mut listing) = (Vec::new(), self.listing(prefix, until));
+        while let Some(page) = listing.next_page().await? {
             all.extend(page);
-            if next.is_none()
-                || all
-                    .last()
-                    .zip(until)
-                    .is_some_and(|(last, until)| *last.key > *until)
-            {
-                return Ok(all);
-            }
-            token = next;
+        }
+        Ok(all)
+    }
+
+    /// Like `list`, but holds only the objects that are wanted.
+    pub async fn list_wanted(
+        &self,
+        prefix: &str,
+        is_wanted: &(dyn Fn(&Listed) -> bool + Sync),
+    ) -> Result<Vec<Listed>> {
+        let (mut all, mut listing) = (Vec::new(), self.listing(prefix, None));
+        while let Some(page) = listing.next_page().await? {
+            all.extend(page.into_iter().filter(is_wanted));
+        }
+        Ok(all)
+    }
+
+    /// Like `list`, one page at a time. Routine work uses this, because a partition may have millions of objects.
+    pub fn listing(&self, prefix: &str, until: Option<&str>) -> Listing {
+        Listing {
+            bucket: self.clone(),
+            prefix: prefix.to_owned(),
+            until: until.map(str::to_owned),
+            token: None,
+            has_ended: false,
         }
     }
 
@@ -370,6 +393,22 @@ impl Bucket {
         };
         let ended = AbortOnDropHandle::new(self.0.handle.spawn(attempts)).await;
         ended.unwrap_or_else(|error| Err(TierError::unavailable(error.to_string())))
+    }
+}
+
+impl Listing {
+    /// `None` after the last page. A page may be empty.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<Listed>>> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let (prefix, token) = (self.prefix.clone(), self.token.clone());
+        let listed = self.bucket.request("list", 0, call!(list(prefix, token)));
+        let (page, next) = listed.await?;
+        let last = page.last().zip(self.until.as_ref());
+        self.has_ended = next.is_none() || last.is_some_and(|(last, until)| last.key > *until);
+        self.token = next;
+        Ok(Some(page))
     }
 }
 

@@ -13,7 +13,7 @@ use crate::layout::{Place, TOPICS, probe, topic_prefix};
 use crate::manifest::{Manifest, Owner};
 use crate::object::Listed;
 use crate::repair::list_segments;
-use crate::writer::{Writer, named, read_manifest};
+use crate::writer::{NamedObjects, Writer, read_manifest};
 use crate::{Bucket, TierError};
 
 /// Requests at the same time.
@@ -139,40 +139,39 @@ pub async fn check(bucket: &Bucket, place: Place) -> Result<Checked> {
 
 async fn check_once(bucket: &Bucket, place: Place) -> Result<Checked> {
     let mut checked = Checked::default();
-    let read = async {
-        checked.manifest = expected_manifest(bucket, place).await?;
-        named(
-            bucket,
-            place,
-            checked.manifest.as_ref().unwrap_or(&Manifest::default()),
-        )
-        .await
-    };
-    let named = match read.await {
-        Err(error) if !error.is_of_bucket() => {
-            return Ok(Checked {
-                problems: vec![error],
-                ..checked
-            });
-        }
-        named => named?,
-    };
-    let listed = bucket.list(&place.prefix(), None).await?.into_iter();
-    let mut listed: BTreeMap<String, Listed> = listed.map(|one| (one.key.clone(), one)).collect();
-    checked.object_count = listed.len();
-    listed.remove(&place.manifest());
-    for (key, size_bytes) in named {
-        match (listed.remove(&key), size_bytes) {
-            (None, _) => checked.problems.push(TierError::Missing(key)),
-            (Some(found), Some(size_bytes)) if found.size_bytes != size_bytes => {
-                let why = format!("it has {} bytes instead of {size_bytes}", found.size_bytes);
-                checked.problems.push(TierError::damaged(&key, why));
+    match compare(bucket, place, &mut checked).await {
+        Err(error) if !error.is_of_bucket() => Ok(Checked {
+            manifest: checked.manifest,
+            problems: vec![error],
+            ..Checked::default()
+        }),
+        compared => compared.map(|()| checked),
+    }
+}
+
+async fn compare(bucket: &Bucket, place: Place, checked: &mut Checked) -> Result<()> {
+    checked.manifest = expected_manifest(bucket, place).await?;
+    let empty = Manifest::default();
+    let manifest = checked.manifest.as_ref().unwrap_or(&empty);
+    let mut named = NamedObjects::new(bucket, place, manifest);
+    let mut listing = bucket.listing(&place.prefix(), None);
+    while let Some(page) = listing.next_page().await? {
+        checked.object_count += page.len();
+        for listed in page.into_iter().filter(|one| one.key != place.manifest()) {
+            let found = named.find(manifest, &listed.key).await?;
+            match found.map(|found| found.size_bytes) {
+                None => checked.orphans.push(listed),
+                Some(Some(size_bytes)) if listed.size_bytes != size_bytes => {
+                    let why = format!("it has {} bytes instead of {size_bytes}", listed.size_bytes);
+                    checked.problems.push(TierError::damaged(&listed.key, why));
+                }
+                Some(_) => {}
             }
-            _ => {}
         }
     }
-    checked.orphans = listed.into_values().collect();
-    Ok(checked)
+    let missing = named.missing(manifest).await?.into_iter();
+    checked.problems.extend(missing.map(TierError::Missing));
+    Ok(())
 }
 
 /// Deletes all objects of a topic that this cluster has deleted. Returns whether there were any. A damaged manifest is
@@ -211,17 +210,17 @@ pub async fn purge_surveyed(
 async fn delete_objects(bucket: &Bucket, topic_id: TopicId, places: Vec<Place>) -> Result<bool> {
     let mut has_objects = false;
     for place in places {
-        let keys = bucket
-            .list(&place.prefix(), None)
-            .await?
-            .into_iter()
-            .map(|listed| listed.key);
-        // The manifest sorts last.
-        let own: Vec<String> = keys
-            .filter(|key| place.offset_of(key).is_some() || *key == place.manifest())
-            .collect();
-        has_objects |= !own.is_empty();
-        bucket.delete(own).await?;
+        let mut listing = bucket.listing(&place.prefix(), None);
+        while let Some(page) = listing.next_page().await? {
+            // The manifest sorts last.
+            let own: Vec<String> = page
+                .into_iter()
+                .map(|listed| listed.key)
+                .filter(|key| place.offset_of(key).is_some() || *key == place.manifest())
+                .collect();
+            has_objects |= !own.is_empty();
+            bucket.delete(own).await?;
+        }
     }
     bucket
         .abort_older(&topic_prefix(topic_id), i64::MAX)

@@ -13,18 +13,21 @@
 //! the manifest records that it was given up, or this Raft group uploaded it and the manifest has all that the group
 //! relies on.
 
+mod named;
 mod open;
 mod upload;
 #[cfg(test)]
 mod writer_test;
 
 use std::collections::HashSet;
+use std::mem::take;
 use std::ops::Range;
 
+pub(crate) use named::NamedObjects;
 pub use upload::{Batches, Upload};
 
-use crate::bucket::{Condition, Result};
-use crate::layout::{INDEX, PAGE, Place, SEGMENT, has_tag, offset_in, tagged_name};
+use crate::bucket::{Condition, DELETED_MAX, Result};
+use crate::layout::{PAGE, Place, SEGMENT, has_tag, offset_in, tagged_name};
 use crate::manifest::{Manifest, Segment};
 use crate::{Bucket, TierError};
 
@@ -32,6 +35,8 @@ use crate::{Bucket, TierError};
 pub const CHUNK_BYTES: usize = 4 << 20;
 /// A manifest with twice as many segments moves so many into a page.
 const PAGE_SEGMENTS: usize = if cfg!(test) { 4 } else { 250 };
+/// A cleaning deletes the leftovers that it has found once it holds so many.
+const LEFTOVERS_MAX: usize = if cfg!(test) { 8 } else { DELETED_MAX };
 
 /// Lives for one leader epoch at most.
 pub struct Writer {
@@ -199,18 +204,24 @@ impl Writer {
         self.manifest.given_up_below = first;
         self.write().await?;
         let until = self.place.key(&format!("{first:020}"), "");
-        let keys = self
-            .bucket
-            .list(&self.place.prefix(), Some(&until))
-            .await?
-            .into_iter()
-            .map(|listed| listed.key);
-        self.bucket
-            .delete(
-                keys.filter(|key| self.place.offset_of(key).is_some_and(|at| at < first))
-                    .collect(),
-            )
-            .await
+        let mut listing = self.bucket.listing(&self.place.prefix(), Some(&until));
+        while let Some(page) = listing.next_page().await? {
+            let keys = page.into_iter().map(|listed| listed.key);
+            let below = keys.filter(|key| self.place.offset_of(key).is_some_and(|at| at < first));
+            self.bucket.delete(below.collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// When the first segment was uploaded, by the bucket's clock. `None` if there is none, or it is not listed.
+    pub async fn first_upload_ms(&self) -> Result<Option<i64>> {
+        let Some(first) = self.oldest_first().await?.into_iter().next() else {
+            return Ok(None);
+        };
+        let key = self.place.key(&first.name, SEGMENT);
+        let listed = self.bucket.list(&self.place.prefix(), Some(&key)).await?;
+        let found = listed.into_iter().find(|one| one.key == key);
+        Ok(found.map(|one| one.modified_ms))
     }
 
     /// The segments of the first page, and then the other pages and the segments.
@@ -225,38 +236,36 @@ impl Writer {
 
     /// Deletes the objects that were given up, and leftovers that were written before this time. Returns their number.
     pub async fn clean(&mut self, before_ms: i64) -> Result<usize> {
-        let listed = self.bucket.list(&self.place.prefix(), None).await?;
-        let named: HashSet<String> = named(&self.bucket, self.place, &self.manifest)
-            .await?
-            .into_iter()
-            .map(|(key, _)| key)
-            .collect();
         let (manifest, needed, tag) = (&self.manifest, &self.needed, self.manifest.tag());
         let is_complete = needed.is_empty()
             || manifest.start_offset <= needed.start && needed.end <= manifest.end_offset;
-        let given_up: HashSet<&str> = manifest.given_up.iter().map(String::as_str).collect();
+        let given_up: HashSet<String> = manifest.given_up.iter().cloned().collect();
+        let (place, given_up_below) = (self.place, manifest.given_up_below);
         let may_go = |name: &str, modified_ms: i64| {
             offset_in(name).is_some_and(|offset| {
-                offset < manifest.given_up_below
+                offset < given_up_below
                     || given_up.contains(name)
                     || is_complete && has_tag(name, tag) && modified_ms < before_ms
             })
         };
-        let keys: Vec<String> = listed
-            .into_iter()
-            .filter(|one| !named.contains(&one.key))
-            .filter(|one| {
-                self.place
-                    .name_of(&one.key)
-                    .is_some_and(|name| may_go(name, one.modified_ms))
-            })
-            .map(|one| one.key)
-            .collect();
-        let count = keys.len();
-        if count > 0 {
-            self.write().await?;
-            self.bucket.delete(keys).await?;
+        let mut named = NamedObjects::new(&self.bucket, place, manifest);
+        let mut listing = self.bucket.listing(&place.prefix(), None);
+        let (mut keys, mut count) = (Vec::new(), 0);
+        while let Some(page) = listing.next_page().await? {
+            for one in page {
+                if named.find(&self.manifest, &one.key).await?.is_none()
+                    && place
+                        .name_of(&one.key)
+                        .is_some_and(|name| may_go(name, one.modified_ms))
+                {
+                    keys.push(one.key);
+                }
+            }
+            if keys.len() >= LEFTOVERS_MAX {
+                count += self.delete_leftovers(&mut named, take(&mut keys)).await?;
+            }
         }
+        count += self.delete_leftovers(&mut named, keys).await?;
         if !self.manifest.given_up.is_empty() {
             self.manifest.given_up.clear();
             self.write().await?;
@@ -264,6 +273,21 @@ impl Writer {
         self.bucket
             .abort_older(&self.place.prefix(), before_ms)
             .await?;
+        Ok(count)
+    }
+
+    /// Deletes objects that were listed before this call, unless a page is lost or another writer has come between.
+    async fn delete_leftovers(
+        &mut self,
+        named: &mut NamedObjects,
+        keys: Vec<String>,
+    ) -> Result<usize> {
+        named.check_pages(&self.manifest).await?;
+        let count = keys.len();
+        if count > 0 {
+            self.write().await?;
+            self.bucket.delete(keys).await?;
+        }
         Ok(count)
     }
 
@@ -278,29 +302,6 @@ impl Writer {
         );
         Ok(())
     }
-}
-
-/// The keys of all objects that a manifest leads to, with the sizes of the segments.
-pub(crate) async fn named(
-    bucket: &Bucket,
-    place: Place,
-    manifest: &Manifest,
-) -> Result<Vec<(String, Option<u64>)>> {
-    let (mut all, mut segments) = (Vec::new(), Vec::new());
-    for page in &manifest.pages {
-        all.push((place.key(&page.name, PAGE), None));
-        segments.extend(read_page(bucket, place, page).await?);
-    }
-    for segment in segments.iter().chain(&manifest.segments) {
-        all.push((place.key(&segment.name, SEGMENT), Some(segment.size_bytes)));
-        all.extend(
-            segment
-                .crc32c
-                .is_none()
-                .then(|| (place.key(&segment.name, INDEX), None)),
-        );
-    }
-    Ok(all)
 }
 
 /// A new page for these segments.

@@ -67,8 +67,7 @@ pub async fn age(replica: &Replica, offset: Offset) -> Option<Duration> {
     }
     let batches = replica.read_committed_from(offset, 1).await.ok()?;
     let timestamp = BatchHeader::parse(batches.first()?).ok()?.max_timestamp;
-    let segments = replica.log().segments();
-    let segment = segments.iter().find(|one| one.next_offset > offset)?;
+    let segment = replica.log().segment_at(offset)?;
     // The times of records that are only in the WAL start again with the process.
     let appended_ms = if segment.state == SegmentState::Unflushed {
         Some(timestamp).filter(|timestamp| *timestamp >= 0)?

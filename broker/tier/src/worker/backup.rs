@@ -9,32 +9,50 @@ use chronik_tier::manifest::Manifest;
 
 /// Pages below this size stand for many small objects, which make a restore slow.
 const SMALL_PAGE_BYTES: u64 = 256 << 20;
+/// A backup keeps what compaction has removed for at most this many intervals of the cleaning, and one more. By default
+/// that is less than 30 days.
+const KEPT_CLEANINGS_MAX: u64 = 28;
 
-/// Whether compaction has removed more than half of what the backup has.
-pub fn is_bloated(state: &TierState, local: &[SegmentSummary]) -> bool {
-    state.is_backup && state.has_records() && state.size_bytes / 2 > size_bytes(local)
+/// What a backup is compared with: the leader's log.
+pub struct LocalLog {
+    pub size_bytes: u64,
+    /// Its parts that end above the backup's end.
+    pub newer: Vec<SegmentSummary>,
 }
 
-/// `tidies`: it is time for the daily cleaning, so any gain is enough.
+/// Whether compaction has removed more than half of what the backup has.
+pub fn is_bloated(state: &TierState, local_bytes: u64) -> bool {
+    state.is_backup && state.has_records() && state.size_bytes / 2 > local_bytes
+}
+
+/// `tidies`: it is time for the daily cleaning, so a quarter of the bytes, or many requests of a restore, are gain
+/// enough.
 pub fn needs_replacing(
     state: &TierState,
     manifest: &Manifest,
-    local: &[SegmentSummary],
+    local: &LocalLog,
     tidies: bool,
 ) -> bool {
     // Compaction may have removed the tombstone of a key that the backup has.
-    let is_overtaken = local
-        .iter()
-        .any(|one| one.is_compacted && one.next_offset.0 > manifest.end_offset);
+    let is_overtaken = local.newer.iter().any(|one| one.is_compacted);
     // Another cluster may have compacted it with records of its own.
     let is_unknown = manifest.size_bytes() != state.size_bytes;
-    let is_untidy = state.size_bytes > size_bytes(local)
+    let is_untidy = state.size_bytes - state.size_bytes / 4 > local.size_bytes
         || state.size_bytes < manifest.pages.len() as u64 * SMALL_PAGE_BYTES;
-    is_overtaken || is_unknown || is_bloated(state, local) || tidies && is_untidy
+    is_overtaken || is_unknown || is_bloated(state, local.size_bytes) || tidies && is_untidy
 }
 
-fn size_bytes(local: &[SegmentSummary]) -> u64 {
-    local.iter().map(|one| one.size_bytes).sum()
+/// Whether the values that compaction has removed must leave the bucket now, however few they are. A topic that sets
+/// `max.compaction.lag.ms` has a deadline for them. `age_ms` is that of the backup's oldest object, if it is known.
+pub fn must_forget(
+    max_compaction_lag_ms: i64,
+    age_ms: Option<i64>,
+    cleaning_interval_ms: u64,
+) -> bool {
+    let age_max_ms = cleaning_interval_ms.saturating_mul(KEPT_CLEANINGS_MAX);
+    max_compaction_lag_ms != i64::MAX
+        || age_ms
+            .is_none_or(|age_ms| u64::try_from(age_ms).is_ok_and(|age_ms| age_ms >= age_max_ms))
 }
 
 #[cfg(test)]
@@ -48,15 +66,18 @@ mod tests {
 
     #[test]
     fn a_backup_is_replaced_when_compaction_overtakes_it_or_has_removed_enough() {
-        let mut local = segments(&[(Sealed, 500, 0), (Active, 500, 0)]);
-        local[0].is_compacted = true;
+        let mut log = segments(&[(Sealed, 500, 0), (Active, 500, 0)]);
+        log[0].is_compacted = true;
         for (end_offset, size_bytes, tidies, expected) in [
             (100, 500, true, false),
             (99, 500, false, true),
             (200, 2_000, false, false),
             (200, 2_002, false, true),
             (200, 1_000, true, false),
-            (200, 1_001, true, true),
+            (200, 1_001, true, false),
+            (200, 1_333, true, false),
+            (200, 1_334, true, true),
+            (200, 1_334, false, false),
         ] {
             let state = TierState {
                 is_backup: true,
@@ -72,11 +93,34 @@ mod tests {
                 }],
                 ..Manifest::default()
             };
+            let newer = log.iter().filter(|one| one.next_offset.0 > end_offset);
+            let local = LocalLog {
+                size_bytes: 1_000,
+                newer: newer.copied().collect(),
+            };
             assert_eq!(
                 needs_replacing(&state, &manifest, &local, tidies),
                 expected,
                 "{state:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_few_removed_values_cost_one_upload_in_four_weeks_unless_the_topic_has_a_deadline() {
+        const DAY: i64 = 24 * 60 * 60 * 1_000;
+        let uploads_in_a_year = |max_compaction_lag_ms| {
+            let mut uploaded_on = 0;
+            let days = (1..=365).filter(|day| {
+                let age_ms = Some((day - uploaded_on) * DAY);
+                let is_due = must_forget(max_compaction_lag_ms, age_ms, DAY as u64);
+                uploaded_on = if is_due { *day } else { uploaded_on };
+                is_due
+            });
+            days.count()
+        };
+        assert_eq!([i64::MAX, 7 * DAY].map(uploads_in_a_year), [13, 365]);
+        assert!(must_forget(i64::MAX, None, DAY as u64));
+        assert!(!must_forget(i64::MAX, Some(-5), DAY as u64));
     }
 }

@@ -387,7 +387,7 @@ impl Tier {
             releases: led.next_release <= now && state.is_closed && state.relies_on_bucket(),
             shrinks: uploads
                 && is_backed_up
-                && backup::is_bloated(&state, &replica.log().segments()),
+                && backup::is_bloated(&state, replica.log().size_bytes()),
         };
         led.is_busy = work != Work::default()
             || led.conflict.is_some()

@@ -260,12 +260,10 @@ impl Pass {
         writer: &mut Writer,
         wanted: TierState,
     ) -> Result<TierState, PassError> {
-        let (replica, local) = (&self.replica, self.replica.log().segments());
+        let replica = &self.replica;
         let is_active = self.work.upload_until.is_some()
             || rules::uploads(replica, tier.reads.manifests.backs_up(replica));
-        let is_due = is_active
-            && backup::needs_replacing(&wanted, writer.manifest(), &local, self.work.cleans);
-        if wanted.is_backup && !is_due {
+        if wanted.is_backup && !(is_active && self.is_backup_due(tier, writer, &wanted).await?) {
             return Ok(wanted);
         }
         let _turn = tier.uploads.acquire().await;
@@ -285,6 +283,35 @@ impl Pass {
         tier.metrics.replaced_backups.inc();
         writer.clean(i64::MAX).await?;
         Ok(state)
+    }
+
+    async fn is_backup_due(
+        &self,
+        tier: &Tier,
+        writer: &Writer,
+        state: &TierState,
+    ) -> Result<bool, TierError> {
+        let (log, manifest) = (self.replica.log(), writer.manifest());
+        let local = backup::LocalLog {
+            size_bytes: log.size_bytes(),
+            newer: log.segments_above(Offset(manifest.end_offset)),
+        };
+        if backup::needs_replacing(state, manifest, &local, self.work.cleans) {
+            return Ok(true);
+        }
+        if !self.work.cleans || state.size_bytes <= local.size_bytes {
+            return Ok(false);
+        }
+        let uploaded_ms = match writer.first_upload_ms().await {
+            // The replacement mends a lost page.
+            Err(TierError::Missing(_) | TierError::Damaged { .. }) => None,
+            found => found?,
+        };
+        Ok(backup::must_forget(
+            self.replica.log_config().max_compaction_lag_ms,
+            uploaded_ms.map(|uploaded_ms| now_ms().saturating_sub(uploaded_ms)),
+            tier.bucket.config().orphan_age_ms,
+        ))
     }
 
     /// Deletes the objects below the log start: before retention too, which cannot get past a page that is lost.

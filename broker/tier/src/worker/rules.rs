@@ -27,7 +27,7 @@ pub fn total_bytes(replica: &Replica) -> u64 {
     let has_left_disk = replica.local_start_offset() > replica.log_start_offset();
     match replica.tier_state().filter(|_| has_left_disk) {
         Some(state) => {
-            let segments = replica.log().segments();
+            let segments = replica.log().segments_above(state.end_offset);
             state.size_bytes
                 + Waiting::within(&segments, state.end_offset, replica.ends()).size_bytes
         }
@@ -40,8 +40,8 @@ impl Waiting {
         if !uploads(replica, is_backed_up) {
             return Waiting::default();
         }
-        let ends = replica.ends();
-        Waiting::within(&replica.log().segments(), uploaded_end(replica), ends)
+        let (ends, from) = (replica.ends(), uploaded_end(replica));
+        Waiting::within(&replica.log().segments_above(from), from, ends)
     }
 
     fn within(segments: &[SegmentSummary], from: Offset, ends: ReadLimits) -> Waiting {
@@ -129,8 +129,14 @@ pub fn local_start(replica: &Replica, now_ms: i64) -> Offset {
     if log.is_damaged() || log.check_room(0).is_err() {
         return state.end_offset;
     }
+    let retention = Retention::local(&replica.log_config());
+    let oldest = log.segment_at(log.log_start_offset());
+    if oldest.is_some_and(|oldest| retention.keeps_all(&(&oldest).into(), log.size_bytes(), now_ms))
+    {
+        return state.foreign_end_offset;
+    }
     let extents: Vec<SegmentExtent> = log.segments().iter().map(SegmentExtent::from).collect();
-    let target = Retention::local(&replica.log_config()).target(
+    let target = retention.target(
         &extents,
         now_ms,
         log.log_start_offset(),
@@ -171,8 +177,8 @@ pub fn whole_log(replica: &Replica, in_bucket: &[Segment]) -> Option<Vec<Segment
         size_bytes: segment.size_bytes,
         newest_ms: segment.newest_ms,
     };
-    let local = replica.log().segments();
     let from = Offset(in_bucket.last()?.end_offset);
+    let local = replica.log().segments_above(from);
     let after = extents(&local, from, Offset(i64::MAX));
     Some(in_bucket.iter().map(extent).chain(after).collect())
 }

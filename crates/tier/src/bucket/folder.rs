@@ -25,6 +25,9 @@ const LOCK: &str = ".lock";
 /// The folder has to exist: otherwise a file system that is not mounted would look like an empty bucket.
 pub struct Folder(pub PathBuf);
 
+/// Most keys in a page of a listing. Each page reads the whole folder, so pages are large.
+const LISTED_MAX: usize = if cfg!(test) { 7 } else { 100_000 };
+
 impl Folder {
     fn run<T: Send + 'static>(
         &self,
@@ -91,7 +94,7 @@ impl Server for Folder {
         })
     }
 
-    fn list(&self, prefix: String, _: Option<String>) -> Answer<'_, Page> {
+    fn list(&self, prefix: String, after: Option<String>) -> Answer<'_, Page> {
         self.run(&prefix.clone(), move |root| {
             let (mut folders, mut all) = (vec![prefix], Vec::new());
             while let Some(folder) = folders.pop() {
@@ -107,7 +110,10 @@ impl Server for Folder {
                 }
             }
             all.sort_by(|one, other| one.key.cmp(&other.key));
-            Ok((all, None))
+            all.retain(|one| after.as_ref().is_none_or(|after| one.key > *after));
+            let next = (all.len() > LISTED_MAX).then(|| all[LISTED_MAX - 1].key.clone());
+            all.truncate(LISTED_MAX);
+            Ok((all, next))
         })
     }
 

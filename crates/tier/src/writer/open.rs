@@ -10,6 +10,7 @@ use super::{Writer, read_manifest};
 use crate::bucket::{Condition, Result};
 use crate::layout::{Place, SEGMENT, has_tag, offset_in};
 use crate::manifest::{Manifest, Owner, is_of_later_format};
+use crate::object::Listed;
 use crate::{Bucket, TierError};
 
 /// An attempt fails if the previous owner writes at the same moment.
@@ -200,11 +201,12 @@ impl Manifest {
 
 /// Refuses if another writer has uploaded segments past the end of `own`. They may be the last copy of their records.
 async fn check_accounted_for(bucket: &Bucket, place: Place, own: &Manifest) -> Result<()> {
-    let (mut segments, tag) = (bucket.list(&place.prefix(), None).await?, own.tag());
-    let is_unknown = |name: &str| offset_in(name) >= Some(own.end_offset) && !has_tag(name, tag);
-    segments.retain(|one| {
+    let is_unknown =
+        |name: &str| offset_in(name) >= Some(own.end_offset) && !has_tag(name, own.tag());
+    let is_wanted = |one: &Listed| {
         one.key.ends_with(SEGMENT) && place.name_of(&one.key).is_some_and(is_unknown)
-    });
+    };
+    let segments = bucket.list_wanted(&place.prefix(), &is_wanted).await?;
     if segments.is_empty() {
         return Ok(());
     }

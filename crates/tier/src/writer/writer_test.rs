@@ -1,11 +1,16 @@
 //! Tests of what a writer keeps when manifests are lost, old or replaced.
 
+use std::time::{Duration, UNIX_EPOCH};
+
+use chronik_fuzz::taken_by;
+
 use super::*;
 use crate::BucketConfig;
+use crate::inventory::check;
 use crate::manifest::Owner;
 
 struct Scene {
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
     bucket: Bucket,
     place: Place,
 }
@@ -47,7 +52,7 @@ impl Scene {
             bucket: Bucket::open(&config, Default::default(), Default::default())
                 .unwrap()
                 .unwrap(),
-            _folder: folder,
+            folder,
             place: Place::default(),
         };
         let mut writer = scene.open(own(1, 0)).await.unwrap();
@@ -169,4 +174,89 @@ async fn another_founding_with_the_same_cluster_id_neither_writes_nor_deletes() 
         Writer::mark_deleted(&scene.bucket, scene.place, owner).await,
         Ok(false)
     );
+}
+
+#[test]
+fn a_cleaning_and_a_check_hold_one_page_of_keys_and_read_each_page_once() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let scene = runtime.block_on(Scene::new(400));
+    let mut writer = runtime.block_on(scene.open(own(1, 4_000))).unwrap();
+    let gets = || {
+        let labels = [("kind", "get"), ("outcome", "ok")];
+        scene.bucket.requests().get_or_create(&labels).get()
+    };
+    let (page_count, before) = (writer.manifest.pages.len() as u64, gets());
+    let cleaning = taken_by("clean", 0, || {
+        assert_eq!(runtime.block_on(writer.clean(i64::MAX)), Ok(0))
+    });
+    assert_eq!((page_count, gets() - before), (99, 99));
+    let checked = runtime.block_on(check(&scene.bucket, scene.place)).unwrap();
+    assert_eq!((checked.object_count, checked.problems.len()), (500, 0));
+    assert_eq!(gets() - before, 2 * 99 + 1);
+    let key_bytes = 500
+        * scene
+            .place
+            .key(&writer.manifest.segments[0].name, SEGMENT)
+            .len();
+    assert!(
+        cleaning < key_bytes / 4,
+        "{cleaning} bytes for keys of {key_bytes}"
+    );
+}
+
+#[tokio::test]
+async fn leftovers_go_in_portions_that_are_each_fenced_and_none_goes_while_a_page_is_lost() {
+    let scene = Scene::new(40).await;
+    let mut writer = scene.open(own(1, 400)).await.unwrap();
+    writer.start_again(0).await.unwrap();
+    add(&mut writer, 40).await;
+    writer.write().await.unwrap();
+
+    let last_page = scene.place.key(&writer.manifest.pages[8].name, PAGE);
+    let bytes = scene.bucket.get(&last_page).await.unwrap().bytes;
+    scene.bucket.delete(vec![last_page.clone()]).await.unwrap();
+    let lost = TierError::Missing(last_page.clone());
+    assert_eq!(writer.clean(i64::MAX).await, Err(lost));
+    scene.bucket.put(&last_page, bytes).await.unwrap();
+
+    let mut deposed = scene.open(own(1, 400)).await.unwrap();
+    let later = Manifest {
+        leader_epoch: 1,
+        ..own(1, 400)
+    };
+    let mut writer = scene.open(later).await.unwrap();
+    writer.write().await.unwrap();
+    assert!(matches!(
+        deposed.clean(i64::MAX).await,
+        Err(TierError::Replaced(_))
+    ));
+    assert_eq!(scene.segment_count().await, 80);
+
+    let sequence = writer.manifest.sequence;
+    assert_eq!(writer.clean(i64::MAX).await, Ok(40 + 9));
+    let writes = scene.stored().await.sequence - sequence;
+    assert!(
+        (4..=7).contains(&writes),
+        "{writes} portions of 8 to 14 keys"
+    );
+    let checked = check(&scene.bucket, scene.place).await.unwrap();
+    assert_eq!((checked.problems, checked.orphans), (vec![], vec![]));
+}
+
+#[tokio::test]
+async fn the_first_upload_is_that_of_the_first_named_segment() {
+    let scene = Scene::new(9).await;
+    let writer = scene.open(own(1, 90)).await.unwrap();
+    let key = scene
+        .place
+        .key(&writer.oldest_first().await.unwrap()[0].name, SEGMENT);
+    let file = std::fs::File::open(scene.folder.path().join(&key)).unwrap();
+    file.set_modified(UNIX_EPOCH + Duration::from_secs(7))
+        .unwrap();
+    assert_eq!(writer.first_upload_ms().await, Ok(Some(7_000)));
+    scene.bucket.delete(vec![key]).await.unwrap();
+    assert_eq!(writer.first_upload_ms().await, Ok(None));
 }

@@ -112,6 +112,35 @@ fn a_compacted_partition_is_recovered_in_place_with_its_log_start() {
     tiered.stop();
 }
 
+#[test]
+fn one_removed_value_stays_in_a_backup_for_28_cleanings_and_then_leaves_it() {
+    // The cleanings are a second apart.
+    let tiered = Tiered::start("tier-compacted-kept", &SETTINGS);
+    let configs = json!({"cleanup.policy": "compact", "segment.ms": "100", "min.compaction.lag.ms": "3600000",
+        "min.cleanable.dirty.ratio": "0.01"});
+    tiered.cluster.rest().create_topic(TOPIC, 1, 3, configs);
+    tiered.cluster.rest().wait_until_healthy(TOPIC, DEADLINE);
+    let began = std::time::Instant::now();
+    let large = format!("b={}\n", "x".repeat(10_000));
+    for records in ["a=1\n", &large, "a=2\n"] {
+        tiered.kcat(TOPIC).write(KEYED, records);
+    }
+    wait_for_upload(&tiered, TOPIC, 3);
+    let before = tiered.segments(TOPIC);
+    tiered.alter(TOPIC, "--delete min.compaction.lag.ms");
+    wait_for_records(&tiered.cluster, &format!("1:{},2:a=2,", large.trim_end()));
+    wait_for("the old objects to go", DEADLINE, || {
+        let left = tiered.segments(TOPIC);
+        holds(left.iter().all(|key| !before.contains(key)), left.len())
+    });
+    // The server dates its objects in whole seconds.
+    assert!(began.elapsed().as_secs() >= 27, "{:?}", began.elapsed());
+    tiered
+        .cluster
+        .expect_metrics("broker", "chronik_broker_tier_replaced_backups_total = 1");
+    tiered.stop();
+}
+
 fn a_drill_follows_the_backup(tiered: &Tiered, restore: &str) {
     let options = Options {
         brokers: 1,
