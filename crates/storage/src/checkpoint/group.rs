@@ -118,15 +118,15 @@ impl GroupCheckpoint {
         let flushed_next = reader.u64()?;
         let committed_next = reader.u64()?;
         let replay_from_record = reader.u64()?;
-        let place = match version {
+        let bounds = match version {
             1 => None,
-            _ => Some(decode_place(reader)?),
+            _ => Some(decode_bounds(reader)?),
         };
         let count = bounded(reader.u32()?, left, SEGMENT_SIZE_MIN)?;
         let mut segments = (0..count)
             .map(|_| decode_segment(reader, version))
             .collect::<Option<Vec<_>>>()?;
-        let place = place.unwrap_or_else(|| Place::of_version_1(&mut segments));
+        let bounds = bounds.unwrap_or_else(|| LogBounds::of_version_1(&mut segments));
         let count = bounded(reader.u32()?, left, TERM_START_SIZE)?;
         let term_starts = (0..count)
             .map(|_| {
@@ -149,11 +149,11 @@ impl GroupCheckpoint {
             group,
             first_index,
             flushed_next,
-            flushed_offset: place.flushed_offset,
-            purged: place.purged,
-            log_start: place.log_start,
-            cleaned_offset: place.cleaned_offset,
-            generation: place.generation,
+            flushed_offset: bounds.flushed_offset,
+            purged: bounds.purged,
+            log_start: bounds.log_start,
+            cleaned_offset: bounds.cleaned_offset,
+            generation: bounds.generation,
             committed_next,
             replay_from_record,
             segments,
@@ -183,7 +183,7 @@ fn decode_bytes(reader: &mut Reader<'_>) -> Option<Option<Bytes>> {
 }
 
 /// Fields that version 2 added to a group.
-struct Place {
+struct LogBounds {
     flushed_offset: Offset,
     purged: Option<Purged>,
     log_start: Offset,
@@ -191,15 +191,15 @@ struct Place {
     generation: u32,
 }
 
-impl Place {
-    fn of_version_1(segments: &mut [Segment]) -> Place {
+impl LogBounds {
+    fn of_version_1(segments: &mut [Segment]) -> LogBounds {
         if let Some((_, sealed)) = segments.split_last_mut() {
             sealed
                 .iter_mut()
                 .for_each(|segment| segment.is_sealed = true);
         }
         let (first, last) = (segments.first(), segments.last());
-        Place {
+        LogBounds {
             flushed_offset: last.map_or(Offset::ZERO, |segment| segment.next_offset),
             purged: None,
             log_start: first.map_or(Offset::ZERO, |segment| segment.base_offset),
@@ -209,7 +209,7 @@ impl Place {
     }
 }
 
-fn decode_place(reader: &mut Reader<'_>) -> Option<Place> {
+fn decode_bounds(reader: &mut Reader<'_>) -> Option<LogBounds> {
     let flushed_offset = Offset(reader.i64()?);
     let log_start = Offset(reader.i64()?);
     let cleaned_offset = Offset(reader.i64()?);
@@ -222,7 +222,7 @@ fn decode_place(reader: &mut Reader<'_>) -> Option<Place> {
             next_offset: Offset(reader.i64()?),
         }),
     };
-    Some(Place {
+    Some(LogBounds {
         flushed_offset,
         purged,
         log_start,
