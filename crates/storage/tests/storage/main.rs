@@ -18,6 +18,8 @@ mod page_cache;
 mod prewrite;
 mod rebuild;
 mod removals;
+mod scrub;
+mod sizes;
 mod start;
 mod transfer;
 mod wal_folder;
