@@ -1,14 +1,39 @@
 //! Progress bars for long work, on standard error.
 //!
-//! Invariant: only a terminal gets them, and a bar disappears when it is dropped.
+//! Invariant: only a terminal gets them, and a bar disappears when it is dropped. A log gets a line now and then.
 
-use std::time::Duration;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::access::Access;
+use crate::output;
 
 const TICK: Duration = Duration::from_millis(120);
+const NOTE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The bar of a wait that can take hours. Without a terminal, as in a script, it writes its message as a line now and
+/// then.
+pub struct WaitStatus {
+    pub bar: ProgressBar,
+    noted_at: Cell<Instant>,
+}
+
+impl WaitStatus {
+    pub fn new(bar: ProgressBar) -> Self {
+        let noted_at = Cell::new(Instant::now());
+        Self { bar, noted_at }
+    }
+
+    pub fn show(&self, message: String) {
+        if self.bar.is_hidden() && self.noted_at.get().elapsed() >= NOTE_INTERVAL {
+            self.noted_at.set(Instant::now());
+            output::note(&format!("still waiting: {message}"));
+        }
+        self.bar.set_message(message);
+    }
+}
 
 /// Shows a spinner if the total is unknown.
 pub fn bar(total: Option<u64>) -> ProgressBar {

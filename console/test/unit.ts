@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Api, ApiError, byId, call, urlOf } from "../src/api/client";
 import { indent, parse, stringify, treeOf } from "../src/api/json";
+import { replicaText, summaryText } from "../src/catch-up";
 import { canDelete, meaning, plainValue } from "../src/config-values";
 import { bytes, count, parseInteger, preciseTime, rate, visible } from "../src/format";
 import { draftOf, encode } from "../src/records/bytes";
@@ -258,4 +259,16 @@ void test("configs take units, and a change that can delete records is recognize
     ["99", "101"].map((wanted) => canDelete("retention.hold.bytes", "100", wanted)),
     [true, false],
   );
+});
+
+void test("a replica that is behind has a time only if its gap closes", () => {
+  const replica = { broker_id: 3, method: "copy", state: "waiting", remaining_bytes: 2048 } as const;
+  assert.equal(replicaText(replica), "Broker 3 (copy): 2 KiB left, waiting for other replicas");
+  const closing = { ...replica, method: "entries", state: "catching-up", time_left_ms: 200 } as const;
+  assert.equal(replicaText(closing), "Broker 3: 2 KiB left, about 1 s");
+  const full = { ...replica, state: "no-room", lacking_bytes: 9 } as const;
+  assert.equal(replicaText(full), "Broker 3 (copy): 2 KiB left, the disk lacks 9 B");
+  const summary = { ...closing, replica_count: 2, unknown_count: 1 };
+  assert.equal(summaryText(summary), "2 replicas behind: at least 2 KiB left, at least 1 s");
+  assert.equal(summaryText({ ...summary, unknown_count: 2 }), "2 replicas behind: no progress reported");
 });

@@ -105,3 +105,18 @@ tests:
               summary: "Damaged logs on b1: 1."
               runbook: docs/runbooks.md#chroniklogsdamaged
       - { alertname: ChronikLogsDamaged, eval_time: 25m }
+
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_controller_copies_without_room{instance="c1"}', values: 0x4 2x19 0x9 }
+      - { series: 'chronik_controller_copies_without_room{instance="c2"}', values: 0x34 }
+    alert_rule_test:
+      - { alertname: ChronikCopiesWithoutRoom, eval_time: 9m }
+      - alertname: ChronikCopiesWithoutRoom
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Copies of logs that do not fit on their disk: 2."
+              runbook: docs/runbooks.md#chronikcopieswithoutroom
+      - { alertname: ChronikCopiesWithoutRoom, eval_time: 25m }

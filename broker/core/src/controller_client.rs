@@ -62,6 +62,23 @@ impl HeldLogs {
     }
 }
 
+/// The progress of replicas that are behind, as far as this broker leads or holds them.
+#[derive(Default)]
+pub struct CatchUpReport {
+    /// The replicas that are being added to partitions led here.
+    pub moves: Vec<v1::MoveProgress>,
+    /// The other followers of partitions led here that are behind.
+    pub lagging: Vec<v1::MoveProgress>,
+    /// The copies that this broker fetches.
+    pub copies: Vec<v1::CopyProgress>,
+}
+
+impl CatchUpReport {
+    pub fn is_empty(&self) -> bool {
+        self.moves.is_empty() && self.lagging.is_empty() && self.copies.is_empty()
+    }
+}
+
 /// Why a report got no result.
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
@@ -180,13 +197,11 @@ impl ControllerClient {
         acted.store(revision, Ordering::Relaxed);
     }
 
-    /// Reports the partitions led here, the progress of replicas that are being added to them, and the progress of the
-    /// copies that this broker fetches. An error means that no results arrived.
+    /// Reports the partitions led here, and the progress of replicas. An error means that no results arrived.
     pub async fn report(
         &self,
         reports: Vec<v1::PartitionReport>,
-        progress: Vec<v1::MoveProgress>,
-        copies: Vec<v1::CopyProgress>,
+        progress: CatchUpReport,
     ) -> Result<Vec<v1::PartitionReportResult>, ReportError> {
         let epoch = *self.session.current().borrow();
         let epoch = epoch.ok_or(ReportError::NotRegistered)?;
@@ -194,8 +209,9 @@ impl ControllerClient {
             broker_id: self.broker.registration.broker_id.0,
             broker_epoch: epoch.0,
             reports,
-            progress,
-            copies,
+            progress: progress.moves,
+            lagging: progress.lagging,
+            copies: progress.copies,
         };
         let report =
             |channel| async move { rpc::sessions(channel).report_partitions(request).await };

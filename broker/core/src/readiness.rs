@@ -134,7 +134,11 @@ impl Readiness {
                 return Some(format!("broker {peer} does not reach this broker yet"));
             }
         }
-        example.map(|name| format!("replicas not in sync yet: {behind}, such as {name}"))
+        // Only the leaders and the controllers have the distance that is left.
+        let (name, id) = (example?, self.broker_id);
+        Some(format!(
+            "replicas not in sync yet: {behind}, such as {name} (see `chronik partition list --broker {id}`)"
+        ))
     }
 
     fn is_behind(&self, image: &ClusterImage, partition: &Partition, waited: Duration) -> bool {

@@ -76,7 +76,8 @@ fn check(expected: Option<&str>, change: impl FnOnce(&mut Case)) {
     assert_eq!(readiness.obstacle(waited).as_deref(), expected);
 }
 
-const BEHIND: Option<&str> = Some("replicas not in sync yet: 1, such as t-0");
+const BEHIND: Option<&str> =
+    Some("replicas not in sync yet: 1, such as t-0 (see `chronik partition list --broker 1`)");
 const UNREACHED: Option<&str> = Some("broker 2 does not reach this broker yet");
 
 #[test]

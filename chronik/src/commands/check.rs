@@ -1,18 +1,22 @@
 //! `cluster health` and `may-stop`: checks whose exit code is the answer, and which can wait for a yes.
 
+mod deadline;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::{ClusterHealth, HealthProblem, MayStop, ProblemKind};
+use chronik_rest_types::{CatchUpSummary, ClusterHealth, HealthProblem, MayStop, ProblemKind};
 use clap::Args;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{cell, show};
+use self::deadline::WaitDeadline;
+use super::{catch_up, cell, show};
 use crate::access::Access;
+use crate::progress::{self, WaitStatus};
 use crate::rest::{RestError, RestResponse};
 use crate::watch::Reading;
-use crate::{progress, units};
+use crate::{output, units};
 
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -20,11 +24,19 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Check {
     #[command(flatten)]
     reading: Reading,
-    /// Repeat the check until it passes, for 5 minutes or as given (30s, 15m, 2h), also while no controller answers.
+    /// Repeat the check until it passes, also while no controller answers. Without a duration (30s, 15m, 2h), it gives
+    /// up only when nothing progresses.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
-    #[arg(num_args = 0..=1, default_missing_value = "5m", conflicts_with = "watch")]
-    wait: Option<Duration>,
+    #[arg(num_args = 0..=1, conflicts_with = "watch")]
+    wait: Option<Option<Duration>>,
+    /// Give up the wait when no replica has got closer to being in sync for this long. Default: 5m, unless --wait has a
+    /// duration.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration, requires = "wait")]
+    stall_timeout: Option<Duration>,
 }
+
+/// The problems of a check's result, and the replicas that catch up.
+type Obstacles<'a> = (&'a [HealthProblem], Option<&'a CatchUpSummary>);
 
 #[derive(Args)]
 pub struct StopCheck {
@@ -46,12 +58,18 @@ impl StopCheck {
         let check = async |access: &Access| {
             let answer = self
                 .check
-                .ask(access, &path, hold, |answer: &MayStop| &answer.problems)
+                .ask(access, &path, hold, |verdict: &MayStop| {
+                    (&verdict.problems, verdict.catch_up.as_ref())
+                })
                 .await;
             let answer = answer.with_context(|| format!("cannot check {role} {id}"))?;
             let yes = format!("{role} {id} may stop");
             show(access, &answer, |answer| {
-                render(&yes, &answer.problems, &answer.warnings)
+                render(
+                    &yes,
+                    (&answer.problems, answer.catch_up.as_ref()),
+                    &answer.warnings,
+                )
             })?;
             ensure!(answer.may_stop, "{role} {id} may not stop now");
             Ok(())
@@ -67,7 +85,7 @@ impl Check {
                 access,
                 "/v1/cluster/health",
                 (Duration::ZERO, None),
-                |health: &ClusterHealth| &health.problems,
+                |health: &ClusterHealth| (&health.problems, health.catch_up.as_ref()),
             );
             let health = health.await.context("cannot check the cluster's health")?;
             show(access, &health, render_health)?;
@@ -84,31 +102,31 @@ impl Check {
         access: &Access,
         path: &str,
         (hold, hold_while): (Duration, Option<&str>),
-        problems: fn(&T) -> &[HealthProblem],
+        obstacles: fn(&T) -> Obstacles<'_>,
     ) -> anyhow::Result<RestResponse<T>> {
         let mut client = super::client(access)?;
-        let Some(wait) = self.wait else {
+        let Some(limit) = self.wait else {
             return Ok(client.get(path).await?);
         };
-        let began = Instant::now();
-        let mut deadline = began + wait;
-        let spinner = progress::spinner(access, "checking");
+        let mut deadline = WaitDeadline::new(limit, self.stall_timeout, Instant::now());
+        let status = WaitStatus::new(progress::spinner(access, "checking"));
         let mut outcome: Result<RestResponse<T>, RestError> = client.get(path).await;
         loop {
-            let obstacle = match &outcome {
-                Ok(answer) => problems(answer).first().map(|first| cell(&first.detail)),
-                Err(RestError::Refused { status, .. }) if status.is_client_error() => None,
-                Err(RestError::Unreadable(_)) => None,
-                Err(_) => Some("no controller answers".to_owned()),
-            };
-            let Some(obstacle) = obstacle else { break };
-            spinner.set_message(obstacle);
-            if outcome
-                .as_ref()
-                .is_ok_and(|answer| is_refusal(problems(answer)))
-                && is_resolved(hold_while).await
-            {
-                deadline = (Instant::now() + wait).min(began + hold.max(wait));
+            match outcome.as_deref().map(obstacles) {
+                Ok(([], _)) | Err(RestError::Unreadable(_)) => break,
+                Err(RestError::Refused { status, .. }) if status.is_client_error() => break,
+                Err(_) => status.show("no controller answers".to_owned()),
+                Ok((problems @ [first, ..], summary)) => {
+                    status.show(catch_up::with_summary(summary, cell(&first.detail)));
+                    let count = problems
+                        .iter()
+                        .map(|one| one.count)
+                        .fold(0, usize::saturating_add);
+                    deadline.observe(count, catch_up::progress_age(summary), Instant::now());
+                    if is_refusal(problems) && is_resolved(hold_while).await {
+                        deadline.hold(hold, Instant::now());
+                    }
+                }
             }
             // Behind a load balancer, a kept connection would stay with a controller that is cut off or removed.
             if access.rest_urls.len() == 1 {
@@ -118,10 +136,16 @@ impl Check {
                 sleep(ASK_INTERVAL).await;
                 client.get(path).await
             };
-            match timeout_at(deadline, again).await {
-                Ok(next) => outcome = next,
-                Err(_) => break,
-            }
+            let Ok(next) = timeout_at(deadline.at(), again).await else {
+                status.bar.finish_and_clear();
+                if let Some(time) = deadline.stalled_for().map(units::duration) {
+                    output::note(&format!(
+                        "stopped waiting: nothing has progressed for {time}"
+                    ));
+                }
+                break;
+            };
+            outcome = next;
         }
         Ok(outcome?)
     }
@@ -142,20 +166,25 @@ async fn is_resolved(host: Option<&str>) -> bool {
 }
 
 pub(super) fn render_health(health: &ClusterHealth) -> String {
-    render("healthy", &health.problems, &health.warnings)
+    render(
+        "healthy",
+        (&health.problems, health.catch_up.as_ref()),
+        &health.warnings,
+    )
 }
 
-fn render(yes: &str, problems: &[HealthProblem], warnings: &[HealthProblem]) -> String {
-    let mut text = String::new();
-    if problems.is_empty() {
-        text += &format!("{yes}\n");
+fn render(yes: &str, (problems, summary): Obstacles<'_>, warnings: &[HealthProblem]) -> String {
+    let mut lines = Vec::from_iter(problems.iter().map(|one| cell(&one.detail)));
+    match problems {
+        [] => lines.push(yes.to_owned()),
+        _ => lines.extend(summary.map(catch_up::of_summary)),
     }
-    for (list, prefix) in [(problems, ""), (warnings, "warning: ")] {
-        for one in list {
-            text += &format!("{prefix}{}\n", cell(&one.detail));
-        }
-    }
-    text
+    lines.extend(
+        warnings
+            .iter()
+            .map(|one| format!("warning: {}", cell(&one.detail))),
+    );
+    lines.join("\n") + "\n"
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ pub mod user;
 mod any_id;
 pub mod arguments;
 mod backup;
+mod catch_up;
 mod retention;
 mod retention_hold;
 mod security;

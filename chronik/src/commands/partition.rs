@@ -8,7 +8,7 @@ use chronik_rest_types::{
 use reqwest::Method;
 
 use super::moves::{self, MoveSource};
-use super::{Column, cell, client, show, table};
+use super::{Column, catch_up, cell, client, show, table};
 use crate::access::Access;
 use crate::commands::arguments::PartitionCommand;
 use crate::output::{Table, counted};
@@ -191,7 +191,17 @@ pub(super) fn render_partitions(answer: &Partitions) -> String {
         ("REMOVING", |row| cell(&row.partition.removing)),
         ("RAFT GROUP", |row| cell(&row.partition.raft_group_id)),
     ];
-    table(columns, &answer.partitions)
+    let catching_up: Column<PartitionOfTopic> = ("CATCHING UP", |row| {
+        let replicas = Vec::from_iter(row.catch_ups.iter().map(catch_up::of_replica));
+        cell(&replicas.join("; "))
+    });
+    let has_any = answer
+        .partitions
+        .iter()
+        .any(|one| !one.catch_ups.is_empty());
+    let mut columns = columns.to_vec();
+    columns.extend(has_any.then_some(catching_up));
+    table(&columns, &answer.partitions)
 }
 
 fn render_reassignments(answer: &Reassignments) -> String {
@@ -216,11 +226,20 @@ fn render_reassignments(answer: &Reassignments) -> String {
             cell(&one.progress.as_ref().map(render_progress)),
         ]);
     }
-    table.render()
+    let summary = answer
+        .catch_up
+        .iter()
+        .filter(|_| !answer.reassignments.is_empty());
+    let lines = summary.map(|summary| format!("\n{}\n", catch_up::of_summary(summary)));
+    table.render() + &String::from_iter(lines)
 }
 
 fn render_progress(progress: &MoveProgress) -> String {
     let left = progress.replicas.iter().map(|replica| {
+        if let Some(known) = (replica.catch_up.as_ref()).filter(|it| it.remaining_bytes.is_some()) {
+            return catch_up::of_replica(known);
+        }
+        // Brokers and controllers before 0.5 count only entries.
         let lag = match replica.lag_entries {
             None => "has confirmed no entries yet".to_owned(),
             Some(lag) => format!("lacks {lag} of {} entries", progress.log_entries),

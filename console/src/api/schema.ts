@@ -95,6 +95,24 @@ export interface components {
       wal_disk?: components["schemas"]["Disk"] | null;
       wal_file_system?: string | null;
     };
+    CatchUp: {
+      broker_id: number;
+      lacking_bytes?: Int | null;
+      method: components["schemas"]["CatchUpMethod"];
+      remaining_bytes?: Int | null;
+      state: components["schemas"]["CatchUpState"];
+      time_left_ms?: Int | null;
+    };
+    CatchUpMethod: "entries" | "copy" | "repair";
+    CatchUpState: "catching-up" | "waiting" | "unknown" | "not-catching-up" | "no-room";
+    CatchUpSummary: {
+      progress_age_ms?: Int | null;
+      remaining_bytes: Int;
+      replica_count: number;
+      state: components["schemas"]["CatchUpState"];
+      time_left_ms?: Int | null;
+      unknown_count: number;
+    };
     ChosenTopic: {
       name?: string | null;
       topic_id: string;
@@ -114,6 +132,7 @@ export interface components {
       under_replicated_partition_count: number;
     };
     ClusterHealth: {
+      catch_up?: components["schemas"]["CatchUpSummary"] | null;
       healthy: boolean;
       problems: components["schemas"]["HealthProblem"][];
       warnings?: components["schemas"]["HealthProblem"][];
@@ -195,6 +214,7 @@ export interface components {
     };
     Drain: {
       broker_id: number;
+      catch_up?: components["schemas"]["CatchUpSummary"] | null;
       done: boolean;
       drain: components["schemas"]["DrainKind"];
       leader_count: number;
@@ -404,6 +424,7 @@ export interface components {
       start_offset: Int;
     };
     MayStop: {
+      catch_up?: components["schemas"]["CatchUpSummary"] | null;
       may_stop: boolean;
       problems: components["schemas"]["HealthProblem"][];
       warnings: components["schemas"]["HealthProblem"][];
@@ -684,6 +705,7 @@ export interface components {
       start_offset?: Int | null;
     };
     PartitionOfTopic: components["schemas"]["Partition"] & {
+      catch_ups?: components["schemas"]["CatchUp"][];
       min_insync_replicas: number;
       topic: string;
     };
@@ -735,6 +757,7 @@ export interface components {
       | "disks-full"
       | "disks-stuck"
       | "logs-damaged"
+      | "copies-without-room"
       | "replicas-not-running"
       | "replicas-incomplete"
       | "partitions-too-few-replicas"
@@ -823,6 +846,7 @@ export interface components {
       topic: string;
     };
     Reassignments: {
+      catch_up?: components["schemas"]["CatchUpSummary"] | null;
       next_page_token?: string | null;
       reassignments: components["schemas"]["Reassignment"][];
     };
@@ -910,6 +934,7 @@ export interface components {
     ReplicaOffsets: {
       applied_index?: Int | null;
       broker_id: number;
+      catch_up?: components["schemas"]["CatchUp"] | null;
       commit_index?: Int | null;
       in_sync: boolean;
       lag?: Int | null;
@@ -921,6 +946,7 @@ export interface components {
     };
     ReplicaProgress: {
       broker_id: number;
+      catch_up?: components["schemas"]["CatchUp"] | null;
       copy?: components["schemas"]["CopyProgress"] | null;
       lag_entries?: Int | null;
     };

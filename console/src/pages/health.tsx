@@ -3,6 +3,7 @@
 import { useLayoutEffect } from "preact/hooks";
 import type { Api } from "../api/client";
 import { type Polled, usePoll } from "../api/poll";
+import { summaryText } from "../catch-up";
 import { plural } from "../format";
 import { link } from "../router";
 import { Store, useStore } from "../store";
@@ -14,6 +15,7 @@ const health = new Store<Polled<Api["ClusterHealth"]>>({});
 function pageOf(kind: string): string | undefined {
   const state = /^partitions-(offline|under-.*)/.exec(kind)?.[1];
   if (state) return link(["partitions"], { state });
+  if (kind === "copies-without-room") return link(["brokers"]);
   if (/^(healing|relief)-blocked/.test(kind)) return link(["moves"]);
   if (/broker|controller|gateway|disks|peers/.test(kind)) return link(["brokers"]);
   if (kind.startsWith("mirrors-")) return link(["mirrors"]);
@@ -64,6 +66,7 @@ export function Health() {
     <>
       <Notice tone="good">{data.healthy && "The cluster is healthy."}</Notice>
       <Problems of={data.problems} tone="bad" />
+      {!data.healthy && data.catch_up && <Notice>{summaryText(data.catch_up)}</Notice>}
       <Problems of={data.warnings} tone="warn" />
       {data.warnings?.some(({ kind }) => kind === "deletions-paused") && <AfterRestore />}
     </>

@@ -2,11 +2,12 @@
 
 import { type Api, call } from "../api/client";
 import { usePoll } from "../api/poll";
+import { replicaText, summaryText } from "../catch-up";
 import { byteRate, bytes, count } from "../format";
 import { link } from "../router";
 import { Opens } from "../ui/dialog";
 import { Confirm } from "../ui/form";
-import { Badge, Bar, Facts, Heading, topicLink } from "../ui/parts";
+import { Badge, Bar, Facts, Heading, Notice, topicLink } from "../ui/parts";
 import { type Column, PagedTable, usePages } from "../ui/table";
 import { Balancer } from "./balancer";
 import { RecentEvents } from "./events";
@@ -16,23 +17,25 @@ function progressOf({ active, adding, progress }: Api["Reassignment"]) {
   if (!active) return <Badge>Waiting</Badge>;
   if (adding.length === 0) return <Badge>Finishing</Badge>;
   const bar = (id: number) => {
-    const { copy, lag_entries: lag } = progress?.replicas.find((replica) => replica.broker_id === id) ?? {};
+    const { copy, lag_entries: lag, catch_up } = progress?.replicas.find((replica) => replica.broker_id === id) ?? {};
     const label = `Broker ${id}`;
+    // Brokers and controllers before 0.5 count only entries.
+    const text = catch_up?.remaining_bytes == null ? undefined : replicaText(catch_up);
     if (copy)
       return (
         <Bar label={label} value={copy.copied_bytes} max={copy.total_bytes}>
-          {label}: {bytes(copy.copied_bytes)} of {bytes(copy.total_bytes)}
+          {text ?? `${label}: ${bytes(copy.copied_bytes)} of ${bytes(copy.total_bytes)}`}
         </Bar>
       );
     if (!progress || lag == null)
       return (
         <Bar label={label} value={0} max={1}>
-          {label}: no progress reported
+          {text ?? `${label}: no progress reported`}
         </Bar>
       );
     return (
       <Bar label={label} value={Number(progress.log_entries) - Number(lag)} max={progress.log_entries}>
-        {label}: {count(lag)} entries behind
+        {text ?? `${label}: ${count(lag)} entries behind`}
       </Bar>
     );
   };
@@ -96,6 +99,7 @@ export function Moves() {
           "Leader balance": settings && (settings.leader_balance_enable ? "Automatic" : "Off"),
         }}
       />
+      {moves.data?.catch_up && <Notice>{summaryText(moves.data.catch_up)}</Notice>}
       <PagedTable
         of={moves}
         pages={pages}

@@ -2,6 +2,7 @@
 
 import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
+import { replicaText } from "../catch-up";
 import { bytes, count, exact } from "../format";
 import { useParams } from "../router";
 import { Dialog, Opens } from "../ui/dialog";
@@ -30,6 +31,17 @@ function inSync({ isr, replicas, min_insync_replicas }: Api["PartitionOfTopic"])
       {isr.length} of {replicas.length}
     </Badge>
   );
+}
+
+/** Puts a column on the replicas that are behind before the buttons, while any row has such replicas. */
+function withCatchUps<Row>(
+  columns: Column<Row>[],
+  rows: Row[] | undefined,
+  of: (row: Row) => Api["CatchUp"][],
+): Column<Row>[] {
+  if (!rows?.some((row) => of(row).length > 0)) return columns;
+  const cell = (row: Row) => of(row).map((one) => <div key={one.broker_id}>{replicaText(one)}</div>);
+  return [...columns.slice(0, -1), { title: "Catching up", style: "note", cell }, ...columns.slice(-1)];
 }
 
 const OF_CLUSTER: Column<Api["PartitionOfTopic"]>[] = [
@@ -72,7 +84,7 @@ export function Partitions() {
       <PagedTable
         of={polled}
         pages={pages}
-        columns={OF_CLUSTER}
+        columns={withCatchUps(OF_CLUSTER, polled.data?.partitions, (one) => one.catch_ups ?? [])}
         rows={(list) => list.partitions}
         empty={state ? "No partition is in this state." : none}
       />
@@ -140,5 +152,8 @@ export function TopicPartitions({ name }: { name: string }) {
     { title: "Size", style: "number", cell: (one) => bytes(one.size_bytes) },
     { title: "Actions", style: "buttons", cell: buttons },
   ];
-  return <PagedTable of={polled} pages={pages} columns={columns} rows={(list) => list.partitions} />;
+  const shown = withCatchUps(columns, polled.data?.partitions, (one) =>
+    one.replicas.flatMap((it) => it.catch_up ?? []),
+  );
+  return <PagedTable of={polled} pages={pages} columns={shown} rows={(list) => list.partitions} />;
 }

@@ -4,7 +4,10 @@ use chronik_controller_core::sample::convert::is_tiered;
 use chronik_proto::v1;
 use chronik_rest_types as dto;
 use chronik_types::connection_limits::ConnectionLimits;
+use chronik_types::id::RaftGroupId;
 use chronik_types::{cluster_image as image, topic_config};
+
+use crate::catch_up::PartitionCatchUps;
 
 pub fn topic_summary(image: &image::ClusterImage, topic: &image::Topic) -> dto::TopicSummary {
     dto::TopicSummary {
@@ -93,7 +96,10 @@ fn replication_factor(topic: &image::Topic) -> usize {
         .map_or(0, |partition| partition.target_replicas().len())
 }
 
-pub fn reassignment(state: v1::ReassignmentState) -> dto::Reassignment {
+pub fn reassignment(
+    state: v1::ReassignmentState,
+    catch_ups: &PartitionCatchUps,
+) -> dto::Reassignment {
     use v1::reassignment::Cause;
     let moving = state.reassignment.unwrap_or_default();
     let cause = match moving.cause() {
@@ -105,17 +111,20 @@ pub fn reassignment(state: v1::ReassignmentState) -> dto::Reassignment {
         Cause::Disk => "disk",
         Cause::Spread => "spread",
     };
-    let replica = |replica: v1::move_progress::Replica| dto::ReplicaProgress {
+    let replica = |group, replica: &v1::move_progress::Replica| dto::ReplicaProgress {
         broker_id: replica.broker_id,
         lag_entries: replica.lag_entries,
         copy: replica.copy.map(|copy| dto::CopyProgress {
             copied_bytes: copy.copied_bytes,
             total_bytes: copy.total_bytes,
         }),
+        catch_up: catch_ups.of_replica(RaftGroupId(group), replica.broker_id),
     };
     let progress = state.progress.map(|progress| dto::MoveProgress {
         log_entries: progress.log_entries,
-        replicas: progress.replicas.into_iter().map(replica).collect(),
+        replicas: (progress.replicas.iter())
+            .map(|one| replica(progress.raft_group_id, one))
+            .collect(),
     });
     dto::Reassignment {
         topic: state.topic,

@@ -21,6 +21,7 @@ use chronik_types::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
 use futures::future::join_all;
 
 use crate::api::Api;
+use crate::catch_up;
 use crate::survey::{ANSWER_TIMEOUT, BrokerReports};
 
 /// Whether the cluster works as it should.
@@ -31,7 +32,7 @@ use crate::survey::{ANSWER_TIMEOUT, BrokerReports};
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, of_features, blocked, memory, reports, keys) = tokio::join!(
+    let (mut problems, survey, unaccounted, of_features, blocked, memory, reports, keys, behind) = tokio::join!(
         controllers::problems(&api),
         BrokerReports::take(&api.controller),
         crate::recovery::problems(&api.controller),
@@ -39,13 +40,18 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         crate::balancer::warnings(&api),
         memory::of_gateways(&api.controller),
         gateways::reports(&api.controller),
-        oauth_keys::reports(&api.controller)
+        oauth_keys::reports(&api.controller),
+        catch_up::overview(&api.controller)
     );
     let (keys, keys_unknown) = keys;
     let of_features = HealthFindings::from_iter(of_features);
     let memory = memory::with_brokers(memory, &survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
+    problems.extend(catch_up::copies_without_room(
+        &behind.without_room,
+        &survey.image,
+    ));
     problems.extend(broker_ports::unbound_in(&reports));
     problems.extend(gateways::cut_off(&reports, &survey));
     problems.extend(memory::stalled_pools(&memory));
@@ -74,6 +80,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         healthy: problems.is_empty(),
         problems,
         warnings,
+        catch_up: behind.needed,
     })
 }
 

@@ -7,6 +7,7 @@ mod acls;
 mod api;
 mod backup;
 mod balancer;
+mod catch_up;
 mod cluster;
 mod controllers;
 mod convert;

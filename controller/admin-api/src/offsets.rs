@@ -15,6 +15,7 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use crate::api::Api;
+use crate::catch_up::PartitionCatchUps;
 
 /// Offsets and sizes of a topic's partitions, with each replica's lag and Raft positions.
 #[utoipa::path(get, path = "/v1/topics/{name}/offsets", tag = "topics",
@@ -32,13 +33,17 @@ pub async fn list_offsets(
     let page = page_of(&query, topic.partitions.iter().collect(), |one| {
         (String::new(), one.partition.0.into())
     })?;
-    let replicas = describe_replicas(&api.controller, &image, &page.items).await;
+    let groups = Vec::from_iter(page.items.iter().map(|one| one.raft_group_id));
+    let (replicas, catch_ups) = tokio::join!(
+        describe_replicas(&api.controller, &image, &page.items),
+        PartitionCatchUps::ask(&api.controller, groups)
+    );
     Ok(Json(dto::TopicOffsets {
         topic: name,
         partitions: page
             .items
             .iter()
-            .map(|one| offsets(one, &replicas))
+            .map(|one| offsets(one, &replicas, &catch_ups))
             .collect(),
         next_page_token: page.next_page_token,
     }))
@@ -47,6 +52,7 @@ pub async fn list_offsets(
 fn offsets(
     partition: &Partition,
     described: &HashMap<(BrokerId, RaftGroupId), DescribedReplica>,
+    catch_ups: &PartitionCatchUps,
 ) -> dto::PartitionOffsets {
     let on = |broker_id| described.get(&(broker_id, partition.raft_group_id));
     // The image learns of an election later than the brokers do.
@@ -74,6 +80,7 @@ fn offsets(
             commit_index: replica.and_then(|one| one.commit_index),
             applied_index: replica.and_then(|one| one.applied_index),
             resting: replica.map(|one| one.is_resting),
+            catch_up: catch_ups.of_replica(partition.raft_group_id, broker_id.0),
         }
     });
     dto::PartitionOffsets {
@@ -112,7 +119,11 @@ mod tests {
             )
         };
         let described = [replica(1, 1, 4), replica(2, 2, 9)].into();
-        let shown = offsets(partition_mut(&mut image(3, &[&[1, 2, 3]]), 0), &described);
+        let shown = offsets(
+            partition_mut(&mut image(3, &[&[1, 2, 3]]), 0),
+            &described,
+            &PartitionCatchUps::default(),
+        );
         assert_eq!((shown.leader, shown.end_offset), (Some(2), Some(9)));
         let lags: Vec<_> = shown.replicas.iter().map(|one| one.lag).collect();
         assert_eq!(lags, [Some(4), Some(0), None]);

@@ -17,7 +17,7 @@ use chronik_types::resource_configs::ALL_BROKERS;
 use tonic::Request;
 
 use crate::api::Api;
-use crate::convert;
+use crate::{catch_up, convert};
 
 /// Starts to move leadership off a broker, and for a decommission all replicas.
 #[utoipa::path(post, path = "/v1/brokers/{broker_id}/drain", tag = "cluster",
@@ -45,7 +45,17 @@ pub async fn describe_drain(
     State(api): State<Api>,
     PathOf(broker_id): PathOf<i32>,
 ) -> Result<Json<dto::Drain>, ApiError> {
-    drain_in(&api.controller.image(), broker_id)
+    let Json(mut drain) = drain_in(&api.controller.image(), broker_id)?;
+    if !drain.done && drain.drain != dto::DrainKind::None.into() {
+        let overview = catch_up::overview(&api.controller).await;
+        let is_moving = drain.drain == dto::DrainKind::Replicas.into() && drain.moving_count > 0;
+        drain.catch_up = if is_moving {
+            overview.moves
+        } else {
+            overview.needed
+        };
+    }
+    Ok(Json(drain))
 }
 
 /// Ends a drain: the broker may lead and hold replicas again. Unfinished moves off the broker are cancelled.
@@ -197,5 +207,6 @@ fn drain_in(image: &ClusterImage, broker_id: i32) -> Result<Json<dto::Drain>, Ap
         moving_count: held().filter(|p| p.removing().contains(&id)).count(),
         stuck_leader_count: stuck_count,
         done: left == Some(0),
+        catch_up: None,
     }))
 }

@@ -13,10 +13,11 @@ use chronik_rest::error::{ApiError, JsonBody, QueryOf};
 use chronik_rest_types as dto;
 use chronik_rest_types::{CancelQuery, PageQuery, PartitionQuery};
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tonic::{Request, Response};
 
 use crate::api::Api;
+use crate::catch_up::{self, PartitionCatchUps};
 use crate::convert;
 use crate::survey::BrokerReports;
 
@@ -65,12 +66,15 @@ pub async fn list_partitions(
             partition.partition.0.into(),
         )
     })?;
+    let groups = Vec::from_iter(page.items.iter().map(|(_, one)| one.raft_group_id));
+    let catch_ups = PartitionCatchUps::ask(&api.controller, groups).await;
     let shown = page.items.into_iter();
     let shown = shown.map(|(topic, partition)| dto::PartitionOfTopic {
         topic: topic.name.to_string(),
         min_insync_replicas: partition
             .min_insync_replicas(&image.configs_of(topic, partition.leader)),
         partition: convert::partition(partition),
+        catch_ups: catch_ups.of_partition(partition.raft_group_id).to_vec(),
     });
     Ok(Json(dto::Partitions {
         partitions: shown.collect(),
@@ -90,8 +94,18 @@ pub async fn list_reassignments(
     let page = page_of(&query, reassignments, |one| {
         (one.topic.clone(), one.partition.into())
     })?;
+    let reported = page.items.iter().filter_map(|one| one.progress.as_ref());
+    let groups = Vec::from_iter(reported.map(|progress| RaftGroupId(progress.raft_group_id)));
+    let (catch_ups, overview) = tokio::join!(
+        PartitionCatchUps::ask(&api.controller, groups),
+        catch_up::overview(&api.controller)
+    );
+    let shown = page.items.into_iter();
     Ok(Json(dto::Reassignments {
-        reassignments: page.items.into_iter().map(convert::reassignment).collect(),
+        reassignments: shown
+            .map(|one| convert::reassignment(one, &catch_ups))
+            .collect(),
+        catch_up: overview.moves,
         next_page_token: page.next_page_token,
     }))
 }

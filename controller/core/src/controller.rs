@@ -38,6 +38,7 @@ use crate::controller::work_pools::WorkPools;
 use crate::feature::{Feature, Features};
 use crate::liveness::Liveness;
 use crate::metrics::{Metrics, Readings};
+use crate::placement::catch_up::CatchUpOverview;
 use crate::placement::moves::Moves;
 use crate::sample::Samples;
 
@@ -152,16 +153,26 @@ impl Controller {
 
     pub fn update_gauges(&self) {
         let leads = *self.role().borrow() == Role::Leader;
-        let reassignment_lag = self.moves().total_lag(now());
+        let reassignment_lag = self.moves().catch_ups.lag_entries_of_moves(now());
         self.metrics().observe(Readings {
             image: &self.image(),
             census: &self.feed().census(),
             leads,
             audit: self.audit(),
             reassignment_lag,
+            catch_up: self.catch_up_overview(),
             raft: self.node().gauges(),
             data_dir: &self.config().data_dir,
         });
+    }
+
+    /// Empty unless this controller leads.
+    pub(crate) fn catch_up_overview(&self) -> CatchUpOverview {
+        let leads = *self.role().borrow() == Role::Leader;
+        match leads {
+            true => self.moves().catch_ups.overview(now()),
+            false => CatchUpOverview::default(),
+        }
     }
 
     pub fn peers(&self) -> &Peers {

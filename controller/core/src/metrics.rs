@@ -27,6 +27,7 @@ use prometheus_client::registry::Registry;
 use self::node::NodeMetrics;
 use crate::metrics::balancer::BalancerMetrics;
 use crate::metrics::security::SecurityMetrics;
+use crate::placement::catch_up::CatchUpOverview;
 use crate::sample::metrics::SampleMetrics;
 
 /// Commands that this controller proposed; `result`: applied, not_leader, unknown, failed.
@@ -53,6 +54,10 @@ pub(crate) const PARTITIONS: &str = "chronik_controller_partitions";
 pub(crate) const REASSIGNMENTS: &str = "chronik_controller_reassignments";
 /// Log entries that the replicas being filled still lack, in total. Only the leader reports it.
 pub(crate) const REASSIGNMENT_LAG: &str = "chronik_controller_reassignment_lag_entries";
+/// Bytes that replicas still have to receive, by `kind`: needed, move. Only the leader reports it.
+pub(crate) const CATCH_UP_BYTES: &str = "chronik_controller_catch_up_remaining_bytes";
+/// Only the leader reports it.
+pub(crate) const COPIES_WITHOUT_ROOM: &str = "chronik_controller_copies_without_room";
 
 type NumberGauge = Gauge<u64, AtomicU64>;
 
@@ -91,6 +96,8 @@ pub struct Metrics {
     partitions: Family<StateLabel, NumberGauge>,
     reassignments: Family<StateLabel, NumberGauge>,
     reassignment_lag: NumberGauge,
+    catch_up_bytes: Family<KindLabel, NumberGauge>,
+    copies_without_room: NumberGauge,
     pub node: NodeMetrics,
 }
 
@@ -101,6 +108,7 @@ pub struct Readings<'a> {
     pub leads: bool,
     pub audit: &'a AuditLog,
     pub reassignment_lag: u64,
+    pub catch_up: CatchUpOverview,
     pub raft: RaftState,
     pub data_dir: &'a Path,
 }
@@ -167,6 +175,16 @@ impl Metrics {
             "Log entries that replicas being filled still lack",
             metrics.reassignment_lag.clone(),
         );
+        registry.register(
+            CATCH_UP_BYTES,
+            "Bytes that replicas still have to receive: those that health needs, and those of moves",
+            metrics.catch_up_bytes.clone(),
+        );
+        registry.register(
+            COPIES_WITHOUT_ROOM,
+            "Copies and repairs of logs that do not begin, because they would not fit on the disk",
+            metrics.copies_without_room.clone(),
+        );
         metrics.balancer.register(&mut registry);
         metrics.sample.register(&mut registry);
         metrics.security.register(&mut registry);
@@ -194,6 +212,7 @@ impl Metrics {
             set_count(&metrics.brokers, state, 0);
         }
         metrics.observe_partitions(&PartitionCensus::default());
+        metrics.observe_catch_up(&CatchUpOverview::default());
         metrics.node.add_examples();
         chronik_controller_metadata::events::EventLog::default().count_in(&metrics.events);
         Arc::into_inner(registry).expect("no other owner")
@@ -248,7 +267,19 @@ impl Metrics {
         self.topics.set(image.topics.len() as u64);
         self.observe_partitions(readings.census);
         self.reassignment_lag.set(readings.reassignment_lag);
+        self.observe_catch_up(&readings.catch_up);
         self.node.observe(readings);
+    }
+
+    fn observe_catch_up(&self, overview: &CatchUpOverview) {
+        for (kind, summary) in [("needed", &overview.needed), ("move", &overview.moves)] {
+            let bytes = summary.as_ref().map_or(0, |it| it.remaining_bytes);
+            self.catch_up_bytes
+                .get_or_create(&KindLabel { kind })
+                .set(bytes);
+        }
+        self.copies_without_room
+            .set(overview.without_room.len() as u64);
     }
 
     fn observe_partitions(&self, census: &PartitionCensus) {

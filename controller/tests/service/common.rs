@@ -357,8 +357,7 @@ impl FakeBroker {
             broker_id: self.broker_id,
             broker_epoch: self.broker_epoch,
             reports,
-            progress: Vec::new(),
-            copies: Vec::new(),
+            ..Default::default()
         };
         within("report", self.sessions.report_partitions(request))
             .await

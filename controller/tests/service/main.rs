@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod backup;
+mod catch_up;
 mod cluster;
 mod common;
 mod damage;

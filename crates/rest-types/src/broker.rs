@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Extensible, HealthProblem};
+use crate::{CatchUpSummary, Extensible, HealthProblem};
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Brokers {
@@ -83,4 +83,7 @@ pub struct Drain {
     pub stuck_leader_count: usize,
     /// True if nothing is left to move.
     pub done: bool,
+    /// All moves of the cluster while a decommission has moves, and otherwise as in the cluster's health.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUpSummary>,
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Extensible;
+use crate::{CatchUpSummary, Extensible};
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterHealth {
@@ -13,6 +13,9 @@ pub struct ClusterHealth {
     /// Risks that do not keep the cluster from working. They do not change `healthy`.
     #[serde(default)]
     pub warnings: Vec<HealthProblem>,
+    /// The replicas that catch up, without moves of partitions that are fully replicated. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUpSummary>,
 }
 
 /// Whether a broker or controller may stop now. The answer holds for one member at a time.
@@ -24,6 +27,9 @@ pub struct MayStop {
     pub problems: Vec<HealthProblem>,
     /// What a stop causes at any time, as for a partition with one replica. They do not change `may_stop`.
     pub warnings: Vec<HealthProblem>,
+    /// As in the cluster's health. Absent if the member may stop, and for a controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUpSummary>,
 }
 
 /// A problem that an operator has to look at.
@@ -63,6 +69,7 @@ pub enum ProblemKind {
     DisksFull,
     DisksStuck,
     LogsDamaged,
+    CopiesWithoutRoom,
     ReplicasNotRunning,
     ReplicasIncomplete,
     PartitionsTooFewReplicas,

@@ -7,6 +7,7 @@
 mod acl;
 mod balancer;
 mod broker;
+mod catch_up;
 mod cluster;
 mod controller;
 mod dead_letter;
@@ -42,6 +43,7 @@ mod user;
 pub use acl::*;
 pub use balancer::*;
 pub use broker::*;
+pub use catch_up::*;
 pub use cluster::*;
 pub use controller::*;
 pub use dead_letter::*;

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::CatchUp;
+
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct TopicOffsets {
     pub topic: String,
@@ -44,4 +46,7 @@ pub struct ReplicaOffsets {
     pub applied_index: Option<u64>,
     /// The replica has had no entry for the broker's `replication.rest-after-ms`.
     pub resting: Option<bool>,
+    /// Absent unless the replica is behind or being repaired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUp>,
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::Problem;
+use crate::{CatchUp, Problem};
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Partition {
@@ -69,6 +69,9 @@ pub struct PartitionOfTopic {
     pub min_insync_replicas: usize,
     #[serde(flatten)]
     pub partition: Partition,
+    /// The replicas on running brokers that are behind or being repaired. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub catch_ups: Vec<CatchUp>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use crate::{CatchUp, CatchUpSummary};
+
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewReassignments {
@@ -34,6 +36,9 @@ pub struct CancelQuery {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Reassignments {
     pub reassignments: Vec<Reassignment>,
+    /// The new replicas of all moves, not only of this page. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUpSummary>,
     /// `page_token` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
@@ -72,6 +77,9 @@ pub struct ReplicaProgress {
     pub lag_entries: Option<u64>,
     /// The copy of segment files that the replica receives at the moment, if any.
     pub copy: Option<CopyProgress>,
+    /// What is left, and how long it will take.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUp>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

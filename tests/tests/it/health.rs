@@ -1,5 +1,6 @@
 //! What `cluster health` reports.
 
+mod catch_up;
 mod commands;
 mod memory;
 mod restarts;

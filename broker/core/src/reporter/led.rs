@@ -22,11 +22,13 @@ use chronik_types::leadership::Leadership;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::report::{differs, move_progress, report};
+use super::report::{differs, lagging, replica_progress, report};
 
 /// Delay before the same report is sent again; doubles each time.
 const RESEND_MIN: Duration = Duration::from_millis(300);
 const RESEND_MAX: Duration = Duration::from_secs(10);
+/// Most partitions whose lagging followers are in one report. The others follow as these catch up.
+const LAGGING_MAX: usize = 10_000;
 
 struct Led {
     replica: Arc<Replica>,
@@ -62,6 +64,8 @@ pub struct LedTable {
     unsettled: HashSet<RaftGroupId>,
     /// Partitions whose replicas are being moved.
     moving: BTreeSet<RaftGroupId>,
+    /// Partitions with a follower that is reachable and behind. They are never settled.
+    lagging: BTreeSet<RaftGroupId>,
     /// Scheduled reports, in order of time.
     due: BTreeSet<(Instant, RaftGroupId)>,
 }
@@ -84,6 +88,7 @@ impl LedTable {
             stale: HashSet::new(),
             unsettled: HashSet::new(),
             moving: BTreeSet::new(),
+            lagging: BTreeSet::new(),
             due: BTreeSet::new(),
         }
     }
@@ -100,8 +105,8 @@ impl LedTable {
         self.unsettled.is_empty() && self.moving.is_empty()
     }
 
-    pub fn is_moving(&self) -> bool {
-        !self.moving.is_empty()
+    pub fn has_progress(&self) -> bool {
+        !self.moving.is_empty() || !self.lagging.is_empty()
     }
 
     /// When the next report is due.
@@ -149,6 +154,7 @@ impl LedTable {
         self.stale.remove(&group);
         self.unsettled.remove(&group);
         self.moving.remove(&group);
+        self.lagging.remove(&group);
         if let Some(at) = led.due_at {
             self.due.remove(&(at, group));
         }
@@ -246,6 +252,10 @@ impl LedTable {
             Some(_) => self.moving.insert(group),
             None => self.moving.remove(&group),
         };
+        match lagging(partition, &led.states).is_empty() {
+            false => self.lagging.insert(group),
+            true => self.lagging.remove(&group),
+        };
         let due_at = due_at(partition, led, self.broker_id, &self.fenced, now);
         let before = std::mem::replace(&mut led.due_at, due_at);
         if due_at != before {
@@ -292,13 +302,31 @@ impl LedTable {
 
     /// The progress of replicas that are being added, for all partitions that are being moved.
     pub fn move_progress(&self) -> Vec<v1::MoveProgress> {
-        let of = |group: &RaftGroupId| {
-            let led = self.led.get(group)?;
-            let partition = led.place.find(&self.image, *group)?;
-            let progress = led.replica.progress()?;
-            Some(move_progress(partition, led.leadership, &progress))
-        };
+        let of = |group| self.progress_of(group, |partition, _| partition.adding());
         self.moving.iter().filter_map(of).collect()
+    }
+
+    /// The progress of all other followers that are reachable and behind.
+    pub fn lagging_progress(&self) -> Vec<v1::MoveProgress> {
+        let of = |group| self.progress_of(group, |partition, led| lagging(partition, &led.states));
+        let reported = self.lagging.iter().take(LAGGING_MAX);
+        reported.filter_map(of).collect()
+    }
+
+    fn progress_of(
+        &self,
+        group: &RaftGroupId,
+        brokers: fn(&Partition, &Led) -> Vec<BrokerId>,
+    ) -> Option<v1::MoveProgress> {
+        let led = self.led.get(group)?;
+        let partition = led.place.find(&self.image, *group)?;
+        Some(replica_progress(
+            partition,
+            brokers(partition, led),
+            led.leadership,
+            &led.replica.progress()?,
+            |follower| led.replica.follower_lag(follower),
+        ))
     }
 }
 

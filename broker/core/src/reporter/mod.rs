@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::led::LedTable;
-use crate::controller_client::{ControllerClient, ReportError};
+use crate::controller_client::{CatchUpReport, ControllerClient, ReportError};
 
 /// How often partitions that are not settled are checked. Each active partition is among them, so the time is longer
 /// after a scan of many. Otherwise their checks would outnumber their batches. A change of the ISR takes up to two
@@ -30,7 +30,7 @@ use crate::controller_client::{ControllerClient, ReportError};
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 const SCAN_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// How often the progress of moves and copies is reported.
+/// How often the progress of replicas that are behind, and of copies, is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Reports per call.
 const REPORTS_MAX: usize = 1_000;
@@ -146,19 +146,22 @@ async fn report_changes(mut options: ReporterOptions) {
         }
         if sending.is_none() && now >= send_from {
             let reports = table.take_due(now, REPORTS_MAX);
-            let (mut progress, mut copies) = (Vec::new(), Vec::new());
-            if (table.is_moving() || *copy_count.borrow() > 0) && now >= progress_at {
+            let mut progress = CatchUpReport::default();
+            if (table.has_progress() || *copy_count.borrow() > 0) && now >= progress_at {
                 progress_at = now + PROGRESS_INTERVAL;
-                progress = table.move_progress();
-                copies = options.copies.progress();
+                progress = CatchUpReport {
+                    moves: table.move_progress(),
+                    lagging: table.lagging_progress(),
+                    copies: options.copies.progress(),
+                };
             }
-            if !(reports.is_empty() && progress.is_empty() && copies.is_empty()) {
+            if !(reports.is_empty() && progress.is_empty()) {
                 send_from = now + send_interval(reports.len());
                 options.metrics.reports.inc_by(reports.len() as u64);
                 let client = options.client.clone();
-                sending = Some(Box::pin(async move {
-                    client.report(reports, progress, copies).await
-                }));
+                sending = Some(Box::pin(
+                    async move { client.report(reports, progress).await },
+                ));
             }
         }
         if scan_at.is_none() && (!table.is_settled() || *copy_count.borrow() > 0) {

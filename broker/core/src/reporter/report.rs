@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_broker_replication::leadership::FollowerState;
 use chronik_broker_replication::replica::ReplicationProgress;
+use chronik_broker_replication::replica::lag::FollowerLag;
 use chronik_proto::v1;
 use chronik_types::cluster_image::Partition;
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, ReplicaId};
 use chronik_types::leadership::Leadership;
 
 /// Whether the image differs from this leader's state.
@@ -63,22 +64,38 @@ pub fn report(
     }
 }
 
-/// The progress of the replicas that are being added.
-pub fn move_progress(
+/// The followers that are reachable and behind, without those that a move adds.
+pub fn lagging(partition: &Partition, states: &BTreeMap<BrokerId, FollowerState>) -> Vec<BrokerId> {
+    let is_lagging = |(_, state): &(&BrokerId, &FollowerState)| **state == FollowerState::Lagging;
+    let lagging = states.iter().filter(is_lagging).map(|(broker, _)| *broker);
+    lagging
+        .filter(|broker| !partition.adding().contains(broker))
+        .collect()
+}
+
+/// The progress of the replicas on these brokers.
+pub fn replica_progress(
     partition: &Partition,
+    brokers: Vec<BrokerId>,
     leadership: Leadership,
     progress: &ReplicationProgress,
+    lag_of: impl Fn(ReplicaId) -> Option<FollowerLag>,
 ) -> v1::MoveProgress {
     let entries = |index: Option<u64>| index.map_or(0, |index| index + 1);
     let log_entries = entries(progress.last_index);
-    let replicas = partition.adding().into_iter().map(|broker| {
+    let replicas = brokers.into_iter().map(|broker| {
+        // A broker with a new disk has a new replica, while Raft may still have the lost one as a member.
+        let assigned = partition.replicas.iter().find(|id| id.broker_id == broker);
         let mut followers = progress.followers.iter();
-        let known = followers.find(|follower| follower.replica.broker_id == broker);
+        let known = followers.find(|follower| Some(&follower.replica) == assigned);
         let matched = known.filter(|follower| follower.matched.is_some());
+        let lag = known.and_then(|follower| lag_of(follower.replica));
         v1::move_progress::Replica {
             broker_id: broker.0,
             lag_entries: matched.map(|f| log_entries.saturating_sub(entries(f.matched))),
             copy: None,
+            lag_bytes: lag.map(|lag| lag.bytes),
+            needs_copy: lag.is_some_and(|lag| lag.needs_copy),
         }
     });
     v1::MoveProgress {
@@ -91,7 +108,7 @@ pub fn move_progress(
 
 #[cfg(test)]
 mod tests {
-    use FollowerState::{CaughtUp, Unreachable};
+    use FollowerState::{CaughtUp, Lagging, Unreachable};
     use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 
     use super::*;
@@ -118,6 +135,13 @@ mod tests {
             .collect();
         let fenced = fenced.iter().copied().map(BrokerId).collect();
         differs(partition, BrokerId(1), leadership, &states, &fenced)
+    }
+
+    #[test]
+    fn no_progress_is_reported_for_a_broker_that_is_down() {
+        let states = [(1, CaughtUp), (2, Lagging), (3, Unreachable)];
+        let states = states.map(|(id, state)| (BrokerId(id), state)).into();
+        assert_eq!(lagging(&partition(1, 5, &[1]), &states), [BrokerId(2)]);
     }
 
     #[test]

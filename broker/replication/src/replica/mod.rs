@@ -23,6 +23,7 @@ pub mod copy_progress;
 pub mod error;
 mod gauges;
 mod growth;
+pub mod lag;
 pub(crate) mod log_start;
 mod rebuild;
 pub mod recovery;

@@ -67,7 +67,7 @@ fn advice(kind: ProblemKind) -> &'static str {
              `chronik partition recover --all --dry-run`."
         }
         PartitionsUnderMinIsr | PartitionsUnderReplicated => {
-            "Bring back brokers that are down. `chronik topic offsets NAME --replicas` shows if replicas catch up."
+            "Bring back brokers that are down. `chronik partition list` shows how far replicas have caught up."
         }
         PartitionsTooFewReplicas => {
             "Add replicas with `chronik topic reassign --replication-factor`, or lower min.insync.replicas."
@@ -87,6 +87,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         }
         LogsDamaged => {
             "Keep the other replicas up: repair is automatic. Replace a disk on which this recurs."
+        }
+        CopiesWithoutRoom => {
+            "Grow that broker's disk, lower the retention of a large topic, or move replicas. The copy then begins."
         }
         ReplicasNotRunning => "The broker's log names each replica with the reason.",
         ReplicasIncomplete => {

@@ -9,14 +9,15 @@ use anyhow::{Context as _, ensure};
 use chronik_rest_types::{Drain, DrainKind, NewReassignment, Reassignment, Reassignments};
 
 use super::{key, present};
+use crate::commands::catch_up;
 use crate::output::{self, counted};
-use crate::progress;
+use crate::progress::{self, WaitStatus};
 use crate::rest::{RestClient, RestError, RestResponse};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a controller may lag behind the one that took the request.
 const LAG_MAX: Duration = Duration::from_secs(5);
-/// How long a drain may be blocked, for example until the replicas of a restarted broker are in sync.
+/// How long a drain may be blocked while no replica makes progress in catching up.
 const BLOCKED_MAX: Duration = Duration::from_secs(60);
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
 /// Steps of the bar for each partition.
@@ -28,14 +29,15 @@ pub async fn for_moves(client: &RestClient, moves: &[NewReassignment]) -> anyhow
         targets.get(&(one.topic.clone(), one.partition)) == Some(&&one.target)
     };
     let all = counted(moves.len(), "partition");
-    let bar = progress::bar(Some(moves.len() as u64 * STEPS));
+    let status = WaitStatus::new(progress::bar(Some(moves.len() as u64 * STEPS)));
     poll(LAG_MAX, async || {
         let listed = client.get::<Reassignments>("/v1/reassignments").await?;
         let left: Vec<_> = listed.reassignments.iter().filter(is_ours).collect();
         let done = moves.len().saturating_sub(left.len());
         let steps = done as u64 * STEPS + left.iter().map(|one| steps_done(one)).sum::<u64>();
-        bar.set_position(steps.max(bar.position()));
-        bar.set_message(format!("{done} of {all} moved"));
+        status.bar.set_position(steps.max(status.bar.position()));
+        let message = format!("{done} of {all} moved");
+        status.show(catch_up::with_summary(listed.catch_up.as_ref(), message));
         if !left.is_empty() {
             return Ok(None);
         }
@@ -52,7 +54,7 @@ pub async fn for_moves(client: &RestClient, moves: &[NewReassignment]) -> anyhow
         Ok(Some(()))
     })
     .await?;
-    drop(bar);
+    drop(status);
     output::note(&format!("moved {all}"));
     Ok(())
 }
@@ -90,26 +92,35 @@ pub async fn for_drain(
         }
     };
     let noun = if is_decommission { "replica" } else { "leader" };
-    let bar = progress::bar(Some(left(begun) as u64));
+    let status = WaitStatus::new(progress::bar(Some(left(begun) as u64)));
     poll(BLOCKED_MAX, async || {
         let now = client.get::<Drain>(path).await?;
         ensure!(
             now.drain == begun.drain,
             "the drain was ended or changed by another request"
         );
-        bar.set_position(left(begun).saturating_sub(left(&now)) as u64);
-        bar.set_message(format!("{} left", counted(left(&now), noun)));
+        status.bar.set_position(left(begun).saturating_sub(left(&now)) as u64);
+        let message = format!("{} left", counted(left(&now), noun));
+        status.show(catch_up::with_summary(now.catch_up.as_ref(), message));
         if now.done {
             return Ok(Some(now));
         }
         ensure!(
-            now.moving_count > 0 || (!is_decommission && now.stuck_leader_count < now.leader_count),
+            !is_blocked(&now),
             "no other broker can take the last {}; the drain continues once one can (see `chronik balancer status`)",
             counted(left(&now), noun)
         );
         Ok(None)
     })
     .await
+}
+
+/// A replica that is catching up can take over when it is in sync, however long that takes.
+fn is_blocked(drain: &Drain) -> bool {
+    let can_hand_over =
+        drain.drain != DrainKind::Replicas.into() && drain.stuck_leader_count < drain.leader_count;
+    let age = catch_up::progress_age(drain.catch_up.as_ref());
+    drain.moving_count == 0 && !can_hand_over && age.is_none_or(|age| age > LAG_MAX)
 }
 
 /// Repeats `look` until it has a result. A wrong state counts only once it has lasted for `patience`.
@@ -133,5 +144,29 @@ async fn poll<T>(
             },
         }
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::commands::releases_test::read;
+
+    #[test]
+    fn a_drain_is_not_blocked_while_a_replica_catches_up() {
+        let mut drain = json!({
+            "broker_id": 1, "drain": "leaders", "leader_count": 1, "replica_count": 1, "moving_count": 0,
+            "stuck_leader_count": 1, "done": false,
+        });
+        assert!(is_blocked(&read(drain.clone())));
+        for (age_ms, expected) in [(None, true), (Some(900), false), (Some(60_000), true)] {
+            drain["catch_up"] = json!({
+                "replica_count": 1, "unknown_count": 0, "remaining_bytes": 9, "state": "unknown",
+                "progress_age_ms": age_ms,
+            });
+            assert_eq!(is_blocked(&read(drain.clone())), expected, "{age_ms:?}");
+        }
     }
 }

@@ -15,6 +15,7 @@ use chronik_types::id::BrokerId;
 
 use super::controllers;
 use crate::api::Api;
+use crate::catch_up;
 use crate::survey::BrokerReports;
 
 /// Whether a broker may stop now: each of its partitions keeps a majority and `min.insync.replicas` in sync.
@@ -42,7 +43,11 @@ pub async fn may_broker_stop(
             "broker {id} is not registered"
         )));
     }
-    Ok(Json(without_broker(&survey, id)))
+    let mut verdict = without_broker(&survey, id);
+    if !verdict.may_stop {
+        verdict.catch_up = catch_up::overview(&api.controller).await.needed;
+    }
+    Ok(Json(verdict))
 }
 
 /// Whether a controller may stop now: a majority of the voters stays up and in sync.
@@ -82,6 +87,7 @@ fn verdict(problem: Option<HealthProblem>, warning: Option<HealthProblem>) -> Ma
         may_stop: problem.is_none(),
         problems: Vec::from_iter(problem),
         warnings: Vec::from_iter(warning),
+        catch_up: None,
     }
 }
 

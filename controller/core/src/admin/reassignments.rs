@@ -165,7 +165,10 @@ fn state(
     partition: &Partition,
 ) -> Option<v1::ReassignmentState> {
     let moving = partition.reassignment.as_deref()?;
-    let progress = controller.moves().to_wire(partition.raft_group_id, now());
+    let progress = controller
+        .moves()
+        .catch_ups
+        .of_move(partition.raft_group_id, now());
     let ids = |brokers: Vec<BrokerId>| brokers.into_iter().map(|id| id.0).collect();
     // Contains the target even while the move is waiting, because Kafka's tools expect that.
     let mut replicas: Vec<BrokerId> = moving.target.clone();

@@ -248,9 +248,9 @@ impl SessionsRpc {
             .get(&session.broker_id)
             .is_some_and(|b| !b.fenced && b.broker_epoch == session.broker_epoch);
         if current {
-            let mut moves = self.controller.moves();
-            moves.take(request.progress, now());
-            moves.take_copies(session.broker_id, &request.copies, now());
+            let followers = request.progress.into_iter().chain(request.lagging);
+            let catch_ups = &mut self.controller.moves().catch_ups;
+            catch_ups.take(session.broker_id, followers, &request.copies, now());
         } else if request.reports.is_empty() {
             response.fenced = true;
         }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_rest_types::{self as dto, PageQuery};
+use chronik_types::id::RaftGroupId;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -14,7 +15,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::overview;
 use crate::controller::work_pools::{self, WorkKind};
-use crate::controller::{Controller, Role};
+use crate::controller::{Controller, Role, now};
 use crate::sample::answer::ANSWER_TIMEOUT;
 use crate::sample::{HistorySubject, View, lists};
 use crate::visible::VisibleResources;
@@ -31,6 +32,10 @@ pub enum SampleQuery {
     Balancer,
     /// From the gateways' last heartbeats. Since 0.3.
     GatewayMemory,
+    /// From the brokers' reports of progress. Since 0.5.
+    CatchUpOverview,
+    /// The replicas of each of these partitions that are behind. Since 0.5.
+    CatchUps(Vec<RaftGroupId>),
     Topics(dto::TopicStatsQuery, PageQuery),
     Groups(dto::GroupQuery, PageQuery),
     History {
@@ -119,6 +124,8 @@ async fn evaluate(controller: &Controller, query: SampleQuery) -> Result<String,
             json(&crate::scheduler::balancer::status::describe(controller).await?)
         }
         SampleQuery::GatewayMemory => json(&samples.gateways.memory_findings(&controller.image())),
+        SampleQuery::CatchUpOverview => json(&controller.catch_up_overview()),
+        SampleQuery::CatchUps(groups) => json(&catch_ups(controller, groups)),
         SampleQuery::Topics(query, page) => json(&lists::topics(
             &view(controller).await?,
             &controller.image(),
@@ -141,6 +148,20 @@ async fn evaluate(controller: &Controller, query: SampleQuery) -> Result<String,
             json(&())
         }
     }
+}
+
+/// Only the partitions that have such replicas, and none unless this controller leads.
+fn catch_ups(
+    controller: &Controller,
+    groups: Vec<RaftGroupId>,
+) -> Vec<(RaftGroupId, Vec<dto::CatchUp>)> {
+    if *controller.role().borrow() != Role::Leader {
+        return Vec::new();
+    }
+    let (moves, now) = (controller.moves(), now());
+    let of = |group| (group, moves.catch_ups.of_partition(group, now));
+    let all = groups.into_iter().map(of);
+    all.filter(|(_, replicas)| !replicas.is_empty()).collect()
 }
 
 async fn view(controller: &Controller) -> Result<View, Status> {

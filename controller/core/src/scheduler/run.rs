@@ -110,13 +110,7 @@ fn plan_pass(
 ) -> Vec<Command> {
     let (config, unsettled) = (controller.config(), unsettled.update(image));
     settling.observe(image, &unsettled, now);
-    let moving = unsettled
-        .iter()
-        .filter(|(_, partition)| partition.reassignment.is_some());
-    let moving = moving
-        .map(|(_, partition)| partition.raft_group_id)
-        .collect();
-    controller.moves().retain_moving(image, &moving);
+    controller.moves().catch_ups.follow(image, &unsettled, now);
     controller.moves().automatic = balancer::status::count_moves(&unsettled);
     let mut commands = Vec::new();
     let partitions = activations(image, &unsettled, config.balancer.copies_per_broker_max);

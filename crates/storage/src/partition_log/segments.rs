@@ -53,8 +53,14 @@ impl PartitionLog {
 
     /// Bytes of the record batches that Raft may still read. A segment that is partly purged counts in proportion.
     pub fn unpurged_bytes(&self) -> u64 {
+        let first = self.log.lock().first_visible_index();
+        self.estimate_bytes_from(first)
+    }
+
+    /// Bytes of the record batches from the entry `first` on. The segment that holds it counts in proportion, so this
+    /// never reads the disk, and it visits no earlier segment.
+    pub fn estimate_bytes_from(&self, first: u64) -> u64 {
         let state = self.log.lock();
-        let first = state.first_visible_index();
         let share = |segment: &Segment| {
             let entries = segment.next_index - segment.first_index;
             let kept = entries.min(segment.next_index - first);

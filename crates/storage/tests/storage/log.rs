@@ -50,6 +50,21 @@ fn entries_come_back_after_a_crash_and_after_a_close() {
 }
 
 #[test]
+fn the_bytes_from_an_entry_on_are_exact_for_entries_of_one_size() {
+    let (_, _storage, log) = new_log();
+    let entry = |index: u64| data(index, 1, index as i64, b"x");
+    let entry_bytes = batch(0, 1, 0, 1, b"x").len() as u64;
+    for first in [0, 4] {
+        replicate(&log, Vec::from_iter((first..first + 4).map(entry))).unwrap();
+        log.roll().unwrap();
+    }
+    append(&log, vec![entry(8), entry(9)]).unwrap();
+    for first in 0..=10 {
+        assert_eq!(log.estimate_bytes_from(first), (10 - first) * entry_bytes);
+    }
+}
+
+#[test]
 fn entries_that_do_not_continue_the_log_are_rejected() {
     let (_, _storage, log) = new_log();
     append(&log, vec![blank(5, 1), data(6, 1, 0, b"x")]).unwrap();

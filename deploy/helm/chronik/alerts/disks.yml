@@ -56,3 +56,11 @@ groups:
         annotations:
           summary: "Damaged logs on {{ $labels.instance }}: {{ $value }}."
           runbook: docs/runbooks.md#chroniklogsdamaged
+
+      - alert: ChronikCopiesWithoutRoom
+        expr: max by (cluster) (chronik_controller_copies_without_room) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Copies of logs that do not fit on their disk: {{ $value }}."
+          runbook: docs/runbooks.md#chronikcopieswithoutroom

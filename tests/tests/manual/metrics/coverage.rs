@@ -57,6 +57,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "broker/tests/brokers/cluster/mirror_test/copy_test.rs",
             "broker/tests/brokers/cluster/mirror_test/fault_test.rs",
             "controller/core/src/sample/sample_test.rs",
+            "controller/tests/service/catch_up.rs",
             "controller/tests/service/metrics.rs",
             "controller/tests/service/reach.rs",
             "crates/client/src/names/names_test.rs",

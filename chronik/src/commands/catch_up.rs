@@ -1,0 +1,123 @@
+//! Says in words how far replicas are behind, and how long they will take.
+//!
+//! Invariant: a time is shown only if the controller has measured it, and as a lower bound if it leaves replicas out.
+
+use std::time::Duration;
+
+use chronik_rest_types::{CatchUp, CatchUpMethod, CatchUpState, CatchUpSummary, Extensible};
+
+use super::cell;
+use crate::output::counted;
+use crate::units;
+
+/// Such as "broker 3 (copy): 1.2GiB left, about 4m".
+pub fn of_replica(replica: &CatchUp) -> String {
+    let method = match replica.method {
+        Extensible::Known(CatchUpMethod::Entries) => String::new(),
+        _ => format!(" ({})", cell(&replica.method)),
+    };
+    let outlook = match replica.lacking_bytes {
+        Some(bytes) => format!("the disk lacks {}", units::bytes(bytes)),
+        None => outlook(&replica.state, replica.time_left_ms, "about"),
+    };
+    let left = match replica.remaining_bytes {
+        Some(bytes) => format!("{} left, {outlook}", units::bytes(bytes)),
+        None => "no progress reported".to_owned(),
+    };
+    format!("broker {}{method}: {left}", replica.broker_id)
+}
+
+/// Such as "12 replicas behind: 1.2GiB left, about 4m".
+pub fn of_summary(summary: &CatchUpSummary) -> String {
+    let replicas = counted(summary.replica_count, "replica");
+    let bytes = units::bytes(summary.remaining_bytes);
+    let outlook = |bound| outlook(&summary.state, summary.time_left_ms, bound);
+    let left = match summary.unknown_count {
+        0 => format!("{bytes} left, {}", outlook("about")),
+        count if count < summary.replica_count => {
+            format!("at least {bytes} left, {}", outlook("at least"))
+        }
+        _ => "no progress reported".to_owned(),
+    };
+    format!("{replicas} behind: {left}")
+}
+
+/// The message of a wait: the replicas' progress first, because a terminal cuts the line off.
+pub fn with_summary(summary: Option<&CatchUpSummary>, message: String) -> String {
+    match summary {
+        Some(summary) => format!("{}; {message}", of_summary(summary)),
+        None => message,
+    }
+}
+
+/// How long ago the replicas last made progress.
+pub fn progress_age(summary: Option<&CatchUpSummary>) -> Option<Duration> {
+    summary?.progress_age_ms.map(Duration::from_millis)
+}
+
+fn outlook(state: &Extensible<CatchUpState>, time_left_ms: Option<u64>, bound: &str) -> String {
+    if let Some(millis) = time_left_ms {
+        let time = Duration::from_secs(millis.div_ceil(1_000));
+        return format!("{bound} {}", units::duration(time));
+    }
+    let text = match state {
+        Extensible::Known(CatchUpState::CatchingUp | CatchUpState::Unknown) => "time unknown",
+        Extensible::Known(CatchUpState::Waiting) => "waiting for other replicas",
+        Extensible::Known(CatchUpState::NotCatchingUp) => "not catching up",
+        Extensible::Known(CatchUpState::NoRoom) => "a disk lacks room",
+        Extensible::Unknown(state) => return cell(state),
+    };
+    text.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::commands::releases_test::read;
+
+    #[test]
+    fn a_replica_is_shown_with_what_is_left() {
+        let shown = |method: &str, state: &str, [bytes, time, lacking]: [Option<u64>; 3]| {
+            of_replica(&read(json!({
+                "broker_id": 3, "method": method, "state": state,
+                "remaining_bytes": bytes, "time_left_ms": time, "lacking_bytes": lacking,
+            })))
+        };
+        assert_eq!(
+            [
+                shown("entries", "catching-up", [Some(2048), Some(200), None]),
+                shown("entries", "unknown", [None; 3]),
+                shown("repair", "not-catching-up", [Some(9), None, None]),
+                shown("copy", "no-room", [Some(9), None, Some(4)]),
+                shown("bucket", "paused", [Some(9), None, None]),
+            ],
+            [
+                "broker 3: 2.0KiB left, about 1s",
+                "broker 3: no progress reported",
+                "broker 3 (repair): 9B left, not catching up",
+                "broker 3 (copy): 9B left, the disk lacks 4B",
+                "broker 3 (bucket): 9B left, paused",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_summary_that_leaves_replicas_out_is_a_lower_bound() {
+        let shown = [0, 1, 2].map(|unknown_count| {
+            of_summary(&read(json!({
+                "replica_count": 2, "unknown_count": unknown_count, "remaining_bytes": 9,
+                "state": "catching-up", "time_left_ms": 240_000,
+            })))
+        });
+        assert_eq!(
+            shown,
+            [
+                "2 replicas behind: 9B left, about 4m",
+                "2 replicas behind: at least 9B left, at least 4m",
+                "2 replicas behind: no progress reported",
+            ]
+        );
+    }
+}

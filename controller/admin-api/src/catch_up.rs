@@ -1,0 +1,75 @@
+//! Asks the leading controller how far replicas are behind.
+//!
+//! Invariant: progress never fails a request. It is left out if the leader is unreachable or older than 0.5.
+
+use std::collections::HashMap;
+
+use chronik_controller_core::controller::Controller;
+use chronik_controller_core::health::problem;
+use chronik_controller_core::placement::catch_up::{CatchUpOverview, CopyWithoutRoom};
+use chronik_controller_core::sampler::{SampleQuery, query_sample};
+use chronik_rest_types::{CatchUp, HealthProblem, ProblemKind};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::RaftGroupId;
+
+use crate::survey::ANSWER_TIMEOUT;
+
+/// The replicas that are behind or being repaired, for the partitions of one response.
+#[derive(Default)]
+pub struct PartitionCatchUps(HashMap<RaftGroupId, Vec<CatchUp>>);
+
+impl PartitionCatchUps {
+    pub async fn ask(controller: &Controller, groups: Vec<RaftGroupId>) -> Self {
+        if groups.is_empty() {
+            return Self::default();
+        }
+        let json = ask(controller, SampleQuery::CatchUps(groups)).await;
+        let found: Option<Vec<_>> = json.and_then(|json| serde_json::from_str(&json).ok());
+        Self(found.into_iter().flatten().collect())
+    }
+
+    pub fn of_partition(&self, group: RaftGroupId) -> &[CatchUp] {
+        self.0.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn of_replica(&self, group: RaftGroupId, broker_id: i32) -> Option<CatchUp> {
+        let mut replicas = self.of_partition(group).iter();
+        replicas.find(|one| one.broker_id == broker_id).cloned()
+    }
+}
+
+pub async fn overview(controller: &Controller) -> CatchUpOverview {
+    let json = ask(controller, SampleQuery::CatchUpOverview).await;
+    let overview = json.and_then(|json| serde_json::from_str(&json).ok());
+    overview.unwrap_or_default()
+}
+
+pub fn copies_without_room(
+    copies: &[CopyWithoutRoom],
+    image: &ClusterImage,
+) -> Option<HealthProblem> {
+    let mut by_group: HashMap<RaftGroupId, Vec<&CopyWithoutRoom>> = HashMap::new();
+    for copy in copies {
+        by_group.entry(copy.group).or_default().push(copy);
+    }
+    let mut names = Vec::new();
+    for topic in image.topics.values().take_while(|_| !copies.is_empty()) {
+        for partition in &topic.partitions {
+            let of_partition = by_group.get(&partition.raft_group_id).into_iter().flatten();
+            names.extend(of_partition.map(|copy| {
+                let (name, index, broker) = (&topic.name, partition.partition, copy.broker);
+                let mebibytes = copy.lacking_bytes.div_ceil(1 << 20);
+                format!("{name}-{index} on broker {broker} ({mebibytes} MiB missing)")
+            }));
+        }
+    }
+    names.sort_unstable();
+    let what =
+        "copies of logs that wait for room (grow the disk, lower a retention, or move replicas)";
+    problem(ProblemKind::CopiesWithoutRoom, what, &names)
+}
+
+async fn ask(controller: &Controller, query: SampleQuery) -> Option<String> {
+    let response = tokio::time::timeout(ANSWER_TIMEOUT, query_sample(controller, query));
+    response.await.ok()?.ok()
+}

@@ -1,0 +1,259 @@
+//! Progress of all replicas that are behind: followers that have missed entries, new replicas of moves, refills and
+//! repairs. The image says which are behind, their leaders report what they lack, and their brokers report copies.
+//! Pure.
+//!
+//! Invariant: the size is bounded by the image and the number of brokers. What is no longer reported is unknown.
+
+mod rate;
+mod replica;
+mod summary;
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, Instant};
+
+use chronik_proto::v1;
+use chronik_rest_types::CatchUp;
+use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
+
+use self::rate::ClosingRate;
+use self::replica::{BehindReason, LagReport, PAUSE_MAX, TrackedReplica};
+pub use self::summary::{CatchUpOverview, CopyWithoutRoom};
+use super::standstill::{NewReplica, Position};
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// Most copies that are taken from one report.
+const COPIES_MAX: usize = 10_000;
+
+/// The replicas that are summed up together. One that heals a partition is in both.
+#[derive(Debug, Clone, Copy)]
+enum Scope {
+    Needed,
+    Moves,
+}
+
+impl Scope {
+    fn of(replica: &TrackedReplica) -> impl Iterator<Item = Scope> + use<> {
+        let needed = replica.is_needed().then_some(Scope::Needed);
+        needed
+            .into_iter()
+            .chain(replica.is_new().then_some(Scope::Moves))
+    }
+}
+
+/// The replicas of a broker share its disk and network and take turns, so only their common rate predicts their end.
+#[derive(Debug, Default)]
+struct BrokerProgress {
+    /// By scope.
+    rates: [ClosingRate; 2],
+    /// By scope, since the last measurement. `None` if no gap could be compared.
+    closed_bytes: [Option<i128>; 2],
+    progressed_at: Option<Instant>,
+}
+
+impl BrokerProgress {
+    fn add(&mut self, replica: &TrackedReplica, closed_bytes: i128) {
+        for scope in Scope::of(replica) {
+            *self.closed_bytes[scope as usize].get_or_insert(0) += closed_bytes;
+        }
+    }
+}
+
+/// Part of the leading controller's memory.
+#[derive(Debug, Default)]
+pub struct CatchUps {
+    replicas: BTreeMap<(RaftGroupId, BrokerId), TrackedReplica>,
+    brokers: HashMap<BrokerId, BrokerProgress>,
+    /// The number of new replicas of moves that have not begun.
+    queued_count: usize,
+    measured_at: Option<Instant>,
+}
+
+impl CatchUps {
+    /// Follows the image. `unsettled` must have all partitions that are being moved or have a replica outside the ISR.
+    pub fn follow(
+        &mut self,
+        image: &ClusterImage,
+        unsettled: &[(TopicId, &Partition)],
+        now: Instant,
+    ) {
+        let mut behind = HashMap::new();
+        self.queued_count = 0;
+        for (topic_id, partition) in unsettled {
+            let mut adding = partition.adding();
+            if partition.active_reassignment().is_none() {
+                self.queued_count += std::mem::take(&mut adding).len();
+            }
+            for broker in partition.brokers() {
+                let is_new = adding.contains(&broker);
+                let is_needed = partition.is_under_replicated() && !partition.isr.contains(&broker);
+                if is_new || (is_needed && image.is_live(broker)) {
+                    let cause = BehindReason {
+                        partition: (*topic_id, partition.partition),
+                        is_new,
+                        is_needed,
+                    };
+                    behind.insert((partition.raft_group_id, broker), cause);
+                }
+            }
+        }
+        self.replicas.retain(|key, replica| {
+            let Some(before) = replica.behind.filter(|_| !behind.contains_key(key)) else {
+                return true;
+            };
+            // Small partitions catch up between two reports, so all their progress shows here.
+            let (topic_id, index) = before.partition;
+            let partition = image.topic(topic_id).and_then(|it| it.partition(index));
+            if partition.is_some_and(|partition| partition.isr.contains(&key.1)) {
+                let broker = self.brokers.entry(key.1).or_default();
+                broker.add(replica, replica.measured_bytes().unwrap_or(0).into());
+                broker.progressed_at = Some(now);
+            }
+            false
+        });
+        for (key, cause) in behind {
+            self.replicas.entry(key).or_default().behind = Some(cause);
+        }
+        if self.replicas.is_empty() {
+            (self.brokers, self.measured_at) = (HashMap::new(), None);
+        }
+    }
+
+    /// Stores what a broker reports about its followers, and about the copies that it receives.
+    pub fn take(
+        &mut self,
+        broker: BrokerId,
+        followers: impl IntoIterator<Item = v1::MoveProgress>,
+        copies: &[v1::CopyProgress],
+        now: Instant,
+    ) {
+        for report in followers {
+            for lag in report.replicas {
+                let key = (RaftGroupId(report.raft_group_id), BrokerId(lag.broker_id));
+                if let Some(replica) = self.replicas.get_mut(&key) {
+                    replica.take_lag(LagReport {
+                        leader_epoch: report.leader_epoch,
+                        log_entries: report.log_entries,
+                        lag,
+                        reported_at: now,
+                    });
+                }
+            }
+        }
+        for copy in copies.iter().take(COPIES_MAX) {
+            let key = (RaftGroupId(copy.raft_group_id), broker);
+            if copy.is_repair || self.replicas.contains_key(&key) {
+                self.replicas.entry(key).or_default().take_copy(*copy, now);
+            }
+        }
+        self.measure(now);
+    }
+
+    /// The replicas of a partition that are behind or being repaired.
+    pub fn of_partition(&self, group: RaftGroupId, now: Instant) -> Vec<CatchUp> {
+        let replicas = self.replicas_of(group);
+        replicas
+            .filter_map(|(broker, replica)| self.describe(broker, replica, now))
+            .collect()
+    }
+
+    /// Progress of the partition's move, for the list of moves.
+    pub fn of_move(&self, group: RaftGroupId, now: Instant) -> Option<v1::MoveProgress> {
+        let mut progress: Option<v1::MoveProgress> = None;
+        for (_, replica) in self.replicas_of(group).filter(|(_, it)| it.is_new()) {
+            let Some(report) = replica.lag(now) else {
+                continue;
+            };
+            let of_move = progress.get_or_insert(v1::MoveProgress {
+                raft_group_id: group.0,
+                leader_epoch: report.leader_epoch,
+                log_entries: report.log_entries,
+                replicas: Vec::new(),
+            });
+            of_move.replicas.push(v1::move_progress::Replica {
+                copy: replica.copy(now),
+                ..report.lag
+            });
+        }
+        progress
+    }
+
+    /// The positions of the new replicas that lack entries.
+    pub(crate) fn positions_of_new_replicas(&self, now: Instant) -> Vec<(NewReplica, Position)> {
+        let position = |(key, replica): (&NewReplica, &TrackedReplica)| {
+            let report = replica.lag(now).filter(|_| replica.is_new())?;
+            let copied = replica.copy(now).map(|copy| copy.copied_bytes);
+            (report.lag.lag_entries != Some(0)).then_some((*key, (report.position(), copied)))
+        };
+        self.replicas.iter().filter_map(position).collect()
+    }
+
+    /// Log entries that all new replicas still lack together. One without a known position has none yet.
+    pub fn lag_entries_of_moves(&self, now: Instant) -> u64 {
+        let new = self.replicas.values().filter(|replica| replica.is_new());
+        let reports = new.filter_map(|replica| replica.lag(now));
+        let lags = reports.map(|report| report.lag.lag_entries.unwrap_or(report.log_entries));
+        lags.fold(0, u64::saturating_add)
+    }
+
+    fn replicas_of(&self, group: RaftGroupId) -> impl Iterator<Item = (BrokerId, &TrackedReplica)> {
+        let keys = (group, BrokerId(i32::MIN))..=(group, BrokerId(i32::MAX));
+        let replicas = self.replicas.range(keys);
+        replicas.map(|((_, broker), replica)| (*broker, replica))
+    }
+
+    /// `None` for a repair that has ended.
+    fn describe(
+        &self,
+        broker: BrokerId,
+        replica: &TrackedReplica,
+        now: Instant,
+    ) -> Option<CatchUp> {
+        let progressed_at = self.brokers.get(&broker).and_then(|it| it.progressed_at);
+        let is_broker_busy = progressed_at.is_some_and(|at| now - at <= PAUSE_MAX);
+        is_unfinished(replica, now).then(|| replica.describe(broker, is_broker_busy, now))
+    }
+
+    /// Updates all rates, at most once in `MEASURE_INTERVAL` however many brokers report.
+    fn measure(&mut self, now: Instant) {
+        let elapsed = self.measured_at.map(|at| now - at);
+        if elapsed.is_some_and(|elapsed| elapsed < MEASURE_INTERVAL) {
+            return;
+        }
+        self.measured_at = Some(now);
+        let elapsed = elapsed.unwrap_or_default().min(PAUSE_MAX);
+        self.replicas
+            .retain(|_, replica| is_unfinished(replica, now));
+        let mut is_in_scope: HashMap<BrokerId, [bool; 2]> = HashMap::new();
+        for ((_, id), replica) in &mut self.replicas {
+            let advance = replica.measure(elapsed, now);
+            let broker = self.brokers.entry(*id).or_default();
+            if let Some(closed_bytes) = advance.closed_bytes {
+                broker.add(replica, closed_bytes);
+            }
+            if advance.is_progress {
+                broker.progressed_at = Some(now);
+            }
+            for scope in Scope::of(replica) {
+                is_in_scope.entry(*id).or_default()[scope as usize] = true;
+            }
+        }
+        self.brokers.retain(|id, _| is_in_scope.contains_key(id));
+        for (id, broker) in &mut self.brokers {
+            for (scope, rate) in broker.rates.iter_mut().enumerate() {
+                match (is_in_scope[id][scope], broker.closed_bytes[scope].take()) {
+                    (false, _) => *rate = ClosingRate::default(),
+                    (true, Some(closed_bytes)) => rate.add(closed_bytes, elapsed),
+                    (true, None) => {}
+                }
+            }
+        }
+    }
+}
+
+fn is_unfinished(replica: &TrackedReplica, now: Instant) -> bool {
+    replica.behind.is_some() || replica.copy(now).is_some()
+}
+
+#[cfg(test)]
+mod catch_up_test;
