@@ -75,8 +75,15 @@ impl PartitionLog {
 
     /// Bytes of the record batches that Raft may still read. A segment that is partly purged counts in proportion.
     pub fn unpurged_bytes(&self) -> u64 {
+        let first = self.log.lock().first_visible_index();
+        self.estimate_bytes_from(first)
+    }
+
+    /// Bytes of the record batches from the entry `first` on. The segment that holds it counts in proportion, so this
+    /// never reads the disk.
+    pub fn estimate_bytes_from(&self, first: u64) -> u64 {
         let state = self.log.lock();
-        let (first, segments) = (state.first_visible_index(), &state.segments);
+        let segments = &state.segments;
         let at = segments.partition_point(|segment| segment.next_index <= first);
         let purged_share = segments.get(at).map_or(0, |segment| {
             let entries = segment.next_index - segment.first_index;

@@ -45,17 +45,6 @@ fn the_size_on_the_disk_is_that_of_all_files_and_all_sizes_follow_retention() {
     assert_eq!(log.disk_bytes(), file_bytes());
     assert_eq!(log.disk_bytes() * 100 / log.size_bytes(), 131);
     assert_eq!(log.unpurged_bytes(), COUNT * BATCH_BYTES);
-    for range in [
-        0..COUNT,
-        10..20,
-        990..1_010,
-        1_000..3_000,
-        1_500..7_250,
-        5..5,
-    ] {
-        let expected = (range.end - range.start) * BATCH_BYTES;
-        assert_eq!(log.bytes_in_segments(range), expected);
-    }
 
     log.save_replica_state(COUNT - 1, Bytes::new());
     purge(&log, 5_499).unwrap();

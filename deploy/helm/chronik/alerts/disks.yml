@@ -64,3 +64,11 @@ groups:
         annotations:
           summary: "The scrub on {{ $labels.instance }} has not completed its round in two weeks."
           runbook: docs/runbooks.md#chronikscrublate
+
+      - alert: ChronikCopiesWithoutRoom
+        expr: max by (cluster) (chronik_controller_copies_without_room) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Copies of logs that do not fit on their disk: {{ $value }}."
+          runbook: docs/runbooks.md#chronikcopieswithoutroom
