@@ -133,7 +133,7 @@ settings! {
         /// Limit for all copies from other brokers together, in bytes per second; 0: no limit. Copies slow down by
         /// themselves when commits are late, but they share the network and the cores with clients.
         copy_bytes_per_second: u64 = 0;
-        /// Logs copied from other brokers at the same time.
+        /// Logs copied from other brokers at the same time. As many again may be fetched for replicas that return.
         copies_max: usize = 4, at_least 1;
     }
 }

@@ -4,10 +4,10 @@
 //! Invariant: the name of a queued file is never used again. While any is queued, a stop does not count as clean, so
 //! the next start finds the rest.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use chronik_types::id::RaftGroupId;
 use parking_lot::{Condvar, Mutex};
@@ -37,31 +37,43 @@ pub struct RemovalQueue {
 #[derive(Default)]
 struct Inner {
     waiting: VecDeque<Removal>,
-    queued_count: u64,
-    finished_count: u64,
+    /// The number of waiting or running removals, by the Raft group that they belong to.
+    unfinished_counts: HashMap<Option<RaftGroupId>, usize>,
     is_stopped: bool,
+}
+
+impl Removal {
+    fn group(&self) -> Option<RaftGroupId> {
+        match self {
+            Removal::Segment(log, _) => Some(log.group),
+            Removal::Leftover(group, _) => Some(*group),
+            Removal::WalFile(_) => None,
+        }
+    }
 }
 
 impl RemovalQueue {
     pub fn is_idle(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.finished_count == inner.queued_count
+        self.inner.lock().unfinished_counts.is_empty()
     }
 
-    /// Waits until as many removals have finished as were queued before this call, or the storage stops.
-    pub fn wait(&self, limit: Option<Duration>) {
-        let deadline = limit.map(|limit| Instant::now() + limit);
+    /// Waits until no removal is left, the storage stops, or the time is over.
+    pub fn wait_until_idle(&self, limit: Duration) {
+        let is_busy = |inner: &mut Inner| !inner.unfinished_counts.is_empty() && !inner.is_stopped;
+        self.changed
+            .wait_while_for(&mut self.inner.lock(), is_busy, limit);
+    }
+
+    /// Lets the removals of one log go first, and waits for them. Those of other logs may take minutes.
+    pub fn wait_for(&self, group: RaftGroupId) {
+        let is_busy = |inner: &mut Inner| {
+            inner.unfinished_counts.contains_key(&Some(group)) && !inner.is_stopped
+        };
         let mut inner = self.inner.lock();
-        let queued_count = inner.queued_count;
-        let must_wait =
-            |inner: &mut Inner| inner.finished_count < queued_count && !inner.is_stopped;
-        match deadline {
-            Some(deadline) => {
-                _ = self
-                    .changed
-                    .wait_while_until(&mut inner, must_wait, deadline)
-            }
-            None => self.changed.wait_while(&mut inner, must_wait),
+        if is_busy(&mut inner) {
+            let is_later = |removal: &Removal| removal.group().is_some_and(|other| other != group);
+            inner.waiting.make_contiguous().sort_by_key(is_later);
+            self.changed.wait_while(&mut inner, is_busy);
         }
     }
 
@@ -79,12 +91,14 @@ impl RemovalQueue {
     /// Returns the removal if the thread has ended.
     fn push(&self, removal: Removal) -> Option<Removal> {
         let mut inner = self.inner.lock();
+        if inner.is_stopped {
+            return Some(removal);
+        }
+        *inner.unfinished_counts.entry(removal.group()).or_default() += 1;
         match removal {
-            _ if inner.is_stopped => return Some(removal),
             Removal::WalFile(_) => inner.waiting.push_front(removal),
             Removal::Segment(..) | Removal::Leftover(..) => inner.waiting.push_back(removal),
         }
-        inner.queued_count += 1;
         self.changed.notify_all();
         None
     }
@@ -94,6 +108,16 @@ impl RemovalQueue {
         let is_empty = |inner: &mut Inner| inner.waiting.is_empty() && !inner.is_stopped;
         self.changed.wait_while(&mut inner, is_empty);
         inner.waiting.pop_front()
+    }
+
+    fn finish(&self, group: Option<RaftGroupId>) {
+        let counts = &mut self.inner.lock().unfinished_counts;
+        let count = counts.get_mut(&group).expect("the removal was counted");
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&group);
+            self.changed.notify_all();
+        }
     }
 }
 
@@ -110,9 +134,9 @@ impl Core {
     /// Runs until the queue is stopped.
     pub fn run_remover(&self) {
         while let Some(removal) = self.removals.next() {
+            let group = removal.group();
             self.remove(removal);
-            self.removals.inner.lock().finished_count += 1;
-            self.removals.changed.notify_all();
+            self.removals.finish(group);
         }
     }
 

@@ -288,8 +288,10 @@ impl Storage {
     }
 
     /// Waits until the files are gone that have left their logs so far, or that a dropped installer has received.
+    #[cfg(feature = "testing")]
     pub fn wait_for_removals(&self) {
-        self.core().removals.wait(None);
+        let limit = std::time::Duration::from_secs(600);
+        self.core().removals.wait_until_idle(limit);
     }
 
     /// Raft groups for which an earlier process left an unfinished copy: `install` continues it,

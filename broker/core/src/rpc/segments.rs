@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::metrics::BrokerMetrics;
-use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replica::copy::CopyError;
 use chronik_broker_replication::replica::recovery::vote_term;
+use chronik_broker_replication::replica::{LogStarts, Replica};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_proto::v1;
 use chronik_proto::v1::segments_server::Segments;
@@ -103,9 +103,14 @@ impl Segments for SegmentsService {
             sidecar_bytes: request.sidecar_bytes,
             generation: request.generation,
         };
-        let log = replica.log().clone();
+        let (log, is_suspect) = (replica.log().clone(), request.is_suspect);
+        let open = move || {
+            let source = log.segment_source(&wanted)?;
+            is_suspect.then(|| source.verify()).transpose()?;
+            Ok(source)
+        };
         let stream = Arc::new(FileStream {
-            source: read_disk(move || log.segment_source(&wanted)).await?,
+            source: read_disk(open).await?,
             replica,
             file: match request.file() {
                 v1::read_copy_request::File::Log => SegmentFile::Log,
@@ -122,16 +127,18 @@ impl Segments for SegmentsService {
         &self,
         request: Request<v1::GetLogStartsRequest>,
     ) -> Result<Response<v1::GetLogStartsResponse>, Status> {
-        let log_start = |route: v1::RaftRoute| {
-            let replica = self.replicas.get(RaftGroupId(route.raft_group_id))?;
-            let start = replica.log_start_for(route.from?.into())?;
-            Some((route.raft_group_id, start.0))
+        let starts_of = |(group, asking): (u64, v1::ReplicaId)| {
+            let replica = self.replicas.get(RaftGroupId(group))?;
+            let LogStarts { committed, local } = replica.log_starts_for(asking.into())?;
+            let starts = v1::get_log_starts_response::LogStarts {
+                log_start_offset: committed.0,
+                local_start_offset: local.0,
+            };
+            Some((group, starts))
         };
-        let routes = request.into_inner().routes.into_iter();
-        let log_start_offsets = routes.filter_map(log_start).collect();
-        Ok(Response::new(v1::GetLogStartsResponse {
-            log_start_offsets,
-        }))
+        let asking = request.into_inner().replicas.into_iter();
+        let starts = asking.filter_map(starts_of).collect();
+        Ok(Response::new(v1::GetLogStartsResponse { starts }))
     }
 }
 

@@ -49,7 +49,7 @@ pub struct Link {
     metrics: BrokerMetrics,
     /// Memory of entries that were read from the log, and wait for the budget.
     pub(super) reads: Pool,
-    /// The same for entries from the disk, until they are confirmed.
+    /// The same for entries from the disk. Those for a near peer keep it until they are confirmed.
     pub(super) catch_up: Pool,
     table: watch::Sender<LinkTable>,
     pub(super) folder: Arc<DataFolder>,

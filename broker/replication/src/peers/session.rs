@@ -116,7 +116,9 @@ impl Session {
             since,
             sent_at: Instant::now(),
             _permit: permit,
-            _catch_up_memory: memory.filter(|held| held.pool().is(&self.link.catch_up)),
+            _catch_up_memory: memory.filter(|held| {
+                held.pool().is(&self.link.catch_up) && self.link.session_window().is_near
+            }),
         });
         Poll::Ready(())
     }

@@ -14,6 +14,7 @@ pub const BURST_APPENDS: usize = 8;
 pub const SESSION_BYTES_MIN: usize = 4 * 1024 * 1024;
 /// Added for the round trip: about 1 GB/s.
 const BYTES_PER_MICROSECOND: usize = 1024;
+const NEAR_ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
 /// The resolution of timers.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -22,6 +23,8 @@ pub struct SessionWindow {
     appends: usize,
     bytes: usize,
     pause: Duration,
+    /// The round trip is so short that a small share of the link carries all that a disk can.
+    pub is_near: bool,
 }
 
 impl SessionWindow {
@@ -30,6 +33,7 @@ impl SessionWindow {
         appends: BURST_APPENDS,
         bytes: SESSION_BYTES_MIN,
         pause: Duration::ZERO,
+        is_near: true,
     };
 
     /// Leaves half of the link's budget to the other sessions.
@@ -39,6 +43,7 @@ impl SessionWindow {
             appends: SESSION_APPENDS_MAX,
             bytes: bytes.min(budget_bytes / 2).max(SESSION_BYTES_MIN),
             pause: PAUSE_MIN.max(round_trip * 2 / SESSION_APPENDS_MAX as u32),
+            is_near: round_trip <= NEAR_ROUND_TRIP_MAX,
         }
     }
 

@@ -139,9 +139,8 @@ impl Replica {
         is_within(&self.state.copies.read_at, time)
     }
 
-    /// Whether another replica has asked what a copy consists of, or has read one.
-    pub fn is_copy_wanted_within(&self, time: Duration) -> bool {
-        is_within(&self.state.copies.described_at, time) || self.is_copy_read_within(time)
+    pub fn is_copy_described_within(&self, time: Duration) -> bool {
+        is_within(&self.state.copies.described_at, time)
     }
 
     /// Fails if the described log, whose replica has seen `term`, contradicts the entries that are committed here.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::copy::CopyError;
 use super::raft::entry::{AppendRequest, Control, EntryData};
 use super::raft::stored;
-use super::{AppendError, Isolation, LogStartError, ReadError};
+use super::{AppendError, Isolation, LogStartError, LogStarts, ReadError};
 use crate::replica::testing::{last_log_id, purge_all, send};
 use crate::testing::batches::{idempotent, value};
 use crate::testing::cluster::{Cluster, LIMIT, copy_log};
@@ -343,13 +343,37 @@ async fn a_follower_takes_over_a_log_start_only_from_its_group_and_for_applied_r
     let (leader, follower) = (cluster.replica(0).clone(), cluster.replica(2).clone());
     let mut recovered = follower.replica_id();
     recovered.incarnation += 1;
-    assert_eq!(leader.log_start_for(recovered), None);
-    let start = leader.log_start_for(follower.replica_id()).unwrap();
-    assert_eq!(start, Offset(20));
-    follower.follow_log_start(start).unwrap();
+    assert_eq!(leader.log_starts_for(recovered), None);
+    let start = leader.log_starts_for(follower.replica_id()).unwrap();
+    assert_eq!((start.committed, start.local), (Offset(20), Offset(20)));
+    // This replica has not seen in a bucket what its leader has deleted only locally.
+    let only_local = LogStarts {
+        committed: Offset(0),
+        ..start
+    };
+    follower.follow_log_starts(only_local).unwrap();
+    assert_eq!(follower.log().log_start_offset(), Offset(0));
+    follower.follow_log_starts(start).unwrap();
     assert_eq!(follower.log_start_offset(), follower.high_watermark());
     drop((leader, follower));
     cluster.router.heal();
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_copy_that_has_just_begun_holds_a_purge_back_but_not_for_long() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    cluster.wait_for_followers(0).await;
+    let leader = cluster.replica(0).clone();
+    let purged_beside_copies = async || {
+        leader.describe_copy(Vec::new()).await.unwrap();
+        leader.purge(u64::MAX).await.unwrap();
+        stored::purged(leader.log())
+    };
+    assert_eq!(purged_beside_copies().await, None);
+    wait_for("the log is purged", purged_beside_copies).await;
+    drop(leader);
     cluster.stop_all().await;
 }
 

@@ -5,8 +5,9 @@
 //! is committed. An error other than `TimedOut` means that nothing was proposed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use chronik_storage::StorageError;
+use chronik_storage::{LogManifest, StorageError};
 use chronik_types::id::ReplicaId;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
@@ -14,8 +15,29 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
+use super::copy::CopyError;
 use super::error::{AppendError, LogStartError};
+use super::raft::applied::Applied;
 use super::raft::entry::{Control, EntryData};
+
+/// Where a replica's log starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogStarts {
+    /// Committed entries have deleted the records below it.
+    pub committed: Offset,
+    /// The records from `committed` up to it are only in the bucket.
+    pub local: Offset,
+}
+
+impl LogStarts {
+    /// Those of a replica that has installed this copy.
+    pub fn of_copy(manifest: &LogManifest, state: &[u8]) -> Result<LogStarts, CopyError> {
+        Ok(LogStarts {
+            committed: Applied::decode(state)?.log_start_offset,
+            local: manifest.log_start_offset,
+        })
+    }
+}
 
 impl Replica {
     /// Raises the log start offset to `offset` (None: to the high watermark) and returns the resulting one. Returns at
@@ -61,18 +83,30 @@ impl Replica {
         })
     }
 
-    /// Where this replica's local log starts, for a member of its group that cannot append the entries which say so.
-    /// `None` for any other replica, whose log may be of another history.
-    pub fn log_start_for(&self, member: ReplicaId) -> Option<Offset> {
+    /// Where this replica's log starts, for a member of its group that cannot append the entries which say so. `None`
+    /// for any other replica, whose log may be of another history.
+    pub fn log_starts_for(&self, member: ReplicaId) -> Option<LogStarts> {
         let is_member = self
             .state
             .with_membership(|it| it.members().contains(&member));
-        is_member.then(|| self.log.log_start_offset())
+        is_member.then(|| LogStarts {
+            committed: self.state.log_start_offset(),
+            local: self.log.log_start_offset(),
+        })
     }
 
-    /// Deletes the applied records below `offset` from this disk, without an entry of its own. The bucket must have
-    /// them, or another member must have deleted them.
-    pub fn follow_log_start(&self, offset: Offset) -> Result<(), StorageError> {
+    /// Deletes what another member has deleted, without waiting for the entries that allow it. Records that are only
+    /// in the bucket there are deleted as far as this broker has seen them in its own.
+    pub fn follow_log_starts(&self, starts: LogStarts) -> Result<(), StorageError> {
+        self.delete_applied_below(starts.committed)?;
+        self.state
+            .uploaded_by_leader
+            .fetch_max(starts.local.0, Ordering::Relaxed);
+        self.trim_local(starts.local)
+    }
+
+    /// Deletes the applied records below `offset` from this disk, without an entry of its own.
+    pub(super) fn delete_applied_below(&self, offset: Offset) -> Result<(), StorageError> {
         let offset = offset.min(self.high_watermark());
         if offset > self.log.log_start_offset() {
             self.log.set_log_start(offset, Box::new(|_| {}))?;

@@ -4,6 +4,7 @@
 //! Invariant: a replica drops only records that both its Raft log and its own bucket list as uploaded. A leader takes
 //! no records while it knows that the bucket has later ones.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_types::leadership::Leadership;
@@ -42,8 +43,8 @@ impl Replica {
         };
         let is_open = self.tier_state().is_some_and(|tier| !tier.is_closed);
         let uploaded_end = self.uploaded_end();
-        let lacks_uploads =
-            is_open && self.droppable_end().max(self.log.log_start_offset()) < uploaded_end;
+        let lacks_uploads = is_open
+            && self.droppable_end().max(self.log.log_start_offset()) < self.committed_upload_end();
         let may_have_changed =
             summary.expected_end != uploaded_end || summary.read_at.elapsed() >= interval;
         (lacks_uploads || self.is_behind_bucket()) && may_have_changed
@@ -74,7 +75,16 @@ impl Replica {
             .filter(|summary| summary.log_id == tier.log_id && summary.start_offset <= local_start)
             .map_or(Offset::ZERO, |summary| summary.end_offset);
         // Below the foreign end, the disk has only fillers, or records that were mounted from the bucket.
-        listed_end.max(tier.foreign_end_offset).min(tier.end_offset)
+        listed_end
+            .max(tier.foreign_end_offset)
+            .min(self.committed_upload_end())
+    }
+
+    /// How far the group's Raft log lists records as uploaded, with entries that a full follower may not have yet.
+    fn committed_upload_end(&self) -> Offset {
+        let by_leader = Offset(self.state.uploaded_by_leader.load(Ordering::Relaxed));
+        self.uploaded_end()
+            .max(by_leader.min(self.high_watermark()))
     }
 
     /// Fails if this leader must not take records. The first call waits for the manifest.

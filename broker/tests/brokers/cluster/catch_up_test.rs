@@ -7,25 +7,23 @@ use chronik_types::cluster_image::Topic;
 use chronik_types::offset::Offset;
 
 use super::harness::{Cluster, all_in_sync, all_registered, create_topic, read_log, roll};
+use crate::fake_controller::FakeController;
 
 const GROUP: u64 = 1;
 /// The cluster's page of metrics is this broker's.
 const RETURNING: i32 = 1;
-const RECORD_BYTES: usize = 10_000;
 
-/// A leader of release 0.4 purges by size, and a leader that got its log as a copy has purged all of that.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_fetches_only_the_entries_that_it_has_missed() {
-    let (mut cluster, controller) = Cluster::start().await;
-    all_registered(&controller).await;
-    create_topic(&controller, 1).await;
+/// Writes 130 records, of which the last 30 are purged on the running brokers, and missed by the stopped one.
+async fn miss_purged_records(cluster: &mut Cluster, controller: &FakeController) -> Vec<String> {
+    all_registered(controller).await;
+    create_topic(controller, 1).await;
     // The records have old timestamps.
     controller.change(|image| {
         let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
         topic.configs.insert("retention.ms".into(), "-1".into());
         image.put_topic(Arc::new(topic));
     });
-    let wrote: Vec<String> = (0..130).map(|n| format!("{n:0RECORD_BYTES$}")).collect();
+    let wrote: Vec<String> = (0..130).map(|n| format!("{n:040}")).collect();
     for value in &wrote[..100] {
         cluster.produce(GROUP, value).await;
     }
@@ -55,7 +53,14 @@ async fn a_follower_fetches_only_the_entries_that_it_has_missed() {
         })
         .await;
     }
+    wrote
+}
 
+/// A leader of release 0.4 purges by size, and a leader that got its log as a copy has purged all of that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_fetches_only_the_entries_that_it_has_missed() {
+    let (mut cluster, controller) = Cluster::start().await;
+    let wrote = miss_purged_records(&mut cluster, &controller).await;
     cluster.start_broker(RETURNING, None);
     let returning = cluster.started_replica_of(RETURNING, GROUP).await;
     until("the follower has all", || {
@@ -68,9 +73,42 @@ async fn a_follower_fetches_only_the_entries_that_it_has_missed() {
     let page = cluster.metrics_page().await;
     let series = "chronik_broker_copied_bytes_total ";
     let fetched = page.lines().find_map(|line| line.strip_prefix(series));
-    let fetched_records = fetched.unwrap().parse::<usize>().unwrap() / RECORD_BYTES;
-    // It may not have known that its last record was committed.
-    assert!((30..=31).contains(&fetched_records), "{fetched_records}");
+    let fetched_bytes: u64 = fetched.unwrap().parse().unwrap();
+    // It has missed 30 of 130 records, and a few entries without any.
+    let all_bytes = returning.log().disk_bytes();
+    assert!(
+        (20..40).contains(&(fetched_bytes * 100 / all_bytes)),
+        "{fetched_bytes} of {all_bytes}"
+    );
+    drop(returning);
+    cluster.end();
+}
+
+/// Otherwise the follower would get the same wrong bytes again and again, until the leader's scrub has found them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_that_has_sent_damaged_bytes_finds_its_damage() {
+    let (mut cluster, controller) = Cluster::start().await;
+    let wrote = miss_purged_records(&mut cluster, &controller).await;
+    let leads = |id: &i32| {
+        cluster
+            .replica_of(*id, GROUP)
+            .leadership()
+            .borrow()
+            .is_leader
+    };
+    let leader = wait_for("a broker leads", async || [2, 3].into_iter().find(leads)).await;
+    let last = cluster.files(leader, "log").pop().unwrap();
+    let mut bytes = std::fs::read(&last).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&last, bytes).unwrap();
+    cluster.start_broker(RETURNING, None);
+    let returning = cluster.started_replica_of(RETURNING, GROUP).await;
+    until("the follower has all", || {
+        returning.high_watermark() == Offset(130)
+    })
+    .await;
+    assert_eq!(read_log(&returning, Offset(0)).await, wrote);
+    until("the damaged file is replaced", || !last.exists()).await;
     drop(returning);
     cluster.end();
 }

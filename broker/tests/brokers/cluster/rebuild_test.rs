@@ -45,7 +45,7 @@ fn damage(path: &Path, how: Damage) {
 
 impl Cluster {
     /// The partition's files on one broker, in log order.
-    fn files(&self, id: i32, extension: &str) -> Vec<PathBuf> {
+    pub fn files(&self, id: i32, extension: &str) -> Vec<PathBuf> {
         let folder = format!("broker-{id}/storage/partitions/{GROUP}");
         let entries = std::fs::read_dir(self.folder.path().join(folder)).unwrap();
         let paths = entries.map(|entry| entry.unwrap().path());

@@ -279,7 +279,7 @@ impl<'a> Run<'a> {
             group.taken();
         }
         // The next group may need the room of the old files.
-        self.log.core.removals.wait(None);
+        self.log.core.removals.wait_for(self.log.group);
         Ok(replaced?)
     }
 }

@@ -155,8 +155,11 @@ impl Flusher {
 
     fn capture(&self, first_kept: WalFile, is_close: bool) -> Captured {
         assert!(self.under_way.is_none(), "two checkpoints at once");
-        // Read first, so that the directories of finished removals are among the dirty ones.
-        let is_removing = !self.core.removals.is_idle() || self.logs.has_leftovers();
+        // Read first, so that the directories of finished removals are among the dirty ones. A copy that is given up
+        // queues its files before it stops counting as unfinished.
+        let is_removing = self.core.unfinished.has_any()
+            || !self.core.removals.is_idle()
+            || self.logs.has_leftovers();
         let (mut groups, mut logs, mut dirty) = (Vec::new(), Vec::new(), DirtyFiles::default());
         for log in self.logs.all() {
             let mut state = log.lock();

@@ -118,7 +118,7 @@ impl LogWriter {
             let state = log.lock();
             let (next_offset, generation) = (state.flushed_offset(), state.generation);
             let is_begun = |id: &SegmentId| {
-                // Other files of this generation belong to the log, or a reader still uses them.
+                // Other files of this generation belong to the log, or wait for their removal.
                 let is_new = id.generation == generation && id.base_offset >= next_offset;
                 is_new
                     && !state.has_taken_prewrites(*id)

@@ -6,7 +6,7 @@
 //! 2. replace the state in memory and queue a WAL       as in 1
 //!    record of it, in one step under the lock
 //! 3. the record is durable                             new log, from here on
-//! 4. delete the old log's files                        new log; old files are removed
+//! 4. queue the old log's files for removal             new log; old files are removed
 //! ```
 
 use std::collections::BTreeSet;

@@ -54,12 +54,12 @@ impl Flusher {
         let first_kept = live.into_iter().find(|file| file.sequence == sequence);
         let first_kept = first_kept.expect("the mark's file is in use until it is recycled");
         self.logs.all().iter().try_for_each(|log| self.trim(log))?;
-        self.core.removals.wait(Some(REMOVALS_WAIT_AT_CLOSE));
+        self.core.removals.wait_until_idle(REMOVALS_WAIT_AT_CLOSE);
         self.empty_files_before(first_kept, RELOCATE_BELOW_BYTES_AT_CLOSE)?;
         self.wal_files.set_stretched(false);
         self.checkpoint_now(first_kept, true)?;
         // The checkpoint has retired WAL files.
-        self.core.removals.wait(Some(REMOVALS_WAIT_AT_CLOSE));
+        self.core.removals.wait_until_idle(REMOVALS_WAIT_AT_CLOSE);
         self.core.incomplete.store()
     }
 

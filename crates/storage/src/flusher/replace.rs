@@ -5,7 +5,7 @@
 //! 1. fsync the new segments' files and their names        old segments; new files are removed
 //! 2. record the old segments, unless that was done        as in 1; replay needs them by name
 //! 3. write a WAL record that names both                   new segments, from here on
-//! 4. update memory, delete the old files                  new segments; old files are removed
+//! 4. update memory, queue the old files for removal       new segments; old files are removed
 //! ```
 
 use std::sync::Arc;
@@ -27,12 +27,12 @@ impl Flusher {
     ) {
         let needs_checkpoint = {
             let state = log.lock();
-            // Retention may have deleted the first old segments while the new ones were fetched. It deletes those next.
+            // Retention may have deleted the first old segments while the new ones were fetched.
             if let Some(first) = state.segments.first()
-                && let Some(left) = replacement.old.iter().position(|id| *id == first.id())
+                && let Some(deleted_count) = replacement.old.iter().position(|id| *id == first.id())
                 && replacement.origin == Origin::Replica
             {
-                replacement.old.drain(..left);
+                replacement.old.drain(..deleted_count);
             }
             let place = state
                 .place_of(&replacement.old)

@@ -85,12 +85,12 @@ impl PartitionLog {
         let state = self.log.lock();
         let segments = &state.segments;
         let at = segments.partition_point(|segment| segment.next_index <= first);
-        let purged_share = segments.get(at).map_or(0, |segment| {
+        let skipped_bytes = segments.get(at).map_or(0, |segment| {
             let entries = segment.next_index - segment.first_index;
-            let purged = first.saturating_sub(segment.first_index);
-            (segment.log_bytes as f64 * purged as f64 / entries.max(1) as f64) as u64
+            let skipped = first.saturating_sub(segment.first_index);
+            (segment.log_bytes as f64 * skipped as f64 / entries.max(1) as f64) as u64
         });
-        segments.sizes_of(at..segments.len()).log_bytes - purged_share
+        segments.sizes_of(at..segments.len()).log_bytes - skipped_bytes
             + state.unflushed_bytes_from(first)
     }
 
@@ -98,7 +98,7 @@ impl PartitionLog {
     pub fn wait_until_trimmed(&self) -> Result<(), StorageError> {
         // The flusher trims before it takes a call.
         self.log.core.signals.flush_now(self.log.clone())?;
-        self.log.core.removals.wait(None);
+        self.log.core.removals.wait_for(self.log.group);
         Ok(())
     }
 

@@ -60,8 +60,14 @@ impl CleanUp<'_> {
             let dir = dir_of(partitions, group);
             let mut names = list(&dir)?;
             let log = logs.get(&group);
-            let first_generation = log.map_or(0, |log| log.state.next_generation);
-            let left = find_left(disk, &dir, &mut names, first_generation)
+            // A compaction of the old log may have taken later generations while the copy was made.
+            let is_taken = |generation| {
+                log.is_some_and(|Replayed { state, .. }| {
+                    generation <= state.generation
+                        || state.segments.iter().any(|it| it.generation == generation)
+                })
+            };
+            let left = find_left(disk, &dir, &mut names, is_taken)
                 .map_err(|e| OpenError::io("cannot look for an unfinished copy in", &dir, e))?;
             for name in names {
                 let path = dir.join(&name);

@@ -140,7 +140,7 @@ impl OpenFiles {
     }
 
     /// Removes the files of a segment that has left its log, and returns whether there were any. If a file cannot be
-    /// removed, the next start does it, since no log refers to it.
+    /// removed, the next start after a crash does it, since no log refers to it.
     pub fn remove(&self, group: RaftGroupId, id: SegmentId) -> bool {
         let remove = |kind| remove_file(&*self.disk, &self.path(group, id, kind));
         let removed = FileKind::ALL.map(remove);

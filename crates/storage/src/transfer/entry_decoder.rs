@@ -16,6 +16,7 @@ use crate::segment::sidecar::{self, SLOT_SIZE, Slot, SlotKind};
 pub struct EntryDecoder {
     next_index: u64,
     end_index: u64,
+    log_bytes: u64,
     sidecar: Unread,
     log: Unread,
 }
@@ -44,6 +45,7 @@ impl EntryDecoder {
         EntryDecoder {
             next_index,
             end_index: segment.next_index,
+            log_bytes: segment.log_bytes,
             sidecar: Unread {
                 // The entry's slot is here, or later by the number of continuation slots before it.
                 position: (next_index - segment.first_index).saturating_mul(SLOT_SIZE as u64),
@@ -80,6 +82,9 @@ impl EntryDecoder {
         let payload = match slot.kind {
             SlotKind::Blank => Payload::Blank,
             SlotKind::Batches => {
+                if slot.position.saturating_add(slot.length.into()) > self.log_bytes {
+                    return Err(invalid("an entry lies beyond the end of its segment"));
+                }
                 if self.log.position == 0 && self.log.bytes.is_empty() {
                     self.log.position = slot.position;
                 }

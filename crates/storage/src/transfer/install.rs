@@ -133,7 +133,6 @@ impl Installer {
     /// Its source has to be able to send any entries as a segment.
     pub fn keep_begun(&self, manifest: &mut LogManifest) {
         resume::keep_begun(&self.begun(), manifest);
-        resume::keep_terms(&self.manifest.term_starts, manifest);
     }
 
     fn begun(&self) -> Vec<BegunSegment> {
@@ -322,11 +321,14 @@ impl Installer {
     fn content(&self, mut segments: Vec<Segment>, replica_state: Bytes) -> GroupCheckpoint {
         let manifest = &self.manifest;
         let next_index = manifest.last_index + 1;
-        // A last segment without records has the name of its successor, so it has to stay open or to go.
-        if let Some(last) = segments.last_mut() {
-            last.is_sealed = last.base_offset < last.next_offset;
-        }
-        segments.pop_if(|last| !last.is_sealed && last.next_index != next_index);
+        // A segment without records has the name of its successor. So it stays only at the log's end, and stays open.
+        let has_records = |segment: &Segment| segment.base_offset < segment.next_offset;
+        let open = segments.pop_if(|last| !has_records(last) && last.next_index == next_index);
+        segments.retain(has_records);
+        segments.extend(open.map(|last| Segment {
+            is_sealed: false,
+            ..last
+        }));
         GroupCheckpoint {
             group: self.log.group,
             first_index: segments.first().map_or(next_index, |s| s.first_index),
@@ -399,7 +401,10 @@ impl Installer {
         let mut visit = |slot: &Slot, header: &BatchHeader, position: u64, batch: &Bytes| {
             indexer.add(&mut segment, header, batch, position);
             let (manifest, epoch) = (&self.manifest, i64::from(slot.leader_epoch.0));
-            if !manifest.is_in_term(slot.index, epoch) {
+            // A log forgets the terms below its start, and its first segment may reach back into them.
+            let is_forgotten =
+                (manifest.term_starts.first()).is_some_and(|known| slot.index < known.first_index);
+            if !is_forgotten && !manifest.is_in_term(slot.index, epoch) {
                 wrong_term.get_or_insert(position);
             }
             Ok(())

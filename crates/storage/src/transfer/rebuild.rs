@@ -145,7 +145,7 @@ impl Rebuild {
         installer.commit_by(|log| {
             log.core.signals.replace(log.clone(), replacement)?;
             // The next repair may need the room of the old files.
-            log.core.removals.wait(None);
+            log.core.removals.wait_for(log.group);
             Ok(())
         })
     }

@@ -12,7 +12,6 @@
 
 use std::ops::Range;
 
-use crate::entry::TermStart;
 use crate::manifest::{LogManifest, ManifestSegment};
 
 /// A segment of which something was received.
@@ -42,19 +41,6 @@ pub fn keep_begun(begun: &[BegunSegment], manifest: &mut LogManifest) {
             let kept = run.iter().map(|it| it.segment);
             manifest.segments.splice(replaced, kept);
         }
-    }
-}
-
-/// Adds the terms that the source has forgotten. The first begun segment may begin before all that the source stores.
-pub fn keep_terms(earlier: &[TermStart], manifest: &mut LogManifest) {
-    let (Some(known), Some(first)) = (manifest.term_starts.first(), manifest.segments.first())
-    else {
-        return;
-    };
-    let is_before = |it: &TermStart| it.term < known.term && it.first_index < known.first_index;
-    if first.first_index < known.first_index {
-        let forgotten = &earlier[..earlier.partition_point(is_before)];
-        manifest.term_starts.splice(..0, forgotten.iter().copied());
     }
 }
 

@@ -8,7 +8,7 @@
 //! Invariant: committed entries are the same on every replica, so each gives the same files for them. Only a compacted
 //! segment is a replica's own, and is sent only as a whole.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -116,6 +116,17 @@ impl PartitionLog {
 impl SegmentSource {
     pub fn is_compacted(&self) -> bool {
         self.pieces.iter().any(|piece| piece.segment.is_compacted)
+    }
+
+    /// Checks every byte of the segments that the pieces are in, and records their damage. Takes long.
+    pub fn verify(&self) -> Result<(), StorageError> {
+        for Piece { segment, .. } in &self.pieces {
+            let view = self.log.view(*segment);
+            let verified =
+                view.verify(&mut |_, _, _, _| Ok(()), &mut |_| ControlFlow::Continue(()));
+            let _ = self.log.explain(segment, verified)?;
+        }
+        Ok(())
     }
 
     /// Returns up to `max_bytes` of a file from `position` on, and nothing only at its end. Reads the disk. The

@@ -133,16 +133,16 @@ pub fn forget_left(core: &Core, group: RaftGroupId) {
 }
 
 /// Finds the unfinished copy of a whole log in this directory, and removes its files from `names`.
-/// Copies with a generation below `first_generation` are complete or outdated. Of several others,
+/// Copies whose generation `is_taken` are complete or outdated. Of several others,
 /// the last one counts. A copy of which nothing was received is ignored.
 pub fn find_left(
     disk: &dyn Disk,
     dir: &Path,
     names: &mut Vec<String>,
-    first_generation: u32,
+    is_taken: impl Fn(u32) -> bool,
 ) -> io::Result<Option<BegunCopy>> {
     let generations = names.iter().filter_map(|name| generation_of(name));
-    let mut generations: Vec<u32> = generations.filter(|g| *g >= first_generation).collect();
+    let mut generations: Vec<u32> = generations.filter(|g| !is_taken(*g)).collect();
     generations.sort_unstable();
     let whole = generations.into_iter().rev().find_map(|generation| {
         // A description that cannot be read counts as missing.

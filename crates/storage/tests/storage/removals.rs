@@ -105,3 +105,15 @@ fn the_next_start_removes_what_a_stop_has_left() {
     let _again = open(&stopped);
     assert_eq!(paths_with(&stopped, "/partitions/1/").len(), 0);
 }
+
+#[test]
+fn a_log_waits_only_for_its_own_removals() {
+    let (disk, storage, log) = stalled();
+    delete_all_records(&log);
+    eventually("a removal stalls", || disk.stalled_removals() > 0);
+    let other = storage.open_log(group(2)).unwrap();
+    append_and_flush(&other, 5);
+    other.wait_until_trimmed().unwrap();
+    assert!(log_files(&disk, 1).len() > 10);
+    disk.stall_removals(false);
+}

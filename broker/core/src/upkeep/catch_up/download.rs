@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_broker_replication::replica::copy_progress::CopyKind;
+use chronik_broker_replication::replica::copy_progress::{CopyKind, LacksRoom, ListedCopy};
 use chronik_storage::{Installer, SegmentFile, StorageError};
+use chronik_types::id::RaftGroupId;
 use futures::StreamExt;
 use tracing::debug;
 
@@ -32,16 +33,28 @@ struct Source {
     is_unreachable: AtomicBool,
 }
 
-/// Fetches and verifies all that the installer lacks, if that fits on the disk. The first of the `sources` has described
-/// the compacted segments. No write is under way when this returns.
+/// Lists the copy as running while the result lives, if it fits on the disk.
+pub fn claim_room(
+    shared: &Shared,
+    group: RaftGroupId,
+    installer: &Arc<Installer>,
+    kind: CopyKind,
+) -> Result<ListedCopy, LacksRoom> {
+    let space = shared.storage.folders().data.space();
+    shared.copies.begin(group, (installer, kind), space)
+}
+
+/// Fetches and verifies all that the installer lacks. The first of the `sources` has described the compacted segments.
+/// No write is under way when this returns.
 pub async fn download(
     shared: &Shared,
-    (installer, kind): (&Arc<Installer>, CopyKind),
+    installer: &Arc<Installer>,
     sources: &[CatchUpSource],
+    _listed: ListedCopy,
 ) -> Result<(), FetchError> {
-    let group = sources.first().ok_or(FetchError::NoPeer)?.group();
-    let space = shared.storage.folders().data.space();
-    let _listed = shared.copies.begin(group, (installer, kind), space)?;
+    if sources.is_empty() {
+        return Err(FetchError::NoPeer);
+    }
     let source = |client: &CatchUpSource| Source {
         client: client.clone(),
         is_unreachable: AtomicBool::new(false),
@@ -121,8 +134,13 @@ impl Download<'_> {
             return Ok(());
         }
         let installer = self.installer.clone();
-        self.in_background(move || installer.check_segment(segment))
-            .await
+        let checked = self
+            .in_background(move || installer.check_segment(segment))
+            .await;
+        if let Err(FetchError::Storage(StorageError::Corrupt { .. })) = checked {
+            source.check(&wanted).await?;
+        }
+        checked
     }
 
     async fn in_background(

@@ -1,14 +1,13 @@
 //! Lets the followers on a full disk delete what retention has given up. The entry that says so may wait behind records
 //! for which there is no room, so they ask their leaders instead.
 //!
-//! Invariant: only a log start that another member of the group has committed is taken over.
+//! Invariant: only a member of the same group is followed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_replication::replica::Replica;
-use chronik_proto::v1;
+use chronik_broker_replication::replica::{LogStarts, Replica};
 use chronik_types::id::BrokerId;
 use chronik_types::offset::Offset;
 use tokio::time::sleep;
@@ -17,8 +16,6 @@ use tracing::debug;
 use super::shared::{FetchError, Shared};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-type Follower = (Arc<Replica>, v1::RaftRoute);
 
 /// Never returns.
 pub async fn follow_while_full(shared: &Shared) {
@@ -37,19 +34,13 @@ pub async fn follow_while_full(shared: &Shared) {
     }
 }
 
-fn followers_by_leader(shared: &Shared) -> BTreeMap<BrokerId, Vec<Follower>> {
-    let mut by_leader: BTreeMap<BrokerId, Vec<Follower>> = BTreeMap::new();
-    for (group, replica) in shared.replicas.all() {
+fn followers_by_leader(shared: &Shared) -> BTreeMap<BrokerId, Vec<Arc<Replica>>> {
+    let mut by_leader: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
+    for (_, replica) in shared.replicas.all() {
         let (own, leader) = (replica.replica_id(), replica.leadership().borrow().leader);
         let has_records = replica.log().log_start_offset() < replica.high_watermark();
         if let Some(leader) = leader.filter(|leader| *leader != own && has_records) {
-            let route = v1::RaftRoute {
-                raft_group_id: group.0,
-                from: Some(own.into()),
-                to: Some(leader.into()),
-            };
-            let followers = by_leader.entry(leader.broker_id).or_default();
-            followers.push((replica, route));
+            by_leader.entry(leader.broker_id).or_default().push(replica);
         }
     }
     by_leader
@@ -58,16 +49,16 @@ fn followers_by_leader(shared: &Shared) -> BTreeMap<BrokerId, Vec<Follower>> {
 async fn follow(
     shared: &Shared,
     leader: BrokerId,
-    followers: Vec<Follower>,
+    followers: Vec<Arc<Replica>>,
 ) -> Result<(), FetchError> {
-    let (replicas, routes): (Vec<_>, Vec<_>) = followers.into_iter().unzip();
-    let starts = shared
-        .source(&replicas[0], leader)?
-        .log_starts(routes)
-        .await?;
-    for replica in replicas {
-        if let Some(start) = starts.log_start_offsets.get(&replica.group_id().0) {
-            replica.follow_log_start(Offset(*start))?;
+    let source = shared.source(&followers[0], leader)?;
+    let response = source.log_starts(&followers).await?;
+    for replica in followers {
+        if let Some(starts) = response.starts.get(&replica.group_id().0) {
+            replica.follow_log_starts(LogStarts {
+                committed: Offset(starts.log_start_offset),
+                local: Offset(starts.local_start_offset),
+            })?;
         }
     }
     Ok(())

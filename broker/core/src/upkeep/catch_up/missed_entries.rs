@@ -70,13 +70,19 @@ impl<'a> MissedEntries<'a> {
             let (source, chunks) = (shared.source(replica, from)?, None);
             Ok::<_, FetchError>(FileReader { source, chunks })
         };
+        // As with the entries that Raft sends, only a learner is throttled.
+        let is_voter = replica.applied_voters().contains(&replica.replica_id());
         let (mut log, mut sidecar) = (reader()?, reader()?);
         let (mut entries, mut size_bytes) = (Vec::<LogEntry>::new(), 0);
         for segment in self.segments {
             let mut decoder = EntryDecoder::new(segment, first_index);
             (log.chunks, sidecar.chunks) = (None, None);
             while self.previous.index < self.last_index {
-                match decoder.decode()? {
+                let decoded = decoder.decode();
+                if decoded.is_err() {
+                    log.source.check(segment).await?;
+                }
+                match decoded? {
                     Decoded::End => break,
                     Decoded::Needs(file, position) => {
                         let reader = match file {
@@ -86,7 +92,10 @@ impl<'a> MissedEntries<'a> {
                         let bytes = reader.next(segment, file, position).await?;
                         decoder.push(file, &bytes);
                         fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-                        shared.count_fetched(bytes.len()).await;
+                        match is_voter {
+                            true => _ = shared.metrics.copied_bytes.inc_by(bytes.len() as u64),
+                            false => shared.count_fetched(bytes.len()).await,
+                        }
                     }
                     Decoded::Entry(entry) => {
                         let is_last = entry.index == self.last_index;
@@ -94,6 +103,8 @@ impl<'a> MissedEntries<'a> {
                         entries.push(entry);
                         if is_last || size_bytes >= APPEND_BYTES || entries.len() >= APPEND_ENTRIES
                         {
+                            // An append would wait for room, and keep other replicas from their turn.
+                            replica.log().check_room_to_follow(size_bytes)?;
                             let entries = std::mem::take(&mut entries);
                             let appended =
                                 replica.append_missed(self.leader, self.previous, entries);

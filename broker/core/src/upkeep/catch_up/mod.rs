@@ -62,7 +62,7 @@ pub struct CatchUpOptions {
     pub behind: mpsc::Receiver<LogCopyRequest>,
     /// Limit for all copies together; `None` means no limit.
     pub bytes_per_second: Option<NonZeroU64>,
-    /// Copies and rebuilds that run at the same time.
+    /// Copies and rebuilds that run at the same time, and as many fetches again for replicas that have a log.
     pub parallel_max: usize,
     /// Writes and verifies received data.
     pub background: ThreadPool,
@@ -82,8 +82,10 @@ enum Ended {
 struct Worker {
     shared: Arc<Shared>,
     parallel_max: usize,
-    /// Copies in progress.
+    /// Copies to new replicas that are in progress.
     running: HashSet<RaftGroupId>,
+    /// The same for replicas that have a log. They have places of their own, because a move can take hours.
+    returning: HashSet<RaftGroupId>,
     failures: RetryDelays,
     /// Rebuilds in progress.
     rebuilding: HashSet<RaftGroupId>,
@@ -137,6 +139,7 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
         }),
         parallel_max,
         running: HashSet::new(),
+        returning: HashSet::new(),
         failures: RetryDelays::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX),
         rebuilding: HashSet::new(),
         rebuild_failures: RetryDelays::new(RETRY_DELAY_MIN, REBUILD_DELAY_MAX),
@@ -195,7 +198,9 @@ impl Worker {
     }
 
     fn is_working_on(&self, group: RaftGroupId) -> bool {
-        self.running.contains(&group) || self.rebuilding.contains(&group)
+        [&self.running, &self.returning, &self.rebuilding]
+            .iter()
+            .any(|all| all.contains(&group))
     }
 
     fn wake_at(&self) -> Option<Instant> {
@@ -234,16 +239,21 @@ impl Worker {
         self.shared.unfinished.renew(group, now);
         let fails = self.failures.not_before(group, now).is_some();
         let waits = fails || self.is_working_on(group);
+        let replica = self.shared.replicas.get(group);
+        let (is_busy, places) = match replica.as_ref().and_then(|it| it.log().committed()) {
+            Some(_) => (
+                self.returning.len() >= self.parallel_max,
+                &mut self.returning,
+            ),
+            None => (self.is_busy(), &mut self.running),
+        };
         // The leader repeats its request within a second.
-        if waits || self.is_busy() {
+        if waits || is_busy {
             return;
         }
-        self.running.insert(group);
+        places.insert(group);
         let shared = self.shared.clone();
-        let step = shared
-            .replicas
-            .get(group)
-            .map(|replica| replica.assigned_step("broker.copy_log"));
+        let step = replica.map(|replica| replica.assigned_step("broker.copy_log"));
         let copy = step.unwrap_or_default().finish(catch_up(shared, behind));
         self.tasks
             .spawn(async move { Ended::Copy(group, copy.await) }.boxed());
@@ -277,20 +287,22 @@ impl Worker {
 
     fn ended(&mut self, ended: Ended) {
         let (Ended::Copy(group, result) | Ended::Rebuild(group, result)) = &ended;
-        match result {
-            Err(FetchError::LacksRoom(_)) => self.lacking_room.insert(*group, Instant::now()),
-            _ => self.lacking_room.remove(group),
-        };
+        let (group, lacks_room) = (*group, matches!(result, Err(FetchError::LacksRoom(_))));
         match ended {
             Ended::Copy(group, result) => self.copy_ended(group, result),
             Ended::Rebuild(group, result) => self.rebuild_ended(group, result),
         }
-        self.forget_unwanted_copies();
+        if lacks_room {
+            self.lacking_room.insert(group, Instant::now());
+        } else if self.lacking_room.remove(&group).is_some() {
+            self.shared.copies.forget_waiting(|other| other == group);
+        }
         self.start_rebuilds();
     }
 
     fn copy_ended(&mut self, group: RaftGroupId, result: Result<bool, FetchError>) {
         self.running.remove(&group);
+        self.returning.remove(&group);
         let error = match result {
             Ok(is_installed) => {
                 let copies = &self.shared.metrics.raft.snapshot_transfers;

@@ -20,13 +20,20 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tracing::{debug, info};
 
-use super::download::download;
+use super::download::{claim_room, download};
 use super::shared::{FetchError, Shared, blocking};
 use super::source::{CatchUpSource, Description};
 use super::whole_log::replace_log;
 
 /// A peer and the description of its log.
 type Peer = (CatchUpSource, Description);
+
+/// Up to which of its segments a replica asks for the files of its peers.
+enum Reach {
+    Damaged,
+    Sealed,
+    Committed,
+}
 
 /// Rebuilds the known damage of the group's log. `Ok(false)` means that nothing is damaged.
 pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchError> {
@@ -100,14 +107,14 @@ async fn continue_from(
 
 /// Segments that were replaced before a failure stay.
 async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, FetchError> {
-    let Some(sealed_end) = rebuild_end(replica, false).await? else {
+    let Some(sealed_end) = rebuild_end(replica, Reach::Sealed).await? else {
         return Ok(false);
     };
     // Every in-sync replica certainly has the sealed segments.
     let mut failure = FetchError::NoPeer;
     let peers = describe_peers(shared, replica, sealed_end, &mut failure).await;
     hand_over_first(replica, &peers).await;
-    repair_each(shared, replica).await?;
+    repair_each(shared, replica, peers.is_empty() && !failure.is_unfit()).await?;
     if !replica.log().is_damaged() {
         return Ok(true);
     }
@@ -115,13 +122,10 @@ async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, Fe
         // No peer can help, so do not seal the active segment for a further attempt.
         return Err(failure);
     }
-    // The peers' own segments have to do: as few as reach the damage, then the sealed ones, then all that is committed.
+    // The peers' own segments have to do, and as few of them as possible.
     let mut tried_end = None;
-    for all in [None, Some(false), Some(true)] {
-        let end = match all {
-            None => replica.log().last_damaged_index(),
-            Some(all) => rebuild_end(replica, all).await?,
-        };
+    for reach in [Reach::Damaged, Reach::Sealed, Reach::Committed] {
+        let end = rebuild_end(replica, reach).await?;
         let Some(end) = end else { return Ok(true) };
         if tried_end.replace(end) == Some(end) {
             continue;
@@ -146,14 +150,23 @@ async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, Fe
     Err(failure)
 }
 
-async fn rebuild_end(replica: &Replica, all: bool) -> Result<Option<u64>, FetchError> {
+/// The last entry of that part of the log. `None`: nothing is damaged.
+async fn rebuild_end(replica: &Replica, reach: Reach) -> Result<Option<u64>, FetchError> {
     let log = replica.log().clone();
-    blocking(move || log.rebuild_end(all)).await
+    match reach {
+        Reach::Damaged => Ok(log.last_damaged_index()),
+        Reach::Sealed => blocking(move || log.rebuild_end(false)).await,
+        Reach::Committed => blocking(move || log.rebuild_end(true)).await,
+    }
 }
 
 /// Replaces each damaged segment whose entries some peer can send. It fails only if the peers' own segments would not
 /// help either.
-async fn repair_each(shared: &Shared, replica: &Replica) -> Result<(), FetchError> {
+async fn repair_each(
+    shared: &Shared,
+    replica: &Replica,
+    peers_are_silent: bool,
+) -> Result<(), FetchError> {
     let mut from_index = 0;
     loop {
         let log = replica.log().clone();
@@ -170,6 +183,10 @@ async fn repair_each(shared: &Shared, replica: &Replica) -> Result<(), FetchErro
             Err(error) => {
                 let cause = &error as &dyn std::error::Error;
                 debug!(partition = %replica.log().name(), error = cause, "no peer has sent the entries of a damaged segment");
+                // Otherwise each further segment would wait for the same timeouts.
+                if peers_are_silent {
+                    return Ok(());
+                }
             }
         }
     }
@@ -275,9 +292,10 @@ async fn replace(
     let (began, partition) = (Instant::now(), replica.log().name());
     let manifest = installer.manifest();
     let (segments, bytes) = (manifest.segments.len(), manifest.total_bytes());
-    info!(%partition, segments, bytes, "replica rebuild starts: fetching damaged segments");
     let installer = Arc::new(installer);
-    download(shared, (&installer, CopyKind::Repair), sources).await?;
+    let listed = claim_room(shared, replica.group_id(), &installer, CopyKind::Repair)?;
+    info!(%partition, segments, bytes, "replica rebuild starts: fetching damaged segments");
+    download(shared, &installer, sources, listed).await?;
     let installer = Arc::into_inner(installer).ok_or(FetchError::Cancelled)?;
     blocking(move || rebuild.commit(installer)).await?;
     let seconds = began.elapsed().as_secs_f64();

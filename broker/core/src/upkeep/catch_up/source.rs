@@ -3,9 +3,11 @@
 //! Invariant: a source only delivers bytes at a position. Whether they are correct is decided when the whole segment
 //! is verified.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker_raft::LogId;
+use chronik_broker_replication::replica::Replica;
 use chronik_client::rpc::{self, InvalidAddress, OwnCluster, ServiceRole, TracedChannel};
 use chronik_proto::v1;
 use chronik_proto::v1::segments_client::SegmentsClient;
@@ -149,16 +151,28 @@ impl CatchUpSource {
         })
     }
 
-    /// Asks where the logs of these replicas begin on the source's broker.
+    /// Asks where the logs of the same partitions begin on the source's broker.
     pub async fn log_starts(
         &self,
-        routes: Vec<v1::RaftRoute>,
+        replicas: &[Arc<Replica>],
     ) -> Result<v1::GetLogStartsResponse, SourceError> {
         let mut client = self.client.clone();
-        let call = client.get_log_starts(v1::GetLogStartsRequest { routes });
+        let ids = replicas
+            .iter()
+            .map(|it| (it.group_id().0, it.replica_id().into()));
+        let call = client.get_log_starts(v1::GetLogStartsRequest {
+            replicas: ids.collect(),
+        });
         let response = timeout(LOG_STARTS_TIMEOUT, call).await;
         let response = response.map_err(|elapsed| self.timed_out(elapsed))?;
         Ok(response.map_err(|status| self.status(status))?.into_inner())
+    }
+
+    /// Has the source check its files with these entries, after wrong bytes for them. It fails if they are damaged. The
+    /// source then repairs them, and gives up its leadership if it can.
+    pub async fn check(&self, segment: &ManifestSegment) -> Result<(), SourceError> {
+        let at_end = self.open(segment, SegmentFile::Log, segment.log_bytes, true);
+        at_end.await.map(drop)
     }
 
     /// Streams a segment file from `position` on.
@@ -167,6 +181,16 @@ impl CatchUpSource {
         segment: &ManifestSegment,
         file: SegmentFile,
         position: u64,
+    ) -> Result<Chunks, SourceError> {
+        self.open(segment, file, position, false).await
+    }
+
+    async fn open(
+        &self,
+        segment: &ManifestSegment,
+        file: SegmentFile,
+        position: u64,
+        is_suspect: bool,
     ) -> Result<Chunks, SourceError> {
         let request = v1::ReadCopyRequest {
             raft_group_id: self.group.0,
@@ -183,6 +207,7 @@ impl CatchUpSource {
             position,
             rebuild: self.rebuild,
             generation: segment.compacted_file.map(|file| file.generation),
+            is_suspect,
         };
         let mut client = self.client.clone();
         let stream = timeout(DESCRIBE_TIMEOUT, client.read(request))

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replica::copy::FetchedCopy;
 use chronik_broker_replication::replica::copy_progress::CopyKind;
+use chronik_broker_replication::replica::{LogStarts, Replica};
 use chronik_storage::Installer;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::download::download;
+use super::download::{claim_room, download};
 use super::shared::{FetchError, Shared, blocking};
 use super::source::{CatchUpSource, Description};
 
@@ -35,19 +35,8 @@ pub async fn replace_log(
         let installer;
         (installer, description) = begin(shared, replica, &origin, description).await?;
         term = term.max(description.term.unwrap_or(term));
-        let (received_bytes, manifest) = (installer.received_bytes(), installer.manifest());
-        info!(
-            %partition,
-            from = origin.broker.0,
-            bytes = manifest.total_bytes(),
-            received_bytes,
-            segments = manifest.segments.len(),
-            term,
-            index = manifest.last_index,
-            "replica cannot continue from its own log: copying that of another replica"
-        );
-        let sources = sources(shared, replica, &origin);
-        let Err(error) = download(shared, (&installer, CopyKind::WholeLog), &sources).await else {
+        let received_bytes = installer.received_bytes();
+        let Err(error) = fetch(shared, replica, &origin, &installer).await else {
             break Arc::into_inner(installer).ok_or(FetchError::Cancelled)?;
         };
         let has_progressed = installer.received_bytes() > received_bytes;
@@ -82,22 +71,26 @@ pub async fn replace_log(
     Ok(true)
 }
 
-/// Deletes the replica's records if the copy begins after all of them, so that it has their room. The replica keeps its
-/// last log id, and so its weight in elections.
+/// Deletes the replica's records below the start of the copy, and waits for their room if that is all of them. The
+/// replica keeps its last log id, and so its weight in elections.
 async fn delete_expired(
     replica: &Arc<Replica>,
     description: &Description,
 ) -> Result<(), FetchError> {
-    let log_start = description.manifest.log_start_offset;
-    if log_start < replica.high_watermark() || replica.check_member_of(&description.state).is_err()
-    {
+    let log = replica.log().clone();
+    if log.size_bytes() == 0 || replica.check_member_of(&description.state).is_err() {
         return Ok(());
     }
-    replica.follow_log_start(log_start)?;
+    replica.follow_log_starts(LogStarts::of_copy(
+        &description.manifest,
+        &description.state,
+    )?)?;
+    if log.log_start_offset() < replica.high_watermark() {
+        return Ok(());
+    }
     if let Err(error) = replica.purge(u64::MAX).await {
         debug!(partition = %replica.log().name(), %error, "expired log entries not purged before a copy");
     }
-    let log = replica.log().clone();
     blocking(move || log.wait_until_trimmed()).await
 }
 
@@ -134,11 +127,29 @@ async fn begin(
     Ok((Arc::new(installer), description))
 }
 
-/// The origin, and then the other replicas in the ISR.
-fn sources(shared: &Shared, replica: &Replica, origin: &CatchUpSource) -> Vec<CatchUpSource> {
+/// Fetches what the installer lacks from the origin and the other replicas in the ISR.
+async fn fetch(
+    shared: &Shared,
+    replica: &Replica,
+    origin: &CatchUpSource,
+    installer: &Arc<Installer>,
+) -> Result<(), FetchError> {
+    let listed = claim_room(shared, replica.group_id(), installer, CopyKind::WholeLog)?;
+    let manifest = installer.manifest();
+    info!(
+        partition = %replica.log().name(),
+        from = origin.broker.0,
+        bytes = manifest.total_bytes(),
+        received_bytes = installer.received_bytes(),
+        segments = manifest.segments.len(),
+        term = manifest.last_term,
+        index = manifest.last_index,
+        "replica cannot continue from its own log: copying that of another replica"
+    );
     let others = replica.isr().into_iter();
     let others = others
         .filter(|broker| ![replica.replica_id().broker_id, origin.broker].contains(broker))
         .filter_map(|broker| shared.source(replica, broker).ok());
-    std::iter::once(origin.clone()).chain(others).collect()
+    let sources: Vec<_> = std::iter::once(origin.clone()).chain(others).collect();
+    download(shared, installer, &sources, listed).await
 }

@@ -49,10 +49,12 @@ pub fn due(replica: &Replica, config: &LogConfig) -> Option<DueCompaction> {
     }
     let (log, limit) = (replica.log(), replica.ends().last_stable_offset);
     let due = log.compaction_due(&settings(replica, config), limit, now_ms());
+    let has_member_behind = replica.has_member_behind(due.map_or(0, |due| due.last_index));
     let mut waiting_since = replica.compaction_waiting_since();
-    let since = waiting_since.take().unwrap_or_else(Instant::now);
-    let due = due?;
-    let has_member_behind = replica.has_member_behind(due.last_index);
+    // One wait for each absence: after the first compaction, that member has to copy the log anyway.
+    let since = waiting_since.filter(|_| has_member_behind);
+    *waiting_since = since;
+    let (due, since) = (due?, since.unwrap_or_else(Instant::now));
     let now = CompactionCircumstances {
         is_copied: (has_member_behind && replica.is_copy_read_within(COPY_PAUSE_MAX))
             || replica.serves_rebuild_of_compacted(),
@@ -61,7 +63,7 @@ pub fn due(replica: &Replica, config: &LogConfig) -> Option<DueCompaction> {
         is_disk_full: log.is_disk_full(),
         is_late: due.reason == CompactionReason::MaxLag,
     };
-    *waiting_since = Some(if now.is_copied { Instant::now() } else { since });
+    *waiting_since = has_member_behind.then(|| if now.is_copied { Instant::now() } else { since });
     (!rules::compaction_waits(now)).then_some(due)
 }
 
@@ -81,7 +83,6 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
         debug!(%partition, ?purged, "replica log not purged for its compaction, will retry");
         return;
     }
-    *replica.compaction_waiting_since() = None;
     let request = CompactionRequest {
         settings: settings(replica, &config),
         now_ms: now_ms(),

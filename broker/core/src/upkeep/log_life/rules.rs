@@ -55,7 +55,7 @@ pub struct CompactionCircumstances {
     pub is_copied: bool,
     /// Another replica may lack entries that would be compacted, and would have to copy the whole log.
     pub has_member_behind: bool,
-    /// Since the compaction became due, or since the last copy ended.
+    /// Since a compaction first waited for the members that are behind, or since the last copy ended.
     pub waited: Duration,
     pub is_disk_full: bool,
     /// `max.compaction.lag.ms` has passed.

@@ -43,6 +43,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tracing::error;
 
+pub(super) use self::followers::COPY_HOLD_MAX;
 use self::inbound::Reply;
 use self::running::Running;
 use super::entry::{AppendRequest, EntryData};
@@ -342,12 +343,19 @@ impl Engine {
         used_at.is_some_and(|at| at.elapsed() < time)
     }
 
-    /// The highest index up to `wanted` that need not wait for a follower in the `isr`. If that is less, the replica asks
-    /// for upkeep once the wait is over.
-    pub(super) fn purgeable(&self, wanted: u64, isr: &[BrokerId]) -> Option<u64> {
+    /// The highest index up to `wanted` that need not wait for a follower in the `isr` or for a new copy. If that is
+    /// less, the replica asks for upkeep once the wait is over.
+    pub(super) fn purgeable(
+        &self,
+        wanted: u64,
+        isr: &[BrokerId],
+        has_new_copy: bool,
+    ) -> Option<u64> {
         let mut inner = self.inner.lock();
         let running = inner.running().ok()?;
-        let limit = running.followers.purgeable(&running.raft, wanted, isr);
+        let limit = running
+            .followers
+            .purgeable(&running.raft, wanted, isr, has_new_copy);
         if limit < Some(wanted) {
             // The next step sets the timer.
             self.waker.wake_by_ref();

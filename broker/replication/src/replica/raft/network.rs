@@ -50,7 +50,7 @@ pub trait OutboundSession: Send {
     fn poll_ready(&mut self, context: &mut Context<'_>, is_voter: bool) -> Poll<()>;
 
     /// Call `poll_ready` before and after. `memory` is released once the append has left the replica, or with the
-    /// response if it is `catch_up_memory`.
+    /// response if it is `catch_up_memory` and the follower is near.
     fn send(&mut self, request: AppendRequest, memory: Option<Held>);
 
     /// The next response, and whether consumers wait for records at the follower. An error ends the session.

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use chronik_types::id::RaftGroupId;
 use futures::future::BoxFuture;
+use parking_lot::MutexGuard;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+use super::engine::COPY_HOLD_MAX;
 use super::stored;
 use crate::disk::blocking;
 use crate::replica::{Replica, ReplicaDependencies};
@@ -79,7 +81,7 @@ impl Replica {
     }
 
     /// Purges Raft's entries up to `index`, as far as they are applied, and waits a moment for that to be durable. A
-    /// leader briefly keeps those that a follower in the ISR is about to get, and asks for upkeep afterwards.
+    /// replica briefly keeps those that a follower in the ISR or a new copy needs, and asks for upkeep afterwards.
     pub fn purge(&self, index: u64) -> BoxFuture<'_, Result<(), PurgeError>> {
         Box::pin(async move {
             let (log, only) = (self.log(), self.engine.log_change.lock().await);
@@ -111,7 +113,16 @@ impl Replica {
     fn purge_limit(&self, index: u64) -> Option<u64> {
         let is_stored = |index: &u64| *index >= self.log().first_index();
         let wanted = Some(self.state.applied_index()?.min(index)).filter(is_stored)?;
-        self.engine.purgeable(wanted, &self.isr()).filter(is_stored)
+        let has_new_copy =
+            self.is_copy_described_within(COPY_HOLD_MAX) && !self.log().is_disk_full();
+        self.engine
+            .purgeable(wanted, &self.isr(), has_new_copy)
+            .filter(is_stored)
+    }
+
+    /// Since when compactions wait for members that are behind. `log_life` keeps it.
+    pub fn compaction_waiting_since(&self) -> MutexGuard<'_, Option<std::time::Instant>> {
+        self.state.compaction_waiting_since.lock()
     }
 
     /// Whether a member of the group is outside the ISR, or is known to lack the entry `index`.

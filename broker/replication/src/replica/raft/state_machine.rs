@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use chronik_broker_raft::{LogId, Membership, Payload};
 use chronik_storage::producer_state::{ProducerError, ProducerTable};
@@ -61,6 +61,9 @@ pub struct ReplicaState {
     tier: Mutex<Option<TierState>>,
     pub tier_reads: Option<Arc<dyn TierReader>>,
     pub manifest: Mutex<ManifestView>,
+    /// An offset below which the leader needs no local records. It counts while this replica cannot append the entries
+    /// that list them as uploaded.
+    pub uploaded_by_leader: AtomicI64,
     pub is_other_registered: watch::Receiver<bool>,
     pub contradicted: Contradicted,
     pub compaction_turn: tokio::sync::Mutex<()>,
@@ -96,6 +99,7 @@ impl ReplicaState {
             tier: Mutex::new(applied.tier),
             tier_reads: dependencies.tier_reads.clone(),
             manifest: Mutex::default(),
+            uploaded_by_leader: AtomicI64::new(0),
             is_other_registered: dependencies.is_other_registered.subscribe(),
             contradicted: dependencies.contradicted.clone(),
             metrics: dependencies.metrics.clone(),
@@ -141,6 +145,11 @@ impl ReplicaState {
             applied.log_start_offset,
         ));
         *self.tier.lock() = applied.tier;
+    }
+
+    /// The log start that the applied entries have set.
+    pub fn log_start_offset(&self) -> Offset {
+        self.applied().log_start_offset
     }
 
     /// Index of the last applied entry.

@@ -24,7 +24,7 @@ use crate::replica::{
 };
 
 /// A copy of the log may still be under way this long after its last request.
-const COPY_PAUSE_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+const COPY_MAY_RUN_FOR: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// How the replicas of a broker read from its bucket. The tier implements it, and records the failures.
 pub trait TierReader: fmt::Debug + Send + Sync {
@@ -111,7 +111,7 @@ impl Replica {
 
     /// Deletes the local records below `offset`, as far as this broker has seen them in its bucket.
     pub fn trim_local(&self, offset: Offset) -> Result<(), StorageError> {
-        self.follow_log_start(offset.min(self.droppable_end()))
+        self.delete_applied_below(offset.min(self.droppable_end()))
     }
 
     /// Returns the state once the entry is applied.
@@ -166,16 +166,10 @@ impl Replica {
         self.state.compaction_turn.lock().await
     }
 
-    /// Since when a compaction that is due has not run. `log_life` keeps it.
-    pub fn compaction_waiting_since(
-        &self,
-    ) -> parking_lot::MutexGuard<'_, Option<std::time::Instant>> {
-        self.state.compaction_waiting_since.lock()
-    }
-
     /// Whether another replica may be copying this log, without the records that the bucket has.
     pub fn may_be_copied(&self) -> bool {
-        self.is_copy_wanted_within(COPY_PAUSE_MAX)
+        self.is_copy_described_within(COPY_MAY_RUN_FOR)
+            || self.is_copy_read_within(COPY_MAY_RUN_FOR)
     }
 
     /// Completes a read that `is_cold`. Ready at once if the records are in the cache; if the future is dropped, their

@@ -39,7 +39,10 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_millis(50);
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// How long a purge waits for a follower in the ISR. The ISR cannot be the only limit: it does not change while the
 /// controllers are down.
-const PURGE_HOLD_MAX: Duration = Duration::from_secs(2);
+const FOLLOWER_HOLD_MAX: Duration = Duration::from_secs(2);
+/// How long a purge waits after another replica has begun a copy. A log that keeps only a few seconds would otherwise
+/// pass the end of each copy before that is installed.
+pub const COPY_HOLD_MAX: Duration = Duration::from_secs(10);
 
 /// Empty unless the replica leads.
 #[derive(Default)]
@@ -47,10 +50,16 @@ pub struct Followers {
     term: u64,
     /// In the order of `Raft::followers`.
     all: Vec<Follower>,
-    /// A purge up to this index waits for a follower, until the timer is ready.
-    held_purge: Option<(u64, Timer)>,
+    held_purge: Option<HeldPurge>,
     /// No follower holds back a purge up to this index any more.
     released_purge: Option<u64>,
+}
+
+/// A purge up to `index` waits, at most until the timer is ready.
+struct HeldPurge {
+    index: u64,
+    is_for_copy: bool,
+    timer: Timer,
 }
 
 struct Follower {
@@ -92,11 +101,19 @@ impl Followers {
                 engine.state.notify_observer();
             }
         }
-        if let Some((index, mut timer)) = self.held_purge.take() {
-            let deadline = || Instant::now() + PURGE_HOLD_MAX;
-            let is_needed = self.least_matched(raft, index, |_| true) < Some(index);
-            if is_needed && timer.poll(context, deadline).is_pending() {
-                self.held_purge = Some((index, timer));
+        if let Some(mut held) = self.held_purge.take() {
+            let (index, is_for_copy) = (held.index, held.is_for_copy);
+            let deadline = || {
+                Instant::now()
+                    + if is_for_copy {
+                        COPY_HOLD_MAX
+                    } else {
+                        FOLLOWER_HOLD_MAX
+                    }
+            };
+            let is_needed = is_for_copy || self.least_matched(raft, index, |_| true) < Some(index);
+            if is_needed && held.timer.poll(context, deadline).is_pending() {
+                self.held_purge = Some(held);
             } else {
                 self.released_purge = Some(index);
                 engine.state.upkeep.request();
@@ -179,12 +196,22 @@ impl Followers {
 
     /// Retention may delete up to the high watermark, which any follower can be a moment behind. Without a short wait,
     /// that follower would have to stop its Raft for a copy.
-    pub fn purgeable(&mut self, raft: &Raft, wanted: u64, isr: &[BrokerId]) -> Option<u64> {
+    pub fn purgeable(
+        &mut self,
+        raft: &Raft,
+        wanted: u64,
+        isr: &[BrokerId],
+        has_new_copy: bool,
+    ) -> Option<u64> {
         self.track(raft);
         let matched = self.least_matched(raft, wanted, |id| isr.contains(&id.broker_id));
-        let limit = matched.max(self.released_purge.min(Some(wanted)));
+        let limit = (matched.filter(|_| !has_new_copy)).max(self.released_purge.min(Some(wanted)));
         if limit < Some(wanted) {
-            self.held_purge.get_or_insert((wanted, Timer::default()));
+            self.held_purge.get_or_insert(HeldPurge {
+                index: wanted,
+                is_for_copy: has_new_copy,
+                timer: Timer::default(),
+            });
         }
         limit
     }

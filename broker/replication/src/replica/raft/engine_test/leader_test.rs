@@ -103,16 +103,22 @@ async fn upkeep_is_requested_when_a_purge_is_no_longer_held_back() {
     bench.lead();
     bench.propose(100);
     assert_eq!(
-        bench.replica.engine().purgeable(2, &[]),
+        bench.replica.engine().purgeable(2, &[], false),
         Some(2),
         "outside the ISR"
     );
-    assert_eq!(bench.replica.engine().purgeable(2, &[BrokerId(2)]), Some(1));
+    assert_eq!(
+        bench.replica.engine().purgeable(2, &[BrokerId(2)], false),
+        Some(1)
+    );
     bench.step();
     assert!(upkeep.is_empty());
     bench.confirm(false);
     assert_eq!(upkeep.try_recv(), Ok(RaftGroupId(1)));
-    assert_eq!(bench.replica.engine().purgeable(2, &[BrokerId(2)]), Some(2));
+    assert_eq!(
+        bench.replica.engine().purgeable(2, &[BrokerId(2)], false),
+        Some(2)
+    );
 }
 
 /// The ISR does not change while the controllers are down.
@@ -121,7 +127,7 @@ async fn a_stuck_follower_in_the_isr_holds_a_purge_back_only_briefly() {
     let mut bench = Bench::new();
     bench.lead();
     bench.propose(100);
-    let purgeable = || bench.replica.engine().purgeable(2, &[BrokerId(2)]);
+    let purgeable = || bench.replica.engine().purgeable(2, &[BrokerId(2)], false);
     assert_eq!(purgeable(), Some(1));
     until("the purge is released", || purgeable() == Some(2)).await;
 }
