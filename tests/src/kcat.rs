@@ -1,5 +1,6 @@
 //! Writes, reads and queries one topic with kcat. Options are a line of words, such as `-p 0 -X acks=all`.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::login::Login;
+use crate::process::Talking;
 use crate::tools::{Finished, kcat, run, run_ok, words};
 use crate::wait::holds;
 
@@ -50,6 +52,12 @@ impl Kcat {
     /// Like `write`, for records that may be refused.
     pub fn try_write(&self, options: &str, lines: &str) -> Finished {
         run(&mut self.command("-P", options), lines, self.deadline)
+    }
+
+    /// Starts a producer that writes each line it is given, and appends its errors to a file.
+    pub fn start_writing(&self, options: &str, errors: &Path) -> Talking {
+        let name = format!("producer of {}", self.topic);
+        Talking::spawn(&name, &mut self.command("-P", options), errors)
     }
 
     /// Reads to the end of the log.

@@ -2,6 +2,7 @@
 //! not.
 
 use std::ffi::CString;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::cluster::Cluster;
@@ -49,6 +50,26 @@ pub fn content(cluster: &Cluster, broker: &str) -> Vec<u8> {
         .into_iter()
         .flat_map(read)
         .collect()
+}
+
+/// Size of a broker's WAL files, in bytes.
+pub fn wal_size(cluster: &Cluster, broker: &str) -> u64 {
+    let folder = cluster.data_dir().join(broker).join("storage/wal");
+    let entries = std::fs::read_dir(folder).expect("the broker has a WAL");
+    let sizes = entries.flatten().flat_map(|entry| entry.metadata());
+    sizes.map(|metadata| metadata.len()).sum()
+}
+
+/// Flips one bit in the middle of a file.
+pub fn flip_a_bit(path: &Path) {
+    let file = std::fs::File::options().read(true).write(true).open(path);
+    let file = file.expect("the file is opened");
+    let middle = file.metadata().expect("the file has a size").len() / 2;
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, middle)
+        .expect("the byte is read");
+    file.write_all_at(&[byte[0] ^ 16], middle)
+        .expect("the byte is written");
 }
 
 /// Free space for users on the disk of a folder, in bytes.

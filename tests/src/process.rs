@@ -58,6 +58,15 @@ impl ProcessId {
         }
     }
 
+    /// The bytes that it has written since its start, to files and to sockets.
+    pub fn written_bytes(&self) -> u64 {
+        let counts = std::fs::read_to_string(format!("/proc/{}/io", self.pid));
+        let counts = counts.expect("the process runs");
+        let line = counts.lines().find_map(|line| line.strip_prefix("wchar: "));
+        line.and_then(|text| text.parse().ok())
+            .expect("the kernel counts writes")
+    }
+
     /// kill -9, and waits until it is gone.
     pub fn kill_9(&self) {
         self.signal(libc::SIGKILL);

@@ -1,6 +1,7 @@
 //! Client of the controllers' REST API for tests.
 
 mod exchange;
+mod placement;
 
 use std::path::Path;
 use std::time::Duration;

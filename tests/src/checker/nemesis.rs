@@ -26,6 +26,8 @@ pub struct Nemesis<'a> {
     pub workload: &'a mut Workload,
     /// Whether the balancer runs during the faults.
     pub balances: bool,
+    /// Whether the cluster has the topics of `crate::history`. Each move then moves those too.
+    pub has_history: bool,
     /// How often each kind of fault began.
     pub counts: BTreeMap<String, usize>,
     /// Active faults, and when they end.
@@ -45,6 +47,7 @@ impl<'a> Nemesis<'a> {
             fleet,
             workload,
             balances: false,
+            has_history: false,
             counts: BTreeMap::new(),
             active: BTreeMap::new(),
             in_turn: Duration::ZERO,
@@ -236,6 +239,11 @@ impl<'a> Nemesis<'a> {
             } => {
                 self.workload.read_slowly(number, *count, *bytes_per_second);
                 Ok("the gateways".to_owned())
+            }
+            Fault::Move { shift, .. } if self.has_history => {
+                let moved = self.fleet.strike(number, fault, self.balances)?;
+                let old_logs = self.fleet.move_history(*shift);
+                Ok(format!("{moved}, and the old logs: {old_logs:?}"))
             }
             other => self.fleet.strike(number, other, self.balances),
         }

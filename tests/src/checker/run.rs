@@ -1,7 +1,7 @@
 //! One run of the checker: start a cluster and clients, inject faults, heal, read everything back, judge the history.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use chronik_fuzz::Random;
@@ -17,6 +17,8 @@ use super::schedule::{
 use super::workload::{BURST_TOPIC, Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
 use super::{balancer, liveness, tier};
 use crate::agreement::controllers_agree;
+use crate::history::{BROKER_SETTINGS, History};
+use crate::kcat::Kcat;
 use crate::turn::Turn;
 use crate::wait::{measure_over, within};
 
@@ -165,12 +167,8 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
         "seed {seed}, {memory} memory, files in {}",
         folder.display()
     ));
-    let mut fleet = Fleet::start(
-        &folder,
-        &balancer::prepared(&options.shape, options.balancer),
-    );
-    create_topics(&fleet);
-    create_burst_topic(&fleet);
+    let mut fleet = start_fleet(&folder, options);
+    let past = begin_history(&fleet);
     let steps = schedule(options);
     let mut workload = Workload::start(&fleet, &load(options, &steps));
     // Faults begin when all clients are being served.
@@ -180,13 +178,20 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
     }
     let (faults, recovered_in, mut crashes) =
         harm_and_heal(options, &steps, &mut fleet, &mut workload, say);
-    let history = workload.finish().expect("the history can be read");
+    let past = past.finish();
+    crashes.extend(expect_quiet(&mut fleet, &mut workload, options.bound, say));
+    crashes.extend(read_back_from_fewer(&mut fleet, &mut workload, say));
+    let verdict = judge(&workload.finish().expect("the history can be read"));
+    // A cluster that is known to be broken may not serve the reads.
+    if verdict.is_clean() && crashes.is_empty() {
+        crashes.extend(past.and_then(|past| past.check(&fleet.rest())).err());
+    }
     crashes.extend(fleet.crashes());
     let (copies, moves) = (fleet.copies(), balancer::moves(&fleet));
     drop(fleet);
     let outcome = Outcome {
         seed,
-        verdict: judge(&history),
+        verdict,
         crashes,
         faults,
         copies,
@@ -199,6 +204,29 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
         let _ = std::fs::remove_dir_all(&outcome.folder);
     }
     outcome
+}
+
+/// Starts the cluster with its topics. All of them get many segments, although the clients write little.
+fn start_fleet(folder: &Path, options: &Options) -> Fleet {
+    let mut shape = balancer::prepared(&options.shape, options.balancer);
+    let settings = BROKER_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    shape.broker_environment.extend(settings);
+    let fleet = Fleet::start(folder, &shape);
+    create_topics(&fleet);
+    create_burst_topic(&fleet);
+    let topics = TOPICS.iter().map(|(name, _)| name);
+    let topics = topics.chain(OTHER_TOPICS.iter().map(|(name, _)| name));
+    for topic in topics.filter(|topic| !TIERED.contains(topic)) {
+        let line = format!("topic alter-config {topic} --set segment.ms=2000");
+        fleet.operator().chronik(&line);
+    }
+    fleet
+}
+
+fn begin_history(fleet: &Fleet) -> History {
+    let (bootstrap, login) = (fleet.bootstrap(), fleet.login());
+    let kcat = |topic: &str| Kcat::at(&bootstrap, topic, WHOLE_DEADLINE).as_user(&login);
+    History::begin_at(&fleet.rest(), fleet.folder(), kcat)
 }
 
 /// Creates all topics, with retries: on a busy machine, a broker that was ready may have missed heartbeats since.
@@ -293,7 +321,11 @@ fn harm_and_heal(
     workload: &mut Workload,
     say: &dyn Fn(&str),
 ) -> (BTreeMap<String, usize>, Duration, Vec<String>) {
+    // Every run has copies of whole logs, whichever faults its seed chooses.
+    let is_moved = within(START_DEADLINE, || fleet.move_history(1));
+    workload.note(&format!("the old logs move: {is_moved:?}"));
     let mut nemesis = Nemesis::new(fleet, workload);
+    nemesis.has_history = true;
     nemesis.balances = options.balancer;
     let started = Instant::now();
     let mut told = Duration::ZERO;
@@ -315,7 +347,7 @@ fn harm_and_heal(
     let brokers = nemesis.fleet.names("broker");
     let left_down = (random.below(3) == 0)
         .then(|| brokers[usize::try_from(random.below(brokers.len() as u64)).unwrap_or(0)].clone());
-    let mut late = nemesis.heal(left_down.as_deref());
+    let late = nemesis.heal(left_down.as_deref());
     let counts = std::mem::take(&mut nemesis.counts);
     let recovered_in = workload.command("healed");
     say(&format!(
@@ -329,8 +361,6 @@ fn harm_and_heal(
         probed_in.as_secs_f64()
     ));
     workload.command("readback after the faults");
-    late.extend(expect_quiet(fleet, workload, options.bound, say));
-    late.extend(read_back_from_fewer(fleet, workload, say));
     (counts, recovered_in, late)
 }
 

@@ -10,6 +10,7 @@ use super::fleet::Fleet;
 use super::network::{Effect, Rule};
 use super::schedule::{Direction, Fault, Scope, Target};
 use super::workload::TOPICS;
+use crate::history::History;
 use crate::wait::measure_over;
 
 /// How long to wait for a restarted broker before the next one goes down. Other faults may delay it.
@@ -81,6 +82,13 @@ impl Fleet {
             let _ = self.wait_until_ready(name, TURN_DEADLINE);
         }
         names.join(", ")
+    }
+
+    /// Requests a move of the old logs to three brokers in a row, after the first `shift`. Returns those.
+    pub(super) fn move_history(&self, shift: usize) -> Result<Vec<i64>, String> {
+        let ids = (1..).take(self.names("broker").len()).cycle();
+        let brokers: Vec<i64> = ids.skip(shift).take(3).collect();
+        History::move_to(&self.quick_rest(), &brokers).map(|()| brokers)
     }
 
     /// Requests a reassignment that replaces one replica of a partition by a replica on another broker.

@@ -99,10 +99,7 @@ fn large_batches_are_written_once_and_survive_kill_9() {
     cluster.rest().create_topic("once", 1, 1, json!({}));
     // Includes what goes to sockets, which is little without followers and consumers.
     let written = |cluster: &Cluster| {
-        let pid = cluster.service("broker-1").process.pid;
-        let counts = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap();
-        let line = counts.lines().find_map(|line| line.strip_prefix("wchar: "));
-        let bytes: u64 = line.unwrap().parse().unwrap();
+        let bytes = cluster.service("broker-1").process.written_bytes();
         (bytes, log_files::size(cluster, "broker-1"))
     };
     // Meanwhile the first spare WAL files are filled with zeroes.

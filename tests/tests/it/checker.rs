@@ -27,4 +27,5 @@ fn clients_see_a_consistent_log_whatever_fails() {
     // A run with hardly any faults or records would prove hardly anything.
     let faults: usize = outcome.faults.values().sum();
     assert!(faults >= 2 && outcome.verdict.acked >= 500, "{outcome}");
+    assert!(outcome.copies > 0, "no replica copied a log: {outcome}");
 }

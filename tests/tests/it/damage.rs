@@ -1,14 +1,13 @@
 //! Log files that are corrupted, truncated or deleted: no wrong byte is served, and the broker restores the files from
 //! the other replicas by itself.
 
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::Production;
-use chronik_tests::log_files::{content, files};
+use chronik_tests::log_files::{content, files, flip_a_bit};
 use chronik_tests::numbered::write;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -28,17 +27,6 @@ fn cluster(name: &str, options: Options) -> Cluster {
     ];
     let options = options.with_settings("CHRONIK_BROKER_STORAGE__", &settings);
     Cluster::start_with(name, options)
-}
-
-fn flip(path: &Path) {
-    let file = std::fs::File::options().read(true).write(true).open(path);
-    let file = file.expect("the file is opened");
-    let middle = file.metadata().expect("the file has a size").len() / 2;
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, middle)
-        .expect("the byte is read");
-    file.write_all_at(&[byte[0] ^ 16], middle)
-        .expect("the byte is written");
 }
 
 fn cut(path: &Path) {
@@ -95,7 +83,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     let follower = follower.expect("three brokers");
     wait_until_sealed(&cluster, follower, 8);
     let rotten = files(&cluster, follower, "log")[2].clone();
-    flip(&rotten);
+    flip_a_bit(&rotten);
     wait_until_rebuilt(&cluster, follower, std::slice::from_ref(&rotten));
     let name = rotten.to_string_lossy().into_owned();
     let log = cluster.log(follower);
@@ -107,7 +95,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     wait_until_sealed(&cluster, &first, 8);
     let damaged = {
         let logs = files(&cluster, &first, "log");
-        flip(&logs[1]);
+        flip_a_bit(&logs[1]);
         cut(&logs[4]);
         vec![logs[1].clone(), logs[4].clone()]
     };

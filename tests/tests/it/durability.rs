@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
 use chronik_tests::figures::{report, watch};
+use chronik_tests::history::History;
+use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::{Production, produce};
 use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
@@ -17,9 +19,10 @@ const AT_FULL_SPEED: [&str; 6] = ["-partitions", "6", "-records", "300000", "-ti
 
 #[test]
 fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
-    let mut cluster = Cluster::start("kill-leader");
+    let mut cluster = Cluster::start_with("kill-leader", Options::default().with_busy_upkeep());
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("kill-leader", 6, 3, json!({"min.insync.replicas": "2"}));
+    rest.create_topic("kill-leader", 6, 3, Cleanup::Never.configs());
     let production = Production::start(&cluster, "kill-leader", &AT_FULL_SPEED);
     production.wait_until_acked(RECORDS / 4, PRODUCE_DEADLINE);
     let leader = rest.wait_for_leader("kill-leader", 0);
@@ -42,16 +45,18 @@ fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
     produced.verify(&cluster);
     cluster.start_service(other);
     rest.wait_until_healthy("kill-leader", DEADLINE);
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }
 
 #[test]
 fn acked_records_survive_kill_9_of_every_process_at_once() {
-    let mut cluster = Cluster::start("kill-all");
+    let mut cluster = Cluster::start_with("kill-all", Options::default().with_busy_upkeep());
+    let history = History::begin(&cluster);
     cluster
         .rest()
-        .create_topic("kill-all", 6, 3, json!({"min.insync.replicas": "2"}));
+        .create_topic("kill-all", 6, 3, Cleanup::Never.configs());
     let production = Production::start(&cluster, "kill-all", &AT_FULL_SPEED);
     production.wait_until_acked(RECORDS / 3, PRODUCE_DEADLINE);
     cluster.kill_9_everything();
@@ -70,6 +75,7 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
     cluster.stop();
     cluster.launch();
     produced.verify(&cluster);
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }
@@ -93,7 +99,8 @@ fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
 
 #[test]
 fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
-    let mut cluster = Cluster::start_with("handover", Options::one_controller());
+    let mut cluster = Cluster::start_with("handover", Options::one_controller().with_busy_upkeep());
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("handover", 12, 3, json!({}));
     rest.wait_until_healthy("handover", DEADLINE);
@@ -126,6 +133,7 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
     produced.verify(&cluster);
     produced.assert_at_least_acked(40_000);
     rest.wait_until_healthy("handover", DEADLINE);
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }

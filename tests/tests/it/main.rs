@@ -39,6 +39,7 @@ mod traces;
 mod transaction_commands;
 mod transactions;
 
+mod aged;
 mod backlog;
 mod bad_blocks;
 mod balancer;

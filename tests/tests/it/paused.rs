@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use chronik_tests::checker::stall::{LOG_THREAD, Stall};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{report, watch};
+use chronik_tests::history::History;
+use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::Production;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
@@ -22,10 +24,11 @@ fn counted(cluster: &Cluster, state: &str) -> Result<f64, String> {
 
 #[test]
 fn a_paused_broker_is_replaced_and_no_record_is_lost() {
-    let mut cluster = Cluster::start("paused");
+    let mut cluster = Cluster::start_with("paused", Options::default().with_busy_upkeep());
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
     // With one of three replicas down, acks=all continues where two are enough; `strict` requires all three.
-    rest.create_topic("paused", 6, 3, json!({"min.insync.replicas": "2"}));
+    rest.create_topic("paused", 6, 3, Cleanup::Never.configs());
     rest.create_topic("strict", 1, 3, json!({"min.insync.replicas": "3"}));
     // A partition with a single replica has no other leader.
     let alone = json!({"name": "alone", "assignments": [[1]], "timeout_ms": 60_000});
@@ -95,6 +98,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
         );
         holds(lists == (0, 0.0), format!("{lists:?}"))
     });
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }

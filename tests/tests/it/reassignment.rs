@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::history::History;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
+use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::Production;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
@@ -21,16 +23,19 @@ const PRODUCE_DEADLINE: Duration = Duration::from_secs(300);
 fn cluster(name: &str, brokers: u16) -> Cluster {
     let options = Options {
         brokers,
-        ..Options::default()
+        ..Options::default().with_busy_upkeep()
     };
     Cluster::start_with(name, options)
 }
 
-/// Creates a topic with these replicas for each partition.
+/// Creates a topic of small segments, with these replicas for each partition.
 fn create_on(rest: &Rest, topic: &str, assignments: &[Vec<i64>]) {
     let body = json!({
         "name": topic, "assignments": assignments, "timeout_ms": 60_000,
-        "configs": {"min.insync.replicas": if assignments[0].len() > 2 { "2" } else { "1" }},
+        "configs": {
+            "min.insync.replicas": if assignments[0].len() > 2 { "2" } else { "1" },
+            "segment.bytes": "1048576",
+        },
     });
     let answer = rest.ask(Method::POST, "/v1/topics", Some(&body));
     let answer = answer.expect("a controller answers");
@@ -79,6 +84,7 @@ fn rotated(ids: &[i64], count: usize, factor: usize) -> Vec<Vec<i64>> {
 #[test]
 fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
     let mut cluster = cluster("reassign", 4);
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     // This topic keeps none of its old replicas.
@@ -94,6 +100,7 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
         production.wait_until_acked(10_000, PRODUCE_DEADLINE);
     }
     let (moved, disjoint) = (rotated(&[4, 3, 2], 6, 3), rotated(&[3, 4], 2, 2));
+    History::move_to(&rest, &[4, 3, 2]).unwrap();
     ask_to_move(&rest, "moved", &moved);
     ask_to_move(&rest, "disjoint", &disjoint);
     wait_until_at(&rest, "moved", &moved);
@@ -111,6 +118,7 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
         produced.verify(&cluster);
         produced.assert_at_least_acked(20_000);
     }
+    history.verify(&cluster);
     cluster.assert_sound();
     cluster.stop();
 }
@@ -118,12 +126,14 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
 #[test]
 fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     let mut cluster = cluster("reassign-kill", 4);
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     let arguments = ["-partitions", "6", "-records", "400000", "-timeout", "290s"];
     let production = Production::start(&cluster, "moved", &arguments);
     production.wait_until_acked(100_000, PRODUCE_DEADLINE);
     let targets = rotated(&[4, 3, 2], 6, 3);
+    History::move_to(&rest, &[4, 3, 2]).unwrap();
     ask_to_move(&rest, "moved", &targets);
     cluster.kill_9("broker-4");
     cluster.kill_9("controller-1");
@@ -140,6 +150,7 @@ fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     let produced = production.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_all_acked(400_000);
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }
@@ -255,8 +266,9 @@ fn kafkas_own_tools_move_list_verify_cancel_and_elect() {
 #[test]
 fn a_broker_is_drained_decommissioned_and_removed_under_load() {
     let mut cluster = cluster("drain", 4);
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("drained", 12, 3, json!({"min.insync.replicas": "2"}));
+    rest.create_topic("drained", 12, 3, Cleanup::Never.configs());
     rest.wait_until_healthy("drained", DEADLINE);
     let arguments = words("-partitions 12 -records 3000000 -until-told -rate 10000 -timeout 290s");
     let production = Production::start(&cluster, "drained", &arguments);
@@ -307,6 +319,7 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
     produced.verify(&cluster);
     produced.assert_at_least_acked(20_000);
     rest.wait_until_healthy("drained", DEADLINE);
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }
@@ -314,8 +327,9 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
 #[test]
 fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     let mut cluster = cluster("empty-disk", 3);
+    let history = History::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("refilled", 6, 3, json!({"min.insync.replicas": "2"}));
+    rest.create_topic("refilled", 6, 3, Cleanup::Never.configs());
     let arguments = ["-partitions", "6", "-records", "300000", "-timeout", "290s"];
     let production = Production::start(&cluster, "refilled", &arguments);
     production.wait_until_acked(50_000, PRODUCE_DEADLINE);
@@ -345,6 +359,7 @@ fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     run_franz_go("probe", &cluster.bootstrap(), &more, DEADLINE);
     cluster.start_service("broker-1");
     rest.wait_until_healthy("refilled", DEADLINE);
+    history.verify(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }

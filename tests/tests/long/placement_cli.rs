@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;
-/// Records of 1 KiB each, more than Raft keeps.
+/// Records of 1 KiB each, more than `log.raft-keep-bytes`, so that a new replica copies files.
 const RECORDS: u64 = 60 * 1024;
-/// Few enough records for Raft to keep them all.
+/// Few enough records for a new replica to get them as entries.
 const KEPT: u64 = 10 * 1024;
 const LIMIT_BYTES_PER_SECOND: u64 = 12_000_000;
 
@@ -32,19 +32,15 @@ fn copied(reassignments: &Value) -> Option<(u64, u64)> {
 
 #[test]
 fn an_operator_moves_drains_and_balances_by_the_command_line() {
-    let keeps_little = [
-        ("RAFT_KEEP_BYTES", "16777216"),
-        ("RETENTION_CHECK_INTERVAL_MS", "200"),
-    ];
     let options = Options {
         brokers: 4,
-        ..Options::default().with_settings("CHRONIK_BROKER_LOG__", &keeps_little)
+        ..Options::default().with_setting("CHRONIK_BROKER_LOG__RAFT_KEEP_BYTES", 16 * MIB)
     };
     let mut cluster = Cluster::start_with("placement", options);
     let rest = cluster.rest();
     let operator = Operator::of(&cluster);
 
-    // A replica moves to a broker that has nothing of its 60 MiB, most of which are no longer in the leader's Raft log.
+    // A replica moves to a broker that has nothing of its 60 MiB.
     let body = json!({
         "name": "placed", "assignments": [[1, 2, 3]], "timeout_ms": 60_000,
         "configs": {"min.insync.replicas": "2", "segment.bytes": "8388608"},
@@ -128,7 +124,7 @@ fn an_operator_moves_drains_and_balances_by_the_command_line() {
     let led_by_first = rest.partition("placed", 0).expect("REST answers");
     assert_eq!(led_by_first.leader, Some(order[0]), "{led_by_first:?}");
 
-    // What Raft still keeps may be replicated without a copy; the limit applies to it, too.
+    // A small log is replicated without a copy; the limit applies to it, too.
     let kept = json!({
         "name": "kept", "assignments": [[1, 2]], "timeout_ms": 60_000,
         "configs": {"min.insync.replicas": "1"},

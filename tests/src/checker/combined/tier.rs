@@ -7,7 +7,7 @@ use super::site::{Site, UNNOTICED};
 use crate::checker::history::Keeps;
 use crate::wait::{holds, measure_over};
 
-/// With this, one round of records is more than Raft keeps, so a new replica gets a copy without the uploaded records.
+/// With this, one round of records exceeds `raft-keep-bytes`, so a new replica copies only what the bucket lacks.
 const PADDING_BYTES: usize = 200_000;
 /// What a failure of the tier advises after a reset, and the command for it. The first one that is named counts.
 const REMEDIES: [(&str, &str); 2] = [

@@ -10,7 +10,7 @@ use crate::checker::network::Network;
 use crate::ports::Ports;
 
 const LEAST_BUDGETS_MIB: [(&str, u64); 3] = [("broker", 192), ("gateway", 128), ("controller", 96)];
-/// The lowest allowed value, so that new replicas and those that were down for long need copies.
+/// The lowest allowed value, so that new replicas copy the files of even small logs.
 const RAFT_KEEP_BYTES: u64 = 1 << 20;
 /// Groups react within a run, and faults do not use up the deliveries of a record.
 const GROUPS: &str = "initial-rebalance-delay-ms = 0

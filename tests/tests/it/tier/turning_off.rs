@@ -8,8 +8,8 @@ const OFF: &str = "--set remote.storage.enable=false --set remote.log.delete.on.
 
 #[test]
 fn records_stay_that_a_new_replica_has_never_copied() {
-    let short_raft_log = ("CHRONIK_BROKER_LOG__RAFT_KEEP_BYTES", "1048576");
-    let mut tiered = Tiered::start("tier-off", &[AT_ONCE, short_raft_log]);
+    let copies_files = ("CHRONIK_BROKER_LOG__RAFT_KEEP_BYTES", "1048576");
+    let mut tiered = Tiered::start("tier-off", &[AT_ONCE, copies_files]);
     let configs = json!({"segment.bytes": MIB.to_string(), "local.retention.ms": "-2"});
     tiered.create("kept", configs);
     write(&tiered.cluster, "kept", 0, 4_000);

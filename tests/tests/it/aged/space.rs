@@ -1,0 +1,88 @@
+//! Freeing space waits neither for space nor for another broker, and a copy begins only if it fits.
+
+use chronik_tests::checker::stall::{LOG_THREAD, Stall};
+use chronik_tests::small_disk::SmallDisk;
+
+use super::*;
+
+const SEGMENTS: u64 = 24;
+
+impl AgedCluster {
+    /// Sets a retention of this many segments, and returns it in bytes.
+    fn lower_retention(&mut self, segments: u64) -> u64 {
+        let bytes = segments * SEGMENT_BYTES;
+        self.log.cleanup = Cleanup::Retention { bytes };
+        self.alter(&format!("--set retention.bytes={bytes}"));
+        bytes
+    }
+}
+
+/// The disk of broker 3 fills after about 28 of 44 segments. Then the operator lowers the retention.
+fn a_full_follower_returns(test: &str, retained_segments: u64) {
+    let mut cluster = Cluster::start_with(test, options());
+    let disk = SmallDisk::give_to(&mut cluster, &name(3));
+    let mut aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
+    disk.leave_free(RESERVE_BYTES);
+    aged.write_segments(20);
+    aged.wait_until_stored(&[1, 2]);
+    aged.wait_for_isr(&[1, 2]);
+    assert!(aged.size(3) < 32 * SEGMENT_BYTES, "the disk is not full");
+
+    let bytes = aged.lower_retention(retained_segments);
+    aged.wait_until_trimmed(&[2, 1, 3], bytes);
+    aged.wait_for_isr(&[1, 2, 3]);
+    aged.write_segments(1);
+    aged.wait_until_stored(&[3]);
+    let what = format!("fetched by a full follower for a retention of {bytes} bytes");
+    assert_at_most(&what, aged.copied_bytes(3), bytes + 2 * SEGMENT_BYTES);
+    aged.finish_at(3);
+}
+
+#[test]
+fn a_full_follower_deletes_a_part_of_its_log_and_returns() {
+    a_full_follower_returns("aged-full-part", 20);
+}
+
+#[test]
+fn a_full_follower_deletes_all_of_its_log_and_returns() {
+    a_full_follower_returns("aged-full-all", 8);
+}
+
+#[test]
+fn a_follower_outside_the_isr_holds_back_no_retention() {
+    let mut aged = AgedCluster::start("aged-stuck-follower", Cleanup::Never, 4);
+    let pid = aged.cluster.service(&name(3)).process.pid;
+    let stall = Stall::begin(pid, LOG_THREAD).unwrap();
+    aged.write_segments(SEGMENTS);
+    aged.wait_until_stored(&[1, 2]);
+    aged.wait_for_isr(&[1, 2]);
+    let bytes = aged.lower_retention(4);
+    aged.wait_until_trimmed(&[2, 1], bytes);
+    drop(stall);
+    aged.wait_for_isr(&[1, 2, 3]);
+    aged.wait_until_trimmed(&[3], bytes);
+    aged.finish_at(3);
+}
+
+#[test]
+fn a_copy_that_cannot_fit_does_not_begin() {
+    let mut cluster = Cluster::start_with("aged-no-room", options());
+    let disk = SmallDisk::give_to(&mut cluster, &name(4));
+    let aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
+    let size = aged.written_size();
+    disk.leave_free(RESERVE_BYTES + size / 2);
+    aged.start_move(&[1, 2, 4]);
+    wait_for("the leader to ask for a copy again", DEADLINE, || {
+        assert_eq!(aged.copied_bytes(4), 0, "the copy has begun");
+        let metric = "chronik_broker_raft_rpc_calls_total{kind=\"snapshot\"}";
+        let requests = aged.cluster.metric(&name(1), metric)?;
+        holds(requests > 3.0, requests)
+    });
+    assert_eq!(aged.copied_bytes(4), 0, "the copy has begun");
+
+    disk.leave_free(RESERVE_BYTES + 2 * size);
+    aged.wait_until_at(&[1, 2, 4]);
+    let what = format!("fetched of {size} bytes once they fit");
+    assert_at_most(&what, aged.copied_bytes(4), size + SEGMENT_BYTES);
+    aged.finish_at(4);
+}
