@@ -7,7 +7,7 @@ use super::*;
 
 const SEGMENTS: u64 = 40;
 /// Several times `log.raft-keep-bytes`.
-const MISSED_SEGMENTS: u64 = 10;
+const MISSED_SEGMENTS: u64 = 20;
 const FOLLOWER: &str = "broker-3";
 
 impl AgedCluster {
@@ -37,12 +37,12 @@ impl AgedCluster {
 fn a_restarted_follower_writes_only_what_it_missed() {
     let mut aged = AgedCluster::start("aged-restart", Cleanup::Never, SEGMENTS);
     aged.cluster.stop_service(FOLLOWER);
-    let missed = aged.write_without_follower(2 * MISSED_SEGMENTS);
+    let missed = aged.write_without_follower(MISSED_SEGMENTS);
     aged.cluster.start_service(FOLLOWER);
     aged.assert_caught_up("after a stop", 0, missed);
 
     aged.cluster.kill_9(FOLLOWER);
-    let missed = aged.write_without_follower(2 * MISSED_SEGMENTS);
+    let missed = aged.write_without_follower(MISSED_SEGMENTS);
     // The start writes what is in the WAL to the segments again.
     let replayed = log_files::wal_size(&aged.cluster, FOLLOWER);
     aged.cluster.start_service(FOLLOWER);
@@ -57,7 +57,7 @@ fn a_follower_whose_disk_is_two_thirds_full_returns() {
     let mut aged = AgedCluster::fill(cluster, Cleanup::Never, 48);
     aged.cluster.stop_service(FOLLOWER);
     disk.leave_free(disk.used_bytes() / 2);
-    let missed = aged.write_without_follower(MISSED_SEGMENTS);
+    let missed = aged.write_without_follower(12);
     aged.cluster.start_service(FOLLOWER);
     aged.assert_caught_up("on a small disk", 0, missed);
     aged.finish_at(3);
@@ -69,8 +69,7 @@ fn a_slow_follower_gets_what_it_lacks_from_the_next_leader() {
     let before = aged.written_bytes();
     let pid = aged.cluster.service(FOLLOWER).process.pid;
     let stall = Stall::begin(pid, LOG_THREAD).unwrap();
-    // More than the first leader has sent ahead.
-    let missed = aged.write_without_follower(2 * MISSED_SEGMENTS);
+    let missed = aged.write_without_follower(MISSED_SEGMENTS);
     aged.make_leader(2);
     drop(stall);
     aged.assert_caught_up("after a change of leader", before, missed);

@@ -30,12 +30,12 @@ fn compaction_waits_for_a_follower_that_missed_a_record() {
     aged.cluster.stop_service(&name(3));
     aged.wait_for_isr(&[1, 2]);
     let compactions = aged.count(1, "compactions").unwrap();
-    let missed = aged.log.end;
+    let (missed, mut later) = (aged.log.end, BTreeSet::new());
     aged.alter("--set segment.ms=100");
     // The upkeep that seals a segment also decides about compaction. So that has had its turn after several segments.
     wait_for("missed records to be sealed", DEADLINE, || {
         aged.log.write(1);
-        let later = aged.segment_starts(1).split_off(&missed);
+        later.extend(aged.segment_starts(1).split_off(&missed));
         holds(later.len() > 3, format!("segments begin at {later:?}"))
     });
     aged.cluster.start_service(&name(3));

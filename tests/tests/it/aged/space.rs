@@ -18,7 +18,7 @@ impl AgedCluster {
 }
 
 /// The disk of broker 3 fills after about 28 of 44 segments. Then the operator lowers the retention.
-fn a_full_follower_returns(test: &str, retained_segments: u64) {
+fn a_full_follower_returns(test: &str, retained_segments: u64, copied_segments_max: u64) {
     let mut cluster = Cluster::start_with(test, options());
     let disk = SmallDisk::give_to(&mut cluster, &name(3));
     let mut aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
@@ -34,18 +34,22 @@ fn a_full_follower_returns(test: &str, retained_segments: u64) {
     aged.write_segments(1);
     aged.wait_until_stored(&[3]);
     let what = format!("fetched by a full follower for a retention of {bytes} bytes");
-    assert_at_most(&what, aged.copied_bytes(3), bytes + 2 * SEGMENT_BYTES);
+    assert_at_most(
+        &what,
+        aged.copied_bytes(3),
+        copied_segments_max * SEGMENT_BYTES,
+    );
     aged.finish_at(3);
 }
 
 #[test]
 fn a_full_follower_deletes_a_part_of_its_log_and_returns() {
-    a_full_follower_returns("aged-full-part", 20);
+    a_full_follower_returns("aged-full-part", 20, 0);
 }
 
 #[test]
 fn a_full_follower_deletes_all_of_its_log_and_returns() {
-    a_full_follower_returns("aged-full-all", 8);
+    a_full_follower_returns("aged-full-all", 8, 10);
 }
 
 #[test]

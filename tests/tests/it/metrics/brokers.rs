@@ -18,7 +18,7 @@ const NOT_ENOUGH_REPLICAS: i16 = 19;
 fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
     let settings = [
         ("REPLICATION__REST_AFTER_MS", "1000"),
-        ("LOG__RAFT_KEEP_BYTES", "1048576"),
+        ("LOG__RETENTION_CHECK_INTERVAL_MS", "200"),
     ];
     let options = Options::one_controller().with_settings("CHRONIK_BROKER_", &settings);
     let mut cluster = Cluster::start_with("broker-metrics", options);
@@ -95,17 +95,19 @@ fn a_dead_follower_lags(cluster: &mut Cluster) {
 
 fn a_move_needs_a_snapshot(cluster: &Cluster) {
     let operator = Operator::of(cluster);
-    cluster
-        .rest()
-        .create_topic_in_the_end(&json!({"name": "moved", "assignments": [[1]]}), DEADLINE);
-    write(cluster, "moved", 0, 4_096);
+    // Retention purges the first entries, so the new replica cannot get them.
+    let configs = json!({"segment.bytes": "1048576", "retention.bytes": "4194304"});
+    let topic = json!({"name": "moved", "assignments": [[1]], "configs": configs});
+    cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
+    write(cluster, "moved", 0, 8_192);
+    cluster.expect_metrics("broker-1", "raft_log_index{position=purged} > 0");
     operator.chronik("cluster set --reassignment-bytes-per-second 10000");
     operator.chronik("partition reassign moved:0=2");
     cluster.expect_metrics(
         "broker-1",
         "raft_learners = 1; raft_membership_changes_total > 0; raft_snapshots_total > 0; raft_log_purges_total > 0;
         raft_snapshot_create_seconds_count > 0; raft_log_index{position=snapshot} > 0; copied_bytes_served_total > 0;
-        raft_log_index{position=purged} > 0; raft_appends_rejected_total > 0; raft_rpc_calls_total{kind=snapshot} > 0",
+        raft_appends_rejected_total > 0; raft_rpc_calls_total{kind=snapshot} > 0",
     );
     cluster.expect_metrics(
         "controller",
@@ -120,7 +122,7 @@ fn a_move_needs_a_snapshot(cluster: &Cluster) {
     // A counter that vanished with the replica would lose its last increase.
     cluster.expect_metrics(
         "broker-1",
-        "topic_log_bytes{topic=moved} = 0; topic_produced_records_total{topic=moved} > 4095; raft_learners = 0",
+        "topic_log_bytes{topic=moved} = 0; topic_produced_records_total{topic=moved} > 8191; raft_learners = 0",
     );
 }
 
