@@ -1,11 +1,11 @@
 //! A copy of segment files reads from all replicas, and continues when either side is killed half-way.
 
-mod empty_disk;
+mod behind;
 
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster};
-use chronik_tests::copies::{RECORDS, write_and_replace_disk};
+use chronik_tests::copies::{KEPT, PURGES_SOON, RECORDS, SEGMENT_BYTES, fall_behind};
 use chronik_tests::figures::report;
 use chronik_tests::log_files;
 use chronik_tests::numbered::read;
@@ -14,10 +14,9 @@ use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;
-const SEGMENT: u64 = 8 * MIB;
 const TOPIC: &str = "copied";
 
-/// A cluster in which one new replica has received half of a slow copy.
+/// A cluster in which one replica has received half of a slow copy.
 struct HalfCopied {
     cluster: Cluster,
     leader: &'static str,
@@ -31,9 +30,10 @@ struct HalfCopied {
 impl HalfCopied {
     fn start(name: &str) -> Self {
         let rate = ("COPY_BYTES_PER_SECOND", "15000000");
-        let mut cluster = Cluster::with_log_settings(name, &[rate]);
+        let mut cluster = Cluster::with_log_settings(name, &[PURGES_SOON, rate]);
         let rest = cluster.rest();
-        let configs = json!({"segment.bytes": SEGMENT.to_string(), "min.insync.replicas": "2"});
+        let configs =
+            json!({"segment.bytes": SEGMENT_BYTES.to_string(), "min.insync.replicas": "2"});
         rest.create_topic(TOPIC, 1, 3, configs);
         rest.wait_until_healthy(TOPIC, DEADLINE);
         // Leadership may still move until the preferred replica leads.
@@ -46,7 +46,7 @@ impl HalfCopied {
         let is_leader = |name: &&str| *name == format!("broker-{leader}");
         let (leaders, followers): (Vec<_>, Vec<_>) = BROKERS.into_iter().partition(is_leader);
         let (leader, away, other) = (leaders[0], followers[0], followers[1]);
-        write_and_replace_disk(&mut cluster, TOPIC, away);
+        fall_behind(&mut cluster, TOPIC, away);
         let came = wait_for("half of a copy", DEADLINE, || {
             let bytes = moved(&cluster, away, "")?;
             holds(bytes > RECORDS * 1024 / 2, format!("{bytes} bytes")).map(|()| bytes)
@@ -80,7 +80,7 @@ fn a_copy_reads_from_all_replicas_and_continues_when_its_leader_dies() {
     let rest = cluster.rest();
     for broker in [leader, other] {
         let served = moved(&cluster, broker, "_served").unwrap();
-        assert!(served >= SEGMENT, "{broker} gave {served} bytes");
+        assert!(served >= SEGMENT_BYTES, "{broker} gave {served} bytes");
     }
     cluster.kill_9(leader);
     wait_for("the other two to be in sync", DEADLINE, || {
@@ -103,11 +103,14 @@ fn a_copy_reads_from_all_replicas_and_continues_when_its_leader_dies() {
         copied / MIB
     ));
     // What was in flight is copied again, and the last segment may be, too: the new leader's may end elsewhere.
-    assert!(copied < size + 3 * SEGMENT, "{copied} bytes for {size}");
+    assert!(
+        copied < size + 3 * SEGMENT_BYTES,
+        "{copied} bytes for {size}"
+    );
     cluster.start_service(leader);
     rest.wait_until_healthy(TOPIC, DEADLINE);
     cluster.kill_9(other);
-    assert_eq!(read(&cluster, TOPIC), (0..RECORDS).collect::<Vec<_>>());
+    assert_eq!(read(&cluster, TOPIC), Vec::from_iter(KEPT));
     cluster.assert_no_panic();
     cluster.stop();
 }
@@ -126,7 +129,7 @@ fn a_copy_continues_after_its_broker_was_killed_and_after_it_was_stopped() {
     cluster.start_service(away);
     let after_kill = wait_for("more of the copy", DEADLINE, || {
         let bytes = moved(&cluster, away, "")?;
-        holds(bytes > 2 * SEGMENT, format!("{bytes} bytes")).map(|()| bytes)
+        holds(bytes > 2 * SEGMENT_BYTES, format!("{bytes} bytes")).map(|()| bytes)
     });
     cluster.stop_service(away);
     cluster.start_service(away);
@@ -143,9 +146,12 @@ fn a_copy_continues_after_its_broker_was_killed_and_after_it_was_stopped() {
     assert!(after_stop > 0, "the copy was over before the stop");
     // What was in flight is copied again.
     let copied = came + after_kill + after_stop;
-    assert!(copied < size + 3 * SEGMENT, "{copied} bytes for {size}");
+    assert!(
+        copied < size + 3 * SEGMENT_BYTES,
+        "{copied} bytes for {size}"
+    );
     cluster.kill_9(other);
-    assert_eq!(read(&cluster, TOPIC), (0..RECORDS).collect::<Vec<_>>());
+    assert_eq!(read(&cluster, TOPIC), Vec::from_iter(KEPT));
     cluster.assert_no_panic();
     cluster.stop();
     let contents = [away, other].map(|broker| log_files::content(&cluster, broker));

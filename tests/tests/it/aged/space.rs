@@ -82,6 +82,11 @@ fn a_copy_that_cannot_fit_does_not_begin() {
         let requests = aged.cluster.metric(&name(1), metric)?;
         holds(requests > 3.0, requests)
     });
+    let operator = Operator::of(&aged.cluster);
+    wait_for("health to report the copy", DEADLINE, || {
+        let health = operator.run("cluster health --output json").stdout;
+        holds(health.contains("copies-without-room"), health)
+    });
     assert_eq!(aged.copied_bytes(4), 0, "the copy has begun");
 
     disk.leave_free(RESERVE_BYTES + 2 * size);

@@ -18,6 +18,7 @@ const NOT_ENOUGH_REPLICAS: i16 = 19;
 fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
     let settings = [
         ("REPLICATION__REST_AFTER_MS", "1000"),
+        ("LOG__RAFT_KEEP_BYTES", "1048576"),
         ("LOG__RETENTION_CHECK_INTERVAL_MS", "200"),
     ];
     let options = Options::one_controller().with_settings("CHRONIK_BROKER_", &settings);
@@ -47,6 +48,7 @@ fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
     );
     a_dead_follower_lags(&mut cluster);
     a_move_needs_a_snapshot(&cluster);
+    retention_purges_the_log(&cluster);
     cluster.assert_no_panic();
 }
 
@@ -95,18 +97,16 @@ fn a_dead_follower_lags(cluster: &mut Cluster) {
 
 fn a_move_needs_a_snapshot(cluster: &Cluster) {
     let operator = Operator::of(cluster);
-    // Retention purges the first entries, so the new replica cannot get them.
-    let configs = json!({"segment.bytes": "1048576", "retention.bytes": "4194304"});
-    let topic = json!({"name": "moved", "assignments": [[1]], "configs": configs});
-    cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
-    write(cluster, "moved", 0, 8_192);
-    cluster.expect_metrics("broker-1", "raft_log_index{position=purged} > 0");
+    cluster
+        .rest()
+        .create_topic_in_the_end(&json!({"name": "moved", "assignments": [[1]]}), DEADLINE);
+    write(cluster, "moved", 0, 4_096);
     operator.chronik("cluster set --reassignment-bytes-per-second 10000");
     operator.chronik("partition reassign moved:0=2");
     cluster.expect_metrics(
         "broker-1",
-        "raft_learners = 1; raft_membership_changes_total > 0; raft_snapshots_total > 0; raft_log_purges_total > 0;
-        raft_snapshot_create_seconds_count > 0; raft_log_index{position=snapshot} > 0; copied_bytes_served_total > 0;
+        "raft_learners = 1; raft_membership_changes_total > 0; raft_log_purges_total > 0;
+        raft_log_index{position=snapshot} > 0; copied_bytes_served_total > 0;
         raft_appends_rejected_total > 0; raft_rpc_calls_total{kind=snapshot} > 0",
     );
     cluster.expect_metrics(
@@ -122,8 +122,23 @@ fn a_move_needs_a_snapshot(cluster: &Cluster) {
     // A counter that vanished with the replica would lose its last increase.
     cluster.expect_metrics(
         "broker-1",
-        "topic_log_bytes{topic=moved} = 0; topic_produced_records_total{topic=moved} > 8191; raft_learners = 0",
+        "topic_log_bytes{topic=moved} = 0; topic_produced_records_total{topic=moved} > 4095; raft_learners = 0",
     );
+}
+
+/// A purge takes a snapshot only of a replica that has not saved its state since, so the topic must not rest.
+fn retention_purges_the_log(cluster: &Cluster) {
+    let configs = json!({"retention.ms": "1", "segment.ms": "1"});
+    let topic = json!({"name": "brief", "assignments": [[1]], "configs": configs});
+    cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
+    let kcat = Kcat::of(cluster, "brief", DEADLINE);
+    let load = || kcat.write("", "a\n");
+    under_load(load, || {
+        cluster.expect_metrics(
+            "broker-1",
+            "raft_snapshots_total > 0; raft_snapshot_create_seconds_count > 0; raft_log_index{position=purged} > 0",
+        );
+    });
 }
 
 #[test]
