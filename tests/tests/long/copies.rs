@@ -83,17 +83,14 @@ fn a_copy_reads_from_all_replicas_and_continues_when_its_leader_dies() {
         assert!(served >= SEGMENT_BYTES, "{broker} gave {served} bytes");
     }
     cluster.kill_9(leader);
+    let installed = cluster.metric(away, "chronik_broker_copies_installed_total");
+    assert_eq!(installed, Ok(0.0), "the copy was over before the kill");
     wait_for("the other two to be in sync", DEADLINE, || {
         let partition = rest.partition(TOPIC, 0)?;
         let has_leader = |id: &i64| leader == format!("broker-{id}");
         let is_whole = partition.isr.len() == 2 && !partition.isr.iter().any(has_leader);
         holds(is_whole, format!("{partition:?}"))
     });
-    let broken_off = cluster.metric(away, "chronik_broker_copies_failed_total");
-    assert!(
-        broken_off.unwrap() >= 1.0,
-        "the copy did not need its leader"
-    );
     let copied = moved(&cluster, away, "").unwrap();
     let size = log_files::content(&cluster, other).len() as u64;
     report(&format!(

@@ -76,11 +76,12 @@ fn a_copy_that_cannot_fit_does_not_begin() {
     let size = aged.written_size();
     disk.leave_free(RESERVE_BYTES + size / 2);
     aged.start_move(&[1, 2, 4]);
-    wait_for("the leader to ask for a copy again", DEADLINE, || {
+    wait_for("the copy to be refused twice", DEADLINE, || {
         assert_eq!(aged.copied_bytes(4), 0, "the copy has begun");
-        let metric = "chronik_broker_raft_rpc_calls_total{kind=\"snapshot\"}";
-        let requests = aged.cluster.metric(&name(1), metric)?;
-        holds(requests > 3.0, requests)
+        let refusals = aged
+            .cluster
+            .metric(&name(4), "chronik_broker_copies_failed_total")?;
+        holds(refusals >= 2.0, refusals)
     });
     let operator = Operator::of(&aged.cluster);
     wait_for("health to report the copy", DEADLINE, || {

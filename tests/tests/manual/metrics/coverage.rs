@@ -62,6 +62,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "crates/client/src/names/names_test.rs",
             "crates/oauth/src/provider_test.rs",
             "crates/service/src/shards.rs",
+            "tests/tests/it/aged/space.rs",
             "tests/tests/it/balancer.rs",
             "tests/tests/it/client_metrics.rs",
             "tests/tests/it/connections.rs",
