@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use chronik_tests::cluster::Cluster;
 use chronik_tests::released::folders::{self, Outside};
-use chronik_tests::released::{content, features, level_2, level_3, programs, services, text_of};
+use chronik_tests::released::{content, features, history, level_2, level_3, level_4};
+use chronik_tests::released::{programs, schemas, services, text_of};
 use chronik_tests::rest::Rest;
 use clap::Parser;
 
@@ -29,9 +30,12 @@ fn main() -> anyhow::Result<()> {
     let options = outside.with_wal(outside.with_bucket(options));
     let mut cluster = Cluster::start_with("record-release", options);
     let mut source = cluster.start_another("record-source", content::options_of_maker());
-    level_2::fill(&mut cluster, &outside.wal(), &source);
+    level_2::fill(&mut cluster, &outside, &source);
     level_3::fill(&mut cluster, &source);
-    let producer = content::fill(&mut cluster);
+    history::fill(&cluster);
+    level_4::fill(&cluster);
+    schemas::fill(&cluster);
+    let producer = content::fill(&mut cluster, &outside.wal());
     level_2::copy(&cluster, &source, "after the restart\n");
     let apis = services::kafka_apis(&cluster).into_iter();
     let apis = apis.map(|(key, lowest, highest)| format!("{key} {lowest} {highest}\n"));
@@ -48,12 +52,15 @@ fn main() -> anyhow::Result<()> {
     write("rest-answers.txt", text_of(answers))?;
     write("metadata.txt", text_of(level_2::describe(&cluster)))?;
     write("content.txt", content::describe(&cluster) + &producer)?;
+    write("registry.txt", text_of(schemas::describe(&cluster)))?;
     level_3::assert_served(&cluster);
+    level_4::assert_served(&cluster);
     folders::kill(&mut cluster);
     source.stop();
     folders::pack(&cluster, &outside, &source, &folder);
     let data = folders::unpack(&folder);
     features::assert_stored(data.path());
     level_3::assert_stored(data.path());
+    level_4::assert_stored(data.path());
     Ok(())
 }

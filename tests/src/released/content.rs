@@ -1,6 +1,7 @@
 //! Shows the stored data of a cluster as text (`describe`), and writes an example of everything that a cluster stores
 //! (`fill`).
 
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -11,10 +12,13 @@ use crate::cluster::{Cluster, Options};
 use crate::log_files;
 use crate::tools::{kcat, run, run_ok, words};
 use crate::wait::{holds, wait_for};
+use crate::wire::crc32c;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// How kcat prints a record: topic, partition, offset, timestamp, key, headers, length of the value (-1: null), value.
 const RECORD: &str = "record %t %p %o timestamp %T key %k headers %h value %S %s\n";
+/// The records of a partition that take more are described by their number and checksum.
+const LISTED_BYTES_MAX: usize = 1 << 20;
 /// Consumer groups, each with a partition for which it has committed an offset.
 const COMMITTED: [(&str, (&str, i32)); 3] = [
     ("readers", ("plain", 0)),
@@ -36,10 +40,11 @@ pub fn options() -> Options {
     Options::smallest().with_settings("CHRONIK_BROKER_", &settings)
 }
 
-/// Like `options`, but logs are sealed, compacted and uploaded at once. For the cluster in which `fill` writes.
+/// Like `options`, but logs are sealed, purged, compacted and uploaded at once. For the cluster in which `fill` writes.
 pub fn options_of_maker() -> Options {
     let settings = [
         ("BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", "200"),
+        ("BROKER_LOG__RAFT_KEEP_BYTES", "1048576"),
         ("BROKER_TIER__CHECK_INTERVAL_MS", "50"),
         ("BROKER_TIER__UPLOAD_AFTER_MS", "200"),
         ("BROKER_STORAGE__WAL_FILE_SIZE_BYTES", "1048576"),
@@ -75,14 +80,7 @@ pub fn describe(cluster: &Cluster) -> String {
         }
         let partitions = topic["partitions"].as_array().expect("a list").len();
         for partition in 0..i32::try_from(partitions).expect("a few") {
-            let at =
-                |timestamp| in_the_end(|| requests::offset_at(address, name, partition, timestamp));
-            text += &format!(
-                "partition {name} {partition} from {} to {}\n",
-                at(-2),
-                at(-1)
-            );
-            text += &records(cluster, name, partition);
+            text += &describe_partition(cluster, name, partition);
         }
     }
     for (group, partition) in COMMITTED {
@@ -91,6 +89,23 @@ pub fn describe(cluster: &Cluster) -> String {
         text += &format!("group {group} {partition:?} at {offset} {metadata:?}\n");
     }
     text
+}
+
+/// The first offset, the end offset and the records.
+pub(super) fn describe_partition(cluster: &Cluster, name: &str, partition: i32) -> String {
+    let address = &cluster.kafka()[0];
+    let at = |timestamp| in_the_end(|| requests::offset_at(address, name, partition, timestamp));
+    let text = format!(
+        "partition {name} {partition} from {} to {}\n",
+        at(-2),
+        at(-1)
+    );
+    let records = records(cluster, name, partition);
+    if records.len() <= LISTED_BYTES_MAX {
+        return text + &records;
+    }
+    let (count, checksum) = (records.lines().count(), crc32c(records.as_bytes()));
+    text + &format!("records {name} {partition} count {count} checksum {checksum:08x}\n")
 }
 
 fn fields(prefix: &str, object: &Value) -> String {
@@ -123,7 +138,7 @@ pub fn write(cluster: &Cluster, topic: &str, partition: i32, lines: &str, argume
 
 /// Writes an example of everything that a cluster stores, and restarts the cluster in between. What was written before
 /// the restart is in segments and checkpoints, the rest only in the WAL. Returns the line that `producer` parses.
-pub fn fill(cluster: &mut Cluster) -> String {
+pub fn fill(cluster: &mut Cluster, wal: &Path) -> String {
     let rest = cluster.rest();
     let settings = json!({"reassignment_parallel_max": 7});
     let altered = rest.ask(
@@ -166,7 +181,7 @@ pub fn fill(cluster: &mut Cluster) -> String {
     cluster.stop();
     folders::start(cluster);
 
-    features::fill_after_restart(cluster);
+    features::fill_after_restart(cluster, wal);
     write(cluster, "plain", 0, "e\tafter the restart\n", &[]);
     write(cluster, "latest", 0, "key-1\tnewest\nkey-3\t\n", &[]);
     let address = cluster.kafka()[0].clone();
@@ -188,6 +203,30 @@ pub fn fill(cluster: &mut Cluster) -> String {
 pub(super) fn create(cluster: &Cluster, name: &str, partitions: u32, mut configs: Value) {
     configs["retention.ms"] = json!("-1");
     cluster.rest().create_topic(name, partitions, 1, configs);
+}
+
+/// Sets configs of a topic.
+pub(super) fn alter(cluster: &Cluster, name: &str, configs: Value) {
+    let (path, body) = (
+        format!("/v1/topics/{name}/configs"),
+        json!({"configs": configs}),
+    );
+    let altered = cluster
+        .rest()
+        .ask(reqwest::Method::PATCH, &path, Some(&body));
+    assert!(
+        altered.as_ref().is_some_and(|answer| answer.status < 300),
+        "{altered:?}"
+    );
+}
+
+/// Waits until retention has deleted the records of partition 0 below this offset, and no others.
+pub(super) fn wait_for_start(cluster: &Cluster, name: &str, offset: i64) {
+    wait_for(&format!("{name} to start at {offset}"), DEADLINE, || {
+        let start = in_the_end(|| requests::offset_at(&cluster.kafka()[0], name, 0, -2));
+        assert!(start <= offset, "{name} starts at {start}, not {offset}");
+        holds(start == offset, start)
+    });
 }
 
 /// Writes segments that are sealed by age.
@@ -230,13 +269,10 @@ pub(super) fn fill_compacted(cluster: &Cluster, name: &str) {
         holds(!left.contains("old\n"), &left)
     });
     // From now on, nothing in this topic is compacted.
-    let body = json!({"configs": {"min.compaction.lag.ms": "3000000000000"}});
-    let rest = cluster.rest();
-    let path = format!("/v1/topics/{name}/configs");
-    let altered = rest.ask(reqwest::Method::PATCH, &path, Some(&body));
-    assert!(
-        altered.as_ref().is_some_and(|answer| answer.status < 300),
-        "{altered:?}"
+    alter(
+        cluster,
+        name,
+        json!({"min.compaction.lag.ms": "3000000000000"}),
     );
 }
 

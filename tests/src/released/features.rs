@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::content::{SENT_MS, create, in_the_end};
 use super::folders::{files_with, wal_in};
-use super::level_3;
 use super::requests::{committed_offset, transaction};
+use super::{level_3, level_4};
 use crate::cluster::Cluster;
 use crate::kafka_tools::{CONSOLE_CONSUMER, CONSUMER_GROUPS, KafkaTools};
 use crate::kcat::Kcat;
@@ -62,11 +62,12 @@ pub(super) fn upload(cluster: &Cluster, name: &str, value: &str) {
 }
 
 /// Writes what a start has to replay from the WAL.
-pub(super) fn fill_after_restart(cluster: &Cluster) {
+pub(super) fn fill_after_restart(cluster: &Cluster, wal: &Path) {
     Operator::of(cluster).chronik("topic alter-config transacted --set segment.ms=3000000000000");
     cause_checkpoint(cluster);
     let last = checkpoint(cluster);
     level_3::fill_after_checkpoint(cluster);
+    level_4::fill_after_checkpoint(cluster, wal);
     let tools = KafkaTools::start(cluster);
     assert_eq!(share_group::consume(&tools, 1, &["--release"]), ["1:c"]);
     transact(cluster, "late");

@@ -42,8 +42,12 @@ impl Outside {
         self.0.path().join(WAL)
     }
 
+    pub fn bucket(&self) -> PathBuf {
+        self.0.path().join(BUCKET)
+    }
+
     pub fn with_bucket(&self, mut options: Options) -> Options {
-        let url = format!("file://{}", self.0.path().join(BUCKET).display());
+        let url = format!("file://{}", self.bucket().display());
         options.environment.extend(bucket_setting("URL", &url));
         options
     }
@@ -109,6 +113,15 @@ pub fn start(cluster: &mut Cluster) {
         cluster.wait_until_ready(name, DEADLINE);
     }
     cluster.wait_until_spread();
+}
+
+/// Starts the second broker of a cluster that `restart_on` has restarted, on empty folders.
+pub fn add_broker(cluster: &mut Cluster) {
+    let (name, wal) = ("broker-2", cluster.file("wal-2"));
+    fs::remove_dir_all(cluster.data_dir().join(name)).expect("a folder of the first start");
+    fs::create_dir(&wal).expect("the folder is writable");
+    cluster.start_service_with(name, &[("CHRONIK_BROKER_WAL_DIR", &wal.to_string_lossy())]);
+    cluster.wait_until_ready(name, DEADLINE);
 }
 
 /// kill -9 of all services that `start` has started.

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -13,8 +12,9 @@ use serde_json::{Value, json};
 
 use super::content::{create, in_the_end};
 use super::features::{topic, upload};
-use super::read;
+use super::folders::Outside;
 use super::requests::{Refused, log_in_from, offset_on};
+use super::{level_4, read};
 use crate::cluster::{Cluster, Options};
 use crate::kcat::Kcat;
 use crate::operator::Operator;
@@ -22,7 +22,7 @@ use crate::wait::{holds, wait_for};
 
 /// The mirror's topic, which is read-only.
 pub const MIRRORED: &str = "mirrored";
-const RECOVERED: &str = "recovered";
+pub(super) const RECOVERED: &str = "recovered";
 const DEADLINE: Duration = Duration::from_secs(60);
 const BROKER: &str = "broker-1";
 const GATEWAY: &str = "gateway-1";
@@ -47,8 +47,8 @@ pub fn with_credentials(options: Options) -> Options {
 }
 
 /// Must be the first to write to the cluster, because its broker loses its disks.
-pub fn fill(cluster: &mut Cluster, wal: &Path, source: &Cluster) {
-    recover_from_bucket(cluster, wal);
+pub fn fill(cluster: &mut Cluster, outside: &Outside, source: &Cluster) {
+    recover_from_bucket(cluster, outside);
     let operator = Operator::of(cluster);
     for (user, role) in [
         ("admin", Some("administer")),
@@ -173,10 +173,11 @@ fn assert_host_is_enforced(address: &str) {
     assert_eq!(first_offset(allowed, "jobs"), Err(NOT_AUTHORIZED));
 }
 
-fn recover_from_bucket(cluster: &mut Cluster, wal: &Path) {
+fn recover_from_bucket(cluster: &mut Cluster, outside: &Outside) {
     upload(cluster, RECOVERED, "before the loss");
+    level_4::commit_before_loss(cluster, &outside.bucket());
     cluster.kill_9(BROKER);
-    for folder in [&cluster.data_dir().join(BROKER), wal] {
+    for folder in &[cluster.data_dir().join(BROKER), outside.wal()] {
         fs::remove_dir_all(folder).expect("the broker's folder");
         fs::create_dir(folder).expect("its parent is writable");
     }
@@ -184,18 +185,19 @@ fn recover_from_bucket(cluster: &mut Cluster, wal: &Path) {
     let rest = cluster.rest();
     wait_for("a plan for the recovery", DEADLINE, || {
         let plan = rest.get("/v1/recovery/partitions")?;
-        let planned = &plan["partitions"][0];
-        holds(
-            planned["source"] == "bucket" && planned["obstacle"].is_null(),
-            &plan,
-        )
+        let planned = plan["partitions"].as_array().expect("a list");
+        let is_possible = |one: &Value| one["obstacle"].is_null() && one["has_majority"] == false;
+        let is_uploaded = |one: &Value| one["topic"] == RECOVERED && one["source"] == "bucket";
+        // The others are the two partitions of `__consumer_offsets`.
+        let is_whole = planned.len() == 3 && planned.iter().all(is_possible);
+        holds(is_whole && planned.iter().any(is_uploaded), &plan)
     });
-    Operator::of(cluster).chronik("partition recover --all --yes");
+    Operator::of(cluster).chronik("partition recover --all --allow-empty --yes");
     rest.wait_until_healthy(RECOVERED, DEADLINE);
     topic(cluster, RECOVERED).write("", "after the recovery\n");
 }
 
-fn add_values(path: &str, value: &Value, lines: &mut BTreeSet<String>) {
+pub(super) fn add_values(path: &str, value: &Value, lines: &mut BTreeSet<String>) {
     const NOT_STORED: [&str; 3] = ["findings", "progress", "synced_ms"];
     match value {
         Value::Array(items) => {

@@ -117,6 +117,10 @@ fn restore_controller(cluster: &mut Cluster) {
     create(cluster, FORGOTTEN, 1, json!({}));
     topic(cluster, FORGOTTEN).write("", "newer than the backup\n");
     cluster.restore_controller(&backup);
+    wait_for("the broker to report the topic", DEADLINE, || {
+        let plan = cluster.rest().get("/v1/recovery/topics")?.to_string();
+        holds(plan.contains(FORGOTTEN), plan)
+    });
     for line in [
         "topic recover --all --yes",
         "group recover --all --yes",

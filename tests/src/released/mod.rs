@@ -7,10 +7,13 @@ pub mod content;
 pub mod contracts;
 pub mod features;
 pub mod folders;
+pub mod history;
 pub mod level_2;
 pub mod level_3;
+pub mod level_4;
 pub mod programs;
 pub mod requests;
+pub mod schemas;
 pub mod services;
 
 use std::collections::BTreeSet;

@@ -166,9 +166,11 @@ fn settings_of(program: &str, file: &Path, table: &str, names: &mut Vec<String>)
         (None, None) if table.ends_with("[]") => {}
         (None, None) => {
             names.push(table.to_owned());
-            // It may be a list of tables.
+            // It may be a list of tables, or have tables whose names the operator chooses.
             if told.contains("must be a list") {
                 settings_of(program, file, &format!("{table}[]"), names);
+            } else if told.contains(&format!("{NO_SUCH} must be a table")) {
+                settings_of(program, file, &within("any"), names);
             }
         }
     }

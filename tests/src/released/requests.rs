@@ -1,5 +1,5 @@
 //! Kafka requests, encoded by hand: client libraries cannot send exactly these. Their versions are supported by every
-//! release.
+//! release, except for those of KIP-890 in `transaction`.
 //!
 //! Invariant: a response that does not have the format of its version causes a panic.
 
@@ -220,16 +220,26 @@ fn ask(address: &str, api_key: i16, version: i16, body: Fields) -> Response {
 }
 
 fn ask_on(connection: &mut RawConnection, api_key: i16, version: i16, body: Fields) -> Response {
+    exchange(connection, (api_key, version), false, body)
+}
+
+/// A flexible version has tagged fields. The response's header must have none.
+fn exchange(
+    connection: &mut RawConnection,
+    (api_key, version): (i16, i16),
+    is_flexible: bool,
+    body: Fields,
+) -> Response {
     let request = format!("API {api_key}, version {version}");
-    let mut payload = request_header(api_key, version, 1, false);
+    let mut payload = request_header(api_key, version, 1, is_flexible);
     payload.extend_from_slice(&body.0);
     assert!(
         connection.send_frame(&payload),
         "{request}: the connection is closed"
     );
     match connection.answer(&request) {
-        // Skip the correlation id.
-        Answer::Frame(frame) => Response(frame[4..].to_vec()),
+        // Skip the correlation id, and the number of tagged fields.
+        Answer::Frame(frame) => Response(frame[4 + usize::from(is_flexible)..].to_vec()),
         Answer::Closed => panic!("{request}: the connection was closed"),
     }
 }
@@ -259,6 +269,12 @@ impl Fields {
     fn string(self, text: &str) -> Self {
         let length = i16::try_from(text.len()).expect("a short text");
         self.i16(length).raw(text.as_bytes())
+    }
+
+    /// Bytes or a string of a flexible version. They must be so few that their length takes one byte.
+    fn compact(self, bytes: &[u8]) -> Self {
+        let length = i8::try_from(bytes.len() + 1).expect("a few bytes");
+        self.raw(&length.to_be_bytes()).raw(bytes)
     }
 
     /// A list of one topic, which has a list of one partition.

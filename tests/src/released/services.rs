@@ -30,7 +30,9 @@ pub const ANSWERED: &[&str] = &[
     "/v1/cluster/upgrade",
     "/v1/topics/plain/configs",
     "/v1/topics/plain/offsets",
+    "/v1/groups",
     "/v1/groups/readers",
+    "/v1/groups/workers/configs",
     "/v1/transactions/open",
     "/v1/users",
     "/v1/acls",
@@ -58,6 +60,32 @@ pub fn metrics(cluster: &Cluster) -> BTreeSet<String> {
             } else if !line.starts_with('#') {
                 lines.extend(labels(line).map(|(name, label)| format!("{role} {name} {label}=")));
             }
+        }
+    }
+    lines
+}
+
+/// A line for each metric in a `deploy/monitoring/metrics.txt`, for each of its labels, and for each listed value.
+/// That file also has the metrics that appear only with some settings, or after some event.
+pub fn listed_metrics(list: &str) -> BTreeSet<String> {
+    let (mut lines, mut services) = (BTreeSet::new(), "");
+    for line in list.lines().filter(|line| !line.starts_with('#')) {
+        let Some((metric, _help)) = line.split_once(": ") else {
+            services = line;
+            continue;
+        };
+        let (series, kind) = metric.rsplit_once(' ').expect("a name and a type");
+        let mut parts = series.trim_end_matches('}').split(['{', ',']);
+        let name = format!("{services} {}", parts.next().unwrap_or_default());
+        lines.insert(format!("{name} {kind}"));
+        for label in parts {
+            let (label, values) = label.split_once('=').unwrap_or((label, ""));
+            lines.insert(format!("{name} {label}="));
+            lines.extend(
+                values
+                    .split('|')
+                    .map(|value| format!("{name} {label}={value}")),
+            );
         }
     }
     lines

@@ -4,21 +4,30 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use chronik_tests::cluster::Cluster;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::operator::Operator;
 use chronik_tests::project_root;
 use chronik_tests::released::folders::{self, Outside};
 use chronik_tests::released::requests::{Refused, Sequence, batch, commit_offset, produce};
-use chronik_tests::released::{content, contracts, features, level_2, level_3, programs, services};
+use chronik_tests::released::{content, contracts, features, history, level_2, level_3, level_4};
 use chronik_tests::released::{folder, missing, read, text_of};
+use chronik_tests::released::{programs, schemas, services};
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-const TOP_LEVEL: u32 = 4;
+const TOP_LEVEL: u32 = 5;
 /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER.
 const OUT_OF_ORDER: Refused = Refused(45);
+/// Topics that refuse an arbitrary record, or whose description would not gain just its line. They have their own tests.
+const SPECIAL_TOPICS: [&str; 5] = [
+    level_2::MIRRORED,
+    schemas::STORE,
+    schemas::VALIDATED,
+    history::PURGED,
+    history::RETAINED,
+];
 
 /// The fixture folders, one for each release.
 fn releases() -> Vec<PathBuf> {
@@ -78,14 +87,23 @@ fn level(release: &Path) -> u32 {
         Some("bf0f52f" | "23a93f5") => 1,
         Some("2a4ab0a") => 2,
         Some("66bfa4e3") => 3,
+        Some("66078562") => 4,
         _ => panic!("add the level of {}", release.display()),
     }
 }
 
 /// Starts today's programs on the data of a release.
 fn open(release: &Path) -> (Outside, Cluster) {
+    open_with(release, content::options())
+}
+
+/// Retention and compaction run at once.
+fn with_quick_upkeep() -> Options {
+    content::options().with_setting("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", 200)
+}
+
+fn open_with(release: &Path, mut options: Options) -> (Outside, Cluster) {
     let (outside, data) = (Outside::create(), folders::unpack(release));
-    let mut options = content::options();
     if has_features(release) {
         features::assert_stored(data.path());
         options = outside.with_bucket(options);
@@ -95,6 +113,9 @@ fn open(release: &Path) -> (Outside, Cluster) {
     }
     if level(release) >= 3 {
         level_3::assert_stored(data.path());
+    }
+    if level(release) >= 4 {
+        level_4::assert_stored(data.path());
     }
     let mut cluster = Cluster::start_with("released", options);
     folders::restart_on(&mut cluster, Some(&outside), data.path());
@@ -133,7 +154,11 @@ fn the_data_of_a_release_can_be_read_and_extended() {
         let partitions = stored
             .lines()
             .filter_map(|line| line.strip_prefix("partition "))
-            .filter(|partition| !partition.starts_with(level_2::MIRRORED));
+            .filter(|partition| {
+                !SPECIAL_TOPICS
+                    .iter()
+                    .any(|topic| partition.starts_with(topic))
+            });
         let partitions: Vec<&str> = partitions.collect();
         for partition in &partitions {
             let (topic, rest) = partition.split_once(' ').expect("a topic");
@@ -213,6 +238,61 @@ fn users_rights_quotas_and_the_mirror_of_a_release_continue() {
         level_2::assert_enforced(&mut cluster);
         cluster.assert_sound();
         cluster.stop();
+    }
+}
+
+#[test]
+fn schemas_queues_and_holds_of_a_release_continue_before_and_after_finalize() {
+    for release in releases().iter().filter(|release| level(release) >= 4) {
+        let stored = read(&release.join("registry.txt"));
+        let assert_served = |cluster: &Cluster| {
+            assert_kept("registry", &stored, &text_of(schemas::describe(cluster)));
+            level_4::assert_served(cluster);
+        };
+        for is_finalized in [false, true] {
+            let (_outside, mut cluster) = open_with(release, with_quick_upkeep());
+            assert_served(&cluster);
+            if is_finalized {
+                finalize(&cluster, release);
+                folders::kill(&mut cluster);
+                folders::start(&mut cluster);
+                assert_served(&cluster);
+            }
+            schemas::assert_continues(&cluster);
+            level_4::assert_clients_continue(&cluster);
+            cluster.assert_sound();
+            cluster.stop();
+        }
+    }
+}
+
+#[test]
+fn the_old_logs_of_a_release_move_and_shrink_before_and_after_finalize() {
+    for release in releases().iter().filter(|release| level(release) >= 4) {
+        let stored = read(&release.join("content.txt"));
+        for is_finalized in [false, true] {
+            let options = Options {
+                brokers: 2,
+                ..with_quick_upkeep()
+            };
+            let (_outside, mut cluster) = open_with(release, options);
+            if is_finalized {
+                finalize(&cluster, release);
+            }
+            folders::add_broker(&mut cluster);
+            let original = history::describe(&cluster);
+            assert_kept("records", &original, &stored);
+            // The new replica serves what it has got from the release's files, which stay on broker 1.
+            history::move_to(&cluster, &[2, 1]);
+            assert_eq!(history::describe(&cluster), original);
+            history::move_to(&cluster, &[1]);
+            folders::kill(&mut cluster);
+            folders::start(&mut cluster);
+            assert_eq!(history::describe(&cluster), original);
+            history::assert_retention_and_compaction_continue(&cluster);
+            cluster.assert_sound();
+            cluster.stop();
+        }
     }
 }
 
@@ -299,6 +379,18 @@ fn the_interfaces_of_a_release_still_exist() {
                 "API {key}, versions {lowest} to {highest}: {now:?}"
             );
         }
+    }
+}
+
+/// The manual's tests hold today's list to the code.
+#[test]
+fn every_metric_that_a_release_has_listed_is_still_listed() {
+    let listed = |file: PathBuf| text_of(services::listed_metrics(&read(&file)));
+    let now = listed(project_root().join("deploy/monitoring/metrics.txt"));
+    for release in releases().iter().filter(|release| level(release) >= 4) {
+        let released = listed(release.join("metrics-list.txt"));
+        assert!(released.contains("[Broker] chronik_broker_copied_bytes counter\n"));
+        assert_kept("listed metrics", &released, &now);
     }
 }
 
