@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const TOP_LEVEL: u32 = 5;
 /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER.
 const OUT_OF_ORDER: Refused = Refused(45);
-/// Topics that refuse an arbitrary record, or whose description would not gain just its line. They have their own tests.
+/// Topics that refuse an arbitrary record, or whose description would not gain just its line. Other tests cover them.
 const SPECIAL_TOPICS: [&str; 5] = [
     level_2::MIRRORED,
     schemas::STORE,

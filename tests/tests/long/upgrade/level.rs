@@ -87,7 +87,7 @@ impl Upgrade {
                     "{name}: {refusal:?}"
                 );
                 // Earlier releases open the storage before they find out.
-                if self.previous == V0_3 {
+                if self.previous >= V0_3 {
                     let after = files(&self.fleet.data_dir(&name));
                     let paths = before.keys().chain(after.keys());
                     let changed = BTreeSet::from_iter(
@@ -98,11 +98,11 @@ impl Upgrade {
                         "the refused start of {name} has changed {changed:?}"
                     );
                 }
-            } else if self.previous == V0_3 {
+            } else if self.previous >= V0_3 {
                 // This gateway may serve from its saved image until a controller sends it the level.
                 let log = self.fleet.run_until_exit(&name);
                 assert!(
-                    matches!(&log, Ok(log) if log.contains("level 4, which needs a later release")),
+                    matches!(&log, Ok(log) if log.contains("level 5, which needs a later release")),
                     "{name}: {log:?}"
                 );
             } else {

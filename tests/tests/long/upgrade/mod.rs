@@ -3,6 +3,7 @@
 
 mod hand_over;
 mod held_move;
+mod history;
 mod kills;
 mod level;
 mod mixed;
@@ -27,8 +28,9 @@ use chronik_tests::turn::Turn;
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
+use self::history::History;
 use self::phase::Phase;
-use self::release::Release::{self, Current, V0_1, V0_2, V0_3};
+use self::release::Release::{self, Current, V0_1, V0_2, V0_3, V0_4};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The number of the one fault by which this test keeps services down.
@@ -42,10 +44,22 @@ struct Upgrade {
     releases: BTreeMap<String, Release>,
     fleet: Fleet,
     workload: Workload,
+    /// Clusters have it from 0.4 on.
+    history: Option<History>,
     random: Random,
     /// In the order of the last rolling restart.
     roles: [&'static str; 3],
     failures: Vec<String>,
+}
+
+#[test]
+fn a_cluster_of_0_4_with_history_goes_up_and_back_under_load_until_it_is_finalized() {
+    mix_and_upgrade(V0_4);
+}
+
+#[test]
+fn a_move_that_begins_in_0_4_survives_kills_up_back_up_and_finalize() {
+    move_and_upgrade(V0_4);
 }
 
 #[test]
@@ -55,10 +69,7 @@ fn a_cluster_of_0_3_goes_up_and_back_under_load_until_it_is_finalized() {
 
 #[test]
 fn a_move_that_begins_in_0_3_survives_kills_up_back_up_and_finalize() {
-    let _turn = Turn::alone();
-    let mut upgrade = Upgrade::start(V0_3, seed_from_environment());
-    upgrade.hold_moves_through(&[Current, V0_3, Current]);
-    upgrade.judge(&[]);
+    move_and_upgrade(V0_3);
 }
 
 #[test]
@@ -85,6 +96,13 @@ fn mix_and_upgrade(previous: Release) {
     upgrade.judge(&["mixed", "mixed, back", "up", "back", "up again", "finalize"]);
 }
 
+fn move_and_upgrade(previous: Release) {
+    let _turn = Turn::alone();
+    let mut upgrade = Upgrade::start(previous, seed_from_environment());
+    upgrade.hold_moves_through(&[Current, previous, Current]);
+    upgrade.judge(&[]);
+}
+
 impl Upgrade {
     fn start(previous: Release, seed: u64) -> Self {
         let binary = previous.binary();
@@ -104,6 +122,7 @@ impl Upgrade {
         let fleet = Fleet::start(&folder, &shape);
         create_topics(&fleet);
         mixed::fill_topic_to_copy(&fleet);
+        let history = (previous >= V0_4).then(|| History::create(&fleet));
         let load = Load {
             seed,
             // A second one would be closed now and then, which fails its sends.
@@ -125,6 +144,7 @@ impl Upgrade {
             releases: names.map(|name| (name, previous)).collect(),
             fleet,
             workload,
+            history,
             random,
             roles,
             failures: Vec::new(),
@@ -135,7 +155,9 @@ impl Upgrade {
 
     fn go_up_and_back_until_finalized(&mut self) {
         self.step("up", |run| run.roll("up", Current));
+        self.step("history, up", Self::assert_each_replica_has_history);
         self.step("back", |run| run.roll("back", run.previous));
+        self.step("history, back", Self::assert_each_replica_has_history);
         for release in [Current, self.previous] {
             self.step("snapshot", |run| run.send_snapshot_to(release));
             self.step("copy", |run| run.copy_segments_to(release));
@@ -210,7 +232,15 @@ impl Upgrade {
         self.start_as(release, names);
     }
 
+    /// A broker that is down alone first misses a round of the history.
     fn start_as(&mut self, release: Release, names: &[String]) {
+        let returning = match (names, &mut self.history) {
+            ([name], Some(history)) if name.starts_with("broker") => {
+                history.write_round(&self.fleet);
+                Some((name, self.fleet.log(name).len()))
+            }
+            _ => None,
+        };
         self.workload
             .note(&format!("{names:?} start as {release:?}"));
         for name in names {
@@ -223,6 +253,10 @@ impl Upgrade {
             assert_eq!(self.fleet.wait_until_ready(name, DEADLINE), Ok(()));
         }
         self.wait_until_served();
+        if let Some((name, logged)) = returning {
+            let log = self.fleet.log(name).split_off(logged);
+            self.assert_long_log_was_not_copied(name, &log);
+        }
     }
 
     /// Waits until every producer has written again, and for the check that the manual asks for between two restarts.
@@ -260,6 +294,7 @@ impl Upgrade {
                 run.workload.command(command);
             }
         });
+        self.step("history", Self::assert_each_replica_has_history);
         self.step("agreement", |run| run.assert_controllers_agree());
         self.step("bucket", |run| {
             let rest = run.fleet.rest();

@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use chronik_tests::bin_dir;
 use chronik_tests::tools::cache_dir;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Oldest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
     V0_1,
     V0_2,
     V0_3,
+    V0_4,
     Current,
 }
 
@@ -19,6 +21,7 @@ impl Release {
             Self::V0_1 => "23a93f5",
             Self::V0_2 => "2a4ab0a",
             Self::V0_3 => "66bfa4e3",
+            Self::V0_4 => "66078562",
             Self::Current => return bin_dir().join("chronik"),
         };
         let binary = cache_dir().join(format!("releases/{commit}/chronik"));
@@ -31,6 +34,7 @@ impl Release {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
+            Self::V0_4 => "0.4.0",
             Self::Current => env!("CARGO_PKG_VERSION"),
         }
     }
@@ -41,7 +45,8 @@ impl Release {
             Self::V0_1 => 1,
             Self::V0_2 => 2,
             Self::V0_3 => 3,
-            Self::Current => 4,
+            Self::V0_4 => 4,
+            Self::Current => 5,
         }
     }
 
@@ -54,7 +59,7 @@ impl Release {
             (Self::V0_1 | Self::V0_2, "broker") => {
                 Some("the checkpoint was written by another version")
             }
-            _ => Some("cluster level 4, which needs a later release"),
+            _ => Some("cluster level 5, which needs a later release"),
         }
     }
 }
