@@ -13,6 +13,7 @@ import traceback
 from functools import partial
 
 import secured
+from history import history
 from load import PARTITIONS, TOPIC, clients
 from release import MEMBERS, WORKLOADS, Release, is_ready, keep_pod_logs, load_images, save_state
 from tools import CHART, PREVIOUS, PROGRAM, WORK, refusal, run, wait_until
@@ -56,7 +57,10 @@ def install() -> None:
 
 def rolling_restart() -> None:
     before = release.pod_ids()
-    with clients("restart of all three workloads", release.bootstrap, PLANNED):
+    with (
+        history(release.chronik, release.bootstrap),
+        clients("restart of all three workloads", release.bootstrap, PLANNED),
+    ):
         release.kubectl("rollout", "restart", *WORKLOADS)
         release.settle()
     assert not before & release.pod_ids()
@@ -67,7 +71,7 @@ def upgrade_and_rollback() -> None:
         assert release.images() == {image}
         assert release.kubectl("logs", "chronik-broker-1").startswith("{") == logs_json
 
-    with clients("upgrade and rollback", release.bootstrap, PLANNED):
+    with history(release.chronik, release.bootstrap), clients("upgrade and rollback", release.bootstrap, PLANNED):
         release.upgrade("image.tag=second,broker.config.telemetry.log-format=json")
         assert_runs("chronik:second", logs_json=True)
         release.roll_back()
@@ -223,10 +227,14 @@ def upgrade_from_previous() -> None:
     old = Release(f"previous-{secrets.token_hex(2)}")
     old.create_namespace()
     try:
-        pooled = {"addresses": {"form": "pooled"}}
-        old.install({"image": {"tag": "previous"}, "gateway": pooled}, PREVIOUS / "deploy/helm/chronik")
+        # An upgrade must keep these two, although a new installation has other defaults.
+        kept = {"gateway": {"addresses": {"form": "pooled"}}, "schemaRegistry": {"builtIn": False}}
+        old.install({"image": {"tag": "previous"}} | kept, PREVIOUS / "deploy/helm/chronik")
         old.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
-        with clients("upgrade from the last release, back, and up again", old.bootstrap, PLANNED):
+        with (
+            history(old.chronik, old.bootstrap),
+            clients("upgrade from the last release, back, and up again", old.bootstrap, PLANNED),
+        ):
             for step, tag in [
                 (lambda: old.upgrade("image.tag=first"), "first"),
                 (old.roll_back, "previous"),

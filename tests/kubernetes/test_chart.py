@@ -13,7 +13,7 @@ from api_server import cluster_with
 from chart import ROLES, Object, environment, make_secrets, mount, of_kind, render
 from tools import CHART, HELM, HERE, PROGRAM, ROOT, refusal, run
 
-RELEASE_0_2, RELEASE_0_3 = "2a4ab0a", "66bfa4e3"
+RELEASE_0_2, RELEASE_0_3, RELEASE_0_4 = "2a4ab0a", "66bfa4e3", "66078562"
 ON = {"enabled": True}
 OUTSIDE = ON | {"host": "kafka.example.test", "port": 443, "listener": {"proxy-protocol-from": ["10.0.0.0/8"]}}
 PORTS, NAMES, ONE_NODE = ({"addresses": {"form": form}} for form in ["ports", "names", "one-node"])
@@ -233,6 +233,11 @@ class Chart(unittest.TestCase):
             self.assertEqual(annotations["helm.sh/hook"], "post-install,post-upgrade")
             self.assertEqual(annotations["helm.sh/hook-weight"], "1")
             self.assertEqual([one["name"] for one in job["spec"]["template"]["spec"]["volumes"]], ["files"])
+
+    def test_reused_values_of_0_4_give_all_objects(self) -> None:
+        reused = self.with_values_of(RELEASE_0_4)
+        for values, objects in [({}, DEFAULT), (EVERYTHING, FULL)]:
+            self.assertEqual(list(render(values, chart=reused)), list(objects))
 
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)

@@ -14,7 +14,7 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 WORK = TARGET / "kubernetes"
 PROGRAM = Path(os.environ.get("CHRONIK_BIN_DIR") or TARGET / "release").resolve() / "chronik"
 # The last release, and where run.py puts its chart and its image.
-PREVIOUS_COMMIT = "66bfa4e3"
+PREVIOUS_COMMIT = "66078562"
 PREVIOUS = WORK / f"previous-{PREVIOUS_COMMIT}"
 HELM = CACHE / "helm/bin/helm"
 

@@ -14,6 +14,7 @@ broker:
   storage: { size: 1Gi }
   resources: { requests: { cpu: 300m, memory: 512Mi }, limits: { memory: 512Mi } }
   config:
+    log: { retention-check-interval-ms: 1000, raft-keep-bytes: 1048576 }
     storage: { wal-file-size-bytes: 8388608 }
     consumer-groups: { initial-rebalance-delay-ms: 0 }
 gateway:
