@@ -148,7 +148,10 @@ impl StorageError {
 
     /// Whether a change to a log's segments failed before its WAL record was written.
     pub(crate) fn is_refused_change(&self) -> bool {
-        matches!(self, StorageError::Superseded | StorageError::Deleted(_)) || self.is_out_of_room()
+        matches!(
+            self,
+            StorageError::Superseded | StorageError::Deleted(_) | StorageError::NotRebuilt { .. }
+        ) || self.is_out_of_room()
     }
 
     pub fn io(operation: &'static str, file: &Path, source: io::Error) -> Self {

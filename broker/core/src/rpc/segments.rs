@@ -65,10 +65,15 @@ impl Segments for SegmentsService {
         let replica = self.replica(request.raft_group_id)?;
         request.split_at_indexes.sort_unstable();
         request.split_at_indexes.dedup();
-        let described = match request.rebuild {
-            None => (replica.describe_copy(request.split_at_indexes).await)
+        let described = match (request.rebuild, request.range) {
+            (_, Some(range)) => {
+                let offsets = Offset(range.base_offset)..Offset(range.next_offset);
+                let described = replica.range_for(range.first_index..range.next_index, offsets);
+                described.await.map(|manifest| (manifest, Bytes::new()))
+            }
+            (None, None) => (replica.describe_copy(request.split_at_indexes).await)
                 .map(|copy| (copy.manifest, copy.state)),
-            Some(rebuild) => {
+            (Some(rebuild), None) => {
                 let files = replica.files_for(BrokerId(rebuild.broker_id), rebuild.upto_index);
                 files.await.map(|manifest| (manifest, Bytes::new()))
             }

@@ -4,10 +4,12 @@
 //! from which it requested files have a record of it. If it is elected nevertheless, that costs time, not data.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use chronik_storage::LogManifest;
 use chronik_types::id::BrokerId;
+use chronik_types::offset::Offset;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -60,6 +62,16 @@ impl Replica {
             let described = blocking::spawn(move || log.describe_files(upto_index)).await;
             Ok(described.map_err(|_| CopyError::Cancelled)??)
         })
+    }
+
+    /// What is left here of some entries, for another broker's replica whose compacted segment is damaged.
+    pub async fn range_for(
+        &self,
+        indexes: Range<u64>,
+        offsets: Range<Offset>,
+    ) -> Result<LogManifest, CopyError> {
+        let described = blocking::run(self.log(), move |log| log.describe_range(indexes, offsets));
+        Ok(described.await.map_err(|_| CopyError::Cancelled)??)
     }
 
     /// Records that the broker's replica requested files or is reading them.

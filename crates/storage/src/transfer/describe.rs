@@ -3,6 +3,8 @@
 //! Invariant: a description names committed entries, and holds nothing back. Retention and compaction may remove what
 //! it names, and the receiver then asks for a new one.
 
+use std::ops::Range;
+
 use chronik_types::offset::Offset;
 
 use super::segment_source::Piece;
@@ -97,6 +99,44 @@ impl PartitionLog {
         })
     }
 
+    /// Describes what is left here of these entries, whose records had these offsets, for a replica whose compacted
+    /// segment is damaged. The manifest has the clean offset of the whole log. Waits for the disk.
+    pub fn describe_range(
+        &self,
+        indexes: Range<u64>,
+        offsets: Range<Offset>,
+    ) -> Result<LogManifest, StorageError> {
+        let log = &self.log;
+        log.flush_below(indexes.end)?;
+        let state = log.lock();
+        log.check_usable(&state)?;
+        if indexes.is_empty() || indexes.end > state.flushed_next {
+            return Err(self.refused("it does not have these entries"));
+        }
+        let (last_index, cleaned_offset) = (indexes.end - 1, state.cleaned_offset);
+        let (stored, term_starts) = state.content_up_to(last_index, offsets.start);
+        let last_term = state.stored_term_at(last_index);
+        drop(state);
+        let mut segments = Vec::new();
+        for segment in stored.iter().filter(|it| it.base_offset < offsets.end) {
+            let part = segment.first_index.max(indexes.start)..segment.next_index.min(indexes.end);
+            segments.push(Piece::of(log, segment, part, &offsets)?.describe(log.core.storage_id));
+        }
+        let (first, last) = segments
+            .first()
+            .zip(segments.last())
+            .ok_or_else(|| self.refused("no segments are left"))?;
+        Ok(LogManifest {
+            log_start_offset: first.base_offset,
+            next_offset: last.next_offset,
+            last_index,
+            last_term,
+            term_starts,
+            cleaned_offset,
+            segments,
+        })
+    }
+
     /// Describes the segments, cut after entry `upto_index` and split before each entry in `split_at`.
     fn divide(
         &self,
@@ -113,7 +153,12 @@ impl PartitionLog {
             for next in inside.chain([end]) {
                 // A part without records would have the name of its successor. A copy can do without its entries.
                 described.pop_if(|last| last.base_offset == last.next_offset);
-                let piece = Piece::of(&self.log, segment, first..next)?;
+                let piece = Piece::of(
+                    &self.log,
+                    segment,
+                    first..next,
+                    &(segment.base_offset..segment.next_offset),
+                )?;
                 described.push(piece.describe(self.log.core.storage_id));
                 first = next;
             }

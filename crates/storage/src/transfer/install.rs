@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use chronik_types::offset::Offset;
@@ -47,6 +47,8 @@ pub struct Installer {
     /// The copy has a description on the disk; a rebuild has none.
     is_described: bool,
     is_committed: bool,
+    /// A batch that was checked belongs to a transaction.
+    has_transactions: AtomicBool,
     /// `None` for a copy that an earlier process left: it counts until its description is removed.
     _beside: Option<UnfinishedFiles>,
 }
@@ -116,6 +118,7 @@ impl Installer {
             parts,
             is_described: false,
             is_committed: false,
+            has_transactions: AtomicBool::new(false),
             _beside: beside,
         }
     }
@@ -302,6 +305,11 @@ impl Installer {
         Ok(checked.collect())
     }
 
+    /// Call `finish` first.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.has_transactions.load(Ordering::Relaxed)
+    }
+
     /// Calls `write`, which writes the WAL record that names the files.
     pub(super) fn commit_by(
         mut self,
@@ -400,6 +408,9 @@ impl Installer {
         let mut wrong_term = None;
         let mut visit = |slot: &Slot, header: &BatchHeader, position: u64, batch: &Bytes| {
             indexer.add(&mut segment, header, batch, position);
+            if header.is_transactional() {
+                self.has_transactions.store(true, Ordering::Relaxed);
+            }
             let (manifest, epoch) = (&self.manifest, i64::from(slot.leader_epoch.0));
             // A log forgets the terms below its start, and its first segment may reach back into them.
             let is_forgotten =

@@ -1,8 +1,8 @@
 //! Replaces damaged segments of a log with the help of another replica.
 //!
-//! Usually that sends just the entries of a damaged segment (`begin_repair`). If it has compacted them or deleted the
-//! first ones, or is of a release before 0.5, it sends its own segments instead (`rebuild`). The two replicas may have
-//! divided the same entries differently:
+//! Usually that sends just the entries of a damaged segment (`begin_repair`), or what it has left of a compacted
+//! one (`begin_compacted_repair`). If those cannot take its place, or the replica is of a release before 0.5, it sends
+//! its own segments instead (`rebuild`). The two replicas may have divided the same entries differently:
 //!
 //! ```text
 //! own    |   a   |   b X   |   c   |  d  |- tail ->      X: damaged
@@ -30,6 +30,8 @@ use crate::segment::{Segment, SegmentId};
 #[derive(Debug)]
 pub struct Rebuild {
     old: Vec<SegmentId>,
+    /// The new segments will stand among segments that this replica has compacted differently.
+    is_mixed: bool,
 }
 
 impl PartitionLog {
@@ -89,8 +91,50 @@ impl PartitionLog {
         let old = vec![damaged.id()];
         Ok(Some((
             Installer::new(self.log.clone(), manifest)?,
-            Rebuild { old },
+            Rebuild {
+                old,
+                is_mixed: false,
+            },
         )))
+    }
+
+    /// The first damaged segment from entry `from_index` on that is compacted.
+    pub fn damaged_compacted_segment(&self, from_index: u64) -> Option<ManifestSegment> {
+        let state = self.log.lock();
+        let is_next =
+            |it: &&Segment| it.first_index >= from_index && it.is_compacted && state.is_damaged(it);
+        state.segments.iter().find(is_next).map(ManifestSegment::of)
+    }
+
+    /// Starts to replace that segment by those of `manifest`, which comes from `describe_range`. Waits for the disk.
+    pub fn begin_compacted_repair(
+        &self,
+        damaged: &ManifestSegment,
+        manifest: LogManifest,
+    ) -> Result<(Installer, Rebuild), StorageError> {
+        manifest.check()?;
+        let state = self.log.lock();
+        self.log.check_usable(&state)?;
+        let at = state
+            .segments
+            .iter()
+            .position(|it| ManifestSegment::of(it) == *damaged);
+        let at = at.ok_or(StorageError::Superseded)?;
+        if !state.has_terms_of(&manifest)
+            || !state.may_mix(&(at..at + 1), &manifest.segments, manifest.cleaned_offset)
+        {
+            return Err(self.refused("the other replica's records cannot be mixed with these"));
+        }
+        let old = vec![state.segments[at].id()];
+        drop(state);
+        let installer = Installer::new(self.log.clone(), manifest)?;
+        Ok((
+            installer,
+            Rebuild {
+                old,
+                is_mixed: true,
+            },
+        ))
     }
 
     /// Starts to replace the damaged segments, and as few others as possible, by segments of
@@ -116,7 +160,13 @@ impl PartitionLog {
             ..manifest
         };
         let installer = Installer::new(self.log.clone(), manifest)?;
-        Ok(Some((installer, Rebuild { old })))
+        Ok(Some((
+            installer,
+            Rebuild {
+                old,
+                is_mixed: false,
+            },
+        )))
     }
 
     pub(super) fn refused(&self, why: &'static str) -> StorageError {
@@ -136,6 +186,7 @@ impl Rebuild {
         if let Some(last) = new.last_mut() {
             last.is_sealed = last.next_offset > last.base_offset;
         }
+        let is_mixed_with_transactions = self.is_mixed && installer.has_transactions();
         let replacement = Replacement {
             old: self.old,
             new,
@@ -143,6 +194,14 @@ impl Rebuild {
             origin: Origin::Replica,
         };
         installer.commit_by(|log| {
+            // This replica may have removed their markers.
+            if is_mixed_with_transactions {
+                let (group, why) = (
+                    log.group,
+                    "the other replica's records belong to transactions",
+                );
+                return Err(StorageError::NotRebuilt { group, why });
+            }
             log.core.signals.replace(log.clone(), replacement)?;
             // The next repair may need the room of the old files.
             log.core.removals.wait_for(log.group);
@@ -204,11 +263,11 @@ impl LogState {
             return Some(self.cleaned_offset);
         }
         let cleaned = replacement.cleaned_offset;
-        self.may_take(place, &new, cleaned)
-            .then_some(match place.start {
-                0 => cleaned,
-                _ => self.cleaned_offset,
-            })
+        if self.may_take(place, &new, cleaned) && place.start == 0 {
+            return Some(cleaned);
+        }
+        (self.may_take(place, &new, cleaned) || self.may_mix(place, &new, cleaned))
+            .then_some(self.cleaned_offset)
     }
 
     /// The first entry that Raft may read, so none may be missing from here on. Only durable purges count.
@@ -245,29 +304,55 @@ impl LogState {
             && (new.next_index == own.next_index || (is_below && new.next_index < own.next_index))
     }
 
+    /// Whether the new segments begin and end where the own ones in this range do.
+    fn fits(&self, place: &Range<usize>, new: &[ManifestSegment]) -> bool {
+        let (Some(first), Some(last)) = (new.first(), new.last()) else {
+            return false;
+        };
+        !place.is_empty()
+            && self.begins_with(place.start, first)
+            && self.ends_with(place.end - 1, last)
+            && self.is_readable(new)
+            && self.has_own_names(place, new)
+    }
+
+    /// The offset below which compaction may have removed records here. A compaction that ended early has changed
+    /// segments above the clean offset.
+    fn compacted_end(&self) -> Offset {
+        let last = self.segments.iter().rfind(|own| own.is_compacted);
+        last.map_or(self.cleaned_offset, |last| {
+            last.next_offset.max(self.cleaned_offset)
+        })
+    }
+
+    /// Whether one compacted segment can be replaced by the same offsets of a replica that is clean up to `cleaned`,
+    /// while the segments around it stay.
+    fn may_mix(&self, place: &Range<usize>, new: &[ManifestSegment], cleaned: Offset) -> bool {
+        let [old] = self.segments[place.clone()] else {
+            return false;
+        };
+        // The other replica may have removed a tombstone, so this one must have no earlier record of its key.
+        let is_clean_here = old.is_compacted && old.next_offset <= self.cleaned_offset;
+        // It must have removed each record whose tombstone may be gone here, and only for records that are here too.
+        let is_as_clean = (self.compacted_end()..=self.ready_offset()).contains(&cleaned);
+        // It may have removed a marker whose records are still here.
+        is_clean_here && is_as_clean && old.marker_index_entries == 0 && self.fits(place, new)
+    }
+
     /// Whether the new segments can replace the own ones in this range.
     fn may_take(&self, place: &Range<usize>, new: &[ManifestSegment], cleaned: Offset) -> bool {
         let (Some(first), Some(last)) = (new.first(), new.last()) else {
             return false;
         };
-        let Some(end) = place.end.checked_sub(1).filter(|end| *end >= place.start) else {
-            return false;
-        };
-        if !self.begins_with(place.start, first) || !self.ends_with(end, last) {
-            return false;
-        }
         // Compaction removes a record because a later one has the same key, or a tombstone because
         // its time has passed. Such a record must not come back. So the new segments either begin
-        // above everything that was compacted on either replica, or replace all of it. A compaction
-        // that ended early has changed segments above the clean offset.
-        let own = self.segments.iter().filter(|own| own.is_compacted);
+        // above everything that was compacted on either replica, or replace all of it.
         let theirs = new.iter().filter(|new| new.is_compacted);
-        let ends = own.map(|own| own.next_offset);
-        let ends = ends.chain(theirs.map(|new| new.next_offset));
-        let clean = ends.fold(self.cleaned_offset.max(cleaned), Offset::max);
+        let ends = theirs.map(|new| new.next_offset);
+        let clean = ends.fold(self.compacted_end().max(cleaned), Offset::max);
         let is_behind = first.base_offset >= clean;
         let is_all = place.start == 0 && last.next_offset >= clean;
-        (is_behind || is_all) && self.is_readable(new) && self.has_own_names(place, new)
+        (is_behind || is_all) && self.fits(place, new)
     }
 
     /// Whether Raft can still read every entry that it may need.

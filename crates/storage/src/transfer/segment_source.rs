@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Invariant: committed entries are the same on every replica, so each gives the same files for them. Only a compacted
-//! segment is a replica's own, and is sent only as a whole.
+//! segment is a replica's own, and is never joined with another one.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -85,13 +85,18 @@ impl PartitionLog {
         for segment in &segments {
             let is_whole = (segment.first_index, segment.next_index) == (start, end);
             let is_usable = match wanted.generation {
-                Some(generation) => is_whole && segment.generation == generation,
+                Some(generation) => segments.len() == 1 && segment.generation == generation,
                 None => is_whole || !segment.is_compacted,
             };
             if !is_usable || segment.first_index > next || next >= end {
                 return Err(StorageError::Unavailable);
             }
-            let piece = Piece::of(log, segment, next..end.min(segment.next_index))?;
+            let piece = Piece::of(
+                log,
+                segment,
+                next..end.min(segment.next_index),
+                &wanted.offsets,
+            )?;
             next = piece.end.index;
             pieces.push(piece);
         }
@@ -159,16 +164,25 @@ impl SegmentSource {
 }
 
 impl Piece {
-    /// Reads the disk, unless the piece is the whole segment. A compacted one has no other pieces.
-    pub fn of(log: &Log, segment: &Segment, indexes: Range<u64>) -> Result<Piece, StorageError> {
-        let boundary = |index| {
-            let found = log.explain(segment, Boundary::before(log, segment, index))?;
+    /// Reads the disk, unless the piece is the whole segment. A compacted segment does not know the offsets of its
+    /// entries, so it is cut at `offsets`.
+    pub fn of(
+        log: &Log,
+        segment: &Segment,
+        indexes: Range<u64>,
+        offsets: &Range<Offset>,
+    ) -> Result<Piece, StorageError> {
+        let boundary = |index, offset| {
+            let found = log.explain(segment, Boundary::before(log, segment, index, offset))?;
             found.ok_or(StorageError::Unavailable)
         };
+        if indexes.is_empty() || offsets.start > offsets.end {
+            return Err(StorageError::Unavailable);
+        }
         Ok(Piece {
             segment: *segment,
-            start: boundary(indexes.start)?,
-            end: boundary(indexes.end)?,
+            start: boundary(indexes.start, offsets.start)?,
+            end: boundary(indexes.end, offsets.end)?,
         })
     }
 
@@ -229,11 +243,25 @@ impl Piece {
 }
 
 impl Boundary {
-    fn before(log: &Log, segment: &Segment, index: u64) -> Result<Boundary, StorageError> {
+    fn before(
+        log: &Log,
+        segment: &Segment,
+        index: u64,
+        offset: Offset,
+    ) -> Result<Boundary, StorageError> {
         let (offset, position, slot) = if index == segment.first_index {
             (segment.base_offset, 0, 0)
         } else if index == segment.next_index {
             (segment.next_offset, segment.log_bytes, segment.slots)
+        } else if segment.is_compacted {
+            let next = (segment.slots > 0).then(|| log.view(*segment).slot_of_offset(offset));
+            match next
+                .transpose()?
+                .filter(|(_, slot)| slot.next_offset > offset)
+            {
+                Some((number, slot)) => (offset, slot.position, number),
+                None => (offset, segment.log_bytes, segment.slots),
+            }
         } else {
             let view = log.view(*segment);
             let (number, slot) = view.slot_of_index(index)?;

@@ -115,6 +115,7 @@ async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, Fe
     let peers = describe_peers(shared, replica, sealed_end, &mut failure).await;
     hand_over_first(replica, &peers).await;
     repair_each(shared, replica, peers.is_empty() && !failure.is_unfit()).await?;
+    repair_each_compacted(shared, replica, &peers).await?;
     if !replica.log().is_damaged() {
         return Ok(true);
     }
@@ -190,6 +191,40 @@ async fn repair_each(
             }
         }
     }
+}
+
+/// Replaces each damaged compacted segment by what a peer has left of its entries, as long as that is safe. Otherwise the
+/// whole compacted part has to be replaced, which includes the later segments.
+async fn repair_each_compacted(
+    shared: &Shared,
+    replica: &Replica,
+    peers: &[Peer],
+) -> Result<(), FetchError> {
+    let mut from_index = 0;
+    'segments: while let Some(damaged) = replica.log().damaged_compacted_segment(from_index) {
+        from_index = damaged.next_index;
+        for (source, _) in peers {
+            let repair = async {
+                let (log, described) = (
+                    replica.log().clone(),
+                    source.describe_range(&damaged).await?,
+                );
+                let begun =
+                    blocking(move || log.begin_compacted_repair(&damaged, described.manifest));
+                replace(shared, replica, begun.await?, std::slice::from_ref(source)).await
+            };
+            match repair.await {
+                Ok(()) => continue 'segments,
+                Err(error @ FetchError::LacksRoom(_)) => return Err(error),
+                Err(error) => {
+                    let cause = &error as &dyn std::error::Error;
+                    debug!(partition = %replica.log().name(), error = cause, "one peer cannot repair a compacted segment");
+                }
+            }
+        }
+        break;
+    }
+    Ok(())
 }
 
 /// Keeps the latest error, unless an earlier one has shown that a peer's files do not fit.

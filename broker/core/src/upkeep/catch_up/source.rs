@@ -122,10 +122,34 @@ impl CatchUpSource {
 
     /// Asks the source what a copy of its log consists of. Its segments should begin with these entries.
     pub async fn describe(&self, split_at_indexes: Vec<u64>) -> Result<Description, SourceError> {
+        self.describe_part(split_at_indexes, None).await
+    }
+
+    /// Asks what the source has left of the entries of a compacted segment.
+    pub async fn describe_range(&self, of: &ManifestSegment) -> Result<Description, SourceError> {
+        let range = v1::LogRange {
+            first_index: of.first_index,
+            next_index: of.next_index,
+            base_offset: of.base_offset.0,
+            next_offset: of.next_offset.0,
+        };
+        let description = self.describe_part(Vec::new(), Some(range)).await?;
+        match description.sends_any_entries {
+            true => Ok(description),
+            false => Err(self.invalid("its release does not describe parts of a log")),
+        }
+    }
+
+    async fn describe_part(
+        &self,
+        split_at_indexes: Vec<u64>,
+        range: Option<v1::LogRange>,
+    ) -> Result<Description, SourceError> {
         let request = v1::DescribeCopyRequest {
             raft_group_id: self.group.0,
             rebuild: self.rebuild,
             split_at_indexes,
+            range,
         };
         let mut client = self.client.clone();
         let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))

@@ -1,13 +1,14 @@
 //! Compaction. `kept` tests the rules case by case. `model` checks that after any writes, compactions, copies and power
 //! failures, the last committed value of each key is found at its own offset, and nothing is invented. `committed`
-//! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, and `room` a full disk. This
-//! file has shared helpers.
+//! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, `room` a full disk, and
+//! `repair` damage. This file has shared helpers.
 
 mod checkpoints;
 mod committed;
 mod growth;
 mod kept;
 mod model;
+mod repair;
 mod room;
 
 use std::collections::{BTreeMap, HashMap};

@@ -331,6 +331,7 @@ fn the_unfinished_copy_of_a_deleted_group_never_returns() {
     let storage = open(&killed);
     assert!(is_left(&storage) && storage.group_ids().is_empty());
     storage.delete_logs(&[group(GROUP)]).unwrap();
+    storage.wait_for_removals();
     assert!(!is_left(&storage) && files(&killed).is_empty());
 }
 
