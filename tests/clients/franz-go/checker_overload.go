@@ -208,6 +208,7 @@ func (c *checker) probe(ctx context.Context) {
 }
 
 // unjudgedPartitions returns the cluster's partitions that are not in the history, except for internal ones.
+// It also leaves out the old logs of tests/src/history.rs, which may have no records but those of their own writer.
 func (c *checker) unjudgedPartitions(ctx context.Context, client *kgo.Client) ([]partitionName, error) {
 	response, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, client)
 	for err != nil && ctx.Err() == nil {
@@ -226,7 +227,8 @@ func (c *checker) unjudgedPartitions(ctx context.Context, client *kgo.Client) ([
 	}
 	var names []partitionName
 	for _, topic := range response.Topics {
-		if topic.Topic != nil && !topic.IsInternal && !judged[*topic.Topic] {
+		if topic.Topic != nil && !topic.IsInternal && !judged[*topic.Topic] &&
+			!strings.HasPrefix(*topic.Topic, "history-") {
 			for _, partition := range topic.Partitions {
 				names = append(names, partitionName{*topic.Topic, partition.Partition})
 			}
