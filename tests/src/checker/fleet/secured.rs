@@ -95,6 +95,9 @@ impl Fleet {
                 "acl add --user {USER} --operation {operations} --{resource} {USER} --prefix"
             ));
         }
+        operator.chronik(&format!(
+            "acl add --user {USER} --operation read --operation write --topic history- --prefix"
+        ));
         self.wait_until_spread(READY_DEADLINE);
     }
 
