@@ -8,7 +8,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
 .PHONY: test-buckets test-registry
 .PHONY: soak test-container test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
-.PHONY: test-portable test-crate cross site test-raft
+.PHONY: test-portable test-crate cross site test-raft test-full-disks
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -79,6 +79,10 @@ test-mirror: ## the migration guide against Apache Kafka, mirrors through faults
 
 test-registry: ## the built-in schema registry with five clients, and through kills, restores and failovers
 	scripts/test-registry.sh
+
+test-full-disks: ## a rolling restart, an upgrade and the way back under load, on disks that are 80% full and capped; needs root
+	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
+	CHRONIK_BIN_DIR=$(or $(CHRONIK_BIN_DIR),$(abspath $(TARGET))/release) python3 bench/run.py full-disks $(ARGS)
 
 test-portable: ## the storage's tests and the main job on Linux, with the portable form of the system's calls that macOS uses
 	scripts/test-portable.sh

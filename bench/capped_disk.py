@@ -1,11 +1,10 @@
 """A disk like a cloud volume: reads and writes share one cap and one queue, and each takes a millisecond more.
 
-It is ext4 on a loop device, whose file this program serves from memory through FUSE. That needs root.
+It is ext4 on a loop device, whose file this program serves through FUSE. That needs root.
 """
 
 import ctypes
 import errno
-import mmap
 import os
 import select
 import struct
@@ -18,7 +17,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-SIZE_BYTES = 4 << 30
 LATENCY_SECONDS = 0.001
 REQUEST_MAX_BYTES = 256 << 10
 # From linux/fuse.h.
@@ -28,7 +26,6 @@ FEATURES = ASYNC_READ | BIG_WRITES | ASYNC_DIO | MAX_PAGES
 HEADER_BYTES, WRITE_HEADER_BYTES = 40, 80
 FIXED_ANSWERS = {
     INIT: struct.pack("<4I2H2IH34x", 7, 31, 0, FEATURES, 4096, 4096, REQUEST_MAX_BYTES, 1, REQUEST_MAX_BYTES >> 12),
-    GETATTR: struct.pack("<Q8x2Q44x2I20x", 3600, 1, SIZE_BYTES, 0o100600, 1),
     OPEN: bytes(16),
     STATFS: bytes(80),
 }
@@ -43,8 +40,11 @@ def run(*command: str | Path) -> str:
 
 
 @contextmanager
-def capped_disk(mb_per_second: float) -> Iterator[Path]:
-    """Yields the folder where it is mounted, and removes everything afterwards."""
+def capped_disk(mb_per_second: float, size_bytes: int = 4 << 30, *, in_memory: bool = True) -> Iterator[Path]:
+    """Yields the folder where it is mounted, and removes everything afterwards.
+
+    Unless it is in memory, its bytes are in a file in TMPDIR, so it also stalls when that disk does.
+    """
     with ExitStack() as undo:
         root = Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="chronik-disk-")))
         image, folder = root / "image", root / "mounted"
@@ -55,27 +55,28 @@ def capped_disk(mb_per_second: float) -> Iterator[Path]:
             if ctypes.CDLL(None, use_errno=True).mount(b"capped", bytes(image), b"fuse", 0, options):
                 raise OSError(ctypes.get_errno(), "cannot mount a FUSE file")
             # In a session of its own, it outlives a Ctrl-C until the disk is unmounted.
-            command = [sys.executable, __file__, str(mb_per_second)]
+            command = [sys.executable, __file__, str(mb_per_second), str(size_bytes), "" if in_memory else str(root)]
             server = undo.enter_context(subprocess.Popen(command, stdin=fuse, start_new_session=True))
         undo.callback(server.kill)
         undo.callback(run, "umount", "--lazy", image)
         device = run("losetup", "--find", "--show", "--direct-io=on", image)
         undo.callback(run, "losetup", "--detach", device)
-        run("mkfs.ext4", "-q", "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", device)
+        run("mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", device)
         run("mount", "-o", "noinit_itable", device, folder)
         undo.callback(run, "umount", "--lazy", folder)
         yield folder
 
 
-def answer(unique: int, body: bytes | memoryview, error: int = 0) -> None:
+def answer(unique: int, body: bytes, error: int = 0) -> None:
     os.writev(0, [struct.pack("<IiQ", 16 + len(body), -error, unique), body])
 
 
-def serve(bytes_per_second: float) -> None:
+def serve(bytes_per_second: float, size_bytes: int, content: int) -> None:
     """Answers the requests on the standard input. Like a cloud volume, it has no cache that an fsync must empty."""
-    content = memoryview(mmap.mmap(-1, SIZE_BYTES, flags=mmap.MAP_PRIVATE))
+    os.ftruncate(content, size_bytes)
+    fixed = {**FIXED_ANSWERS, GETATTR: struct.pack("<Q8x2Q44x2I20x", 3600, 1, size_bytes, 0o100600, 1)}
     request = memoryview(bytearray(2 * REQUEST_MAX_BYTES))
-    queue: deque[tuple[float, int, bytes | memoryview]] = deque()
+    queue: deque[tuple[float, int, bytes]] = deque()
     free_at = 0.0
     while True:
         while queue and queue[0][0] <= time.monotonic():
@@ -87,12 +88,14 @@ def serve(bytes_per_second: float) -> None:
         if kind in (READ, WRITE):
             position, size = struct.unpack_from("<8xQI", request, HEADER_BYTES)
             free_at = max(free_at, time.monotonic()) + size / bytes_per_second
-            place = content[position : position + size]
-            if kind == WRITE:
-                place[:] = request[WRITE_HEADER_BYTES : WRITE_HEADER_BYTES + size]
-            queue.append((free_at + LATENCY_SECONDS, unique, place if kind == READ else struct.pack("<I4x", size)))
-        elif kind in FIXED_ANSWERS:
-            answer(unique, FIXED_ANSWERS[kind])
+            if kind == READ:
+                body = os.pread(content, size, position)
+            else:
+                written = os.pwrite(content, request[WRITE_HEADER_BYTES : WRITE_HEADER_BYTES + size], position)
+                body = struct.pack("<I4x", written)
+            queue.append((free_at + LATENCY_SECONDS, unique, body))
+        elif kind in fixed:
+            answer(unique, fixed[kind])
         elif kind != INTERRUPT:
             answer(unique, b"", errno.ENOSYS)
 
@@ -102,8 +105,10 @@ if __name__ == "__main__":
     os.nice(-20)
     with suppress(PermissionError):
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+    rate, size, parent = sys.argv[1:]
+    backing = os.open(parent, os.O_TMPFILE | os.O_RDWR, 0o600) if parent else os.memfd_create("disk")
     try:
-        serve(float(sys.argv[1]) * 1e6)
+        serve(float(rate) * 1e6, int(size), backing)
     except OSError as failure:
         if failure.errno not in (errno.ENODEV, errno.ENOENT):
             raise

@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -131,12 +131,14 @@ class Cluster:
 
     def stop_broker(self, at: int, how: signal.Signals) -> None:
         """Returns when the broker at this index of `broker_pids` has ended."""
-        pid = self.broker_pids[at]
+        self.stop_process(self.broker_pids[at], f"broker {at + 1}", how)
+
+    def stop_process(self, pid: int, name: str, how: signal.Signals) -> None:
         self.pids.remove(pid)
         with os.fdopen(os.pidfd_open(pid), "rb", buffering=0) as process:
             signal.pidfd_send_signal(process.fileno(), how)
             if not select.select([process], [], [], STOP_SECONDS)[0]:
-                raise SystemExit(f"broker {at + 1} has not stopped after {STOP_SECONDS} s")
+                raise SystemExit(f"{name} has not stopped after {STOP_SECONDS} s")
         for child in [child for child in self.children if child.pid == pid]:
             child.wait()
             self.children.remove(child)
@@ -366,9 +368,23 @@ class Chronik(Cluster):
             self.access = {"ca_file": data / "certs" / "ca.crt", "user": "admin", "password_file": password}
 
     def launch_broker(self, at: int) -> int:
-        broker = [one for one in self.processes if one["role"] == "broker"][at]
+        return self.launch_service([one for one in self.processes if one["role"] == "broker"][at])
+
+    def launch_service(self, service: Mapping[str, Any]) -> int:
         environment = {**os.environ, **self.setup.chronik_environment}
-        return self.launch([broker["binary"], *broker["arguments"]], Path(broker["log"]), environment)
+        return self.launch([service["binary"], *service["arguments"]], Path(service["log"]), environment)
+
+    def restart_services(self, role: str, after_each: Callable[[], None]) -> None:
+        """Restarts the controllers or the gateways in order, one at a time."""
+        # The launcher ends with the last service that it has started.
+        self.pids = [pid for pid in self.pids if pid != self.children[0].pid]
+        for service in (one for one in self.processes if one["role"] == role):
+            self.stop_process(service["pid"], service["name"], signal.SIGTERM)
+            service["pid"] = self.launch_service(service)
+            self.pids.append(service["pid"])
+            self.gateway_pids = [one["pid"] for one in self.processes if one["role"] == "gateway"]
+            wait_for_port(int(service["http"].rpartition(":")[2]), self.children[-1], START_SECONDS)
+            after_each()
 
     @contextmanager
     def encrypted(self) -> Iterator[None]:
@@ -383,7 +399,7 @@ class Chronik(Cluster):
             self.renew()
 
     def stop(self) -> None:
-        # The launcher does not stop a restarted broker, which would wait for the controllers that have gone.
+        # The launcher does not stop a restarted service, which would wait for the controllers that have gone.
         for child in self.children[1:]:
             child.kill()
         super().stop()

@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, suppress
@@ -116,15 +117,28 @@ def evict_files(paths: Iterable[Path]) -> None:
 
 def metric(cluster: Cluster, role: str, name: str, **labels: str) -> float:
     """The sum of the series with these labels, over all processes of a role. For clusters without TLS."""
-    total = 0.0
-    for address in (process["http"] for process in cluster.processes if process["role"] == role):
-        with closing(HTTPConnection(address, timeout=30)) as connection:
-            connection.request("GET", "/metrics")
-            lines = connection.getresponse().read().decode().splitlines()
-        for line in lines:
-            if line.startswith((name + " ", name + "{")) and all(f'{k}="{v}"' in line for k, v in labels.items()):
-                total += float(line.split()[-1])
-    return total
+    return sum(metric_at(one["http"], name, labels) for one in cluster.processes if one["role"] == role)
+
+
+def broker_metric(cluster: Cluster, broker: int, name: str) -> float:
+    return metric_at(next(one["http"] for one in cluster.processes if one["name"] == f"broker-{broker}"), name, {})
+
+
+def metric_at(address: str, name: str, labels: Mapping[str, str]) -> float:
+    with closing(HTTPConnection(address, timeout=30)) as connection:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+    series = (line for line in lines if line.startswith((name + " ", name + "{")))
+    return sum(float(line.split()[-1]) for line in series if all(f'{k}="{v}"' in line for k, v in labels.items()))
+
+
+def administer(cluster: Cluster, *words: str) -> None:
+    """Runs a command of the program `chronik` against the controllers. For clusters without TLS."""
+    controllers = ",".join(one["http"] for one in cluster.processes if one["role"] == "controller")
+    command = [str(cluster.setup.chronik_folder.absolute() / "chronik"), *words, "--rest-url", controllers]
+    ended = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    if ended.returncode:
+        raise SystemExit(f"`chronik {' '.join(words)}` has failed:\n{ended.stdout}")
 
 
 def peak_mib(pid: int) -> float:

@@ -5,6 +5,7 @@
   bench/run.py security [FLAG...]    the cost of TLS and of ACLs
   bench/run.py mirror [FLAG...]      a mirror beside MirrorMaker 2
   bench/run.py counts [SUBJECT...]   figures that hardly depend on the machine
+  bench/run.py full-disks [FLAG...]  a rolling restart, an upgrade and the way back, on full and slow disks
 
 CHRONIK_BIN_DIR names the folder of the program `chronik`. The exit code is 1 if a row fails or a count misses its goal.
 """
@@ -30,6 +31,7 @@ import rows
 import security
 from clusters import BIN, RAM_DISK, ROOT, SYSTEMS, Setup
 from counting import rounded
+from full_disks import roll_on_full_disks
 from machine import CORES, MEMORY_GIB, REPLICAS
 from report import JIT_PERCENT_MAX, Report, table, table_line
 from rounds import STOP_SECONDS, Row, Session, planned_seconds
@@ -219,7 +221,7 @@ def count(words: list[str]) -> bool:
     parser = argparse.ArgumentParser(prog="run.py counts", description="Figures that hardly depend on the machine.")
     parser.add_argument("subjects", nargs="*", help=f"default: {' '.join(known)}")
     parser.add_argument("--output", type=Path, default=OUTPUT, help="folder of counts.md")
-    parser.add_argument("--scale", type=float, default=1, help="multiplies the loads of `coordinators` and `registry`")
+    parser.add_argument("--scale", type=float, default=1, help="multiplies loads in coordinators, recovery, registry")
     args = parser.parse_args(words)
     if args.scale <= 0:
         parser.error("--scale must be above 0")
@@ -255,8 +257,9 @@ def main() -> None:
     # So that the clusters are stopped, as after Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     words = sys.argv[1:]
-    suite = words.pop(0) if words and words[0] in (*SUITES, "counts") else ""
-    sys.exit(0 if (count(words) if suite == "counts" else compare(suite, words)) else 1)
+    others = {"counts": count, "full-disks": roll_on_full_disks}
+    suite = words.pop(0) if words and words[0] in (*SUITES, *others) else ""
+    sys.exit(0 if (others[suite](words) if suite in others else compare(suite, words)) else 1)
 
 
 if __name__ == "__main__":
