@@ -99,9 +99,9 @@ def restart(partition: ScriptedPartition, broker: int, pace: Pace) -> Iterator[C
     cluster, replicas = partition.cluster, partition.describe().replicas
     others = [one for one in replicas if one != broker]
     other_pids = [cluster.broker_pids[one - 1] for one in others]
-    for seconds in (WARM_UP_SECONDS, CALM_SECONDS):
+    for phase_seconds in (WARM_UP_SECONDS, CALM_SECONDS):
         partition.pace(pace)
-        time.sleep(seconds)
+        time.sleep(phase_seconds)
     calm = partition.pace(pace)
     cluster.stop_broker(broker - 1, signal.SIGTERM)
     # What the broker may have received while it stopped does not count as missed.
@@ -138,17 +138,17 @@ def restarts(partition: ScriptedPartition) -> Iterator[Count]:
         yield from named(f"restart, batches of {pace.size // 1000} KB", restart(partition, broker, pace))
 
 
-def divide_differently(partition: ScriptedPartition, broker: int) -> None:
-    """The other replicas seal a few small segments while this one is stopped. All later segments begin elsewhere."""
+def divide_differently(partition: ScriptedPartition, broker: int, segment_bytes: int) -> None:
+    """The other replicas seal a smaller segment while this one is stopped. Their later segments begin elsewhere."""
     cluster, replicas = partition.cluster, partition.describe().replicas
-    others = [one for one in replicas if one != broker]
+    before = {one: max(1, len(segments(cluster, one))) for one in replicas if one != broker}
 
     def has_sealed() -> bool:
         partition.write(LARGE.size, 1e6)
-        return all(len(segments(cluster, one)) > 3 for one in others)
+        return all(len(segments(cluster, one)) > count for one, count in before.items())
 
     cluster.stop_broker(broker - 1, signal.SIGTERM)
-    administer(cluster, "topic", "alter-config", TOPIC, "--set", f"segment.bytes={SEGMENT_BYTES // 16}")
+    administer(cluster, "topic", "alter-config", TOPIC, "--set", f"segment.bytes={segment_bytes}")
     wait_until("the other replicas have sealed segments", has_sealed)
     administer(cluster, "topic", "alter-config", TOPIC, "--set", f"segment.bytes={SEGMENT_BYTES}")
     cluster.start_broker(broker - 1)
@@ -160,12 +160,8 @@ def repair(partition: ScriptedPartition, broker: int) -> Iterator[Count]:
     cluster = partition.cluster
     partition.lead_from(broker)
     own = segments(cluster, broker)
-    starts = sorted(own)
-    first = starts[len(starts) // 2]
+    first = sorted(own)[len(own) // 2]
     intact = own[first].read_bytes()
-    others = [one for one in partition.describe().replicas if one != broker]
-    shared = {start for one in others for start in segments(cluster, one)} & set(starts[1:])
-    yield Count("later segments that begin where one of another replica does", len(shared), at_most=0)
     written_when_quiet(cluster, broker)
     before = Usage.of(cluster, broker)
     with own[first].open("r+b") as file:
@@ -181,8 +177,10 @@ def repair(partition: ScriptedPartition, broker: int) -> Iterator[Count]:
     seconds = time.monotonic() - began
     written_when_quiet(cluster, broker)
     usage = Usage.of(cluster, broker).since(before)
-    if segments(cluster, broker)[first].read_bytes() != intact:
-        raise SystemExit("the repaired segment differs from the original")
+    # A repair may divide the log in another way.
+    _, repaired = max((start, file) for start, file in segments(cluster, broker).items() if start <= first)
+    if intact[: LARGE.size] not in repaired.read_bytes():
+        raise SystemExit(f"{repaired} does not have the original record")
     yield from usage.counts()
     yield Count("fetched / the damaged segment", usage.fetched / len(intact), at_most=1.1)
     yield Count("seconds", seconds)
@@ -231,10 +229,14 @@ def move(partition: ScriptedPartition) -> Iterator[Count]:
 
 def of_chronik(size_bytes: float) -> Iterator[Count]:
     with chronik(brokers=4) as cluster, scripted_partition(cluster, SEGMENT_BYTES) as partition:
-        first = partition.describe().replicas[0]
-        divide_differently(partition, first)
+        first, second, _ = replicas = partition.describe().replicas
+        # The replicas' newest segments then begin at about 30, 20 and 50 MB.
+        divide_differently(partition, first, 20_000_000)
+        divide_differently(partition, second, 30_000_000)
         partition.write(LARGE.size, size_bytes - partition.bytes)
-        partition.wait_for_isr(partition.describe().replicas)
+        partition.wait_for_isr(replicas)
+        starts = [start for broker in replicas for start in segments(cluster, broker) if start > partition.records / 2]
+        yield Count("segment starts that replicas share in the newer half", len(starts) - len(set(starts)), at_most=0)
         yield from named("repair", repair(partition, first))
         yield from named("interrupted move", move(partition))
         yield from restarts(partition)

@@ -212,7 +212,7 @@ func (s *script) check(from, to int) (faults, error) {
 			next = record.Offset + 1
 			switch value := record.Value; {
 			case record.Offset >= int64(to):
-			case len(value) < headerSize || crc32.ChecksumIEEE(value[headerSize:]) != binary.BigEndian.Uint32(value[12:]):
+			case !isIntact(value):
 				found.Corrupt++
 			case binary.BigEndian.Uint64(value[4:]) != uint64(record.Offset):
 				found.Reordered++
@@ -222,6 +222,10 @@ func (s *script) check(from, to int) (faults, error) {
 		})
 	}
 	return found, nil
+}
+
+func isIntact(value []byte) bool {
+	return len(value) >= headerSize && crc32.ChecksumIEEE(value[headerSize:]) == binary.BigEndian.Uint32(value[12:])
 }
 
 func (s *script) describe() partitionState {
