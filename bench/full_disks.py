@@ -97,6 +97,8 @@ class FullCluster:
             yield Count(f"broker {broker}: MB missed", (bytes_so_far() - bytes_at_stop) / 1e6)
             yield Count(f"broker {broker}: MB written", written / 1e6)
         longest_ms = max(longest_ms, partition.pace(PAUSE).max_ms)
+        if not all(Path(f"/proc/{pid}/exe").samefile(folder / "chronik") for pid in cluster.pids):
+            raise SystemExit(f"a service does not run the program in {folder}")
         yield Count("seconds", time.monotonic() - began)
         yield Count("longest wait for an acknowledgement, ms", longest_ms)
         acknowledged = partition.records - first
