@@ -1,14 +1,13 @@
 //! Log files that are corrupted, truncated or deleted: no wrong byte is served, and the broker restores the files from
 //! the other replicas by itself.
 
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::Production;
-use chronik_tests::log_files::{content, files};
+use chronik_tests::log_files::{content, files, flip_a_bit};
 use chronik_tests::numbered::write;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -28,17 +27,6 @@ fn cluster(name: &str, options: Options) -> Cluster {
     ];
     let options = options.with_settings("CHRONIK_BROKER_STORAGE__", &settings);
     Cluster::start_with(name, options)
-}
-
-fn flip(path: &Path) {
-    let file = std::fs::File::options().read(true).write(true).open(path);
-    let file = file.expect("the file is opened");
-    let middle = file.metadata().expect("the file has a size").len() / 2;
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, middle)
-        .expect("the byte is read");
-    file.write_all_at(&[byte[0] ^ 16], middle)
-        .expect("the byte is written");
 }
 
 fn cut(path: &Path) {
@@ -78,6 +66,35 @@ fn leader(cluster: &Cluster, topic: &str) -> String {
 }
 
 #[test]
+fn a_round_of_the_scrub_outlasts_a_kill() {
+    const ROUND_SECONDS: &str = "chronik_broker_scrub_round_seconds";
+    // At this rate, each record takes the scrub ten seconds.
+    let settings = [
+        ("SCRUB_INTERVAL_MS", "500"),
+        ("SCRUB_BYTES_PER_SECOND", "100"),
+    ];
+    let options = Options::smallest().with_settings("CHRONIK_BROKER_STORAGE__", &settings);
+    let mut cluster = Cluster::start_with("scrub", options);
+    let (rest, configs) = (cluster.rest(), json!({"segment.bytes": "1048576"}));
+    rest.create_topic("slow", 1, 1, configs);
+    rest.wait_until_healthy("slow", DEADLINE);
+    let record = format!("{}\n", "x".repeat(300_000));
+    Kcat::of(&cluster, "slow", DEADLINE).write("", &record.repeat(20));
+    let age = wait_for("a round under way", DEADLINE, || {
+        let age = cluster.metric("broker-1", ROUND_SECONDS)?;
+        holds(age >= 5.0, age).map(|()| age)
+    });
+    cluster.kill_9("broker-1");
+    cluster.start_service("broker-1");
+    let first_age = wait_for("the round to go on", DEADLINE, || {
+        let age = cluster.metric("broker-1", ROUND_SECONDS)?;
+        holds(age > 0.0, age).map(|()| age)
+    });
+    assert!(first_age >= age, "{first_age} s after {age} s");
+    cluster.assert_no_panic();
+}
+
+#[test]
 fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_written() {
     let mut cluster = cluster("damage", Options::one_controller());
     let rest = cluster.rest();
@@ -95,7 +112,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     let follower = follower.expect("three brokers");
     wait_until_sealed(&cluster, follower, 8);
     let rotten = files(&cluster, follower, "log")[2].clone();
-    flip(&rotten);
+    flip_a_bit(&rotten);
     wait_until_rebuilt(&cluster, follower, std::slice::from_ref(&rotten));
     let name = rotten.to_string_lossy().into_owned();
     let log = cluster.log(follower);
@@ -103,11 +120,15 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
         .lines()
         .any(|line| line.contains("a log is damaged") && line.contains(&name));
     assert!(told, "{follower} does not name the file in its log");
+    cluster.expect_metrics(
+        "broker",
+        "chronik_broker_scrub_rounds_total > 0; chronik_broker_scrub_checked_bytes_total > 1000000",
+    );
 
     wait_until_sealed(&cluster, &first, 8);
     let damaged = {
         let logs = files(&cluster, &first, "log");
-        flip(&logs[1]);
+        flip_a_bit(&logs[1]);
         cut(&logs[4]);
         vec![logs[1].clone(), logs[4].clone()]
     };

@@ -23,7 +23,9 @@ pub mod copy_progress;
 pub mod error;
 mod gauges;
 mod growth;
+pub mod lag;
 pub(crate) mod log_start;
+mod missed_entries;
 mod rebuild;
 pub mod recovery;
 mod tier_state;
@@ -81,6 +83,7 @@ pub use write::admission::is_corrupt;
 
 pub use chronik_broker_raft::FollowerProgress;
 pub use dependencies::ReplicaDependencies;
+pub use log_start::LogStarts;
 pub use manifest_view::ManifestSummary;
 pub use raft::engine::EngineStatus;
 pub use read::tiered::{TierReader, TieredBatches, TieredLog};
@@ -224,6 +227,7 @@ pub struct Replica {
     log: PartitionLog,
     engine: Arc<Engine>,
     commit_patience: Duration,
+    copy_from_bytes: u64,
     pub(crate) state: Arc<ReplicaState>,
     queue: Queue,
     window: pipeline::Window,
@@ -263,6 +267,7 @@ impl Replica {
             ),
             log,
             commit_patience: timing.commit_patience,
+            copy_from_bytes: dependencies.copy_from_bytes,
             state,
             queue: Queue::default(),
             window: pipeline::Window::default(),

@@ -5,7 +5,7 @@
 //! 1. fsync the new segments' files and their names        old segments; new files are removed
 //! 2. record the old segments, unless that was done        as in 1; replay needs them by name
 //! 3. write a WAL record that names both                   new segments, from here on
-//! 4. update memory, delete the old files                  new segments; old files are removed
+//! 4. update memory, queue the old files for removal       new segments; old files are removed
 //! ```
 
 use std::sync::Arc;
@@ -19,9 +19,21 @@ use crate::wal::Record;
 
 impl Flusher {
     /// Replaces the segments now, or at the end of a checkpoint that names them.
-    pub(super) fn begin_replace(&mut self, log: Arc<Log>, replacement: Replacement, reply: Reply) {
+    pub(super) fn begin_replace(
+        &mut self,
+        log: Arc<Log>,
+        mut replacement: Replacement,
+        reply: Reply,
+    ) {
         let needs_checkpoint = {
             let state = log.lock();
+            // Retention may have deleted the first old segments while the new ones were fetched.
+            if let Some(first) = state.segments.first()
+                && let Some(deleted_count) = replacement.old.iter().position(|id| *id == first.id())
+                && replacement.origin == Origin::Replica
+            {
+                replacement.old.drain(..deleted_count);
+            }
             let place = state
                 .place_of(&replacement.old)
                 .filter(|_| !state.is_deleted);
@@ -91,23 +103,17 @@ impl Flusher {
                 "content changed beside the flusher"
             );
             let gone = state.apply_replacement(&replacement);
-            state.has_new_files |= !gone.is_empty();
             // The copies in memory still have the removed records.
             let next = replacement.new.last().map_or(0, |new| new.next_index);
             self.core.memory.evicted(state.evict_below(next));
             if state.forget_damage() {
                 self.core.damage.notify();
             }
-            let gone = gone
-                .into_iter()
-                .filter(|id| state.mark_removed(*id))
-                .collect();
+            gone.iter().for_each(|id| state.retire_name(*id));
             log.trim_if_due(state);
             gone
         };
-        for id in gone {
-            self.core.files.remove(log.group, id);
-        }
+        log.remove_later(gone);
         Ok(())
     }
 }

@@ -8,11 +8,11 @@ pub mod core;
 pub mod damage;
 mod flush;
 mod located;
-mod pins;
 mod prewrite;
 mod read;
 mod replacement;
 pub mod replay;
+mod segment_list;
 mod segments;
 pub mod signals;
 pub mod state;
@@ -338,18 +338,6 @@ impl PartitionLog {
             .map(|saved| (saved.index, saved.state.clone()))
     }
 
-    /// Bytes of all record batches in the log.
-    pub fn size_bytes(&self) -> u64 {
-        let state = self.log.lock();
-        let flushed: u64 = state.segments.iter().map(|segment| segment.log_bytes).sum();
-        let from = (state.flushed_next - state.tail_first) as usize;
-        let batches = state
-            .tail
-            .range(from..)
-            .filter_map(|entry| entry.entry.batches());
-        flushed + batches.map(|bytes| bytes.len() as u64).sum::<u64>()
-    }
-
     /// `Full`: the disk has no room for this many bytes of new records. Refuse them before they get
     /// an offset. Clears by itself when there is room again.
     pub fn check_room(&self, new_bytes: usize) -> Result<(), StorageError> {
@@ -398,11 +386,6 @@ impl PartitionLog {
         max_bytes: usize,
     ) -> Result<Vec<LogEntry>, StorageError> {
         self.log.read_entries(range, max_bytes)
-    }
-
-    /// The bytes of batches that the segments have of these entries. May read the disk, but not the batches.
-    pub fn bytes_in_segments(&self, range: Range<u64>) -> u64 {
-        self.log.bytes_in_segments(range)
     }
 
     /// Like `read_entries`; `None` if the disk is needed.

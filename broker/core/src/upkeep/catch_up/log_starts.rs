@@ -1,0 +1,65 @@
+//! Lets the followers on a full disk delete what retention has given up. The entry that says so may wait behind records
+//! for which there is no room, so they ask their leaders instead.
+//!
+//! Invariant: only a member of the same group is followed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_broker_replication::replica::{LogStarts, Replica};
+use chronik_types::id::BrokerId;
+use chronik_types::offset::Offset;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::shared::{FetchError, Shared};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Never returns.
+pub async fn follow_while_full(shared: &Shared) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        if !shared.storage.is_full() {
+            continue;
+        }
+        let asked = followers_by_leader(shared).into_iter();
+        let asked = asked.map(async |(leader, followers)| {
+            if let Err(error) = follow(shared, leader, followers).await {
+                debug!(leader = leader.0, %error, "log starts not fetched, will retry");
+            }
+        });
+        futures::future::join_all(asked).await;
+    }
+}
+
+fn followers_by_leader(shared: &Shared) -> BTreeMap<BrokerId, Vec<Arc<Replica>>> {
+    let mut by_leader: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
+    for (_, replica) in shared.replicas.all() {
+        let (own, leader) = (replica.replica_id(), replica.leadership().borrow().leader);
+        let has_records = replica.log().log_start_offset() < replica.high_watermark();
+        if let Some(leader) = leader.filter(|leader| *leader != own && has_records) {
+            by_leader.entry(leader.broker_id).or_default().push(replica);
+        }
+    }
+    by_leader
+}
+
+async fn follow(
+    shared: &Shared,
+    leader: BrokerId,
+    followers: Vec<Arc<Replica>>,
+) -> Result<(), FetchError> {
+    let source = shared.source(&followers[0], leader)?;
+    let response = source.log_starts(&followers).await?;
+    for replica in followers {
+        if let Some(starts) = response.starts.get(&replica.group_id().0) {
+            replica.follow_log_starts(LogStarts {
+                committed: Offset(starts.log_start_offset),
+                local: Offset(starts.local_start_offset),
+            })?;
+        }
+    }
+    Ok(())
+}
