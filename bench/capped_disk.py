@@ -5,6 +5,7 @@ It is ext4 on a loop device, whose file this program serves through FUSE. That n
 
 import ctypes
 import errno
+import mmap
 import os
 import select
 import struct
@@ -67,16 +68,39 @@ def capped_disk(mb_per_second: float, size_bytes: int = 4 << 30, *, in_memory: b
         yield folder
 
 
-def answer(unique: int, body: bytes, error: int = 0) -> None:
+class InMemory:
+    def __init__(self, size_bytes: int) -> None:
+        self.content = memoryview(mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE))
+
+    def read(self, position: int, size: int) -> memoryview:
+        return self.content[position : position + size]
+
+    def write(self, position: int, data: memoryview) -> None:
+        self.content[position : position + len(data)] = data
+
+
+class InFile:
+    def __init__(self, size_bytes: int, folder: str) -> None:
+        self.file = os.open(folder, os.O_TMPFILE | os.O_RDWR, 0o600)
+        os.ftruncate(self.file, size_bytes)
+
+    def read(self, position: int, size: int) -> bytes:
+        return os.pread(self.file, size, position)
+
+    def write(self, position: int, data: memoryview) -> None:
+        if os.pwrite(self.file, data, position) < len(data):
+            raise OSError(errno.ENOSPC, "the file of the capped disk has no room")
+
+
+def answer(unique: int, body: bytes | memoryview, error: int = 0) -> None:
     os.writev(0, [struct.pack("<IiQ", 16 + len(body), -error, unique), body])
 
 
-def serve(bytes_per_second: float, size_bytes: int, content: int) -> None:
+def serve(bytes_per_second: float, size_bytes: int, content: InMemory | InFile) -> None:
     """Answers the requests on the standard input. Like a cloud volume, it has no cache that an fsync must empty."""
-    os.ftruncate(content, size_bytes)
     fixed = {**FIXED_ANSWERS, GETATTR: struct.pack("<Q8x2Q44x2I20x", 3600, 1, size_bytes, 0o100600, 1)}
     request = memoryview(bytearray(2 * REQUEST_MAX_BYTES))
-    queue: deque[tuple[float, int, bytes]] = deque()
+    queue: deque[tuple[float, int, bytes | memoryview]] = deque()
     free_at = 0.0
     while True:
         while queue and queue[0][0] <= time.monotonic():
@@ -88,11 +112,9 @@ def serve(bytes_per_second: float, size_bytes: int, content: int) -> None:
         if kind in (READ, WRITE):
             position, size = struct.unpack_from("<8xQI", request, HEADER_BYTES)
             free_at = max(free_at, time.monotonic()) + size / bytes_per_second
-            if kind == READ:
-                body = os.pread(content, size, position)
-            else:
-                written = os.pwrite(content, request[WRITE_HEADER_BYTES : WRITE_HEADER_BYTES + size], position)
-                body = struct.pack("<I4x", written)
+            if kind == WRITE:
+                content.write(position, request[WRITE_HEADER_BYTES : WRITE_HEADER_BYTES + size])
+            body = content.read(position, size) if kind == READ else struct.pack("<I4x", size)
             queue.append((free_at + LATENCY_SECONDS, unique, body))
         elif kind in fixed:
             answer(unique, fixed[kind])
@@ -106,7 +128,7 @@ if __name__ == "__main__":
     with suppress(PermissionError):
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     rate, size, parent = sys.argv[1:]
-    backing = os.open(parent, os.O_TMPFILE | os.O_RDWR, 0o600) if parent else os.memfd_create("disk")
+    backing = InFile(int(size), parent) if parent else InMemory(int(size))
     try:
         serve(float(rate) * 1e6, int(size), backing)
     except OSError as failure:
