@@ -2,6 +2,7 @@
 //!
 //! Invariant: a time is shown only if the controller has measured it, and as a lower bound if it leaves replicas out.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use chronik_rest_types::{CatchUp, CatchUpMethod, CatchUpState, CatchUpSummary, Extensible};
@@ -9,6 +10,29 @@ use chronik_rest_types::{CatchUp, CatchUpMethod, CatchUpState, CatchUpSummary, E
 use super::cell;
 use crate::output::counted;
 use crate::units;
+
+/// The progress of replicas during one wait.
+#[derive(Default)]
+pub struct WaitProgress {
+    remaining_bytes_min: Cell<Option<u64>>,
+}
+
+impl WaitProgress {
+    /// How long ago the replicas last made progress. The controller compares a gap with its smallest ever, which may be
+    /// from before a long outage, so fewer bytes than ever in this wait count too.
+    pub fn age(&self, summary: Option<&CatchUpSummary>) -> Option<Duration> {
+        let summary = summary?;
+        if summary.unknown_count == 0 && summary.state == CatchUpState::CatchingUp.into() {
+            let bytes = summary.remaining_bytes;
+            let before = self.remaining_bytes_min.get().unwrap_or(bytes);
+            self.remaining_bytes_min.set(Some(before.min(bytes)));
+            if bytes < before {
+                return Some(Duration::ZERO);
+            }
+        }
+        summary.progress_age_ms.map(Duration::from_millis)
+    }
+}
 
 /// Such as "broker 3 (copy): 1.2GiB left, about 4m".
 pub fn of_replica(replica: &CatchUp) -> String {
@@ -48,11 +72,6 @@ pub fn with_summary(summary: Option<&CatchUpSummary>, message: String) -> String
         Some(summary) => format!("{}; {message}", of_summary(summary)),
         None => message,
     }
-}
-
-/// How long ago the replicas last made progress.
-pub fn progress_age(summary: Option<&CatchUpSummary>) -> Option<Duration> {
-    summary?.progress_age_ms.map(Duration::from_millis)
 }
 
 fn outlook(state: &Extensible<CatchUpState>, time_left_ms: Option<u64>, bound: &str) -> String {
@@ -101,6 +120,28 @@ mod tests {
                 "broker 3 (bucket): 9B left, paused",
             ]
         );
+    }
+
+    #[test]
+    fn fewer_bytes_than_ever_in_a_wait_are_progress_while_the_replicas_catch_up() {
+        let progress = WaitProgress::default();
+        let ages = [
+            ("catching-up", 0, 90),
+            ("catching-up", 0, 80),
+            ("catching-up", 0, 95),
+            ("catching-up", 0, 80),
+            ("not-catching-up", 0, 10),
+            ("catching-up", 1, 10),
+            ("catching-up", 0, 79),
+        ]
+        .map(|(state, unknown_count, bytes)| {
+            let summary = read(json!({
+                "replica_count": 2, "unknown_count": unknown_count, "remaining_bytes": bytes,
+                "state": state, "progress_age_ms": 7_000,
+            }));
+            progress.age(Some(&summary)).unwrap().as_secs()
+        });
+        assert_eq!(ages, [7, 0, 7, 7, 7, 7, 0]);
     }
 
     #[test]

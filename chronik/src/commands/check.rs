@@ -109,6 +109,7 @@ impl Check {
             return Ok(client.get(path).await?);
         };
         let mut deadline = WaitDeadline::new(limit, self.stall_timeout, Instant::now());
+        let replicas = catch_up::WaitProgress::default();
         let status = WaitStatus::new(progress::spinner(access, "checking"));
         let mut outcome: Result<RestResponse<T>, RestError> = client.get(path).await;
         loop {
@@ -122,7 +123,7 @@ impl Check {
                         .iter()
                         .map(|one| one.count)
                         .fold(0, usize::saturating_add);
-                    deadline.observe(count, catch_up::progress_age(summary), Instant::now());
+                    deadline.observe(count, replicas.age(summary), Instant::now());
                     if is_refusal(problems) && is_resolved(hold_while).await {
                         deadline.hold(hold, Instant::now());
                     }

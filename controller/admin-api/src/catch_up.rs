@@ -1,6 +1,7 @@
 //! Asks the leading controller how far replicas are behind.
 //!
-//! Invariant: progress never fails a request. It is left out if the leader is unreachable or older than 0.5.
+//! Invariant: progress never fails a request. It is left out if the leader is unreachable or older than 0.5, so
+//! it never decides alone whether the cluster is healthy.
 
 use std::collections::HashMap;
 
@@ -44,10 +45,20 @@ pub async fn overview(controller: &Controller) -> CatchUpOverview {
     overview.unwrap_or_default()
 }
 
+/// The problem and the warning. A copy that health needs always comes with another problem, an under-replicated
+/// partition or a damaged log, which does not depend on the leading controller's response.
 pub fn copies_without_room(
-    copies: &[CopyWithoutRoom],
+    copies: Vec<CopyWithoutRoom>,
     image: &ClusterImage,
-) -> Option<HealthProblem> {
+) -> (Option<HealthProblem>, Option<HealthProblem>) {
+    let (needed, others): (Vec<_>, Vec<_>) = copies.into_iter().partition(|copy| copy.is_needed);
+    (
+        describe_copies(&needed, image),
+        describe_copies(&others, image),
+    )
+}
+
+fn describe_copies(copies: &[CopyWithoutRoom], image: &ClusterImage) -> Option<HealthProblem> {
     let mut by_group: HashMap<RaftGroupId, Vec<&CopyWithoutRoom>> = HashMap::new();
     for copy in copies {
         by_group.entry(copy.group).or_default().push(copy);
@@ -59,7 +70,7 @@ pub fn copies_without_room(
             names.extend(of_partition.map(|copy| {
                 let (name, index, broker) = (&topic.name, partition.partition, copy.broker);
                 let mebibytes = copy.lacking_bytes.div_ceil(1 << 20);
-                format!("{name}-{index} on broker {broker} ({mebibytes} MiB missing)")
+                format!("{name}-{index} on broker {broker} (lacks {mebibytes} MiB of room)")
             }));
         }
     }

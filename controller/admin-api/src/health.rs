@@ -48,10 +48,9 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     let memory = memory::with_brokers(memory, &survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
-    problems.extend(catch_up::copies_without_room(
-        &behind.without_room,
-        &survey.image,
-    ));
+    let (needed_copies, other_copies) =
+        catch_up::copies_without_room(behind.without_room, &survey.image);
+    problems.extend(needed_copies);
     problems.extend(broker_ports::unbound_in(&reports));
     problems.extend(gateways::cut_off(&reports, &survey));
     problems.extend(memory::stalled_pools(&memory));
@@ -72,6 +71,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     warnings.extend(brokers::files_set_aside(&survey));
     warnings.extend(brokers::retention_holds_near_limit(&survey));
     warnings.extend(blocked);
+    warnings.extend(other_copies);
     warnings.extend(memory::over_budget(&memory));
     warnings.extend(oauth_keys::outdated(&keys));
     warnings.extend(keys_unknown);

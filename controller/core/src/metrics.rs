@@ -54,7 +54,7 @@ pub(crate) const PARTITIONS: &str = "chronik_controller_partitions";
 pub(crate) const REASSIGNMENTS: &str = "chronik_controller_reassignments";
 /// Log entries that the replicas being filled still lack, in total. Only the leader reports it.
 pub(crate) const REASSIGNMENT_LAG: &str = "chronik_controller_reassignment_lag_entries";
-/// Bytes that replicas still have to receive, by `kind`: needed, move. Only the leader reports it.
+/// Bytes that replicas still have to receive, by `kind`: recovery, move. Only the leader reports it.
 pub(crate) const CATCH_UP_BYTES: &str = "chronik_controller_catch_up_remaining_bytes";
 /// Only the leader reports it.
 pub(crate) const COPIES_WITHOUT_ROOM: &str = "chronik_controller_copies_without_room";
@@ -177,7 +177,7 @@ impl Metrics {
         );
         registry.register(
             CATCH_UP_BYTES,
-            "Bytes that replicas still have to receive: those that health needs, and those of moves",
+            "Bytes that replicas still have to receive: to recover lagging or damaged replicas, and for moves",
             metrics.catch_up_bytes.clone(),
         );
         registry.register(
@@ -272,7 +272,7 @@ impl Metrics {
     }
 
     fn observe_catch_up(&self, overview: &CatchUpOverview) {
-        for (kind, summary) in [("needed", &overview.needed), ("move", &overview.moves)] {
+        for (kind, summary) in [("recovery", &overview.needed), ("move", &overview.moves)] {
             let bytes = summary.as_ref().map_or(0, |it| it.remaining_bytes);
             self.catch_up_bytes
                 .get_or_create(&KindLabel { kind })

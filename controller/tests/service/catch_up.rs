@@ -43,7 +43,7 @@ async fn a_copy_that_lacks_room_is_a_problem_until_it_begins() {
         let count = u8::from(expected_problem.is_some());
         let series = [
             format!("chronik_controller_copies_without_room {count}\n"),
-            "chronik_controller_catch_up_remaining_bytes{kind=\"needed\"} 9437184\n".to_owned(),
+            "chronik_controller_catch_up_remaining_bytes{kind=\"recovery\"} 9437184\n".to_owned(),
         ];
         until("the copy to be shown", async || {
             let mut sessions = behind.sessions.clone();
@@ -66,7 +66,7 @@ async fn a_copy_that_lacks_room_is_a_problem_until_it_begins() {
     };
     check(
         3 << 20,
-        Some(format!("t-0 on broker {last} (3 MiB missing)")),
+        Some(format!("t-0 on broker {last} (lacks 3 MiB of room)")),
     )
     .await;
     check(0, None).await;

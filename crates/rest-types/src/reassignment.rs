@@ -59,7 +59,7 @@ pub struct Reassignment {
     pub active: bool,
     /// Why the partition is moved: request, drain or balance. By the balancer: heal, racks, disk or spread.
     pub cause: String,
-    /// Null until the partition's leader has reported progress.
+    /// Null until the partition's leader has reported progress, and if the move adds no replica.
     pub progress: Option<MoveProgress>,
 }
 

@@ -12,7 +12,7 @@ use super::raft::engine::Raft;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerLag {
     pub bytes: u64,
-    /// Raft cannot continue the follower's log, so it lacks the whole log.
+    /// Raft cannot continue the follower's log, so it lacks a whole copy.
     pub needs_copy: bool,
 }
 
@@ -27,9 +27,58 @@ impl Replica {
             }
         };
         let (first, needs_copy) = self.engine.read(first_missing).ok()??;
+        let first = match self.tier_state() {
+            // A copy leaves out the segments that an open tier has.
+            Some(tier) if needs_copy && !tier.is_closed => {
+                let segment = self.log.segment_at(tier.end_offset);
+                segment.map(|segment| segment.first_index)
+            }
+            _ => Some(first),
+        };
         Some(FollowerLag {
-            bytes: self.log.estimate_bytes_from(first),
+            bytes: first.map_or(0, |first| self.log.estimate_bytes_from(first)),
             needs_copy,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::offset::Offset;
+    use tokio::time::Instant;
+
+    use crate::replica::TierState;
+    use crate::replica::testing::purge_all;
+    use crate::testing::batches::value;
+    use crate::testing::cluster::{Cluster, LIMIT};
+    use crate::testing::wait::wait_for;
+
+    #[tokio::test]
+    async fn a_follower_that_needs_a_copy_does_not_lack_what_an_open_tier_has() {
+        let mut cluster = Cluster::start(3, 2).await;
+        cluster.wait_for_followers(0).await;
+        let (leader, follower) = (cluster.replica(0).clone(), cluster.nodes[2].id);
+        cluster.router.cut(follower);
+        for _ in 0..3 {
+            cluster.ack(0, value("x")).await;
+            leader.log().roll().unwrap();
+        }
+        purge_all(&leader).await;
+        let batch_bytes = leader.log().size_bytes() / 3;
+        for (end_offset, is_closed, batch_count) in [(2, false, 1), (3, false, 0), (3, true, 3)] {
+            let tier = TierState {
+                end_offset: Offset(end_offset),
+                is_closed,
+                ..TierState::default()
+            };
+            let leadership = *leader.leadership().borrow();
+            let published = leader.publish_tier(&leadership, tier, Instant::now() + LIMIT);
+            published.await.unwrap();
+            let lag = async || leader.follower_lag(follower).filter(|lag| lag.needs_copy);
+            let lag = wait_for("the follower needs a copy", lag).await;
+            assert_eq!(lag.bytes, batch_count * batch_bytes, "{tier:?}");
+        }
+        cluster.router.heal();
+        cluster.stop_all().await;
     }
 }

@@ -11,7 +11,7 @@ use chronik_tier::manifest::Manifest;
 const SMALL_PAGE_BYTES: u64 = 256 << 20;
 /// A backup keeps what compaction has removed for at most this many intervals of the cleaning, and one more. By default
 /// that is less than 30 days.
-const KEPT_CLEANINGS_MAX: u64 = 28;
+const BACKUP_AGE_MAX_CLEANINGS: u64 = 28;
 
 /// What a backup is compared with: the leader's log.
 pub struct LocalLog {
@@ -42,14 +42,27 @@ pub fn needs_replacing(
     is_overtaken || is_unknown || is_bloated(state, local.size_bytes) || tidies && is_untidy
 }
 
+/// Whether the backup may have values that compaction has removed from `log`, the leader's segments. Only those that
+/// lie wholly in the backup's range count against its size, because other records would make up for removed ones.
+pub fn may_have_removed_values(manifest: &Manifest, log: &[SegmentSummary]) -> bool {
+    // Without a compacted segment, a backup is larger only if whole segments are gone.
+    let is_compacted = log.iter().any(|one| one.is_compacted);
+    let counted = log.iter().filter(|one| {
+        !is_compacted
+            || (one.base_offset.0 >= manifest.start_offset
+                && one.next_offset.0 <= manifest.end_offset)
+    });
+    manifest.size_bytes() > counted.map(|one| one.size_bytes).sum()
+}
+
 /// Whether the values that compaction has removed must leave the bucket now, however few they are. A topic that sets
 /// `max.compaction.lag.ms` has a deadline for them. `age_ms` is that of the backup's oldest object, if it is known.
-pub fn must_forget(
+pub fn are_removed_values_due(
     max_compaction_lag_ms: i64,
     age_ms: Option<i64>,
     cleaning_interval_ms: u64,
 ) -> bool {
-    let age_max_ms = cleaning_interval_ms.saturating_mul(KEPT_CLEANINGS_MAX);
+    let age_max_ms = cleaning_interval_ms.saturating_mul(BACKUP_AGE_MAX_CLEANINGS);
     max_compaction_lag_ms != i64::MAX
         || age_ms
             .is_none_or(|age_ms| u64::try_from(age_ms).is_ok_and(|age_ms| age_ms >= age_max_ms))
@@ -107,20 +120,50 @@ mod tests {
     }
 
     #[test]
+    fn records_outside_the_backup_do_not_hide_that_compaction_has_removed_values() {
+        let mut log = segments(&[(Sealed, 500, 0), (Sealed, 500, 0), (Active, 500, 0)]);
+        for (is_compacted, (start_offset, end_offset), size_bytes, expected) in [
+            (true, (0, 300), 1_500, false),
+            (true, (0, 300), 1_501, true),
+            (true, (0, 200), 1_000, false),
+            (true, (0, 200), 1_001, true),
+            (true, (0, 250), 1_251, true),
+            (true, (50, 300), 1_251, true),
+            (false, (0, 250), 1_250, false),
+        ] {
+            log[0].is_compacted = is_compacted;
+            let manifest = Manifest {
+                start_offset,
+                end_offset,
+                segments: vec![Segment {
+                    size_bytes,
+                    ..Segment::default()
+                }],
+                ..Manifest::default()
+            };
+            assert_eq!(
+                may_have_removed_values(&manifest, &log),
+                expected,
+                "{manifest:?}"
+            );
+        }
+    }
+
+    #[test]
     fn a_few_removed_values_cost_one_upload_in_four_weeks_unless_the_topic_has_a_deadline() {
         const DAY: i64 = 24 * 60 * 60 * 1_000;
         let uploads_in_a_year = |max_compaction_lag_ms| {
             let mut uploaded_on = 0;
             let days = (1..=365).filter(|day| {
                 let age_ms = Some((day - uploaded_on) * DAY);
-                let is_due = must_forget(max_compaction_lag_ms, age_ms, DAY as u64);
+                let is_due = are_removed_values_due(max_compaction_lag_ms, age_ms, DAY as u64);
                 uploaded_on = if is_due { *day } else { uploaded_on };
                 is_due
             });
             days.count()
         };
         assert_eq!([i64::MAX, 7 * DAY].map(uploads_in_a_year), [13, 365]);
-        assert!(must_forget(i64::MAX, None, DAY as u64));
-        assert!(!must_forget(i64::MAX, Some(-5), DAY as u64));
+        assert!(are_removed_values_due(i64::MAX, None, DAY as u64));
+        assert!(!are_removed_values_due(i64::MAX, Some(-5), DAY as u64));
     }
 }

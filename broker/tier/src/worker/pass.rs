@@ -299,7 +299,7 @@ impl Pass {
         if backup::needs_replacing(state, manifest, &local, self.work.cleans) {
             return Ok(true);
         }
-        if !self.work.cleans || state.size_bytes <= local.size_bytes {
+        if !self.work.cleans || !backup::may_have_removed_values(manifest, &log.segments()) {
             return Ok(false);
         }
         let uploaded_ms = match writer.first_upload_ms().await {
@@ -307,7 +307,7 @@ impl Pass {
             Err(TierError::Missing(_) | TierError::Damaged { .. }) => None,
             found => found?,
         };
-        Ok(backup::must_forget(
+        Ok(backup::are_removed_values_due(
             self.replica.log_config().max_compaction_lag_ms,
             uploaded_ms.map(|uploaded_ms| now_ms().saturating_sub(uploaded_ms)),
             tier.bucket.config().orphan_age_ms,

@@ -98,5 +98,6 @@ mod tests {
         assert_eq!(end(Some(60), None, &[(50, 1, Some(0))]), 60);
         assert_eq!(end(Some(3_600), None, &[(50, 1, None)]), 3_600);
         assert_eq!(end(Some(3_600), Some(60), &[(50, 1, Some(0))]), 110);
+        assert_eq!(end(Some(100), Some(60), &[(50, 1, Some(0))]), 100);
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use chronik_rest_types::{Drain, DrainKind, NewReassignment, Reassignment, Reassignments};
 
 use super::{key, present};
-use crate::commands::catch_up;
+use crate::commands::catch_up::{self, WaitProgress};
 use crate::output::{self, counted};
 use crate::progress::{self, WaitStatus};
 use crate::rest::{RestClient, RestError, RestResponse};
@@ -93,6 +93,7 @@ pub async fn for_drain(
     };
     let noun = if is_decommission { "replica" } else { "leader" };
     let status = WaitStatus::new(progress::bar(Some(left(begun) as u64)));
+    let replicas = WaitProgress::default();
     poll(BLOCKED_MAX, async || {
         let now = client.get::<Drain>(path).await?;
         ensure!(
@@ -106,7 +107,7 @@ pub async fn for_drain(
             return Ok(Some(now));
         }
         ensure!(
-            !is_blocked(&now),
+            !is_blocked(&now, &replicas),
             "no other broker can take the last {}; the drain continues once one can (see `chronik balancer status`)",
             counted(left(&now), noun)
         );
@@ -116,10 +117,10 @@ pub async fn for_drain(
 }
 
 /// A replica that is catching up can take over when it is in sync, however long that takes.
-fn is_blocked(drain: &Drain) -> bool {
+fn is_blocked(drain: &Drain, replicas: &WaitProgress) -> bool {
     let can_hand_over =
         drain.drain != DrainKind::Replicas.into() && drain.stuck_leader_count < drain.leader_count;
-    let age = catch_up::progress_age(drain.catch_up.as_ref());
+    let age = replicas.age(drain.catch_up.as_ref());
     drain.moving_count == 0 && !can_hand_over && age.is_none_or(|age| age > LAG_MAX)
 }
 
@@ -160,13 +161,18 @@ mod tests {
             "broker_id": 1, "drain": "leaders", "leader_count": 1, "replica_count": 1, "moving_count": 0,
             "stuck_leader_count": 1, "done": false,
         });
-        assert!(is_blocked(&read(drain.clone())));
+        let replicas = WaitProgress::default();
+        assert!(is_blocked(&read(drain.clone()), &replicas));
         for (age_ms, expected) in [(None, true), (Some(900), false), (Some(60_000), true)] {
             drain["catch_up"] = json!({
                 "replica_count": 1, "unknown_count": 0, "remaining_bytes": 9, "state": "unknown",
                 "progress_age_ms": age_ms,
             });
-            assert_eq!(is_blocked(&read(drain.clone())), expected, "{age_ms:?}");
+            assert_eq!(
+                is_blocked(&read(drain.clone()), &replicas),
+                expected,
+                "{age_ms:?}"
+            );
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use chronik_controller_core::placement::catch_up::CopyWithoutRoom;
 use chronik_controller_fixtures::{broker, broker_mut, configs, gateway, image, topic_mut};
 use chronik_proto::v1;
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 
 use super::*;
 use crate::survey::Report;
@@ -222,5 +223,27 @@ fn the_topics_of_users_are_named_before_internal_ones() {
     assert_eq!(
         partition_names(&image, |_, _| true),
         ["t-0", "__consumer_offsets-0"]
+    );
+}
+
+#[test]
+fn a_copy_without_room_is_only_a_warning_unless_health_needs_its_replica() {
+    let image = image(3, &[&[1, 2, 3]]);
+    let copies = [(2, true), (3, false)].map(|(broker, is_needed)| CopyWithoutRoom {
+        group: RaftGroupId(0),
+        broker: BrokerId(broker),
+        lacking_bytes: 1 << 20,
+        is_needed,
+    });
+    let (problem, warning) = catch_up::copies_without_room(copies.to_vec(), &image);
+    let details = [problem, warning].map(|one| one.unwrap().detail);
+    assert_eq!(
+        details
+            .each_ref()
+            .map(|one| one.split_once("): ").unwrap().1),
+        [
+            "t-0 on broker 2 (lacks 1 MiB of room)",
+            "t-0 on broker 3 (lacks 1 MiB of room)"
+        ]
     );
 }

@@ -25,8 +25,8 @@ const LOCK: &str = ".lock";
 /// The folder has to exist: otherwise a file system that is not mounted would look like an empty bucket.
 pub struct Folder(pub PathBuf);
 
-/// Most keys in a page of a listing. Each page reads the whole folder, so pages are large.
-const LISTED_MAX: usize = if cfg!(test) { 7 } else { 100_000 };
+/// Most keys in a page of a listing. Each page reads the whole folder, so only tests get more than one page.
+const LISTED_MAX: usize = if cfg!(test) { 7 } else { usize::MAX };
 
 impl Folder {
     fn run<T: Send + 'static>(
@@ -111,7 +111,7 @@ impl Server for Folder {
             }
             all.sort_by(|one, other| one.key.cmp(&other.key));
             all.retain(|one| after.as_ref().is_none_or(|after| one.key > *after));
-            let next = (all.len() > LISTED_MAX).then(|| all[LISTED_MAX - 1].key.clone());
+            let next = all.get(LISTED_MAX).map(|_| all[LISTED_MAX - 1].key.clone());
             all.truncate(LISTED_MAX);
             Ok((all, next))
         })

@@ -151,6 +151,138 @@ fn a_gap_that_grows_or_stays_has_no_time_and_is_no_progress() {
 }
 
 #[test]
+fn a_gap_that_only_retention_shrinks_has_no_time_and_is_no_progress() {
+    let mut case = Case::new(1);
+    for second in 0..=10 {
+        let mut report = follows(0, 50, 150);
+        let bytes = 100_000 - 10_000 * second;
+        report.replicas[0].lag_bytes = Some(bytes);
+        case.second(&[report], &[]);
+        let state = if second < 3 { Unknown } else { NotCatchingUp };
+        case.check(0, state, Some(bytes), None);
+        let summary = case.needed();
+        assert_eq!(
+            (summary.state, summary.time_left_ms, summary.progress_age_ms),
+            (state.into(), None, None)
+        );
+    }
+}
+
+#[test]
+fn the_last_replica_of_a_broker_waits_for_no_other() {
+    let mut case = Case::new(2);
+    for second in 0..=5 {
+        case.second(&[follows(0, 0, 10), follows(1, second, 10)], &[]);
+    }
+    case.check(0, Waiting, Some(10_000), None);
+    case.change(1, |partition| partition.isr.push(BEHIND));
+    case.second(&[follows(0, 0, 10)], &[]);
+    case.check(0, NotCatchingUp, Some(10_000), None);
+}
+
+#[test]
+fn a_new_replica_that_has_everything_needs_no_time() {
+    let mut case = Case::new(1);
+    case.add_by_move(0, true);
+    for _ in 0..=31 {
+        case.second(&[follows(0, 10, 10)], &[]);
+    }
+    case.check(0, CatchingUp, Some(0), Some(0));
+    let moves = case.catch_ups.overview(case.now).moves.unwrap();
+    assert_eq!(moves.time_left_ms, Some(0));
+}
+
+#[test]
+fn a_follower_of_bursty_producers_progresses_only_below_its_smallest_gap() {
+    for has_bytes in [true, false] {
+        let mut case = Case::new(1);
+        // It gets one entry a second, and the log grows by 10 in every tenth.
+        let ages = (0..50).map(|second| {
+            let mut report = follows(0, second, 100 + second / 10 * 10);
+            report.replicas[0].lag_bytes.take_if(|_| !has_bytes);
+            case.second(&[report], &[]);
+            case.needed().progress_age_ms
+        });
+        assert_eq!(Vec::from_iter(ages).pop(), Some(Some(40_000)));
+        case.second(&[follows(0, 50, 140)], &[]);
+        assert_eq!(case.needed().progress_age_ms, Some(0));
+    }
+}
+
+/// The age of the last progress after each report of a copy, in seconds.
+fn ages_of_copy(case: &mut Case, copied_and_total: &[(u64, u64)]) -> Vec<u64> {
+    let age = |&(copied, total): &(u64, u64)| {
+        case.second(&[needs_copy(0, 100)], &[copy(0, copied, total)]);
+        case.needed().progress_age_ms.unwrap() / 1_000
+    };
+    copied_and_total.iter().map(age).collect()
+}
+
+#[test]
+fn a_copy_that_starts_again_progresses_only_beyond_its_best() {
+    let reports = [10, 50, 0, 10, 50, 10, 40, 60].map(|copied| (copied, 100));
+    let ages = ages_of_copy(&mut Case::new(1), &reports);
+    assert_eq!(ages, [0, 0, 1, 2, 3, 4, 5, 0]);
+}
+
+#[test]
+fn a_copy_still_progresses_after_it_drops_expired_segments_or_gets_a_larger_total() {
+    let reports = [
+        (50, 100),
+        (20, 70),
+        (21, 70),
+        (60, 70),
+        (60, 200),
+        (61, 200),
+    ];
+    assert_eq!(
+        ages_of_copy(&mut Case::new(1), &reports),
+        [0, 1, 0, 0, 1, 0]
+    );
+}
+
+#[test]
+fn the_entries_after_a_copy_are_progress_unless_both_repeat() {
+    let mut case = Case::new(1);
+    case.second(&[follows(0, 9, 10)], &[]);
+    let mut ages = Vec::new();
+    for position in [100, 200] {
+        ages.extend(ages_of_copy(&mut case, &[(50, 100), (90, 100)]));
+        for gained in [0, 1] {
+            case.second(&[follows(0, position + gained, position + 20)], &[]);
+            ages.push(case.needed().progress_age_ms.unwrap() / 1_000);
+        }
+    }
+    assert_eq!(ages, [0, 0, 1, 0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn each_segment_of_a_repair_is_progress() {
+    let mut case = Case::new(1);
+    case.change(0, |partition| partition.isr.push(BEHIND));
+    for copied in [10, 90, 10, 20] {
+        let mut repair = copy(0, copied, 100);
+        repair.is_repair = true;
+        case.second(&[], &[repair]);
+    }
+    assert_eq!(case.needed().progress_age_ms, Some(0));
+}
+
+#[test]
+fn a_copy_without_room_is_not_needed_if_its_partition_is_fully_replicated() {
+    let mut case = Case::new(1);
+    case.add_by_move(0, true);
+    let mut lacking = copy(0, 0, 900);
+    lacking.lacking_bytes = 400;
+    case.second(&[], &[lacking]);
+    let copies = case.catch_ups.overview(case.now).without_room;
+    assert_eq!(
+        Vec::from_iter(copies.iter().map(|it| it.is_needed)),
+        [false]
+    );
+}
+
+#[test]
 fn replicas_that_wait_for_their_turn_are_in_the_time_of_their_broker() {
     let mut case = Case::new(2);
     let followers = [needs_copy(0, 100), needs_copy(1, 200)];
@@ -236,6 +368,7 @@ fn a_repair_and_a_lack_of_room_are_shown_while_they_are_reported() {
         group: RaftGroupId(0),
         broker: BEHIND,
         lacking_bytes: 400,
+        is_needed: true,
     };
     assert_eq!(case.catch_ups.overview(case.now).without_room, [expected]);
     case.now += Duration::from_secs(6);

@@ -4,6 +4,7 @@
 //!
 //! Invariant: the size is bounded by the image and the number of brokers. What is no longer reported is unknown.
 
+mod best;
 mod rate;
 mod replica;
 mod summary;
@@ -17,7 +18,7 @@ use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
 use self::rate::ClosingRate;
-use self::replica::{BehindReason, LagReport, PAUSE_MAX, TrackedReplica};
+use self::replica::{BehindReason, LagReport, PAUSE_MAX, TrackedReplica, is_recent};
 pub use self::summary::{CatchUpOverview, CopyWithoutRoom};
 use super::standstill::{NewReplica, Position};
 
@@ -48,6 +49,10 @@ struct BrokerProgress {
     rates: [ClosingRate; 2],
     /// By scope, since the last measurement. `None` if no gap could be compared.
     closed_bytes: [Option<i128>; 2],
+    /// The number of its replicas that are behind or being repaired, as of the last measurement.
+    replica_count: usize,
+    /// When a replica last received bytes of a copy, or entries that closed its gap.
+    gained_at: Option<Instant>,
     progressed_at: Option<Instant>,
 }
 
@@ -107,7 +112,7 @@ impl CatchUps {
             if partition.is_some_and(|partition| partition.isr.contains(&key.1)) {
                 let broker = self.brokers.entry(key.1).or_default();
                 broker.add(replica, replica.measured_bytes().unwrap_or(0).into());
-                broker.progressed_at = Some(now);
+                (broker.gained_at, broker.progressed_at) = (Some(now), Some(now));
             }
             false
         });
@@ -209,8 +214,8 @@ impl CatchUps {
         replica: &TrackedReplica,
         now: Instant,
     ) -> Option<CatchUp> {
-        let progressed_at = self.brokers.get(&broker).and_then(|it| it.progressed_at);
-        let is_broker_busy = progressed_at.is_some_and(|at| now - at <= PAUSE_MAX);
+        let is_busy = |it: &BrokerProgress| it.replica_count > 1 && is_recent(it.gained_at, now);
+        let is_broker_busy = self.brokers.get(&broker).is_some_and(is_busy);
         is_unfinished(replica, now).then(|| replica.describe(broker, is_broker_busy, now))
     }
 
@@ -225,11 +230,18 @@ impl CatchUps {
         self.replicas
             .retain(|_, replica| is_unfinished(replica, now));
         let mut is_in_scope: HashMap<BrokerId, [bool; 2]> = HashMap::new();
+        for broker in self.brokers.values_mut() {
+            broker.replica_count = 0;
+        }
         for ((_, id), replica) in &mut self.replicas {
             let advance = replica.measure(elapsed, now);
             let broker = self.brokers.entry(*id).or_default();
+            broker.replica_count += 1;
             if let Some(closed_bytes) = advance.closed_bytes {
                 broker.add(replica, closed_bytes);
+            }
+            if advance.has_gained {
+                broker.gained_at = Some(now);
             }
             if advance.is_progress {
                 broker.progressed_at = Some(now);

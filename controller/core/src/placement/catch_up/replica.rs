@@ -1,6 +1,7 @@
 //! The progress of one replica, from the reports of its leader and of its own broker. Pure.
 //!
-//! Invariant: a jump of the gap that is no transfer, as when a copy resumes or a disk is replaced, is in no rate.
+//! Invariant: a jump of the gap that is no transfer, as when a copy resumes or a disk is replaced, is in no rate. A
+//! replica that receives nothing has no time left and makes no progress, even if retention shrinks its gap.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use chronik_proto::v1;
 use chronik_rest_types::{CatchUp, CatchUpMethod, CatchUpState};
 use chronik_types::id::BrokerId;
 
+use super::best::BestSoFar;
 use super::rate::ClosingRate;
 
 /// Older reports are not used: the leader no longer leads, or the copy has ended.
@@ -81,13 +83,18 @@ impl Gap {
     fn copied_bytes(&self) -> u64 {
         self.copy.map_or(0, |copy| copy.copied_bytes)
     }
+
+    fn is_closed(&self) -> bool {
+        self.copy.is_none() && self.entries == Some(0)
+    }
 }
 
 /// What a replica has achieved between two measurements.
 pub struct ReplicaAdvance {
     pub closed_bytes: Option<i128>,
-    /// A copy, which always ends, has received bytes, or the gap is closing. Entries that arrive more slowly than the
-    /// log grows are no progress.
+    /// It has received bytes of a copy, or entries that close its gap.
+    pub has_gained: bool,
+    /// It has also got further than at any time since it fell behind.
     pub is_progress: bool,
 }
 
@@ -99,6 +106,7 @@ pub struct TrackedReplica {
     copy: Option<CopyReport>,
     measured: Gap,
     rate: ClosingRate,
+    best: BestSoFar,
     received_at: Option<Instant>,
 }
 
@@ -161,33 +169,42 @@ impl TrackedReplica {
             None => self.rate = ClosingRate::default(),
         }
         let has_copied = gap.copied_bytes() > before.copied_bytes();
-        let has_appended = before.position.is_some() && gap.position > before.position;
+        let has_appended =
+            (before.position.is_some() || before.needs_copy) && gap.position > before.position;
         if has_copied || has_appended {
             self.received_at = Some(now);
         }
         let is_closing = match gap.bytes {
             Some(_) => closed_bytes > Some(0) && self.rate.is_closing(),
             // A leader of 0.4 reports only entries.
-            None => has_appended && gap.entries < before.entries,
+            None => gap.entries < before.entries,
         };
+        let is_best = match gap.copy {
+            // A repair reports each segment as a copy of its own, so the next one looks like a repetition.
+            Some(copy) if copy.is_repair => true,
+            Some(copy) => self.best.take_copy(copy.copied_bytes, copy.total_bytes),
+            None => !gap.needs_copy && self.best.take_gap(gap.bytes, gap.entries),
+        };
+        let is_progress = is_best && (has_copied || has_appended);
         ReplicaAdvance {
             closed_bytes,
-            is_progress: has_copied || is_closing,
+            has_gained: is_progress || has_copied || (has_appended && is_closing),
+            is_progress,
         }
     }
 
-    /// `is_broker_busy` says whether any replica of the broker has lately made progress.
+    /// `is_broker_busy` says whether the broker has other replicas to fill, and has lately gained on any.
     pub fn describe(&self, broker: BrokerId, is_broker_busy: bool, now: Instant) -> CatchUp {
         let gap = self.gap(now);
         let lacking_bytes = gap.copy.map(|copy| copy.lacking_bytes);
         let lacking_bytes = lacking_bytes.filter(|bytes| *bytes > 0);
+        let is_idle = !gap.is_closed() && !is_recent(self.received_at, now);
         let time_left_ms = gap.bytes.and_then(|bytes| self.rate.time_left_ms(bytes));
-        let is_idle = gap.copy.is_none() && self.received_at.is_none_or(|at| now - at > PAUSE_MAX);
+        let time_left_ms = time_left_ms.filter(|_| !is_idle);
         let state = match (lacking_bytes, gap.bytes, time_left_ms) {
             (Some(_), ..) => CatchUpState::NoRoom,
             (_, None, _) => CatchUpState::Unknown,
-            // The gap of a replica that waits shrinks when retention deletes a segment.
-            (_, Some(1..), _) if is_idle && is_broker_busy => CatchUpState::Waiting,
+            _ if is_idle && gap.copy.is_none() && is_broker_busy => CatchUpState::Waiting,
             (.., Some(_)) => CatchUpState::CatchingUp,
             _ if self.rate.is_measured() => CatchUpState::NotCatchingUp,
             _ => CatchUpState::Unknown,
@@ -232,6 +249,11 @@ impl TrackedReplica {
             copy,
         }
     }
+}
+
+/// Whether no more than a pause of a transfer has passed since `at`.
+pub fn is_recent(at: Option<Instant>, now: Instant) -> bool {
+    at.is_some_and(|at| now - at <= PAUSE_MAX)
 }
 
 fn is_fresh(reported_at: Instant, now: Instant) -> bool {

@@ -1,6 +1,6 @@
 //! Sums up the replicas that are behind, for health, waits and metrics. Pure.
 //!
-//! Invariant: a summary has a time only if every broker with known remaining bytes closes its gap.
+//! Invariant: a summary has a time only if every broker with known remaining bytes closes its gap by what it receives.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -10,6 +10,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use serde::{Deserialize, Serialize};
 
 use super::rate::ClosingRate;
+use super::replica::is_recent;
 use super::{CatchUps, Scope};
 
 /// All replicas that are behind. Controllers of different releases exchange this as JSON.
@@ -29,6 +30,8 @@ pub struct CopyWithoutRoom {
     pub group: RaftGroupId,
     pub broker: BrokerId,
     pub lacking_bytes: u64,
+    /// Its partition is under-replicated or its log is damaged, so the cluster is not healthy until the copy ends.
+    pub is_needed: bool,
 }
 
 /// The replicas of one broker in one scope.
@@ -36,32 +39,40 @@ pub struct CopyWithoutRoom {
 struct BrokerSum {
     replica_count: usize,
     unknown_count: usize,
-    /// Those that wait for their turn, or have nothing left to receive.
-    resting_count: usize,
+    /// Those that wait for their turn.
+    waiting_count: usize,
+    /// Those that have nothing left to receive.
+    complete_count: usize,
     remaining_bytes: u64,
     lacks_room: bool,
 }
 
 impl BrokerSum {
     fn add(&mut self, replica: &CatchUp) {
-        let is_waiting = replica.state == CatchUpState::Waiting.into();
         self.replica_count += 1;
         self.unknown_count += usize::from(replica.remaining_bytes.is_none());
-        self.resting_count += usize::from(is_waiting || replica.remaining_bytes == Some(0));
+        self.waiting_count += usize::from(replica.state == CatchUpState::Waiting.into());
+        self.complete_count +=
+            usize::from(replica.remaining_bytes == Some(0) && replica.time_left_ms.is_some());
         let bytes = replica.remaining_bytes.unwrap_or(0);
         self.remaining_bytes = self.remaining_bytes.saturating_add(bytes);
         self.lacks_room |= replica.lacking_bytes.is_some();
     }
 
-    /// The state and the time left, or `None` if nothing is known of these replicas.
-    fn outlook(&self, rate: ClosingRate) -> Option<(CatchUpState, Option<u64>)> {
+    /// The state and the time left, or `None` if nothing is known of these replicas. `is_gaining` says whether the
+    /// broker has lately received something: retention alone also shrinks a gap.
+    fn outlook(&self, rate: ClosingRate, is_gaining: bool) -> Option<(CatchUpState, Option<u64>)> {
         let known_count = self.replica_count - self.unknown_count;
         let time_left_ms = rate.time_left_ms(self.remaining_bytes);
+        let time_left_ms =
+            time_left_ms.filter(|_| is_gaining || self.complete_count == known_count);
         let state = match time_left_ms {
             _ if known_count == 0 => return None,
             _ if self.lacks_room => CatchUpState::NoRoom,
             Some(_) => CatchUpState::CatchingUp,
-            None if self.resting_count == known_count => CatchUpState::Waiting,
+            None if self.waiting_count + self.complete_count == known_count => {
+                CatchUpState::Waiting
+            }
             None if rate.is_measured() => CatchUpState::NotCatchingUp,
             None => CatchUpState::Unknown,
         };
@@ -88,6 +99,7 @@ impl CatchUps {
                         group,
                         broker,
                         lacking_bytes,
+                        is_needed: replica.is_needed(),
                     }),
             );
         }
@@ -115,7 +127,8 @@ impl CatchUps {
             remaining_bytes = remaining_bytes.saturating_add(sum.remaining_bytes);
             let broker = self.brokers.get(id);
             let rate = broker.map(|broker| broker.rates[scope as usize]);
-            worst = worst.max(sum.outlook(rate.unwrap_or_default()));
+            let is_gaining = is_recent(broker.and_then(|broker| broker.gained_at), now);
+            worst = worst.max(sum.outlook(rate.unwrap_or_default(), is_gaining));
             // Progress in the other scope counts too, because these replicas may wait for it to end.
             progressed_at = progressed_at.max(broker.and_then(|broker| broker.progressed_at));
         }
