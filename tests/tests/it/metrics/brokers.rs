@@ -19,6 +19,7 @@ fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
     let settings = [
         ("REPLICATION__REST_AFTER_MS", "1000"),
         ("LOG__RAFT_KEEP_BYTES", "1048576"),
+        ("LOG__RETENTION_CHECK_INTERVAL_MS", "200"),
     ];
     let options = Options::one_controller().with_settings("CHRONIK_BROKER_", &settings);
     let mut cluster = Cluster::start_with("broker-metrics", options);
@@ -47,6 +48,7 @@ fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
     );
     a_dead_follower_lags(&mut cluster);
     a_move_needs_a_snapshot(&cluster);
+    retention_purges_the_log(&cluster);
     cluster.assert_no_panic();
 }
 
@@ -103,9 +105,9 @@ fn a_move_needs_a_snapshot(cluster: &Cluster) {
     operator.chronik("partition reassign moved:0=2");
     cluster.expect_metrics(
         "broker-1",
-        "raft_learners = 1; raft_membership_changes_total > 0; raft_snapshots_total > 0; raft_log_purges_total > 0;
-        raft_snapshot_create_seconds_count > 0; raft_log_index{position=snapshot} > 0; copied_bytes_served_total > 0;
-        raft_log_index{position=purged} > 0; raft_appends_rejected_total > 0; raft_rpc_calls_total{kind=snapshot} > 0",
+        "raft_learners = 1; raft_membership_changes_total > 0; raft_log_purges_total > 0;
+        raft_log_index{position=snapshot} > 0; copied_bytes_served_total > 0;
+        raft_appends_rejected_total > 0; raft_rpc_calls_total{kind=snapshot} > 0",
     );
     cluster.expect_metrics(
         "controller",
@@ -122,6 +124,21 @@ fn a_move_needs_a_snapshot(cluster: &Cluster) {
         "broker-1",
         "topic_log_bytes{topic=moved} = 0; topic_produced_records_total{topic=moved} > 4095; raft_learners = 0",
     );
+}
+
+/// A purge takes a snapshot only of a replica that has not saved its state since, so the topic must not rest.
+fn retention_purges_the_log(cluster: &Cluster) {
+    let configs = json!({"retention.ms": "1", "segment.ms": "1"});
+    let topic = json!({"name": "brief", "assignments": [[1]], "configs": configs});
+    cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
+    let kcat = Kcat::of(cluster, "brief", DEADLINE);
+    let load = || kcat.write("", "a\n");
+    under_load(load, || {
+        cluster.expect_metrics(
+            "broker-1",
+            "raft_snapshots_total > 0; raft_snapshot_create_seconds_count > 0; raft_log_index{position=purged} > 0",
+        );
+    });
 }
 
 #[test]
