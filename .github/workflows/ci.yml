@@ -39,6 +39,8 @@ jobs:
             ~/.cargo/registry
             target/debug
           key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml') }}
+      # The tests of full disks mount a tmpfs in a user namespace.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
       - run: make test-portable
 

@@ -41,14 +41,14 @@ const LOGS: [(&str, Cleanup, u64); 3] = [
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Options {
-    /// For a cluster that gets a `History`.
+    /// For a cluster that gets `AgedLogs`.
     pub fn with_busy_upkeep(self) -> Self {
         self.with_settings("", &BROKER_SETTINGS)
     }
 }
 
 /// The three topics, on brokers 1 to 3 at first, while they are written.
-pub struct History {
+pub struct AgedLogs {
     is_over: Arc<AtomicBool>,
     writer: Option<JoinHandle<Vec<KeyedLog>>>,
 }
@@ -56,7 +56,7 @@ pub struct History {
 /// The three topics, after the last record was acknowledged.
 pub struct WrittenHistory(Vec<KeyedLog>);
 
-impl History {
+impl AgedLogs {
     /// The cluster must run `with_busy_upkeep`.
     pub fn begin(cluster: &Cluster) -> Self {
         let kcat = |topic: &str| Kcat::of(cluster, topic, DEADLINE);
@@ -110,7 +110,7 @@ impl History {
     }
 }
 
-impl Drop for History {
+impl Drop for AgedLogs {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
     }

@@ -75,5 +75,5 @@ pub use recovery::SetAside;
 pub use space::FreeSpace;
 pub use storage::Storage;
 pub use thread_pool::{ThreadPool, in_parallel};
-pub use transfer::{Decoded, EntryDecoder, Installer, Rebuild, SegmentSource, WantedSegment};
+pub use transfer::{DecoderStep, EntryDecoder, Installer, Rebuild, SegmentSource, WantedSegment};
 pub use wal::{WalProgress, WriteBatch};

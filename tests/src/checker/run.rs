@@ -17,7 +17,7 @@ use super::schedule::{
 use super::workload::{BURST_TOPIC, Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
 use super::{balancer, liveness, tier};
 use crate::agreement::controllers_agree;
-use crate::history::{BROKER_SETTINGS, History};
+use crate::history::{AgedLogs, BROKER_SETTINGS};
 use crate::kcat::Kcat;
 use crate::turn::Turn;
 use crate::wait::{measure_over, within};
@@ -223,10 +223,10 @@ fn start_fleet(folder: &Path, options: &Options) -> Fleet {
     fleet
 }
 
-fn begin_history(fleet: &Fleet) -> History {
+fn begin_history(fleet: &Fleet) -> AgedLogs {
     let (bootstrap, login) = (fleet.bootstrap(), fleet.login());
     let kcat = |topic: &str| Kcat::at(&bootstrap, topic, WHOLE_DEADLINE).as_user(&login);
-    History::begin_at(&fleet.rest(), fleet.folder(), kcat)
+    AgedLogs::begin_at(&fleet.rest(), fleet.folder(), kcat)
 }
 
 /// Creates all topics, with retries: on a busy machine, a broker that was ready may have missed heartbeats since.

@@ -10,7 +10,7 @@ use super::fleet::Fleet;
 use super::network::{Effect, Rule};
 use super::schedule::{Direction, Fault, Scope, Target};
 use super::workload::TOPICS;
-use crate::history::History;
+use crate::history::AgedLogs;
 use crate::wait::measure_over;
 
 /// How long to wait for a restarted broker before the next one goes down. Other faults may delay it.
@@ -88,7 +88,7 @@ impl Fleet {
     pub(super) fn move_history(&self, shift: usize) -> Result<Vec<i64>, String> {
         let ids = (1..).take(self.names("broker").len()).cycle();
         let brokers: Vec<i64> = ids.skip(shift).take(3).collect();
-        History::move_to(&self.quick_rest(), &brokers).map(|()| brokers)
+        AgedLogs::move_to(&self.quick_rest(), &brokers).map(|()| brokers)
     }
 
     /// Requests a reassignment that replaces one replica of a partition by a replica on another broker.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
 use chronik_tests::figures::{report, watch};
-use chronik_tests::history::History;
+use chronik_tests::history::AgedLogs;
 use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::{Production, produce};
 use chronik_tests::tools::{run_franz_go, words};
@@ -20,7 +20,7 @@ const AT_FULL_SPEED: [&str; 6] = ["-partitions", "6", "-records", "300000", "-ti
 #[test]
 fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
     let mut cluster = Cluster::start_with("kill-leader", Options::default().with_busy_upkeep());
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("kill-leader", 6, 3, Cleanup::Never.configs());
     let production = Production::start(&cluster, "kill-leader", &AT_FULL_SPEED);
@@ -53,7 +53,7 @@ fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
 #[test]
 fn acked_records_survive_kill_9_of_every_process_at_once() {
     let mut cluster = Cluster::start_with("kill-all", Options::default().with_busy_upkeep());
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     cluster
         .rest()
         .create_topic("kill-all", 6, 3, Cleanup::Never.configs());
@@ -100,7 +100,7 @@ fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
 #[test]
 fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
     let mut cluster = Cluster::start_with("handover", Options::one_controller().with_busy_upkeep());
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("handover", 12, 3, json!({}));
     rest.wait_until_healthy("handover", DEADLINE);

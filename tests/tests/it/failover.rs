@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::history::History;
+use chronik_tests::history::AgedLogs;
 use chronik_tests::kcat::Kcat;
 use chronik_tests::probe::{self, Ack, now};
 use chronik_tests::wait::{holds, wait_for};
@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 #[test]
 fn killed_leaders_are_replaced_and_no_record_is_lost_or_repeated() {
     let mut cluster = Cluster::start_with(TOPIC, Options::one_controller().with_busy_upkeep());
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic(TOPIC, 1, 3, json!({"min.insync.replicas": "2"}));
     // The probe fails at the first error that reaches it.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use chronik_tests::checker::stall::{LOG_THREAD, Stall};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{report, watch};
-use chronik_tests::history::History;
+use chronik_tests::history::AgedLogs;
 use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::Production;
 use chronik_tests::tools::words;
@@ -25,7 +25,7 @@ fn counted(cluster: &Cluster, state: &str) -> Result<f64, String> {
 #[test]
 fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     let mut cluster = Cluster::start_with("paused", Options::default().with_busy_upkeep());
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     // With one of three replicas down, acks=all continues where two are enough; `strict` requires all three.
     rest.create_topic("paused", 6, 3, Cleanup::Never.configs());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::history::History;
+use chronik_tests::history::AgedLogs;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::Production;
@@ -84,7 +84,7 @@ fn rotated(ids: &[i64], count: usize, factor: usize) -> Vec<Vec<i64>> {
 #[test]
 fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
     let mut cluster = cluster("reassign", 4);
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     // This topic keeps none of its old replicas.
@@ -100,7 +100,7 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
         production.wait_until_acked(10_000, PRODUCE_DEADLINE);
     }
     let (moved, disjoint) = (rotated(&[4, 3, 2], 6, 3), rotated(&[3, 4], 2, 2));
-    History::move_to(&rest, &[4, 3, 2]).unwrap();
+    AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
     ask_to_move(&rest, "moved", &moved);
     ask_to_move(&rest, "disjoint", &disjoint);
     wait_until_at(&rest, "moved", &moved);
@@ -126,14 +126,14 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
 #[test]
 fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     let mut cluster = cluster("reassign-kill", 4);
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     let arguments = ["-partitions", "6", "-records", "400000", "-timeout", "290s"];
     let production = Production::start(&cluster, "moved", &arguments);
     production.wait_until_acked(100_000, PRODUCE_DEADLINE);
     let targets = rotated(&[4, 3, 2], 6, 3);
-    History::move_to(&rest, &[4, 3, 2]).unwrap();
+    AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
     ask_to_move(&rest, "moved", &targets);
     cluster.kill_9("broker-4");
     cluster.kill_9("controller-1");
@@ -266,7 +266,7 @@ fn kafkas_own_tools_move_list_verify_cancel_and_elect() {
 #[test]
 fn a_broker_is_drained_decommissioned_and_removed_under_load() {
     let mut cluster = cluster("drain", 4);
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("drained", 12, 3, Cleanup::Never.configs());
     rest.wait_until_healthy("drained", DEADLINE);
@@ -327,7 +327,7 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
 #[test]
 fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     let mut cluster = cluster("empty-disk", 3);
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("refilled", 6, 3, Cleanup::Never.configs());
     let arguments = ["-partitions", "6", "-records", "300000", "-timeout", "290s"];

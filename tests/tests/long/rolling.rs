@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
 use chronik_tests::figures::{Spread, report, watch};
-use chronik_tests::history::History;
+use chronik_tests::history::AgedLogs;
 use chronik_tests::keyed::Cleanup;
 use chronik_tests::ledger::Production;
 use chronik_tests::rest::Rest;
@@ -55,7 +55,7 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
         ..Options::default().with_busy_upkeep()
     };
     let mut cluster = Cluster::start_with("rolling", options);
-    let history = History::begin(&cluster);
+    let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("rolled", 12, 3, Cleanup::Never.configs());
     rest.wait_until_healthy("rolled", DEADLINE);
@@ -71,7 +71,7 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
     let before = rest.partitions("rolled").expect("REST answers");
     let targets: Vec<Vec<i64>> = before.iter().map(|p| moved(&p.replicas)).collect();
     let began = Instant::now();
-    History::move_to(&rest, &[4, 3, 2]).unwrap();
+    AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
     move_all(&rest, &targets);
     let moving = began.elapsed();
     production.wait_until_acked_more(10_000, PRODUCE_DEADLINE);

@@ -33,8 +33,8 @@ impl InboundSession for LocalSession {
 }
 
 impl Replica {
-    /// Appends the entries after `previous`, and returns the id of the last one once it is durable. The leader with this
-    /// vote must have had them as committed ones in its term. Waits while the disk is full.
+    /// Appends the entries after `previous`, and returns the id of the last one once it is durable. The leader with
+    /// this vote must have had them as committed ones in its term. Waits while the disk is full.
     pub async fn append_missed(
         &self,
         leader: Vote,

@@ -281,7 +281,7 @@ impl Logs {
         !self.inner.lock().leftovers.is_empty()
     }
 
-    /// The logs that were deleted before this WAL record, and still have files. They stay deleted while the guard lives.
+    /// The logs that were deleted before this WAL record and still have files. They stay deleted while the guard lives.
     pub fn hold_leftovers_before(
         &self,
         record_number: u64,

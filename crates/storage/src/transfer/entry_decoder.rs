@@ -31,7 +31,7 @@ struct Unread {
 
 /// What the decoder has next.
 #[derive(Debug, PartialEq)]
-pub enum Decoded {
+pub enum DecoderStep {
     Entry(LogEntry),
     /// It needs bytes of this file from this position on. Each later position of a file follows the bytes pushed.
     Needs(SegmentFile, u64),
@@ -55,7 +55,7 @@ impl EntryDecoder {
         }
     }
 
-    /// Adds the bytes that `Decoded::Needs` has asked for.
+    /// Adds the bytes that `DecoderStep::Needs` has asked for.
     pub fn push(&mut self, file: SegmentFile, bytes: &[u8]) {
         match file {
             SegmentFile::Log => self.log.bytes.extend_from_slice(bytes),
@@ -63,7 +63,7 @@ impl EntryDecoder {
         }
     }
 
-    pub fn decode(&mut self) -> Result<Decoded, StorageError> {
+    pub fn decode(&mut self) -> Result<DecoderStep, StorageError> {
         while self.next_index < self.end_index {
             let Some(encoded) = self.sidecar.bytes.get(..SLOT_SIZE) else {
                 return Ok(self.sidecar.needs(SegmentFile::Sidecar));
@@ -75,10 +75,10 @@ impl EntryDecoder {
                 std::cmp::Ordering::Greater => return Err(invalid("an entry is missing")),
             }
         }
-        Ok(Decoded::End)
+        Ok(DecoderStep::End)
     }
 
-    fn decode_entry(&mut self, slot: &Slot) -> Result<Decoded, StorageError> {
+    fn decode_entry(&mut self, slot: &Slot) -> Result<DecoderStep, StorageError> {
         let payload = match slot.kind {
             SlotKind::Blank => Payload::Blank,
             SlotKind::Batches => {
@@ -111,7 +111,7 @@ impl EntryDecoder {
         };
         // The next call skips the entry's slots.
         self.next_index += 1;
-        Ok(Decoded::Entry(LogEntry {
+        Ok(DecoderStep::Entry(LogEntry {
             index: slot.index,
             term: slot.term,
             payload,
@@ -120,8 +120,8 @@ impl EntryDecoder {
 }
 
 impl Unread {
-    fn needs(&self, file: SegmentFile) -> Decoded {
-        Decoded::Needs(file, self.position + self.bytes.len() as u64)
+    fn needs(&self, file: SegmentFile) -> DecoderStep {
+        DecoderStep::Needs(file, self.position + self.bytes.len() as u64)
     }
 
     /// A copy, so that a small entry does not keep a large buffer in memory.

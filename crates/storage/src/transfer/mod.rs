@@ -12,7 +12,7 @@ mod resume;
 mod segment_source;
 mod unfinished;
 
-pub use entry_decoder::{Decoded, EntryDecoder};
+pub use entry_decoder::{DecoderStep, EntryDecoder};
 pub use install::Installer;
 pub use rebuild::Rebuild;
 pub use segment_source::{SegmentSource, WantedSegment};

@@ -48,11 +48,11 @@ const COMPACTED: OldLog = OldLog {
 };
 const LOGS: [OldLog; 3] = [LONG, SHORT, COMPACTED];
 
-pub(super) struct History {
+pub(super) struct UpgradeLogs {
     rounds: u64,
 }
 
-impl History {
+impl UpgradeLogs {
     /// Returns when retention and compaction have removed records.
     pub(super) fn create(fleet: &Fleet) -> Self {
         for log in &LOGS {

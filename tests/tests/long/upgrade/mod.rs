@@ -28,7 +28,7 @@ use chronik_tests::turn::Turn;
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
-use self::history::History;
+use self::history::UpgradeLogs;
 use self::phase::Phase;
 use self::release::Release::{self, Current, V0_1, V0_2, V0_3, V0_4};
 
@@ -45,7 +45,7 @@ struct Upgrade {
     fleet: Fleet,
     workload: Workload,
     /// Clusters have it from 0.4 on.
-    history: Option<History>,
+    history: Option<UpgradeLogs>,
     random: Random,
     /// In the order of the last rolling restart.
     roles: [&'static str; 3],
@@ -122,7 +122,7 @@ impl Upgrade {
         let fleet = Fleet::start(&folder, &shape);
         create_topics(&fleet);
         mixed::fill_topic_to_copy(&fleet);
-        let history = (previous >= V0_4).then(|| History::create(&fleet));
+        let history = (previous >= V0_4).then(|| UpgradeLogs::create(&fleet));
         let load = Load {
             seed,
             // A second one would be closed now and then, which fails its sends.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_broker_raft::{LogId, Vote};
 use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::Replica;
-use chronik_storage::{Decoded, EntryDecoder, LogEntry, ManifestSegment, SegmentFile};
+use chronik_storage::{DecoderStep, EntryDecoder, LogEntry, ManifestSegment, SegmentFile};
 use tracing::info;
 
 use super::shared::{FetchError, Shared};
@@ -83,8 +83,8 @@ impl<'a> MissedEntries<'a> {
                     log.source.check(segment).await?;
                 }
                 match decoded? {
-                    Decoded::End => break,
-                    Decoded::Needs(file, position) => {
+                    DecoderStep::End => break,
+                    DecoderStep::Needs(file, position) => {
                         let reader = match file {
                             SegmentFile::Log => &mut log,
                             SegmentFile::Sidecar => &mut sidecar,
@@ -97,7 +97,7 @@ impl<'a> MissedEntries<'a> {
                             false => shared.count_fetched(bytes.len()).await,
                         }
                     }
-                    Decoded::Entry(entry) => {
+                    DecoderStep::Entry(entry) => {
                         let is_last = entry.index == self.last_index;
                         size_bytes += entry.payload.size_bytes();
                         entries.push(entry);

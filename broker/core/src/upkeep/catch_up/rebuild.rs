@@ -183,7 +183,8 @@ async fn repair_each(
             Err(error @ FetchError::LacksRoom(_)) => return Err(error),
             Err(error) => {
                 let cause = &error as &dyn std::error::Error;
-                debug!(partition = %replica.log().name(), error = cause, "no peer has sent the entries of a damaged segment");
+                let partition = replica.log().name();
+                debug!(%partition, error = cause, "no peer has sent the entries of a damaged segment");
                 // Otherwise each further segment would wait for the same timeouts.
                 if peers_are_silent {
                     return Ok(());
@@ -193,8 +194,8 @@ async fn repair_each(
     }
 }
 
-/// Replaces each damaged compacted segment by what a peer has left of its entries, as long as that is safe. Otherwise the
-/// whole compacted part has to be replaced, which includes the later segments.
+/// Replaces each damaged compacted segment by what a peer has left of its entries, as long as that is safe. Otherwise
+/// the whole compacted part has to be replaced, which includes the later segments.
 async fn repair_each_compacted(
     shared: &Shared,
     replica: &Replica,
@@ -218,7 +219,8 @@ async fn repair_each_compacted(
                 Err(error @ FetchError::LacksRoom(_)) => return Err(error),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
-                    debug!(partition = %replica.log().name(), error = cause, "one peer cannot repair a compacted segment");
+                    let partition = replica.log().name();
+                    debug!(%partition, error = cause, "one peer cannot repair a compacted segment");
                 }
             }
         }

@@ -65,8 +65,8 @@ pub trait OutboundSession: Send {
     /// The memory for entries that were read for this follower's broker. So a follower that is stuck delays no other.
     fn read_memory(&self) -> &Pool;
 
-    /// The same for entries that come from the disk. It is small, so that replicas which catch up leave most of the link
-    /// and of the follower's disk to those whose commits wait.
+    /// The same for entries that come from the disk. It is small, so that replicas which catch up leave most of the
+    /// link and of the follower's disk to those whose commits wait.
     fn catch_up_memory(&self) -> &Pool {
         self.read_memory()
     }

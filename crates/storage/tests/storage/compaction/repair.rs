@@ -129,7 +129,10 @@ proptest! {
     /// In each step, both replicas get a batch of keys or tombstones, and each may compact.
     #[test]
     fn a_repair_changes_no_last_value(
-        steps in proptest::collection::vec((proptest::collection::vec((0u8..30, 0u8..3), 1..4), 0u8..8, 0u8..8), 20..50),
+        steps in proptest::collection::vec(
+            (proptest::collection::vec((0u8..30, 0u8..3), 1..4), 0u8..8, 0u8..8),
+            20..50,
+        ),
         sizes in (100u64..400, 100u64..600),
         damaged in any::<proptest::sample::Index>(),
     ) {
@@ -137,7 +140,8 @@ proptest! {
         let (_, _model_storage, model) = replica(0, 1 << 20);
         let mut now_ms = 0;
         for (keys, own_choice, peer_choice) in steps {
-            let pairs: Vec<Pair> = keys.iter().map(|(key, value)| (vec![*key], (*value > 0).then(|| vec![*value]))).collect();
+            let pairs = keys.iter().map(|(key, value)| (vec![*key], (*value > 0).then(|| vec![*value])));
+            let pairs: Vec<Pair> = pairs.collect();
             now_ms += 400;
             for (log, choice) in [(&log, own_choice), (&peer, peer_choice), (&model, 1)] {
                 append_batch(log, |base| keyed(base, 10, 0, -1, &pairs)).unwrap();

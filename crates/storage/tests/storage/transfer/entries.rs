@@ -1,7 +1,7 @@
 //! A transfer names entries: any replica sends them as the segments that the receiver wants, a copy keeps what it has
 //! at another source, and a repair fetches one segment.
 
-use chronik_storage::{Decoded, EntryDecoder, LogEntry, ManifestSegment};
+use chronik_storage::{DecoderStep, EntryDecoder, LogEntry, ManifestSegment};
 use chronik_types::offset::Offset;
 use proptest::prelude::*;
 
@@ -47,9 +47,9 @@ fn decode(
     let mut entries = Vec::new();
     loop {
         match decoder.decode()? {
-            Decoded::Entry(entry) => entries.push(entry),
-            Decoded::End => return Ok(entries),
-            Decoded::Needs(file, position) => {
+            DecoderStep::Entry(entry) => entries.push(entry),
+            DecoderStep::End => return Ok(entries),
+            DecoderStep::Needs(file, position) => {
                 let mut bytes = export
                     .read_chunk(segment, file, position, chunk_bytes)?
                     .to_vec();
