@@ -2,26 +2,8 @@
 
 use super::*;
 
-const SEGMENTS: u64 = 28;
-const KEYS: u64 = SEGMENTS * SEGMENT_RECORDS;
-
-/// All replicas have compacted their sealed segments, and have nothing left to do.
 fn compacted_cluster(test: &str) -> AgedCluster {
-    // With the policy from the start, each new segment would cost a compaction of the whole log.
-    let mut aged = AgedCluster::start(test, Cleanup::Never, 0);
-    aged.log.cleanup = Cleanup::Compaction { keys: KEYS };
-    aged.write_segments(SEGMENTS);
-    aged.wait_until_stored(&[1, 2, 3]);
-    let before = aged.size(1);
-    aged.alter("--set cleanup.policy=compact --set min.cleanable.dirty.ratio=0");
-    for broker in [1, 2, 3] {
-        wait_for(&format!("broker {broker} to compact"), DEADLINE, || {
-            let (runs, size) = (aged.count(broker, "compactions")?, aged.size(broker));
-            let is_done = runs > 0 && size < before - before / 5;
-            holds(is_done, format!("{runs} runs, {size} bytes"))
-        });
-    }
-    aged
+    AgedCluster::compacted(Cluster::start_with(test, options()))
 }
 
 #[test]

@@ -72,6 +72,27 @@ impl AgedCluster {
         aged
     }
 
+    /// All replicas have compacted their 28 sealed segments, and have nothing left to do.
+    fn compacted(cluster: Cluster) -> Self {
+        const SEGMENTS: u64 = 28;
+        // With the policy from the start, each new segment would cost a compaction of the whole log.
+        let mut aged = Self::fill(cluster, Cleanup::Never, 0);
+        let keys = SEGMENTS * SEGMENT_RECORDS;
+        aged.log.cleanup = Cleanup::Compaction { keys };
+        aged.write_segments(SEGMENTS);
+        aged.wait_until_stored(&[1, 2, 3]);
+        let before = aged.size(1);
+        aged.alter("--set cleanup.policy=compact --set min.cleanable.dirty.ratio=0");
+        for broker in [1, 2, 3] {
+            wait_for(&format!("broker {broker} to compact"), DEADLINE, || {
+                let (runs, size) = (aged.count(broker, "compactions")?, aged.size(broker));
+                let is_done = runs > 0 && size < before - before / 5;
+                holds(is_done, format!("{runs} runs, {size} bytes"))
+            });
+        }
+        aged
+    }
+
     /// Replaces broker 3 by broker 4 in the middle of a segment, and writes more. The copy is sealed where it was cut,
     /// so from then on broker 4 divides the log differently.
     fn divide_differently(&mut self, segments: u64) {
