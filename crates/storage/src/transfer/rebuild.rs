@@ -113,6 +113,11 @@ impl PartitionLog {
         manifest: LogManifest,
     ) -> Result<(Installer, Rebuild), StorageError> {
         manifest.check()?;
+        // Without the file's generation, the peer could compact further between the description and the reads.
+        let is_unnamed = |it: &ManifestSegment| it.is_compacted && it.compacted_file.is_none();
+        if manifest.segments.iter().any(is_unnamed) {
+            return Err(self.refused("parts of a compacted log need cluster level 5"));
+        }
         let state = self.log.lock();
         self.log.check_usable(&state)?;
         let at = state
@@ -326,16 +331,17 @@ impl LogState {
     }
 
     /// Whether one compacted segment can be replaced by the same offsets of a replica that is clean up to `cleaned`,
-    /// while the segments around it stay.
+    /// while the segments around it stay. `Rebuild::commit` also refuses new segments that have transactions.
     fn may_mix(&self, place: &Range<usize>, new: &[ManifestSegment], cleaned: Offset) -> bool {
         let [old] = self.segments[place.clone()] else {
             return false;
         };
         // The other replica may have removed a tombstone, so this one must have no earlier record of its key.
         let is_clean_here = old.is_compacted && old.next_offset <= self.cleaned_offset;
-        // It must have removed each record whose tombstone may be gone here, and only for records that are here too.
+        // The other replica must have removed each record whose tombstone may be gone here. It removes a record only
+        // for a later one that is committed, which this replica has or will get.
         let is_as_clean = (self.compacted_end()..=self.ready_offset()).contains(&cleaned);
-        // It may have removed a marker whose records are still here.
+        // The other replica may have removed a marker whose records are still here.
         is_clean_here && is_as_clean && old.marker_index_entries == 0 && self.fits(place, new)
     }
 

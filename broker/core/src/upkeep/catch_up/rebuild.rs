@@ -15,7 +15,7 @@ use chronik_broker_replication::leadership::{hand_over_to, is_caught_up};
 use chronik_broker_replication::replica::copy_progress::CopyKind;
 use chronik_broker_replication::replica::{EngineStatus, RaftMembers, Replica};
 use chronik_proto::v1;
-use chronik_storage::{Installer, Rebuild};
+use chronik_storage::{Installer, ManifestSegment, Rebuild};
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tracing::{debug, info};
@@ -114,8 +114,11 @@ async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, Fe
     let mut failure = FetchError::NoPeer;
     let peers = describe_peers(shared, replica, sealed_end, &mut failure).await;
     hand_over_first(replica, &peers).await;
-    repair_each(shared, replica, peers.is_empty() && !failure.is_unfit()).await?;
-    repair_each_compacted(shared, replica, &peers).await?;
+    let peers_are_silent = peers.is_empty() && !failure.is_unfit();
+    repair_each(shared, replica, peers_are_silent).await?;
+    if !peers_are_silent {
+        repair_each_compacted(shared, replica).await?;
+    }
     if !replica.log().is_damaged() {
         return Ok(true);
     }
@@ -196,26 +199,21 @@ async fn repair_each(
 
 /// Replaces each damaged compacted segment by what a peer has left of its entries, as long as that is safe. Otherwise
 /// the whole compacted part has to be replaced, which includes the later segments.
-async fn repair_each_compacted(
-    shared: &Shared,
-    replica: &Replica,
-    peers: &[Peer],
-) -> Result<(), FetchError> {
+async fn repair_each_compacted(shared: &Shared, replica: &Replica) -> Result<(), FetchError> {
     let mut from_index = 0;
-    'segments: while let Some(damaged) = replica.log().damaged_compacted_segment(from_index) {
-        from_index = damaged.next_index;
-        for (source, _) in peers {
-            let repair = async {
-                let (log, described) = (
-                    replica.log().clone(),
-                    source.describe_range(&damaged).await?,
-                );
-                let begun =
-                    blocking(move || log.begin_compacted_repair(&damaged, described.manifest));
-                replace(shared, replica, begun.await?, std::slice::from_ref(source)).await
+    while let Some(damaged) = replica.log().damaged_compacted_segment(from_index) {
+        for broker in others(shared, replica).concat() {
+            let source = peer(shared, replica, broker, damaged.next_index - 1);
+            let Ok(source) = source else { continue };
+            let repaired = match repair_compacted(shared, replica, damaged, &source).await {
+                // The peer has compacted again since it described the entries.
+                Err(error) if error.is_refusal() => {
+                    repair_compacted(shared, replica, damaged, &source).await
+                }
+                other => other,
             };
-            match repair.await {
-                Ok(()) => continue 'segments,
+            match repaired {
+                Ok(()) => break,
                 Err(error @ FetchError::LacksRoom(_)) => return Err(error),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
@@ -224,9 +222,25 @@ async fn repair_each_compacted(
                 }
             }
         }
-        break;
+        // Even if no peer has helped, retention may have deleted the segment.
+        if replica.log().damaged_compacted_segment(from_index) == Some(damaged) {
+            break;
+        }
+        from_index = damaged.next_index;
     }
     Ok(())
+}
+
+async fn repair_compacted(
+    shared: &Shared,
+    replica: &Replica,
+    damaged: ManifestSegment,
+    source: &CatchUpSource,
+) -> Result<(), FetchError> {
+    let manifest = source.describe_range(&damaged).await?.manifest;
+    let log = replica.log().clone();
+    let begun = blocking(move || log.begin_compacted_repair(&damaged, manifest)).await?;
+    replace(shared, replica, begun, std::slice::from_ref(source)).await
 }
 
 /// Keeps the latest error, unless an earlier one has shown that a peer's files do not fit.

@@ -1,7 +1,8 @@
 //! A damaged compacted segment is replaced by the same offsets of a replica that has compacted differently: no key
 //! loses its last value, and none comes back after its tombstone.
 
-use chronik_storage::{Installer, ManifestSegment, Rebuild};
+use chronik_storage::{Installer, LogManifest, ManifestSegment, Rebuild};
+use chronik_types::cluster_level::ClusterLevel;
 
 use super::*;
 
@@ -22,14 +23,21 @@ fn with_damage(
     (disk, storage, log)
 }
 
+/// The first damaged segment, and what the peer has left of it.
+fn describe_damaged(
+    log: &PartitionLog,
+    peer: &PartitionLog,
+) -> Result<(ManifestSegment, LogManifest), StorageError> {
+    let damaged = log.damaged_compacted_segment(0).unwrap();
+    let indexes = damaged.first_index..damaged.next_index;
+    let manifest = peer.describe_range(indexes, damaged.base_offset..damaged.next_offset)?;
+    Ok((damaged, manifest))
+}
+
 /// Returns the bytes of records that were fetched.
 fn repair(log: &PartitionLog, peer: &PartitionLog) -> Result<u64, StorageError> {
-    let damaged: ManifestSegment = log.damaged_compacted_segment(0).unwrap();
-    let (indexes, offsets) = (
-        damaged.first_index..damaged.next_index,
-        damaged.base_offset..damaged.next_offset,
-    );
-    let export = Export::of(peer, peer.describe_range(indexes, offsets)?);
+    let (damaged, manifest) = describe_damaged(log, peer)?;
+    let export = Export::of(peer, manifest);
     let (installer, rebuild): (Installer, Rebuild) =
         log.begin_compacted_repair(&damaged, export.manifest().clone())?;
     let segments = &export.manifest().segments;
@@ -95,6 +103,24 @@ fn a_replica_that_has_compacted_less_is_refused() {
     compact_all(&peer, 100);
     repair(&log, &peer).unwrap();
     assert_eq!(shown(&log), ["2:b=2", "4:c=1"]);
+}
+
+#[test]
+fn a_description_of_level_4_is_refused() {
+    let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([100, 100]);
+    for log in [&log, &peer] {
+        write(log, &[("a", "1"), ("b", "1"), ("b", "2")]);
+        compact_all(log, 100);
+    }
+    let (_, _storage, log) = with_damage(&disk, storage, Offset(0));
+    let (damaged, manifest) = describe_damaged(&log, &peer).unwrap();
+    let manifest = LogManifest::decode(&manifest.encode(ClusterLevel::V0_4)).unwrap();
+    let refused = log.begin_compacted_repair(&damaged, manifest).map(drop);
+    assert!(
+        matches!(refused, Err(StorageError::NotRebuilt { .. })),
+        "{refused:?}"
+    );
+    repair(&log, &peer).unwrap();
 }
 
 /// The damaged replica has removed the transaction's marker, which the other one's tombstone would need.
