@@ -63,20 +63,12 @@ fn retention_goes_on_during_a_throttled_move() {
     aged.throttle(HELD_BYTES_PER_SECOND);
     aged.start_move(&[1, 2, 4]);
     aged.wait_until_copied(4, 1);
-    for _ in 0..6 {
-        aged.write_segments(4);
+    // Each round replaces all that is retained. A deletion may wait briefly for a copy that has just begun.
+    for _ in 0..3 {
+        aged.write_segments(8);
         aged.wait_until_stored(&[1, 2, 3]);
-        wait_for("the log start to follow", DEADLINE, || {
-            let kept = aged.log.end - aged.log.kcat.offset_at(-2)?.cast_unsigned();
-            holds(kept * RECORD_BYTES < bytes + 2 * SEGMENT_BYTES, kept)
-        });
+        aged.wait_until_trimmed(&[1, 2, 3], bytes);
     }
-    // The files may be three rounds behind the log start.
-    for broker in [1, 2, 3] {
-        let what = "kept by an old replica during a move";
-        assert_at_most(what, aged.size(broker), bytes + 14 * SEGMENT_BYTES);
-    }
-    aged.wait_until_trimmed(&[1, 2, 3], bytes);
     let moving = aged.rest.reassignment(TOPIC).unwrap();
     assert!(moving.is_some(), "the move was not held");
     let held = aged.received_bytes(4);
