@@ -17,7 +17,6 @@ mod counters;
 mod driver;
 mod flusher;
 mod recovery;
-mod remover;
 mod scrub;
 
 mod budget;

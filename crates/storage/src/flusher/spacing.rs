@@ -10,6 +10,7 @@ use crate::checkpoint::GroupCheckpoint;
 use crate::config::StorageConfig;
 use crate::error::StorageError;
 use crate::partition_log::MissedPrewrites;
+use crate::partition_log::remover::Removal;
 
 /// Bytes between two checkpoints for each of their fsyncs.
 const BYTES_PER_SYNC: u64 = 512 << 10;
@@ -106,6 +107,17 @@ impl Flusher {
             self.begin_checkpoint(live[0]);
         }
         Ok(())
+    }
+
+    /// Takes back the reasons for which the WAL may have more files than usual, because its disk is full.
+    pub(super) fn shrink_wal(&mut self) {
+        // What was relocated has probably reached its segments since.
+        let logs = self.logs.all().into_iter();
+        let pinned_bytes = logs.map(|log| log.lock().pinned_bytes()).sum();
+        self.spacing.relocated_bytes = self.spacing.relocated_bytes.min(pinned_bytes);
+        let remove = |path| self.core.remove_later(Removal::WalFile(path));
+        self.wal_files.end_stretch(remove);
+        self.core.signals.checkpoint_if_due();
     }
 
     pub(super) fn backlog(&self) -> Backlog {

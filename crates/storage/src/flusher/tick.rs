@@ -1,6 +1,7 @@
-//! Work that follows writes after a delay: the fsync of `wal-end`, and a checkpoint once prewrites have stopped.
+//! Work that follows writes after a delay: the fsync of `wal-end`, and a checkpoint once prewrites have stopped or the
+//! WAL's disk is full.
 //!
-//! Invariant: only a write or pending work asks for a tick, so the ticks of an idle storage end.
+//! Invariant: only a write, a refused one or pending work asks for a tick, so the ticks of an idle storage end.
 
 use super::Flusher;
 use crate::error::StorageError;
@@ -47,6 +48,9 @@ impl Flusher {
         self.core.poison.check()?;
         if let Some(took) = self.core.wal_end.sync().filter(|_| !self.core.is_driven) {
             self.core.prewriter.cost.probed(took);
+        }
+        if self.core.space.of_wal().space().is_full && self.core.wal.check_open().is_ok() {
+            self.shrink_wal();
         }
         let used_bytes = self.wal_files.used_bytes();
         let is_busy = used_bytes - std::mem::replace(&mut self.quiet.wal_used_bytes, used_bytes)

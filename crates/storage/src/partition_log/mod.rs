@@ -10,6 +10,7 @@ mod flush;
 mod located;
 mod prewrite;
 mod read;
+pub mod remover;
 mod replacement;
 pub mod replay;
 mod segment_list;
@@ -341,7 +342,7 @@ impl PartitionLog {
     /// `Full`: the disk has no room for this many bytes of new records. Refuse them before they get
     /// an offset. Clears by itself when there is room again.
     pub fn check_room(&self, new_bytes: usize) -> Result<(), StorageError> {
-        self.log.core.space.check(new_bytes)
+        self.shrink_wal_unless(self.log.core.space.check(new_bytes))
     }
 
     /// Whether the disk that has the segments has reached its reserve.
@@ -353,7 +354,12 @@ impl PartitionLog {
     /// back. Half of the reserve is kept for them, so that records that were in flight when the
     /// disks filled up still reach all replicas.
     pub fn check_room_to_follow(&self, new_bytes: usize) -> Result<(), StorageError> {
-        self.log.core.space.check_reserve(new_bytes)
+        self.shrink_wal_unless(self.log.core.space.check_reserve(new_bytes))
+    }
+
+    /// Normally, appends make the WAL recycle its files. On a full disk, their refusals have to.
+    fn shrink_wal_unless(&self, room: Result<(), StorageError>) -> Result<(), StorageError> {
+        room.inspect_err(|_| self.log.core.signals.tick_later())
     }
 
     /// Whether there is memory for a leader to propose another entry while `own_bytes` wait for their commit.

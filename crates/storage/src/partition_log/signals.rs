@@ -227,12 +227,14 @@ impl Signals {
         self.signal(|pending| pending.store_marks = true);
     }
 
+    /// Called for every refused append too, so only the first call wakes the flusher.
     pub fn tick_later(&self) {
-        self.signal(|pending| {
-            pending
-                .tick_at
-                .get_or_insert_with(|| Instant::now() + TICK_DELAY);
-        });
+        let mut pending = self.inner.lock();
+        if pending.tick_at.is_none() {
+            pending.tick_at = Some(Instant::now() + TICK_DELAY);
+            drop(pending);
+            self.changed.notify_one();
+        }
     }
 
     pub fn retry_after(&self, delay: Duration) {

@@ -23,7 +23,7 @@ use crate::disk::{Disk, read_all};
 use crate::error::StorageError;
 use crate::manifest::{LogManifest, SegmentFile};
 use crate::partition_log::core::Core;
-use crate::remover::Removal;
+use crate::partition_log::remover::Removal;
 use crate::segment::{dir_of, file_name};
 use crate::unfinished::{BegunCopy, Received};
 

@@ -107,6 +107,16 @@ impl WalFiles {
         self.inner.lock().is_stretched = is_stretched;
     }
 
+    /// Ends a stretch at once. `remove` gets the spares that only a stretched WAL keeps.
+    pub fn end_stretch(&self, remove: impl Fn(PathBuf)) {
+        let mut inner = self.inner.lock();
+        inner.is_stretched = false;
+        let kept = inner.spares.len().min(SPARES_MAX);
+        let surplus = inner.spares.split_off(kept);
+        drop(inner);
+        surplus.into_iter().for_each(remove);
+    }
+
     pub fn set_backed_up_from(&self, live_count: usize) {
         self.backed_up_from.store(live_count, Ordering::Relaxed);
     }

@@ -191,3 +191,42 @@ fn a_spare_wal_file_grows_with_the_use_of_the_current_one() {
     }
     assert!(used > FILE_BYTES / 4, "a whole spare after {used} bytes");
 }
+
+/// No append comes that would start the next checkpoint.
+#[test]
+fn a_full_disk_gets_back_the_wal_files_that_relocated_entries_took() {
+    let disk = FaultyDisk::new();
+    let config = StorageConfig {
+        reserve_bytes: Some(1 << 20),
+        ..small_config()
+    };
+    let (storage, driver) = Storage::open_driven(config, Arc::new(disk.clone())).unwrap();
+    let mut driven = Driven {
+        disk,
+        storage,
+        driver,
+    };
+    let log = driven.log(1);
+    while driven.storage.stats().wal_files < 6 {
+        driven.append(&log, 300);
+        driven.flush();
+    }
+    let checkpoints = driven.storage.stats().checkpoints;
+    driven.disk.set_capacity(Some(1 << 20));
+    assert!(log.check_room(1 << 20).is_err());
+    let tick = |driven: &mut Driven| {
+        driven.driver.tick().unwrap();
+        driven.flush();
+        driven.storage.stats()
+    };
+    let uncommitted = tick(&mut driven);
+    assert_eq!(uncommitted.wal_files, 6);
+    assert_eq!(uncommitted.checkpoints, checkpoints, "one frees nothing");
+
+    log.set_committed(next_index(&log) - 1);
+    log.roll().unwrap();
+    assert!(tick(&mut driven).wal_files <= 2);
+    let expected = entries(&log);
+    let storage = open(&driven.disk.crash(&mut || false));
+    assert_eq!(entries(&storage.open_log(group(1)).unwrap()), expected);
+}
