@@ -402,8 +402,12 @@ fn assert_rest_kept(rest: &Rest, release: &Path, descriptions: &[&str]) {
     let released = read(&release.join("rest-answers.txt"));
     let mut routes = Vec::from_iter(released.lines().filter_map(|line| line.split(' ').nth(1)));
     routes.dedup();
-    let answers = text_of(services::rest_answers(rest, &routes));
-    assert_kept("rest-answers.txt", &released, &answers);
+    // Rates appear with the second sample.
+    wait_quietly_for("all of rest-answers.txt", DEADLINE, || {
+        let responses = text_of(services::rest_answers(rest, &routes));
+        let gone = missing(&released, &responses);
+        holds(gone.is_empty(), gone.join("\n"))
+    });
 }
 
 /// Brokers and gateways of a release work with today's controllers, and the other way round, as long as no field or

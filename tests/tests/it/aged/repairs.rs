@@ -53,14 +53,14 @@ fn one_bad_byte_costs_one_segment() {
 #[test]
 fn one_bad_byte_in_a_compacted_log_costs_one_segment() {
     let aged = AgedCluster::compacted(scrubbing_cluster("aged-compacted-bad-byte"));
-    wait_for(
-        "all replicas to have compacted equally far",
-        DEADLINE,
-        || {
-            let sizes = [1, 2, 3].map(|broker| aged.size(broker));
-            holds(sizes == [sizes[0]; 3], format!("{sizes:?}"))
-        },
-    );
+    // Only a replica that has compacted as far can help. So all have to seal and compact their last records.
+    aged.alter("--set segment.ms=100");
+    let compacted_size = aged.written_size() * 3 / 4;
+    wait_for("all records to be compacted", DEADLINE, || {
+        let sizes = [1, 2, 3].map(|broker| aged.size(broker));
+        let is_done = sizes[0].abs_diff(compacted_size) < SEGMENT_BYTES / 40;
+        holds(is_done && sizes == [sizes[0]; 3], format!("{sizes:?}"))
+    });
     let before = aged.flip_a_bit(3);
     let fetched = aged.wait_for_repair(3) - before;
     let what = "fetched for one bad byte of a compacted log";

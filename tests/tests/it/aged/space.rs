@@ -17,13 +17,19 @@ impl AgedCluster {
     }
 }
 
-/// The disk of broker 3 fills after about 28 of 44 segments. Then the operator lowers the retention.
-fn a_full_follower_returns(test: &str, retained_segments: u64, copied_segments_max: u64) {
+/// The disk of broker 3 fills after about 28 segments. Then the operator lowers the retention, far enough to leave room
+/// for the WAL's files and spares too.
+fn a_full_follower_returns(
+    test: &str,
+    written_segments: u64,
+    retained_segments: u64,
+    copied_segments_max: u64,
+) {
     let mut cluster = Cluster::start_with(test, options());
     let disk = SmallDisk::give_to(&mut cluster, &name(3));
     let mut aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
     disk.leave_free(RESERVE_BYTES);
-    aged.write_segments(20);
+    aged.write_segments(written_segments - SEGMENTS);
     aged.wait_until_stored(&[1, 2]);
     aged.wait_for_isr(&[1, 2]);
     assert!(aged.size(3) < 32 * SEGMENT_BYTES, "the disk is not full");
@@ -44,12 +50,12 @@ fn a_full_follower_returns(test: &str, retained_segments: u64, copied_segments_m
 
 #[test]
 fn a_full_follower_deletes_a_part_of_its_log_and_returns() {
-    a_full_follower_returns("aged-full-part", 20, 0);
+    a_full_follower_returns("aged-full-part", 36, 12, 0);
 }
 
 #[test]
 fn a_full_follower_deletes_all_of_its_log_and_returns() {
-    a_full_follower_returns("aged-full-all", 8, 10);
+    a_full_follower_returns("aged-full-all", 44, 8, 10);
 }
 
 #[test]
