@@ -28,6 +28,8 @@ use tonic::Status;
 use tracing::info;
 use uuid::Uuid;
 
+use crate::reporter::{CatchUpReport, PendingReport, ReportError, ReportSink};
+
 /// Identity and address of this broker.
 #[derive(Debug, Clone)]
 pub struct BrokerRegistration {
@@ -60,32 +62,6 @@ impl HeldLogs {
     pub fn new(held: impl Fn() -> Vec<(RaftGroupId, Option<u64>)> + Send + Sync + 'static) -> Self {
         Self(Arc::new(held))
     }
-}
-
-/// The progress of replicas that are behind, as far as this broker leads or holds them.
-#[derive(Default)]
-pub struct CatchUpReport {
-    /// The replicas that are being added to partitions led here.
-    pub moves: Vec<v1::MoveProgress>,
-    /// The other followers of partitions led here that are behind.
-    pub lagging: Vec<v1::MoveProgress>,
-    /// The copies that this broker fetches.
-    pub copies: Vec<v1::CopyProgress>,
-}
-
-impl CatchUpReport {
-    pub fn is_empty(&self) -> bool {
-        self.moves.is_empty() && self.lagging.is_empty() && self.copies.is_empty()
-    }
-}
-
-/// Why a report got no result.
-#[derive(Debug, thiserror::Error)]
-pub enum ReportError {
-    #[error("the broker is not registered")]
-    NotRegistered,
-    #[error("no controller answered: {0}")]
-    Unavailable(Box<Status>),
 }
 
 /// Cheap to clone; clones share one client.
@@ -191,40 +167,9 @@ impl ControllerClient {
         self.session.current()
     }
 
-    /// Records that the broker runs exactly the replicas that this revision assigns to it.
-    pub fn acted_on(&self, revision: u64) {
-        let acted = &self.broker.acted_revision;
-        acted.store(revision, Ordering::Relaxed);
-    }
-
-    /// Reports the partitions led here, and the progress of replicas. An error means that no results arrived.
-    pub async fn report(
-        &self,
-        reports: Vec<v1::PartitionReport>,
-        progress: CatchUpReport,
-    ) -> Result<Vec<v1::PartitionReportResult>, ReportError> {
-        let epoch = *self.session.current().borrow();
-        let epoch = epoch.ok_or(ReportError::NotRegistered)?;
-        let request = v1::ReportPartitionsRequest {
-            broker_id: self.broker.registration.broker_id.0,
-            broker_epoch: epoch.0,
-            reports,
-            progress: progress.moves,
-            lagging: progress.lagging,
-            copies: progress.copies,
-        };
-        let report =
-            |channel| async move { rpc::sessions(channel).report_partitions(request).await };
-        let response = self.client.controllers().ask_once(CALL_TIMEOUT, report);
-        let response = response
-            .await
-            .map_err(|status| ReportError::Unavailable(Box::new(status)))?
-            .into_inner();
-        if response.fenced {
-            self.session.lost(epoch);
-            return Err(ReportError::NotRegistered);
-        }
-        Ok(response.results)
+    /// The revision that heartbeats report. `reconcile` sets it.
+    pub fn acted_revision(&self) -> Arc<AtomicU64> {
+        self.broker.acted_revision.clone()
     }
 
     /// Also succeeds if the topic exists, or has no leader yet. The error is the cause in words.
@@ -263,6 +208,33 @@ impl ControllerClient {
     pub fn stopped(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.client.stopped().await;
+        })
+    }
+}
+
+impl ReportSink for ControllerClient {
+    fn report(&self, reports: Vec<v1::PartitionReport>, progress: CatchUpReport) -> PendingReport {
+        let own = self.clone();
+        Box::pin(async move {
+            let epoch = *own.session.current().borrow();
+            let epoch = epoch.ok_or(ReportError::NotRegistered)?;
+            let request = v1::ReportPartitionsRequest {
+                broker_id: own.broker.registration.broker_id.0,
+                broker_epoch: epoch.0,
+                reports,
+                progress: progress.moves,
+                lagging: progress.lagging,
+                copies: progress.copies,
+            };
+            let report =
+                |channel| async move { rpc::sessions(channel).report_partitions(request).await };
+            let response = own.client.controllers().ask_once(CALL_TIMEOUT, report).await;
+            let response = response.map_err(|status| ReportError::Unavailable(Box::new(status)))?;
+            if response.get_ref().fenced {
+                own.session.lost(epoch);
+                return Err(ReportError::NotRegistered);
+            }
+            Ok(())
         })
     }
 }

@@ -16,12 +16,15 @@ mod plan;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use chronik_broker_replication::timing::RaftTiming;
 use chronik_storage::Storage;
 use chronik_telemetry::step::Step;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::incarnation::have_same_lock;
 use futures::StreamExt;
@@ -43,11 +46,10 @@ use chronik_broker_replication::leadership::{GroupEvent, ReplicaAssignment};
 use chronik_broker_replication::peers::Peers;
 use chronik_broker_replication::replica::{PartitionState, ReplicaDependencies};
 use chronik_broker_replication::replicas::Replicas;
-use chronik_client::ClusterView;
+use chronik_client::{ChangeTraces, ClusterView};
 
 use self::open::{close_one, open_logs, open_one};
 use self::plan::{Logs, Opened, Plan, Trust, note_adopted, plan, trust};
-use crate::controller_client::ControllerClient;
 
 /// Replicas opened or closed at the same time.
 const PARALLEL_MAX: usize = 64;
@@ -67,7 +69,11 @@ pub struct ReconcileOptions {
     pub replicas: Replicas,
     pub peers: Peers,
     pub timing: RaftTiming,
-    pub client: ControllerClient,
+    /// The address with which this broker registers.
+    pub rpc_address: String,
+    pub traces: ChangeTraces,
+    /// Set to each revision whose assignment the broker runs exactly.
+    pub acted_revision: Arc<AtomicU64>,
     pub groups: mpsc::UnboundedSender<GroupEvent>,
     pub dependencies: ReplicaDependencies,
     /// The number of replicas that are assigned to this broker but do not run.
@@ -105,13 +111,12 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    pub fn new(options: ReconcileOptions) -> anyhow::Result<Self> {
-        let saved = options.client.view().borrow().image.clone();
-        let own = options.client.registration();
+    /// `saved` is the image that the broker has found on its disk.
+    pub fn new(options: ReconcileOptions, saved: &ClusterImage) -> anyhow::Result<Self> {
         // A copy of a whole disk looks like the disk after a reboot. At another address, the original may still work
         // with some of the peers.
         if saved.brokers.get(&options.broker_id).is_some_and(|last| {
-            last.rpc_address != own.rpc_address
+            last.rpc_address != options.rpc_address
                 && have_same_lock(last.incarnation_id, options.incarnation) == Some(false)
         }) {
             warn!(
@@ -186,7 +191,7 @@ impl Reconciler {
 
     /// A pass appears in the trace of each change that it sees first. What it starts belongs to the last of them.
     async fn reconcile_traced(&mut self, view: &ClusterView) -> bool {
-        let causes = self.options.client.traces().take_until(view.image.revision);
+        let causes = self.options.traces.take_until(view.image.revision);
         let mut steps = Vec::from_iter(
             causes
                 .iter()
@@ -224,7 +229,7 @@ impl Reconciler {
             // Any change may decide about a kept log or a lost replica.
             let is_settled = self.kept.is_empty() && self.lost.is_empty();
             if !change.moved && is_settled && self.done == Some(trust) {
-                self.options.client.acted_on(view.image.revision);
+                self.acted_on(view.image.revision);
                 return true;
             }
             self.done = None;
@@ -272,10 +277,15 @@ impl Reconciler {
             }
             if complete {
                 self.done = Some(trust);
-                self.options.client.acted_on(view.image.revision);
+                self.acted_on(view.image.revision);
             }
             complete
         })
+    }
+
+    fn acted_on(&self, revision: u64) {
+        let acted = &self.options.acted_revision;
+        acted.store(revision, Ordering::Relaxed);
     }
 
     /// Publishes changes to replicas that keep running.

@@ -249,14 +249,16 @@ impl Parts {
         let meter = memory
             .clone()
             .register(&mut registry, storage.clone(), tier.cached_bytes());
-        let reconciler = Reconciler::new(ReconcileOptions {
+        let reconcile_options = ReconcileOptions {
             broker_id,
             incarnation,
             storage: storage.clone(),
             replicas: replicas.clone(),
             peers: peers.clone(),
             timing: config.replication.raft_timing(),
-            client: client.clone(),
+            rpc_address: client.registration().rpc_address.clone(),
+            traces: client.traces().clone(),
+            acted_revision: client.acted_revision(),
             groups: groups_sender,
             dependencies: ReplicaDependencies {
                 peer_disks: Some(peers.disks()),
@@ -280,7 +282,8 @@ impl Parts {
             forced_recoveries: metrics.forced_recoveries.clone(),
             missing: missing.clone(),
             stop: stop.clone(),
-        })?;
+        };
+        let reconciler = Reconciler::new(reconcile_options, &image.load())?;
         let coordinator_resources = CoordinatorResources::new(shards.count(), memory.loads.clone());
         let groups = Arc::new(ConsumerGroups::new(
             config.consumer_groups.clone(),
@@ -481,7 +484,7 @@ impl Parts {
         let reporter = ReporterOptions {
             broker_id: self.broker_id,
             lag_max: Duration::from_millis(settings.replica_lag_time_max_ms),
-            client: self.client.clone(),
+            controllers: Arc::new(self.client.clone()),
             view: self.client.view(),
             links: self.peers.links(),
             led,
@@ -494,7 +497,7 @@ impl Parts {
             storage: self.storage.clone(),
             replicas: self.replicas.clone(),
             view: self.client.view(),
-            cluster: self.client.cluster(),
+            connector: Arc::new(self.client.cluster()),
             behind: self.behind,
             bytes_per_second: NonZeroU64::new(config.log.copy_bytes_per_second),
             parallel_max: config.log.copies_max,

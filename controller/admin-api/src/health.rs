@@ -84,6 +84,14 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     })
 }
 
+/// The problems that follow from the image and the brokers' reports alone. `describe_health` has these among its own.
+pub fn problems_in_reports(survey: &BrokerReports) -> Vec<dto::HealthProblem> {
+    let mut problems = member_problems(&survey.image);
+    problems.extend(brokers::problems(survey));
+    problems.extend(partition_problems(survey));
+    problems
+}
+
 /// Brokers and gateways.
 fn member_problems(image: &ClusterImage) -> Vec<dto::HealthProblem> {
     let mut problems = Vec::new();

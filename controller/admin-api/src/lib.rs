@@ -56,6 +56,8 @@ use tokio::sync::Semaphore;
 
 use crate::api::Api;
 use crate::guard::Guard;
+pub use crate::health::problems_in_reports;
+pub use crate::survey::BrokerReports;
 
 /// The document of `/openapi.json`, with these routes of features.
 pub fn description(of_features: Vec<RouteTable<()>>) -> serde_json::Value {

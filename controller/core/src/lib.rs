@@ -3,7 +3,7 @@
 //! Invariant: this crate names no feature. Features implement `feature::Feature`, and `chronik-controller` lists them.
 
 // Rules and plans, which call no other process.
-mod liveness;
+pub mod liveness;
 pub mod placement;
 pub mod sample;
 pub mod visible;

@@ -59,6 +59,14 @@ impl Driver {
         self.flusher.lock().step()
     }
 
+    /// Runs the flusher's tick or retry if the clock says that one is due.
+    pub fn step_timers(&mut self) {
+        let mut flusher = self.flusher.lock();
+        if let Some(work) = flusher.core.signals.try_next_timed() {
+            flusher.work(work);
+        }
+    }
+
     /// Does what the flusher does a second after a write.
     pub fn tick(&mut self) -> Result<(), StorageError> {
         let mut flusher = self.flusher.lock();

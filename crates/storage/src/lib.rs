@@ -73,6 +73,8 @@ pub use poison::Failed;
 pub use recovery::SetAside;
 pub use space::FreeSpace;
 pub use storage::Storage;
-pub use thread_pool::{ThreadPool, in_parallel};
+#[cfg(feature = "testing")]
+pub use thread_pool::simulate_threads;
+pub use thread_pool::{ThreadPool, in_parallel, spawn_blocking};
 pub use transfer::{DecoderStep, EntryDecoder, Installer, Rebuild, SegmentSource, WantedSegment};
 pub use wal::{WalProgress, WriteBatch};

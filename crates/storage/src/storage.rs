@@ -96,8 +96,7 @@ impl Storage {
     }
 
     /// Like `open`, but without threads: the returned driver does their work step by step, for
-    /// simulations. Nothing becomes durable without it. Use the driver's `close` and `delete_logs`;
-    /// those of `Storage` would block forever.
+    /// simulations. Nothing becomes durable without it. Use the driver's `close`; that of `Storage` would block forever.
     #[cfg(feature = "testing")]
     pub fn open_driven(
         config: StorageConfig,

@@ -12,12 +12,39 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle};
 
 use crate::error::StorageError;
 use crate::pace::{Priority, set_priority};
 
 const ITEMS_PER_THREAD: usize = 4;
+
+#[cfg(feature = "testing")]
+thread_local! {
+    static SIMULATED_DELAY: std::cell::Cell<Option<fn() -> Duration>> = const { std::cell::Cell::new(None) };
+}
+
+/// From now on, blocking work that this thread starts runs on this thread, after a `delay` of its runtime's clock. A
+/// simulation needs that, because the order of its tasks must not depend on the speed of other threads.
+#[cfg(feature = "testing")]
+pub fn simulate_threads(delay: fn() -> Duration) {
+    SIMULATED_DELAY.set(Some(delay));
+}
+
+/// Tokio's function of this name, except in a simulation.
+pub fn spawn_blocking<R: Send + 'static>(
+    work: impl FnOnce() -> R + Send + 'static,
+) -> JoinHandle<R> {
+    #[cfg(feature = "testing")]
+    if let Some(delay) = SIMULATED_DELAY.get() {
+        let delayed: std::pin::Pin<Box<dyn Future<Output = R> + Send>> = Box::pin(async move {
+            tokio::time::sleep(delay()).await;
+            work()
+        });
+        return tokio::spawn(delayed);
+    }
+    tokio::task::spawn_blocking(work)
+}
 
 /// Starts the items in order, and returns their results in that order. Each of the `permits` is held by one blocking
 /// thread of the current runtime, and there must be at least one. If the future is dropped, no further item begins.
@@ -59,6 +86,10 @@ pub struct ThreadPool {
 impl ThreadPool {
     /// Without a `priority`, a thread has that of the caller that made it start.
     pub fn new(name: &str, threads_max: usize, priority: Option<Priority>) -> io::Result<Self> {
+        #[cfg(feature = "testing")]
+        if SIMULATED_DELAY.get().is_some() {
+            return Ok(ThreadPool::without_threads());
+        }
         let runtime = Builder::new_current_thread()
             .max_blocking_threads(threads_max)
             .thread_keep_alive(Duration::MAX)

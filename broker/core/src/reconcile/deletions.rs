@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
+use chronik_broker_replication::disk::blocking;
 use chronik_storage::Storage;
 use chronik_types::id::RaftGroupId;
 use tokio::task::JoinSet;
@@ -68,7 +69,8 @@ impl Deletions {
 
     fn start(&mut self, groups: Vec<RaftGroupId>) {
         let storage = self.storage.clone();
-        self.batch.spawn_blocking(move || delete(&storage, groups));
+        let deleted = blocking::spawn(move || delete(&storage, groups));
+        self.batch.spawn(async { deleted.await.unwrap_or_default() });
     }
 
     /// Waits for the running batch, if there is one. Returns whether it has deleted its logs.

@@ -1,11 +1,12 @@
 //! Reports leaders and follower states to the controllers until the cluster image agrees.
 //!
 //! Invariant: level-triggered. A report is sent as long as the image differs from the actual state, whatever the cause.
-//! So a lost answer or a refused compare-and-set needs no special handling.
+//! So a lost response or a refused compare-and-set needs no special handling.
 
 mod led;
 mod report;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker_replication::leadership::LeadershipEvent;
@@ -19,10 +20,10 @@ use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tracing::debug;
 
 use self::led::LedTable;
-use crate::controller_client::{CatchUpReport, ControllerClient, ReportError};
 
 /// How often partitions that are not settled are checked. Each active partition is among them, so the time is longer
 /// after a scan of many. Otherwise their checks would outnumber their batches. A change of the ISR takes up to two
@@ -46,7 +47,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 pub struct ReporterOptions {
     pub broker_id: BrokerId,
     pub lag_max: Duration,
-    pub client: ControllerClient,
+    pub controllers: Arc<dyn ReportSink>,
     pub view: watch::Receiver<ClusterView>,
     pub links: watch::Receiver<LinkTable>,
     pub led: mpsc::UnboundedReceiver<LeadershipEvent>,
@@ -54,6 +55,40 @@ pub struct ReporterOptions {
     pub copies: CopiesInProgress,
     pub metrics: BrokerMetrics,
     pub stop: CancellationToken,
+}
+
+/// Takes the reports to the controllers.
+pub trait ReportSink: Send + Sync {
+    /// Reports the partitions led here, and the progress of replicas. The next image shows what was accepted.
+    fn report(&self, reports: Vec<v1::PartitionReport>, progress: CatchUpReport) -> PendingReport;
+}
+
+pub type PendingReport = BoxFuture<'static, Result<(), ReportError>>;
+
+/// The progress of replicas that are behind, as far as this broker leads or holds them.
+#[derive(Default)]
+pub struct CatchUpReport {
+    /// The replicas that are being added to partitions led here.
+    pub moves: Vec<v1::MoveProgress>,
+    /// The other followers of partitions led here that are behind.
+    pub lagging: Vec<v1::MoveProgress>,
+    /// The copies that this broker fetches.
+    pub copies: Vec<v1::CopyProgress>,
+}
+
+impl CatchUpReport {
+    fn is_empty(&self) -> bool {
+        self.moves.is_empty() && self.lagging.is_empty() && self.copies.is_empty()
+    }
+}
+
+/// Why a report may not have been taken.
+#[derive(Debug, thiserror::Error)]
+pub enum ReportError {
+    #[error("the broker is not registered")]
+    NotRegistered,
+    #[error("no controller responded: {0}")]
+    Unavailable(Box<Status>),
 }
 
 fn send_interval(reports: usize) -> Duration {
@@ -71,8 +106,6 @@ fn scan_interval(scanned: usize, lag_max: Duration) -> Duration {
         .clamp(SCAN_INTERVAL, SCAN_INTERVAL_MAX)
 }
 
-type Sending = BoxFuture<'static, Result<Vec<v1::PartitionReportResult>, ReportError>>;
-
 /// Runs until the token is cancelled.
 pub fn run_reporter(options: ReporterOptions) -> BoxFuture<'static, ()> {
     Box::pin(report_changes(options))
@@ -85,7 +118,7 @@ async fn report_changes(mut options: ReporterOptions) {
     table.links_changed(options.links.borrow_and_update().clone());
     table.image_changed(options.view.borrow_and_update().image.clone());
     let mut copy_count = options.copies.count();
-    let mut sending: Option<Sending> = None;
+    let mut sending: Option<PendingReport> = None;
     let mut scan_at: Option<Instant> = None;
     let mut scanned = 0;
     // Earliest time of the next call.
@@ -158,10 +191,7 @@ async fn report_changes(mut options: ReporterOptions) {
             if !(reports.is_empty() && progress.is_empty()) {
                 send_from = now + send_interval(reports.len());
                 options.metrics.reports.inc_by(reports.len() as u64);
-                let client = options.client.clone();
-                sending = Some(Box::pin(
-                    async move { client.report(reports, progress).await },
-                ));
+                sending = Some(options.controllers.report(reports, progress));
             }
         }
         if scan_at.is_none() && (!table.is_settled() || *copy_count.borrow() > 0) {

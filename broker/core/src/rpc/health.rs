@@ -47,7 +47,6 @@ impl v1::broker_health_server::BrokerHealth for HealthService {
         if request.get_ref().version_only {
             return Ok(Response::new(self.identity()));
         }
-        // It queries the disk and locks every log.
         let service = self.clone();
         let report = blocking::spawn(move || service.report()).await;
         report
@@ -65,7 +64,8 @@ impl HealthService {
         }
     }
 
-    fn report(&self) -> v1::DescribeHealthResponse {
+    /// It queries the disk and locks every log.
+    pub fn report(&self) -> v1::DescribeHealthResponse {
         let image = self.view.borrow().image.clone();
         let links = self.links.borrow().clone();
         let folders = self.storage.folders();

@@ -34,5 +34,5 @@ where
 }
 
 fn spawn_boxed(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
-    tokio::task::spawn_blocking(work)
+    chronik_storage::spawn_blocking(work)
 }

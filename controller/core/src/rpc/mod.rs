@@ -2,7 +2,7 @@
 
 pub mod decisions;
 pub mod rest;
-pub(crate) mod sessions;
+pub mod sessions;
 pub(crate) mod settings;
 pub mod watch;
 

@@ -303,7 +303,7 @@ fn check_length(field: &'static str, text: &str) -> Result<(), Status> {
     )))
 }
 
-fn report_from_wire(report: &v1::PartitionReport) -> PartitionReport {
+pub fn report_from_wire(report: &v1::PartitionReport) -> PartitionReport {
     let caught_up = report
         .replicas
         .iter()

@@ -2,5 +2,6 @@
 //! operators and drains, and `balancer` acts by itself.
 
 pub mod balancer;
+pub mod planner;
 pub mod run;
 mod unsettled;

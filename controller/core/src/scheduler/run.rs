@@ -2,11 +2,8 @@
 //! changes. Without an operator's request, only this loop decides that a healthy partition should get another leader.
 //! The brokers carry the change out.
 //!
-//! Invariant: a new leading controller gets all state of the loop from the image, except for three durations, which it
-//! measures again: how long brokers have been live, how long they have been behind, and how long partitions have had no
-//! leader. The loop sleeps while nothing changes, and plans on another thread.
+//! Invariant: the loop sleeps while nothing changes, and plans on another thread.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,15 +13,11 @@ use chronik_controller_metadata::limits::off_thread;
 use chronik_controller_metadata::raft::ProposeError;
 use chronik_telemetry::trace::within;
 use chronik_types::cluster_image::{ClusterImage, Drain, Partition};
-use chronik_types::epoch::BrokerEpoch;
-use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
 use super::balancer;
-use super::unsettled::Unsettled;
+use super::planner::PlacementPlanner;
 use crate::controller::Controller;
-use crate::placement::plan::{
-    PlanConditions, Scope, activations, drain_moves, has_live_majority, wanted_leaders,
-};
+use crate::placement::plan::{PlanConditions, Scope, drain_moves};
 use crate::sample::ClusterUsage;
 
 /// Pause between two passes while the image keeps changing.
@@ -37,13 +30,6 @@ const BLOCKED_RETRY: Duration = Duration::from_secs(3);
 const DRAIN_MOVES_MAX: usize = 1_000;
 /// Most moves of one rebalance for each task. Together they fit into one request.
 const REBALANCE_MOVES_MAX: usize = 50_000;
-/// Longest time for which a broker gets no leadership back because some of its replicas are
-/// behind, and for which no broker does because partitions have no leader.
-const RECOVERY_MAX: Duration = Duration::from_secs(600);
-/// Longest wait for one partition that could have a leader but has none.
-const ELECTION_MAX: Duration = Duration::from_secs(60);
-/// Most leader changes in one command.
-const LEADERS_MAX: usize = 1_000;
 
 /// Runs while this controller leads, until dropped.
 pub async fn run(controller: &Controller) {
@@ -61,7 +47,9 @@ pub(super) async fn pause_after_scan(took: Duration) {
 
 async fn follow_changes(controller: &Controller) {
     let mut images = controller.feed().subscribe();
-    let mut state = (Unsettled::default(), Settling::default());
+    let config = controller.config();
+    let copies_max = config.balancer.copies_per_broker_max;
+    let mut planner = PlacementPlanner::new(copies_max, config.leader_balance_delay());
     let mut seen = controller.image().revision;
     loop {
         let (image, own, begun) = (
@@ -75,15 +63,13 @@ async fn follow_changes(controller: &Controller) {
             .traces
             .latest_between(seen, image.revision);
         seen = image.revision;
-        let planned = off_thread(move || (plan_pass(&own, &image, &mut state, begun), state));
+        let planned = off_thread(move || (plan_pass(&own, &image, &mut planner, begun), planner));
         let Ok((commands, returned)) = planned.await else {
             return;
         };
-        state = returned;
+        planner = returned;
         let pause = INTERVAL.max(begun.elapsed());
-        let mut again_at = state
-            .1
-            .next(controller.config().leader_balance_delay(), begun);
+        let mut again_at = planner.next_pass_at(begun);
         if let Err(error) = within(cause, propose(controller, commands)).await {
             tracing::warn!(%error, "cannot request moves and leader changes yet");
             again_at = Some(Instant::now() + RETRY);
@@ -105,29 +91,14 @@ async fn follow_changes(controller: &Controller) {
 fn plan_pass(
     controller: &Controller,
     image: &Arc<ClusterImage>,
-    (unsettled, settling): &mut (Unsettled, Settling),
+    planner: &mut PlacementPlanner,
     now: Instant,
 ) -> Vec<Command> {
-    let (config, unsettled) = (controller.config(), unsettled.update(image));
-    settling.observe(image, &unsettled, now);
-    controller.moves().catch_ups.follow(image, &unsettled, now);
-    controller.moves().automatic = balancer::status::count_moves(&unsettled);
-    let mut commands = Vec::new();
-    let partitions = activations(image, &unsettled, config.balancer.copies_per_broker_max);
-    if !partitions.is_empty() {
-        commands.push(Command::ActivateReassignments { partitions });
-    }
-    let brokers = image.brokers.keys().copied();
-    let settled = BTreeSet::from_iter(
-        brokers.filter(|id| settling.is_settled(*id, config.leader_balance_delay(), now)),
-    );
-    let mut leaders = wanted_leaders(image, &unsettled, |id| settled.contains(&id));
-    leaders.truncate(LEADERS_MAX);
-    if !leaders.is_empty() {
-        tracing::info!(partitions = leaders.len(), "requesting leader changes");
-        commands.push(Command::SetWantedLeaders { leaders });
-    }
-    commands
+    let pass = planner.plan(image, now);
+    let mut moves = controller.moves();
+    moves.catch_ups.follow(image, &pass.unsettled, now);
+    moves.automatic = balancer::status::count_moves(&pass.unsettled);
+    pass.commands
 }
 
 async fn propose(controller: &Controller, commands: Vec<Command>) -> Result<(), ProposeError> {
@@ -213,176 +184,5 @@ pub fn conditions(controller: &Controller, usage: ClusterUsage) -> PlanCondition
         capacities: usage.capacities,
         sizes: usage.sizes,
         ..PlanConditions::default()
-    }
-}
-
-/// Since when brokers have been live or behind and partitions leaderless, as seen by this leader.
-#[derive(Default)]
-struct Settling {
-    live_since: BTreeMap<BrokerId, (BrokerEpoch, Instant)>,
-    /// Since when brokers have had replicas outside the ISR: their disks are busy catching up.
-    behind_since: BTreeMap<BrokerId, Instant>,
-    /// Partitions that could have a leader but have none, and since when. Handing over
-    /// other partitions in the meantime would slow down their elections.
-    leaderless: HashMap<RaftGroupId, Instant>,
-    /// The latest of those times.
-    leaderless_last: Option<Instant>,
-    /// Since when at least one such partition has been waited for.
-    electing_since: Option<Instant>,
-}
-
-impl Settling {
-    fn observe(&mut self, image: &ClusterImage, unsettled: &[(TopicId, &Partition)], now: Instant) {
-        self.live_since.retain(|id, _| image.is_live(*id));
-        for broker in image.brokers.values().filter(|broker| !broker.fenced) {
-            let since = self.live_since.entry(broker.broker_id);
-            let since = since.or_insert((broker.broker_epoch, now));
-            if since.0 != broker.broker_epoch {
-                *since = (broker.broker_epoch, now);
-            }
-        }
-        let partitions = || unsettled.iter().map(|(_, partition)| *partition);
-        // Replicas that are being moved are behind until they are filled, and no replica catches up without a leader.
-        let settled = partitions().filter(|p| p.leader.is_some() && p.reassignment.is_none());
-        let behind: BTreeSet<BrokerId> = settled
-            .flat_map(|partition| {
-                let brokers = partition.brokers();
-                brokers.filter(|id| !partition.isr.contains(id))
-            })
-            .collect();
-        self.behind_since.retain(|id, _| behind.contains(id));
-        for id in behind {
-            self.behind_since.entry(id).or_insert(now);
-        }
-        let leaderless = partitions().filter(|p| p.leader.is_none() && has_live_majority(image, p));
-        let leaderless: HashSet<RaftGroupId> = leaderless.map(|p| p.raft_group_id).collect();
-        self.leaderless
-            .retain(|group, _| leaderless.contains(group));
-        for group in leaderless {
-            self.leaderless.entry(group).or_insert(now);
-        }
-        self.leaderless_last = self.leaderless.values().copied().max();
-        let is_electing = self.leaderless_last > now.checked_sub(ELECTION_MAX);
-        self.electing_since = is_electing.then(|| self.electing_since.unwrap_or(now));
-    }
-
-    fn is_settled(&self, id: BrokerId, delay: Duration, now: Instant) -> bool {
-        self.settles_at(id, delay).is_some_and(|at| at <= now)
-    }
-
-    fn settles_at(&self, id: BrokerId, delay: Duration) -> Option<Instant> {
-        let (_, since) = self.live_since.get(&id)?;
-        let caught_up_at = self
-            .behind_since
-            .get(&id)
-            .map(|since| *since + RECOVERY_MAX);
-        let elected_at = self.electing_since.map(|since| since + RECOVERY_MAX);
-        let elected_at = elected_at.min(self.leaderless_last.map(|since| since + ELECTION_MAX));
-        Some((*since + delay).max(caught_up_at.max(elected_at).unwrap_or(*since)))
-    }
-
-    /// When the next broker will be settled.
-    fn next(&self, delay: Duration, now: Instant) -> Option<Instant> {
-        let brokers = self.live_since.keys();
-        let ends = brokers.filter_map(|id| self.settles_at(*id, delay));
-        ends.filter(|end| *end > now).min()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use chronik_controller_fixtures::{broker_mut, image, partition_mut};
-
-    use super::*;
-
-    fn observe(settling: &mut Settling, image: &ClusterImage, now: Instant) {
-        let image = Arc::new(image.clone());
-        settling.observe(&image, &Unsettled::default().update(&image), now);
-    }
-
-    #[test]
-    fn a_broker_settles_again_after_each_registration() {
-        let (id, delay, start) = (BrokerId(1), Duration::from_secs(3), Instant::now());
-        let image = |epoch: u64, fenced: bool| {
-            let mut image = image(1, &[]);
-            broker_mut(&mut image, 1).broker_epoch = BrokerEpoch(epoch);
-            broker_mut(&mut image, 1).fenced = fenced;
-            image
-        };
-        let mut settling = Settling::default();
-        observe(&mut settling, &image(1, false), start);
-        assert!(!settling.is_settled(id, delay, start));
-        assert_eq!(settling.next(delay, start), Some(start + delay));
-        let later = start + delay;
-        observe(&mut settling, &image(1, false), later);
-        assert!(settling.is_settled(id, delay, later));
-        assert_eq!(settling.next(delay, later), None);
-        observe(&mut settling, &image(2, false), later);
-        assert!(!settling.is_settled(id, delay, later));
-        observe(&mut settling, &image(2, true), later + delay);
-        assert!(!settling.is_settled(id, delay, later + delay));
-    }
-
-    #[test]
-    fn a_broker_gets_leadership_once_it_has_caught_up_or_after_a_time_limit() {
-        let (delay, start) = (Duration::from_secs(3), Instant::now());
-        let mut image = image(2, &[&[1, 2], &[2, 1]]);
-        let mut settling = Settling::default();
-        observe(&mut settling, &image, start);
-        let later = start + delay;
-        assert!(settling.is_settled(BrokerId(1), delay, later));
-
-        partition_mut(&mut image, 1).isr = vec![BrokerId(2)];
-        observe(&mut settling, &image, later);
-        assert!(!settling.is_settled(BrokerId(1), delay, later));
-        assert!(settling.is_settled(BrokerId(2), delay, later));
-        assert_eq!(settling.next(delay, later), Some(later + RECOVERY_MAX));
-        assert!(settling.is_settled(BrokerId(1), delay, later + RECOVERY_MAX));
-        broker_mut(&mut image, 2).fenced = true;
-        partition_mut(&mut image, 1).leader = None;
-        observe(&mut settling, &image, later);
-        assert!(
-            settling.is_settled(BrokerId(1), delay, later),
-            "there is no leader to catch up with"
-        );
-        broker_mut(&mut image, 2).fenced = false;
-        partition_mut(&mut image, 1).leader = Some(BrokerId(2));
-        partition_mut(&mut image, 1).isr.push(BrokerId(1));
-        observe(&mut settling, &image, later);
-        assert!(settling.is_settled(BrokerId(1), delay, later));
-    }
-
-    #[test]
-    fn leaderless_partitions_get_leaders_before_preferred_leaders_return() {
-        let (delay, start) = (Duration::from_secs(3), Instant::now());
-        let mut image = image(2, &[&[1, 2], &[2, 1]]);
-        let mut settling = Settling::default();
-        partition_mut(&mut image, 1).leader = None;
-        observe(&mut settling, &image, start);
-        let later = start + delay;
-        observe(&mut settling, &image, later);
-        assert!(!settling.is_settled(BrokerId(1), delay, later));
-        let given_up = start + ELECTION_MAX;
-        assert_eq!(settling.next(delay, later), Some(given_up));
-        observe(&mut settling, &image, given_up);
-        assert!(settling.is_settled(BrokerId(1), delay, given_up));
-        // This partition is no longer waited for, but the next one is.
-        partition_mut(&mut image, 0).leader = None;
-        observe(&mut settling, &image, given_up);
-        assert!(!settling.is_settled(BrokerId(1), delay, given_up));
-        partition_mut(&mut image, 0).leader = Some(BrokerId(1));
-        observe(&mut settling, &image, given_up);
-        assert!(settling.is_settled(BrokerId(1), delay, given_up));
-
-        broker_mut(&mut image, 2).fenced = true;
-        observe(&mut settling, &image, later);
-        assert!(
-            settling.is_settled(BrokerId(1), delay, later),
-            "the partition cannot elect one"
-        );
-        broker_mut(&mut image, 2).fenced = false;
-        partition_mut(&mut image, 1).leader = Some(BrokerId(2));
-        observe(&mut settling, &image, later);
-        assert!(settling.is_settled(BrokerId(1), delay, later));
     }
 }

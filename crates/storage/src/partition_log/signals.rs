@@ -131,6 +131,23 @@ impl Pending {
         self.close.take_if(|_| may_change).map(Work::Close)
     }
 
+    fn take_tick(&mut self, now: Instant) -> Option<Work> {
+        let is_running = !self.stop;
+        let due = self.tick_at.take_if(|at| is_running && *at <= now);
+        due.map(|_| Work::Tick)
+    }
+
+    fn take_retry(&mut self, now: Instant) -> Option<Work> {
+        self.next_retry_at().filter(|at| *at <= now)?;
+        self.retry_at = None;
+        Some(Work::Retry)
+    }
+
+    /// A retry trims, so it waits for the checkpoint.
+    fn next_retry_at(&self) -> Option<Instant> {
+        self.retry_at.filter(|_| self.checkpoint == Stage::Idle)
+    }
+
     fn take_urgent_change(&mut self) -> Option<Work> {
         if let Some((groups, reply)) = self.to_delete.pop_front() {
             return Some(Work::Delete(groups, reply));
@@ -307,25 +324,22 @@ impl Signals {
         self.inner.lock().take()
     }
 
+    /// A tick or a retry whose time has come.
+    #[cfg(feature = "testing")]
+    pub fn try_next_timed(&self) -> Option<Work> {
+        let (mut pending, now) = (self.inner.lock(), Instant::now());
+        pending.take_tick(now).or_else(|| pending.take_retry(now))
+    }
+
     pub fn next(&self) -> Work {
         let mut pending = self.inner.lock();
         loop {
             let now = Instant::now();
-            if !pending.stop && pending.tick_at.take_if(|at| *at <= now).is_some() {
-                return Work::Tick;
-            }
-            if let Some(work) = pending.take() {
+            let work = pending.take_tick(now).or_else(|| pending.take());
+            if let Some(work) = work.or_else(|| pending.take_retry(now)) {
                 return work;
             }
-            // A retry trims, so it waits for the checkpoint.
-            let retry_at = pending
-                .retry_at
-                .filter(|_| pending.checkpoint == Stage::Idle);
-            if retry_at.is_some_and(|at| at <= now) {
-                pending.retry_at = None;
-                return Work::Retry;
-            }
-            match pending.tick_at.into_iter().chain(retry_at).min() {
+            match pending.tick_at.into_iter().chain(pending.next_retry_at()).min() {
                 Some(at) => _ = self.changed.wait_until(&mut pending, at),
                 None => self.changed.wait(&mut pending),
             }

@@ -9,6 +9,7 @@ mod download;
 mod log_starts;
 mod missed_entries;
 mod rebuild;
+mod remote_segments;
 mod shared;
 mod source;
 mod unfinished;
@@ -27,7 +28,6 @@ use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
 use chronik_client::ClusterView;
-use chronik_client::rpc::OwnCluster;
 use chronik_storage::{Storage, ThreadPool};
 use chronik_types::broker_config::FOLLOWER_THROTTLED_RATE;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -40,6 +40,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::missed_entries::MissedEntries;
+pub use self::remote_segments::{CopyChunkStream, RemoteSegments, SegmentsConnector};
 pub use self::shared::FetchError;
 use self::shared::Shared;
 
@@ -58,7 +59,7 @@ pub struct CatchUpOptions {
     pub storage: Storage,
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
-    pub cluster: OwnCluster,
+    pub connector: Arc<dyn SegmentsConnector>,
     pub behind: mpsc::Receiver<LogCopyRequest>,
     /// Limit for all copies together; `None` means no limit.
     pub bytes_per_second: Option<NonZeroU64>,
@@ -109,7 +110,7 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
         storage,
         replicas,
         view,
-        cluster,
+        connector,
         mut behind,
         bytes_per_second,
         parallel_max,
@@ -131,7 +132,7 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
                 FOLLOWER_THROTTLED_RATE,
             ),
             view,
-            cluster,
+            connector,
             background,
             unfinished,
             copies,

@@ -1,5 +1,7 @@
 //! What all copies and repairs of a broker share, and how they fail.
 
+use std::sync::Arc;
+
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replica::Replica;
@@ -8,12 +10,12 @@ use chronik_broker_replication::replica::copy_progress::{CopiesInProgress, Lacks
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
 use chronik_client::ClusterView;
-use chronik_client::rpc::OwnCluster;
 use chronik_storage::{Storage, StorageError, ThreadPool};
 use chronik_types::id::BrokerId;
 use tokio::sync::watch;
 use tonic::Code;
 
+use super::remote_segments::SegmentsConnector;
 use super::source::{CatchUpSource, SourceError};
 use super::unfinished::Unfinished;
 
@@ -22,7 +24,7 @@ pub struct Shared {
     pub storage: Storage,
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
-    pub cluster: OwnCluster,
+    pub connector: Arc<dyn SegmentsConnector>,
     pub throttle: Throttle,
     /// Writes and verifies received data.
     pub background: ThreadPool,
@@ -58,7 +60,7 @@ impl Shared {
         broker: BrokerId,
     ) -> Result<CatchUpSource, SourceError> {
         let image = self.view.borrow().image.clone();
-        CatchUpSource::new(broker, replica.group_id(), &image, &self.cluster)
+        CatchUpSource::new(broker, replica.group_id(), &image, &*self.connector)
     }
 
     /// Counts bytes from another broker, and waits until the rate allows more.

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use chronik_broker_raft::LogId;
 use chronik_broker_replication::replica::Replica;
-use chronik_client::rpc::{self, InvalidAddress, OwnCluster, ServiceRole, TracedChannel};
+use chronik_client::rpc::InvalidAddress;
 use chronik_proto::v1;
-use chronik_proto::v1::segments_client::SegmentsClient;
 use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, StorageError};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
+use futures::TryStreamExt;
 use tokio::time::{error::Elapsed, timeout};
-use tonic::Streaming;
+use tonic::Request;
+
+use super::remote_segments::{CopyChunkStream, RemoteSegments, SegmentsConnector};
 
 /// Long, because the source may first have to write data from memory to segments.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,12 +61,12 @@ pub struct Description {
     pub sends_any_entries: bool,
 }
 
-/// One replica to copy from. Has its own connection, so that bulk data never delays Raft messages.
+/// One replica to copy from.
 #[derive(Clone)]
 pub struct CatchUpSource {
     pub broker: BrokerId,
     group: RaftGroupId,
-    client: SegmentsClient<TracedChannel>,
+    client: RemoteSegments,
     /// Set for a rebuild, which needs files only.
     rebuild: Option<v1::RebuildFor>,
 }
@@ -75,15 +77,14 @@ impl CatchUpSource {
         broker: BrokerId,
         group: RaftGroupId,
         image: &ClusterImage,
-        cluster: &OwnCluster,
+        connector: &dyn SegmentsConnector,
     ) -> Result<CatchUpSource, SourceError> {
         let known = image
             .brokers
             .get(&broker)
             .ok_or(SourceError::NoAddress(broker))?;
-        let channel = rpc::channel(&known.rpc_address, ServiceRole::Broker, cluster);
-        let client =
-            rpc::segments(channel.map_err(|source| SourceError::Connect { broker, source })?);
+        let client = connector.connect(&known.rpc_address);
+        let client = client.map_err(|source| SourceError::Connect { broker, source })?;
         Ok(CatchUpSource {
             broker,
             group,
@@ -151,8 +152,7 @@ impl CatchUpSource {
             split_at_indexes,
             range,
         };
-        let mut client = self.client.clone();
-        let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))
+        let described = timeout(DESCRIBE_TIMEOUT, self.client.describe(Request::new(request)))
             .await
             .map_err(|elapsed| self.timed_out(elapsed))?
             .map_err(|status| self.status(status))?
@@ -180,13 +180,13 @@ impl CatchUpSource {
         &self,
         replicas: &[Arc<Replica>],
     ) -> Result<v1::GetLogStartsResponse, SourceError> {
-        let mut client = self.client.clone();
         let ids = replicas
             .iter()
             .map(|it| (it.group_id().0, it.replica_id().into()));
-        let call = client.get_log_starts(v1::GetLogStartsRequest {
+        let request = v1::GetLogStartsRequest {
             replicas: ids.collect(),
-        });
+        };
+        let call = self.client.get_log_starts(Request::new(request));
         let response = timeout(LOG_STARTS_TIMEOUT, call).await;
         let response = response.map_err(|elapsed| self.timed_out(elapsed))?;
         Ok(response.map_err(|status| self.status(status))?.into_inner())
@@ -233,8 +233,7 @@ impl CatchUpSource {
             generation: segment.compacted_file.map(|file| file.generation),
             is_suspect,
         };
-        let mut client = self.client.clone();
-        let stream = timeout(DESCRIBE_TIMEOUT, client.read(request))
+        let stream = timeout(DESCRIBE_TIMEOUT, self.client.read(Request::new(request)))
             .await
             .map_err(|elapsed| self.timed_out(elapsed))?
             .map_err(|status| self.status(status))?
@@ -250,7 +249,7 @@ impl CatchUpSource {
 /// The stream of one file.
 pub struct Chunks {
     source: CatchUpSource,
-    stream: Streaming<v1::CopyChunk>,
+    stream: CopyChunkStream,
     position: u64,
 }
 
@@ -258,7 +257,7 @@ impl Chunks {
     /// The next chunk and its position; `None` at the end of the file.
     pub async fn next(&mut self) -> Result<Option<(u64, bytes::Bytes)>, SourceError> {
         let source = &self.source;
-        let chunk = timeout(CHUNK_TIMEOUT, self.stream.message())
+        let chunk = timeout(CHUNK_TIMEOUT, self.stream.try_next())
             .await
             .map_err(|elapsed| source.timed_out(elapsed))?
             .map_err(|status| source.status(status))?;
