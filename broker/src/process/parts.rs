@@ -48,6 +48,7 @@ use chronik_broker_replication::throttle::Throttle;
 use chronik_broker_retention_hold::{HoldOptions, RetentionHolds};
 use chronik_broker_tier::{TierOptions, TieredStorage};
 use chronik_client::names::Names;
+use chronik_client::rpc::Channels;
 use chronik_client::{SecurityReporter, SessionThread};
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::runtime::CoordinatorResources;
@@ -59,6 +60,7 @@ use chronik_service::memory::Meter;
 use chronik_service::shards::Shards;
 use chronik_service::tls::ProcessTls;
 use chronik_storage::{Disk, Priority, Storage, StorageConfig, ThreadPool};
+use chronik_tier::bucket::{Bucket, Requests};
 use chronik_types::broker_config::LEADER_THROTTLED_RATE;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -232,15 +234,18 @@ impl Parts {
         };
         let holds = RetentionHolds::new(hold_options, &mut registry);
         let tier_options = TierOptions {
-            bucket: &config.bucket,
+            broker_id,
+            incarnation_id: incarnation,
+            bucket: Bucket::open(&config.bucket, Requests::default(), storage.level().clone())
+                .context("cannot start threads")?,
             settings: config.tier.clone(),
             retention_interval,
             hold: holds.clone(),
-            memory: &memory,
+            cache_bytes: memory.tier_cache_bytes,
+            uploads_max: memory.uploads_max,
             replicas: replicas.clone(),
             image: image.clone(),
-            client: &client,
-            level: storage.level().clone(),
+            peers: Arc::new(Channels::new(client.cluster())),
             retention_runs: metrics.retention_runs.clone(),
             metrics_series_max: series_max,
         };

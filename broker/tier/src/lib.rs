@@ -5,6 +5,7 @@
 pub mod settings;
 
 mod manifests;
+mod peers;
 mod reads;
 mod worker;
 
@@ -14,17 +15,21 @@ use std::sync::Arc;
 
 use chronik_broker_replication::replica::TierReader;
 use chronik_broker_replication::replicas::Replicas;
+use chronik_proto::v1;
 use chronik_proto::v1::tier_server::TierServer;
+use chronik_types::id::RaftGroupId;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+pub use crate::peers::TierPeers;
 use crate::rpc::TierService;
-use crate::worker::{Tier, TierMetrics};
+use crate::worker::{Tier, TierMetrics, describe};
 pub use crate::worker::{TierOptions, total_bytes};
 
-/// The tier of one broker. A broker without a bucket has its metrics and its gRPC service too.
+/// The tier of one broker. A broker without a bucket has its metrics and its gRPC service too. Cheap to clone.
+#[derive(Clone)]
 pub struct TieredStorage {
     replicas: Replicas,
     /// None: the broker has no bucket.
@@ -33,12 +38,14 @@ pub struct TieredStorage {
 
 impl TieredStorage {
     /// Registers the metrics. Fails only if threads cannot be started.
-    pub fn open(
-        options: TierOptions<'_>,
-        registry: &mut Registry,
-    ) -> std::io::Result<TieredStorage> {
+    pub fn open(options: TierOptions, registry: &mut Registry) -> std::io::Result<TieredStorage> {
+        let requests = options
+            .bucket
+            .as_ref()
+            .map(|bucket| bucket.requests().clone());
         let metrics = TierMetrics::register(
             registry,
+            requests.unwrap_or_default(),
             options.retention_runs.clone(),
             options.metrics_series_max,
         );
@@ -57,6 +64,11 @@ impl TieredStorage {
     pub fn cached_bytes(&self) -> Option<Box<dyn Fn() -> usize + Send + Sync>> {
         let reader = self.tier.as_ref()?.reads.reader.clone();
         Some(Box::new(move || reader.cached_bytes()))
+    }
+
+    /// What the gRPC service reports of a replica, if this broker has it.
+    pub fn describe_replica(&self, group: RaftGroupId) -> Option<v1::TierPartition> {
+        Some(describe(self.tier.as_deref(), &*self.replicas.get(group)?))
     }
 
     /// Adds the gRPC service `Tier`.

@@ -7,6 +7,8 @@ mod attempts;
 mod cloud;
 mod conditions;
 mod folder;
+#[cfg(any(test, feature = "testing"))]
+pub mod memory;
 mod s3;
 mod transfer;
 
@@ -21,8 +23,9 @@ use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use serde::Serialize;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, OnceCell};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -64,7 +67,7 @@ struct Shared {
     level: RecordedLevel,
     /// Known after the trial of conditions.
     etag_form: OnceCell<EtagForm>,
-    handle: Handle,
+    /// Without one, as in a simulation, tasks run on the caller's runtime.
     runtime: Option<Runtime>,
 }
 
@@ -168,15 +171,30 @@ impl Bucket {
             .thread_name("bucket")
             .enable_all()
             .build()?;
-        Ok(Some(Bucket(Arc::new(Shared {
+        Ok(Some(Bucket::new(
+            server,
+            config,
+            requests,
+            level,
+            Some(runtime),
+        )))
+    }
+
+    fn new(
+        server: Arc<dyn Server>,
+        config: &BucketConfig,
+        requests: Requests,
+        level: RecordedLevel,
+        runtime: Option<Runtime>,
+    ) -> Bucket {
+        Bucket(Arc::new(Shared {
             server,
             config: config.clone(),
             requests,
             level,
             etag_form: OnceCell::new(),
-            handle: runtime.handle().clone(),
-            runtime: Some(runtime),
-        }))))
+            runtime,
+        }))
     }
 
     pub fn config(&self) -> &BucketConfig {
@@ -199,8 +217,14 @@ impl Bucket {
     }
 
     /// Runs a task on the bucket's thread.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.handle.spawn(task);
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        match &self.0.runtime {
+            Some(runtime) => runtime.spawn(task),
+            None => tokio::spawn(task),
+        }
     }
 
     pub async fn get(&self, key: &str) -> Result<Object> {
@@ -391,7 +415,7 @@ impl Bucket {
                 attempt += 1;
             }
         };
-        let ended = AbortOnDropHandle::new(self.0.handle.spawn(attempts)).await;
+        let ended = AbortOnDropHandle::new(self.spawn(attempts)).await;
         ended.unwrap_or_else(|error| Err(TierError::unavailable(error.to_string())))
     }
 }

@@ -41,7 +41,7 @@ const BY_TOPIC: [(&str, &str); 5] = [
 /// Cheap to clone; clones update the same metrics.
 #[derive(Debug, Clone, Default)]
 pub struct TierMetrics {
-    pub(super) requests: Requests,
+    requests: Requests,
     pub(super) uploaded_bytes: Counter,
     pub(super) read_bytes: Counter,
     pub(super) retention_runs: Counter,
@@ -55,10 +55,12 @@ impl TierMetrics {
     /// `retention_runs` is the broker's counter for all partitions.
     pub fn register(
         registry: &mut Registry,
+        requests: Requests,
         retention_runs: Counter,
         series_max: usize,
     ) -> TierMetrics {
         let m = TierMetrics {
+            requests,
             retention_runs,
             series_max,
             ..TierMetrics::default()
@@ -97,7 +99,7 @@ impl TierMetrics {
     /// Registers the metrics with a value for each label, for the manual.
     #[cfg(feature = "testing")]
     pub fn examples(registry: &mut Registry) {
-        let metrics = TierMetrics::register(registry, Counter::default(), 1);
+        let metrics = TierMetrics::register(registry, Requests::default(), Counter::default(), 1);
         chronik_tier::bucket::add_examples(&metrics.requests);
         for family in &metrics.by_topic {
             family

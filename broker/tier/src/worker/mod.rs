@@ -24,19 +24,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use chronik_client::rpc::Channels;
 use chronik_proto::v1;
 use chronik_storage::{Priority, ThreadPool};
 use chronik_tier::layout::heartbeat_key;
 use chronik_tier::manifest::Owner;
 use chronik_tier::reader::Reader;
-use chronik_tier::{Bucket, BucketConfig, TierError};
+use chronik_tier::{Bucket, TierError};
 use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
@@ -46,16 +45,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
+use uuid::Uuid;
 
 use crate::manifests::ManifestReader;
+use crate::peers::TierPeers;
 use crate::reads::TierReads;
 
 pub use metrics::TierMetrics;
 pub use rules::total_bytes;
 
-use chronik_broker_core::controller_client::{BrokerRegistration, ControllerClient};
 use chronik_broker_core::upkeep::deletion::RetentionHold;
-use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
@@ -80,17 +79,22 @@ const FIRST_HEARTBEAT_READS: u32 = 12;
 const FIRST_HEARTBEAT_PAUSE: Duration = Duration::from_millis(250);
 
 /// What the tier needs of the broker.
-pub struct TierOptions<'a> {
-    pub bucket: &'a BucketConfig,
+pub struct TierOptions {
+    pub broker_id: BrokerId,
+    /// The id under which this process registers.
+    pub incarnation_id: Uuid,
+    /// `None` if the broker has no bucket.
+    pub bucket: Option<Bucket>,
     pub settings: TierSettings,
     /// Time between two checks of a partition's retention.
     pub retention_interval: Duration,
     pub hold: Arc<dyn RetentionHold>,
-    pub memory: &'a MemoryPools,
+    /// The settings of the same names, or their shares of the memory budget.
+    pub cache_bytes: usize,
+    pub uploads_max: usize,
     pub replicas: Replicas,
     pub image: Arc<ArcSwap<ClusterImage>>,
-    pub client: &'a ControllerClient,
-    pub level: RecordedLevel,
+    pub peers: Arc<dyn TierPeers>,
     /// The counter that retention on the disk uses too.
     pub retention_runs: Counter,
     /// How many topics may have series of their own.
@@ -109,8 +113,9 @@ pub struct Tier {
     hold: Arc<dyn RetentionHold>,
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
-    registration: Arc<BrokerRegistration>,
-    brokers: Channels,
+    broker_id: BrokerId,
+    incarnation_id: Uuid,
+    peers: Arc<dyn TierPeers>,
     uploads: Semaphore,
     /// Reads the logs for uploads.
     reading: ThreadPool,
@@ -144,26 +149,25 @@ struct Pause {
 
 impl Tier {
     /// None: the broker has no bucket.
-    pub fn open(
-        options: TierOptions<'_>,
-        metrics: TierMetrics,
-    ) -> std::io::Result<Option<Arc<Tier>>> {
+    pub fn open(options: TierOptions, metrics: TierMetrics) -> std::io::Result<Option<Arc<Tier>>> {
         let TierOptions {
+            broker_id,
+            incarnation_id,
             bucket,
             settings,
             retention_interval,
             hold,
-            memory,
+            cache_bytes,
+            uploads_max,
             replicas,
             image,
-            client,
-            level,
+            peers,
             ..
         } = options;
-        let Some(bucket) = Bucket::open(bucket, metrics.requests.clone(), level)? else {
+        let Some(bucket) = bucket else {
             return Ok(None);
         };
-        let reader = Reader::new(bucket.clone(), memory.tier_cache_bytes);
+        let reader = Reader::new(bucket.clone(), cache_bytes);
         let manifests = ManifestReader::new(bucket.clone(), image.clone());
         Ok(Some(Arc::new(Tier {
             bucket,
@@ -178,12 +182,13 @@ impl Tier {
             hold,
             replicas,
             image,
-            registration: client.registration(),
-            brokers: Channels::new(client.cluster()),
-            uploads: Semaphore::new(memory.uploads_max.min(PARALLEL_MAX)),
+            broker_id,
+            incarnation_id,
+            peers,
+            uploads: Semaphore::new(uploads_max.min(PARALLEL_MAX)),
             reading: ThreadPool::new(
                 "upload",
-                memory.uploads_max.min(PARALLEL_MAX),
+                uploads_max.min(PARALLEL_MAX),
                 Some(Priority::Last),
             )?,
             throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),
@@ -270,7 +275,7 @@ impl Tier {
             self.has_waited_for_heartbeat.store(true, Ordering::Relaxed);
             Err(PassError::NoHeartbeat {
                 url: self.bucket.config().url.clone().unwrap_or_default(),
-                broker_id: self.registration.broker_id,
+                broker_id: self.broker_id,
             })
         };
         self.has_heartbeat.get_or_try_init(check).await.copied()

@@ -182,13 +182,12 @@ impl Pass {
         let topic = image
             .topic(config.place.topic_id)
             .ok_or(AppendError::NotLeader { leader: None })?;
-        let own = &tier.registration;
         let holder = image
             .brokers
-            .get(&own.broker_id)
+            .get(&tier.broker_id)
             .map(|broker| broker.incarnation_id);
         let voter_count = replica.applied_voters().len();
-        if !config.tier.is_read_only() && may_be_clone(voter_count, holder, own.incarnation_id) {
+        if !config.tier.is_read_only() && may_be_clone(voter_count, holder, tier.incarnation_id) {
             return Err(PassError::NotRegistered);
         }
         if config.tier.is_read_only() || replica.is_mounting() {

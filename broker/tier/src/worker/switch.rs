@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use chronik_broker_core::upkeep::retention::Retention;
 use chronik_broker_replication::replica::{AppendError, Replica, TierState};
-use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_tier::manifest::Manifest;
 use chronik_tier::writer::Writer;
@@ -152,13 +151,9 @@ async fn describe_replicas(
         .filter(|partition| partition.raft_group_id == replica.group_id())
         .ok_or(AppendError::NotLeader { leader: None })?;
     let describe = async |broker_id: BrokerId| {
-        let address = &image.brokers.get(&broker_id)?.rpc_address;
-        let mut client = rpc::tier(tier.brokers.get(address)?);
-        let call = client.describe_tier_replicas(v1::DescribeTierRequest {
-            raft_group_ids: vec![replica.group_id().0],
-        });
-        let response = timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?;
-        response.into_inner().partitions.pop()
+        let broker = image.brokers.get(&broker_id)?;
+        let call = tier.peers.describe_replica(broker, replica.group_id());
+        timeout(ANSWER_TIMEOUT, call).await.ok()?
     };
     let mut all = Vec::new();
     for assigned in &partition.replicas {

@@ -200,7 +200,7 @@ impl Server for Folder {
     }
 }
 
-fn etag(bytes: &[u8]) -> String {
+pub fn etag(bytes: &[u8]) -> String {
     let (front, back) = bytes.split_at(bytes.len() / 2);
     format!("{:x}-{:x}-{:x}", bytes.len(), crc32c(front), crc32c(back))
 }

@@ -1,0 +1,34 @@
+//! How a leader asks other brokers what their replicas have.
+
+use chronik_client::rpc::{self, Channels};
+use chronik_proto::v1;
+use chronik_types::cluster_image::Broker;
+use chronik_types::id::RaftGroupId;
+use futures::future::BoxFuture;
+
+/// The tiers of all brokers. The product uses gRPC, and the simulation its own network.
+pub trait TierPeers: Send + Sync {
+    /// `None` if the broker is unreachable, or has no such replica. The caller limits the time.
+    fn describe_replica<'a>(
+        &'a self,
+        broker: &'a Broker,
+        group: RaftGroupId,
+    ) -> BoxFuture<'a, Option<v1::TierPartition>>;
+}
+
+impl TierPeers for Channels {
+    fn describe_replica<'a>(
+        &'a self,
+        broker: &'a Broker,
+        group: RaftGroupId,
+    ) -> BoxFuture<'a, Option<v1::TierPartition>> {
+        Box::pin(async move {
+            let mut client = rpc::tier(self.get(&broker.rpc_address)?);
+            let request = v1::DescribeTierRequest {
+                raft_group_ids: vec![group.0],
+            };
+            let response = client.describe_tier_replicas(request).await.ok()?;
+            response.into_inner().partitions.pop()
+        })
+    }
+}

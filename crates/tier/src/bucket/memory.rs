@@ -1,0 +1,385 @@
+//! A bucket in memory, for simulations. It needs no thread, and its owner decides the fate of each request.
+//!
+//! Invariant: a request takes effect at one instant, and also if its sender has given up or died by then.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::RecordedLevel;
+use chronik_types::record_batch::{batches, crc32c};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Answer, Bucket, Condition, Multipart, Object, Page, Part, Requests, Result, Server};
+use crate::layout::{INDEX, PAGE, Place, SEGMENT};
+use crate::manifest::{Manifest, Segment};
+use crate::object::Listed;
+use crate::{BucketConfig, TierError};
+
+/// Most keys in a page of a listing. It is small, so that short runs get several pages.
+const LISTED_MAX: usize = 20;
+
+/// The server. Clones share their objects, which outlive the processes that connect to it.
+#[derive(Clone, Default)]
+pub struct MemoryBucket(Arc<Mutex<Contents>>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestKind {
+    Get,
+    Put,
+    List,
+    Delete,
+}
+
+/// What happens to one attempt of a request. The default is success without delay.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RequestFate {
+    /// The time until the server gets the request.
+    pub request_delay: Duration,
+    /// The time from then until the client gets the response or the error.
+    pub response_delay: Duration,
+    /// The request has no effect, and the client gets an error.
+    pub is_request_lost: bool,
+    /// The request has its effect, but the client gets an error.
+    pub is_response_lost: bool,
+}
+
+#[derive(Default)]
+struct Contents {
+    objects: BTreeMap<String, StoredObject>,
+    unfinished: BTreeMap<String, UnfinishedUpload>,
+    /// Requests on their way, by the time of their arrival and their number.
+    in_transit: BTreeMap<(Instant, u64), Effect>,
+    last_number: u64,
+}
+
+type Effect = Box<dyn FnOnce(&mut Contents) + Send>;
+type FateOf = Box<dyn Fn(RequestKind, &str) -> RequestFate + Send + Sync>;
+
+struct StoredObject {
+    object: Object,
+    modified_ms: i64,
+}
+
+struct UnfinishedUpload {
+    key: String,
+    began_ms: i64,
+    parts: BTreeMap<i32, Bytes>,
+}
+
+/// One client's way to the server.
+struct Connection {
+    server: MemoryBucket,
+    fate_of: FateOf,
+}
+
+impl MemoryBucket {
+    /// A client whose tasks run on its caller's runtime. `fate_of` gets the key or prefix of each attempt.
+    pub fn connect(
+        &self,
+        config: &BucketConfig,
+        level: RecordedLevel,
+        fate_of: impl Fn(RequestKind, &str) -> RequestFate + Send + Sync + 'static,
+    ) -> Bucket {
+        let connection = Connection {
+            server: self.clone(),
+            fate_of: Box::new(fate_of),
+        };
+        let requests = Requests::default();
+        Bucket::new(Arc::new(connection), config, requests, level, None)
+    }
+
+    /// The keys under a prefix, in their order.
+    pub fn keys(&self, prefix: &str) -> Vec<String> {
+        let contents = self.now();
+        contents.under(prefix).map(|(key, _)| key.clone()).collect()
+    }
+
+    pub fn get(&self, key: &str) -> Option<Bytes> {
+        self.now().bytes(key)
+    }
+
+    /// Writes an object as another client would, or damages it.
+    pub fn put(&self, key: &str, bytes: Bytes) {
+        self.now().insert(key.to_owned(), bytes);
+    }
+
+    /// Loses an object.
+    pub fn remove(&self, key: &str) -> Option<Bytes> {
+        Some(self.now().objects.remove(key)?.object.bytes)
+    }
+
+    /// `None` if the manifest is missing or damaged.
+    pub fn manifest(&self, place: Place) -> Option<Manifest> {
+        let key = place.manifest();
+        Manifest::decode(&key, &self.get(&key)?).ok()
+    }
+
+    /// The batches that a reader gets, in order: the manifest leads to them, and their checksums are right. The first
+    /// ones may lie below the manifest's start offset.
+    pub fn readable_batches(&self, place: Place) -> Vec<Bytes> {
+        let Some(manifest) = self.manifest(place) else {
+            return Vec::new();
+        };
+        let paged = manifest.pages.iter().filter_map(|page| {
+            let key = place.key(&page.name, PAGE);
+            page.decode_page(&key, &self.get(&key)?).ok()
+        });
+        let segments = paged.flatten().chain(manifest.segments.iter().cloned());
+        let chunks = segments.filter_map(|segment| self.intact_chunks(place, &segment));
+        chunks.flatten().flat_map(|chunk| split(&chunk)).collect()
+    }
+
+    /// The intact batches of all segment objects, also of those that no manifest names. An offset may come twice.
+    pub fn stored_batches(&self, place: Place) -> Vec<Bytes> {
+        let (contents, prefix) = (self.now(), place.prefix());
+        let segments = contents
+            .under(&prefix)
+            .filter(|(key, _)| key.ends_with(SEGMENT));
+        segments
+            .flat_map(|(_, stored)| split(&stored.object.bytes))
+            .collect()
+    }
+
+    fn intact_chunks(&self, place: Place, segment: &Segment) -> Option<Vec<Bytes>> {
+        let bytes = self.get(&place.key(&segment.name, SEGMENT))?;
+        let key = place.key(&segment.name, INDEX);
+        let chunks = match segment.only_chunk() {
+            Some(only) => vec![only],
+            None => segment.decode_index(&key, &self.get(&key)?).ok()?,
+        };
+        let intact = chunks.iter().filter_map(|chunk| {
+            let end = chunk.position + u64::from(chunk.size_bytes);
+            let bytes = slice(&bytes, chunk.position..end);
+            (crc32c(&bytes) == chunk.crc32c).then_some(bytes)
+        });
+        Some(intact.collect())
+    }
+
+    /// The contents after all requests that have arrived.
+    fn now(&self) -> MutexGuard<'_, Contents> {
+        self.at(Instant::now())
+    }
+
+    fn at(&self, time: Instant) -> MutexGuard<'_, Contents> {
+        let mut contents = self.0.lock();
+        while let Some(next) = contents.in_transit.first_entry()
+            && next.key().0 <= time
+        {
+            next.remove()(&mut contents);
+        }
+        contents
+    }
+}
+
+impl Contents {
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    fn bytes(&self, key: &str) -> Option<Bytes> {
+        Some(self.objects.get(key)?.object.bytes.clone())
+    }
+
+    fn under<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a String, &'a StoredObject)> {
+        let from = self.objects.range(prefix.to_owned()..);
+        from.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Returns the ETag, which depends only on the bytes, as S3's does.
+    fn insert(&mut self, key: String, bytes: Bytes) -> String {
+        let etag = super::folder::etag(&bytes);
+        let stored = StoredObject {
+            object: Object {
+                bytes,
+                etag: etag.clone(),
+            },
+            modified_ms: now_ms(),
+        };
+        self.objects.insert(key, stored);
+        etag
+    }
+
+    fn take_upload(&mut self, upload: Multipart) -> Result<UnfinishedUpload> {
+        let found = self.unfinished.remove(&upload.id);
+        found.ok_or(TierError::Missing(upload.key))
+    }
+}
+
+impl Connection {
+    fn send<T: Send + 'static>(
+        &self,
+        kind: RequestKind,
+        key: &str,
+        effect: impl FnOnce(&mut Contents) -> Result<T> + Send + 'static,
+    ) -> Answer<'_, T> {
+        let fate = (self.fate_of)(kind, key);
+        let arrival = Instant::now() + fate.request_delay;
+        let (sender, response) = oneshot::channel();
+        if !fate.is_request_lost {
+            let mut contents = self.server.0.lock();
+            let number = contents.next_number();
+            let effect = move |contents: &mut Contents| drop(sender.send(effect(contents)));
+            contents
+                .in_transit
+                .insert((arrival, number), Box::new(effect));
+        } else {
+            drop(sender);
+        }
+        Box::pin(async move {
+            if !fate.request_delay.is_zero() {
+                sleep_until(arrival).await;
+            }
+            drop(self.server.at(arrival));
+            if !fate.response_delay.is_zero() {
+                sleep(fate.response_delay).await;
+            }
+            let response = response.await.ok().filter(|_| !fate.is_response_lost);
+            response.unwrap_or_else(|| Err(TierError::unavailable("connection reset".to_owned())))
+        })
+    }
+}
+
+impl Server for Connection {
+    fn get(&self, key: String, range: Option<Range<u64>>, _: Arc<Notify>) -> Answer<'_, Object> {
+        self.send(RequestKind::Get, &key.clone(), move |contents| {
+            let found = contents.objects.get(&key);
+            let mut object = found.ok_or(TierError::Missing(key))?.object.clone();
+            if let Some(range) = range {
+                object.bytes = slice(&object.bytes, range);
+            }
+            Ok(object)
+        })
+    }
+
+    fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String> {
+        self.send(RequestKind::Put, &key.clone(), move |contents| {
+            let etag = contents.objects.get(&key).map(|one| &one.object.etag);
+            match (condition, etag) {
+                (Condition::Absent, Some(_)) => Err(TierError::Replaced(key)),
+                (Condition::Matches(_), None) => Err(TierError::Missing(key)),
+                (Condition::Matches(expected), Some(etag)) if expected != *etag => {
+                    Err(TierError::Replaced(key))
+                }
+                _ => Ok(contents.insert(key, bytes)),
+            }
+        })
+    }
+
+    fn list(&self, prefix: String, after: Option<String>) -> Answer<'_, Page> {
+        self.send(RequestKind::List, &prefix.clone(), move |contents| {
+            let later = contents
+                .under(&prefix)
+                .filter(|(key, _)| Some(*key) > after.as_ref());
+            let page = Vec::from_iter(later.take(LISTED_MAX).map(|(key, stored)| Listed {
+                key: key.clone(),
+                size_bytes: stored.object.bytes.len() as u64,
+                modified_ms: stored.modified_ms,
+            }));
+            let next = page.get(LISTED_MAX - 1).map(|last| last.key.clone());
+            Ok((page, next))
+        })
+    }
+
+    fn folders(
+        &self,
+        prefix: String,
+        _: Option<String>,
+    ) -> Answer<'_, (Vec<String>, Option<String>)> {
+        self.send(RequestKind::List, &prefix.clone(), move |contents| {
+            let names = contents
+                .under(&prefix)
+                .filter_map(|(key, _)| Some(key[prefix.len()..].split_once('/')?.0.to_owned()));
+            let mut names = Vec::from_iter(names);
+            names.dedup();
+            Ok((names, None))
+        })
+    }
+
+    fn delete(&self, keys: Vec<String>) -> Answer<'_, ()> {
+        let first = keys.first().cloned().unwrap_or_default();
+        self.send(RequestKind::Delete, &first, move |contents| {
+            for key in keys {
+                contents.objects.remove(&key);
+            }
+            Ok(())
+        })
+    }
+
+    fn begin(&self, key: String) -> Answer<'_, Multipart> {
+        self.send(RequestKind::Put, &key.clone(), move |contents| {
+            let id = contents.next_number().to_string();
+            let upload = UnfinishedUpload {
+                key: key.clone(),
+                began_ms: now_ms(),
+                parts: BTreeMap::new(),
+            };
+            contents.unfinished.insert(id.clone(), upload);
+            Ok(Multipart { key, id })
+        })
+    }
+
+    fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part> {
+        self.send(RequestKind::Put, &upload.key.clone(), move |contents| {
+            let found = contents.unfinished.get_mut(&upload.id);
+            let found = found.ok_or(TierError::Missing(upload.key))?;
+            found.parts.insert(number, bytes);
+            Ok(Part {
+                etag: String::new(),
+                crc32c: None,
+            })
+        })
+    }
+
+    fn complete(&self, upload: Multipart, _: Vec<Part>) -> Answer<'_, ()> {
+        self.send(RequestKind::Put, &upload.key.clone(), move |contents| {
+            let upload = contents.take_upload(upload)?;
+            let bytes = Vec::from_iter(upload.parts.into_values()).concat();
+            contents.insert(upload.key, bytes.into());
+            Ok(())
+        })
+    }
+
+    fn abort(&self, upload: Multipart) -> Answer<'_, ()> {
+        self.send(RequestKind::Delete, &upload.key.clone(), move |contents| {
+            contents.take_upload(upload).map(drop)
+        })
+    }
+
+    fn unfinished(&self, prefix: String) -> Answer<'_, Vec<(Multipart, i64)>> {
+        self.send(RequestKind::List, &prefix.clone(), move |contents| {
+            let all = contents.unfinished.iter();
+            let wanted = all.filter(|(_, upload)| upload.key.starts_with(&prefix));
+            let described = wanted.map(|(id, upload)| {
+                let (key, id) = (upload.key.clone(), id.clone());
+                (Multipart { key, id }, upload.began_ms)
+            });
+            Ok(described.collect())
+        })
+    }
+}
+
+/// As much of the range as there is.
+fn slice(bytes: &Bytes, range: Range<u64>) -> Bytes {
+    let within = |position: u64| position.min(bytes.len() as u64) as usize;
+    bytes.slice(within(range.start)..within(range.end))
+}
+
+/// The batches with a right checksum, up to the first that cannot be parsed.
+fn split(bytes: &Bytes) -> Vec<Bytes> {
+    let parsed = batches(bytes).map_while(std::result::Result::ok);
+    let intact = parsed.filter_map(|(position, header)| {
+        let batch = bytes.slice(position..position + header.size_bytes());
+        header.verify_crc(&batch).is_ok().then_some(batch)
+    });
+    intact.collect()
+}
