@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use chronik_broker_replication::replica::{ManifestSummary, Replica, TopicIdPartition};
+use chronik_tier::bucket::Condition;
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::writer::read_manifest;
@@ -58,23 +59,43 @@ impl ManifestReader {
             || self.backs_up(replica)
     }
 
-    /// Brings the replica's view up to date, unless the bucket fails.
-    pub async fn read(&self, replica: &Replica) {
+    /// Brings the replica's view up to date, and returns the manifest or why it is lost. `None`: the bucket fails.
+    pub async fn read(&self, replica: &Replica) -> Option<Result<Manifest, TierError>> {
         let failed_at = *self.failed_at.lock();
         if failed_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_FAILURE) {
-            return replica.stop_waiting_for_manifest();
+            replica.stop_waiting_for_manifest();
+            return None;
         }
-        let expected_end = replica.uploaded_end();
-        let found =
-            match read_manifest(&self.bucket, bucket_place(replica.log_config().place)).await {
-                Ok(found) => found.map(|(manifest, _)| manifest),
-                Err(TierError::Damaged { .. }) => None,
-                Err(_) => return self.note_failure(replica),
-            };
-        self.store(replica, &found.unwrap_or_default(), expected_end);
+        match self.read_now(replica).await {
+            Err(error) if error.is_of_bucket() => {
+                self.note_failure(replica);
+                None
+            }
+            Ok(Some((manifest, _))) => Some(Ok(manifest)),
+            Ok(None) => {
+                let key = bucket_place(replica.log_config().place).manifest();
+                Some(Err(TierError::Missing(key)))
+            }
+            Err(error) => Some(Err(error)),
+        }
     }
 
-    /// For a leader that has just read or written the manifest.
+    /// Like `read_manifest`, but the replica learns the result, also that the manifest is missing or damaged.
+    pub async fn read_now(
+        &self,
+        replica: &Replica,
+    ) -> Result<Option<(Manifest, Condition)>, TierError> {
+        let expected_end = replica.uploaded_end();
+        let found = read_manifest(&self.bucket, bucket_place(replica.log_config().place)).await;
+        match &found {
+            Ok(Some((manifest, _))) => self.store(replica, manifest, expected_end),
+            Err(error) if error.is_of_bucket() => {}
+            Ok(None) | Err(_) => self.store(replica, &Manifest::default(), expected_end),
+        }
+        found
+    }
+
+    /// For a leader that has just written the manifest.
     pub fn note(&self, replica: &Replica, manifest: &Manifest) {
         self.store(replica, manifest, replica.uploaded_end());
     }

@@ -43,7 +43,7 @@ pub enum TierError {
 
 impl TierError {
     /// For a failure without an HTTP status.
-    pub(crate) fn unavailable(why: String) -> TierError {
+    pub fn unavailable(why: String) -> TierError {
         TierError::Unavailable { why, status: None }
     }
 

@@ -19,6 +19,7 @@ pub mod reader;
 
 pub mod inventory;
 pub mod object;
+pub mod presence;
 pub mod repair;
 
 #[cfg(test)]

@@ -147,6 +147,32 @@ impl Writer {
         Ok(())
     }
 
+    /// Begins to replace the segment or the page with these offsets. Returns the segments after it, to be added again
+    /// once the gap is filled. There are none if a page of theirs is lost too.
+    pub async fn cut_out(&mut self, lost: Range<i64>) -> Result<Vec<Segment>> {
+        let (bucket, place) = (&self.bucket, self.place);
+        let later = match segments_above(bucket, place, &self.manifest, lost.end).await {
+            Err(error) if error.is_of_bucket() => return Err(error),
+            later => later.unwrap_or_default(),
+        };
+        let mut pages = self.manifest.pages.iter();
+        let page =
+            pages.find(|page| page.start_offset < lost.start && lost.start < page.end_offset);
+        let (from, mut earlier) = match page {
+            _ if lost.start <= self.manifest.start_offset => (i64::MIN, Vec::new()),
+            Some(page) => (page.start_offset, read_page(bucket, place, page).await?),
+            None => (lost.start, Vec::new()),
+        };
+        earlier.retain(|segment| segment.end_offset <= lost.start);
+        self.give_up_from(from).await?;
+        let manifest = &mut self.manifest;
+        let kept = HashSet::<&String>::from_iter(earlier.iter().chain(&later).map(|one| &one.name));
+        manifest.given_up.retain(|name| !kept.contains(name));
+        manifest.segments.extend(earlier);
+        manifest.end_offset = lost.start.max(manifest.start_offset);
+        Ok(later)
+    }
+
     async fn give_up_from(&mut self, offset: i64) -> Result<()> {
         let (tag, manifest) = (self.manifest.tag(), &mut self.manifest);
         let goes = |part: &mut Segment| part.start_offset >= offset;

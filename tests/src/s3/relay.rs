@@ -169,6 +169,15 @@ impl Request {
         line.starts_with(method) && line.contains(text)
     }
 
+    /// Whether it downloads records. A replica's check of a segment reads a single byte.
+    pub fn reads_records(&self) -> bool {
+        let range = self
+            .header("range")
+            .and_then(|range| range.strip_prefix("bytes="));
+        let ends = range.and_then(|range| range.split_once('-'));
+        self.is("GET", ".log") && ends.is_none_or(|(first, last)| first != last)
+    }
+
     /// The name is in lower case, as the SDK sends it.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers

@@ -96,13 +96,13 @@ impl Replica {
     }
 
     /// Deletes what another member has deleted, without waiting for the entries that allow it. Records that are only
-    /// in the bucket there are deleted as far as this broker has seen them in its own.
+    /// in the bucket there are left to the tier, which first looks for them in this broker's.
     pub fn follow_log_starts(&self, starts: LogStarts) -> Result<(), StorageError> {
         self.delete_applied_below(starts.committed)?;
         self.state
             .uploaded_by_leader
             .fetch_max(starts.local.0, Ordering::Relaxed);
-        self.trim_local(starts.local)
+        Ok(())
     }
 
     /// Deletes the applied records below `offset` from this disk, without an entry of its own.

@@ -1,12 +1,14 @@
 //! What a replica has itself read in its partition's manifest. The Raft log is not enough: disks that were reset to a
 //! snapshot have forgotten later uploads, and the leader may have uploaded to another bucket.
 //!
-//! Invariant: a replica drops only records that both its Raft log and its own bucket list as uploaded. A leader takes
-//! no records while it knows that the bucket has later ones.
+//! Invariant: a replica drops only records that its Raft log lists as uploaded, and that it has just found in its own
+//! bucket. A leader takes no records while it knows that the bucket has later ones.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chronik_storage::StorageError;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
@@ -35,19 +37,44 @@ pub struct ManifestSummary {
     pub expected_end: Offset,
 }
 
+/// The manifest and the objects of these offsets were in the bucket. It serves for one deletion.
+#[derive(Debug, Clone)]
+pub struct BucketProof {
+    pub offsets: Range<Offset>,
+    /// When the first request of the check was sent.
+    pub began: Instant,
+}
+
+impl BucketProof {
+    /// A slow bucket or a paused process makes a proof older than this, and the check is then repeated.
+    pub const AGE_MAX: Duration = Duration::from_secs(30);
+
+    pub fn is_expired(&self) -> bool {
+        self.began.elapsed() > Self::AGE_MAX
+    }
+
+    /// How far a disk that begins at `local_start` may be trimmed. The `last_read` of the manifest may be later than
+    /// the proof, and voids what it does not list.
+    fn end(&self, local_start: Offset, log_id: u64, last_read: &ManifestSummary) -> Offset {
+        let is_valid = !self.is_expired()
+            && last_read.log_id == log_id
+            && last_read.start_offset.max(self.offsets.start) <= local_start;
+        match is_valid {
+            true => self.offsets.end.min(last_read.end_offset),
+            false => Offset::ZERO,
+        }
+    }
+}
+
 impl Replica {
-    /// Whether to read the manifest. One that contradicts the replica is read again after `interval`.
+    /// Whether to read the manifest. One that is ahead of the log is read again after `interval`.
     pub fn needs_manifest(&self, interval: Duration) -> bool {
         let Some(summary) = self.manifest_summary() else {
             return true;
         };
-        let is_open = self.tier_state().is_some_and(|tier| !tier.is_closed);
-        let uploaded_end = self.uploaded_end();
-        let lacks_uploads = is_open
-            && self.droppable_end().max(self.log.log_start_offset()) < self.committed_upload_end();
         let may_have_changed =
-            summary.expected_end != uploaded_end || summary.read_at.elapsed() >= interval;
-        (lacks_uploads || self.is_behind_bucket()) && may_have_changed
+            summary.expected_end != self.uploaded_end() || summary.read_at.elapsed() >= interval;
+        self.is_behind_bucket() && may_have_changed
     }
 
     /// Whether the manifest has records that the Raft log does not list as uploaded.
@@ -64,27 +91,36 @@ impl Replica {
         }
     }
 
-    /// The local records below this offset may be deleted.
-    pub(super) fn droppable_end(&self) -> Offset {
-        let Some(tier) = self.tier_state() else {
-            return Offset::ZERO;
-        };
-        let local_start = self.local_start_offset();
-        let listed_end = self
-            .manifest_summary()
-            .filter(|summary| summary.log_id == tier.log_id && summary.start_offset <= local_start)
-            .map_or(Offset::ZERO, |summary| summary.end_offset);
-        // Below the foreign end, the disk has only fillers, or records that were mounted from the bucket.
-        listed_end
-            .max(tier.foreign_end_offset)
-            .min(self.committed_upload_end())
+    /// The uploaded records on the disk that lie below `target`, or that another member has deleted. They may be
+    /// dropped with a proof.
+    pub fn droppable(&self, target: Offset) -> Range<Offset> {
+        let start = self.local_start_offset().max(self.log_start_offset());
+        if self.tier_state().is_none_or(|tier| tier.is_backup) {
+            return start..start;
+        }
+        // A full follower may not have the entries that list these records as uploaded.
+        let by_leader = Offset(self.state.uploaded_by_leader.load(Ordering::Relaxed));
+        let end = target.min(self.uploaded_end()).max(by_leader);
+        start..end.min(self.high_watermark())
     }
 
-    /// How far the group's Raft log lists records as uploaded, with entries that a full follower may not have yet.
-    fn committed_upload_end(&self) -> Offset {
-        let by_leader = Offset(self.state.uploaded_by_leader.load(Ordering::Relaxed));
-        self.uploaded_end()
-            .max(by_leader.min(self.high_watermark()))
+    /// Deletes the local records below `target`, as far as the proof shows them in the bucket.
+    pub fn trim_local(
+        &self,
+        target: Offset,
+        proof: Option<&BucketProof>,
+    ) -> Result<(), StorageError> {
+        let Some(tier) = self.tier_state() else {
+            return Ok(());
+        };
+        let droppable = self.droppable(target);
+        let proven = proof.zip(self.manifest_summary());
+        let proven_end = proven.map_or(Offset::ZERO, |(proof, last_read)| {
+            proof.end(droppable.start, tier.log_id, &last_read)
+        });
+        // Below the foreign end, the disk has only fillers, or records that were mounted from the bucket.
+        let foreign_end = tier.foreign_end_offset.min(tier.end_offset);
+        self.delete_applied_below(droppable.end.min(proven_end).max(foreign_end))
     }
 
     /// Fails if this leader must not take records. The first call waits for the manifest.
@@ -138,5 +174,37 @@ impl Replica {
         if matches!(*view, ManifestView::Unread) {
             *view = ManifestView::Unreachable;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_is_void_after_a_worse_read_of_the_manifest_and_when_it_is_old() {
+        let end_at = |age: Duration, local_start, log_id, offsets: Range<i64>| {
+            let proof = BucketProof {
+                offsets: Offset(50)..Offset(100),
+                began: Instant::now() - age,
+            };
+            let last_read = ManifestSummary {
+                log_id,
+                start_offset: Offset(offsets.start),
+                end_offset: Offset(offsets.end),
+                has_own_records: true,
+                read_at: Instant::now(),
+                expected_end: Offset(100),
+            };
+            proof.end(Offset(local_start), 7, &last_read).0
+        };
+        let end = |start, log_id, offsets| end_at(Duration::ZERO, start, log_id, offsets);
+        assert_eq!(end(50, 7, 0..200), 100);
+        assert_eq!(end(50, 7, 0..70), 70, "shorter");
+        assert_eq!(end(50, 7, 60..200), 0, "begins later");
+        assert_eq!(end(50, 8, 0..200), 0, "of another log");
+        assert_eq!(end(50, 0, 0..0), 0, "missing or damaged");
+        assert_eq!(end(40, 7, 0..200), 0, "the disk has earlier records");
+        assert_eq!(end_at(BucketProof::AGE_MAX * 2, 50, 7, 0..200), 0);
     }
 }

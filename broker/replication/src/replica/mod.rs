@@ -84,7 +84,7 @@ pub use write::admission::is_corrupt;
 pub use chronik_broker_raft::FollowerProgress;
 pub use dependencies::ReplicaDependencies;
 pub use log_start::LogStarts;
-pub use manifest_view::ManifestSummary;
+pub use manifest_view::{BucketProof, ManifestSummary};
 pub use raft::engine::EngineStatus;
 pub use read::tiered::{TierReader, TieredBatches, TieredLog};
 pub use read::watermark::{Isolation, ReadLimits};

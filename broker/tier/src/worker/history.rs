@@ -42,7 +42,6 @@ pub async fn check(
     own: &Manifest,
 ) -> Result<(), PassError> {
     let replica = &pass.replica;
-    tier.reads.manifests.note(replica, found);
     // The writer refuses it, and names the other cluster.
     if !found.belongs_to(&own.owner()) {
         return Ok(());

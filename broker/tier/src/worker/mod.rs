@@ -9,6 +9,7 @@ mod backup;
 mod compare;
 mod history;
 mod load;
+mod local_retention;
 mod metrics;
 mod mount;
 mod pass;
@@ -61,6 +62,7 @@ use chronik_broker_replication::throttle::Throttle;
 
 use self::arrivals::Arrivals;
 use self::history::Conflict;
+use self::local_retention::FailedChecks;
 use self::pass::{Pass, PassError, Work};
 use crate::settings::TierSettings;
 
@@ -71,7 +73,7 @@ const RETRY_MIN: Duration = Duration::from_millis(400);
 const RETRY_MAX: Duration = Duration::from_secs(24);
 /// A new leader looks for orphans within this time, since it may not lead for long.
 const FIRST_CLEANING_MAX: Duration = Duration::from_secs(3_600);
-/// A replica that is read-only, or that its manifest contradicts, reads the manifest with every so many checks.
+/// A replica that is read-only, or that is behind its manifest, reads the manifest with every so many checks.
 const FOLLOW_CHECKS: u32 = 6;
 /// The controllers write their first heartbeat when the first topic is created. So a broker reads the heartbeat this
 /// many times, with this pause, before it reports a wrong bucket.
@@ -122,6 +124,7 @@ pub struct Tier {
     throttle: Throttle,
     metrics: TierMetrics,
     led: Mutex<HashMap<RaftGroupId, Led>>,
+    failed_checks: FailedChecks,
 }
 
 /// A tiered partition that this broker leads.
@@ -195,6 +198,7 @@ impl Tier {
             settings,
             metrics,
             led: Mutex::default(),
+            failed_checks: FailedChecks::default(),
         })))
     }
 
@@ -204,10 +208,12 @@ impl Tier {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut queue, mut running, mut bucket) = (VecDeque::new(), JoinSet::new(), Pause::none());
         let mut reading = Box::pin(self.read_manifests());
+        let mut trimming = Box::pin(local_retention::run(&self));
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
                 () = &mut reading => {}
+                () = &mut trimming => {}
                 _ = checks.tick() => queue.extend(self.check_all().await),
                 Some(ended) = running.join_next() => {
                     // These tasks are never aborted, so an error is a panic.
@@ -238,17 +244,10 @@ impl Tier {
             due.retain(|(_, replica)| {
                 replica.needs_manifest(interval * FOLLOW_CHECKS) && manifests.uses_bucket(replica)
             });
-            // A failure ends the round, so a manifest that always fails must not always come first.
-            due.shuffle(&mut rand::rng());
-            let read =
-                |(_, replica): (_, Arc<Replica>)| async move { manifests.read(&replica).await };
-            // The first read goes alone, so a bucket that fails gets only that one.
-            if let Some(first) = due.pop() {
-                read(first).await;
-            }
-            stream::iter(due)
-                .for_each_concurrent(PARALLEL_MAX, read)
-                .await;
+            for_each_replica(due, |replica| async move {
+                manifests.read(&replica).await;
+            })
+            .await;
             sleep(interval).await;
         }
     }
@@ -286,7 +285,7 @@ impl Tier {
         Some(conflict.describe(replica))
     }
 
-    /// Why the partition's last pass or a recent read has failed, and for how long records have waited.
+    /// Why the partition's last pass, a recent read or the last check has failed, and for how long records have waited.
     fn trouble(&self, group: RaftGroupId) -> (Option<String>, Duration) {
         let of = |led: &Led| {
             (
@@ -296,20 +295,20 @@ impl Tier {
         };
         let (failure, waiting) = self.lock().get(&group).map(of).unwrap_or_default();
         let failure = failure.or_else(|| Some(self.reads.failure(group)?.to_string()));
-        (failure, waiting)
+        (
+            failure.or_else(|| self.failed_checks.failure(group)),
+            waiting,
+        )
     }
 
-    /// Applies local retention, and returns the passes that are due.
+    /// Returns the passes that are due.
     async fn check_all(&self) -> Vec<Pass> {
         let (mut due, mut described) = (Vec::new(), Vec::new());
         let mut tiered = self.replicas.all();
-        tiered.retain(|(_, replica)| self.reads.manifests.uses_bucket(replica));
-        for (_, replica) in &tiered {
-            if let Err(error) = replica.trim_local(rules::local_start(replica, now_ms())) {
-                debug!(partition = %replica.log().name(), %error, "local retention postponed");
-            }
-        }
-        tiered.retain(|(_, replica)| replica.leadership().borrow().ready);
+        tiered.retain(|(_, replica)| {
+            let is_led = replica.leadership().borrow().ready;
+            is_led && self.reads.manifests.uses_bucket(replica)
+        });
         let epoch_of = |group: &RaftGroupId| {
             Some(*self.replicas.get(*group)?.leadership().borrow()).filter(|now| now.ready)
         };
@@ -396,6 +395,7 @@ impl Tier {
         };
         led.is_busy = work != Work::default()
             || led.conflict.is_some()
+            || self.failed_checks.need_pass(replica)
             || rules::is_out_of_date(replica, &self.image.load());
         led.failure.take_if(|_| !led.is_busy);
         led.is_busy.then(|| Pass {
@@ -498,6 +498,22 @@ impl Pause {
         self.has_failed = true;
         self.until = Instant::now() + self.backoff.next_delay_with_jitter();
     }
+}
+
+/// Runs work that begins with a read of the manifest, for several replicas at once.
+async fn for_each_replica<F: Future<Output = ()>>(
+    mut due: Vec<(RaftGroupId, Arc<Replica>)>,
+    work: impl Fn(Arc<Replica>) -> F,
+) {
+    // A failure ends the round, so a manifest that always fails must not always come first.
+    due.shuffle(&mut rand::rng());
+    // The first read goes alone, so a bucket that fails gets only that one.
+    if let Some((_, first)) = due.pop() {
+        work(first).await;
+    }
+    stream::iter(due)
+        .for_each_concurrent(PARALLEL_MAX, |(_, replica)| work(replica))
+        .await;
 }
 
 /// For operators. `tier` is None if the broker has no bucket.

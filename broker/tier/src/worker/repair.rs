@@ -1,4 +1,5 @@
-//! Opens a partition's manifest, and uploads again from the disk what a lost, old or rebuilt one lacks.
+//! Opens a partition's manifest, and uploads again from the disk what a lost, old or rebuilt one lacks, and the
+//! objects that the local retention has found lost.
 //!
 //! Invariant: the manifest is replaced only once it reaches as far as the Raft log claims. If the disk lacks records
 //! for that, nothing in the bucket changes, since segments that the manifest does not name may have them.
@@ -7,8 +8,10 @@ use chronik_broker_replication::replica::Replica;
 use chronik_tier::TierError;
 use chronik_tier::manifest::Manifest;
 use chronik_tier::object::Listed;
-use chronik_tier::writer::{Writer, read_manifest};
+use chronik_tier::presence::{self, UnreadableRange};
+use chronik_tier::writer::Writer;
 use chronik_types::offset::Offset;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::compare::{Comparison, SegmentObject, compare};
@@ -31,7 +34,7 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
         why,
     };
     tier.check_bucket().await?;
-    let opened = match read_manifest(&tier.bucket, place).await {
+    let opened = match tier.reads.manifests.read_now(replica).await {
         Ok(found) => {
             if let Some((manifest, _)) = &found {
                 history::check(pass, tier, manifest, &own).await?;
@@ -71,7 +74,8 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
         return Err(beyond_repair(foreign(why)));
     }
     if !is_lost && !is_short && start <= local_start {
-        return Ok((writer, false));
+        let is_repaired = replace_lost_object(tier, replica, &mut writer).await?;
+        return Ok((writer, is_repaired));
     }
     if own.is_compacted || !(start..=end).contains(&local_start) {
         writer.start_again(local_start).await?;
@@ -84,7 +88,66 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
     let _turn = tier.uploads.acquire().await;
     upload::all(tier, replica, &mut writer, until).await?;
     warn!(partition = %replica.log().name(), "manifest was lost or incomplete, and is repaired from the disk");
+    tier.failed_checks.forget(replica);
     Ok((writer, true))
+}
+
+/// Uploads the records of the object that the last check could not read, if it is lost and the disk has them all.
+async fn replace_lost_object(
+    tier: &Tier,
+    replica: &Replica,
+    writer: &mut Writer,
+) -> Result<bool, PassError> {
+    if !tier.failed_checks.need_pass(replica) {
+        return Ok(false);
+    }
+    let Some(lost) = confirmed_loss(tier, replica, writer.manifest()).await? else {
+        tier.failed_checks.forget(replica);
+        return Ok(false);
+    };
+    let end = Offset(writer.manifest().end_offset);
+    if lost.offsets.start.max(writer.manifest().start_offset) < replica.local_start_offset().0 {
+        return Ok(false);
+    }
+    let _turn = tier.uploads.acquire().await;
+    let later = writer.cut_out(lost.offsets.clone()).await?;
+    while upload::next(tier, replica, writer, Offset(lost.offsets.end)).await? {}
+    if writer.manifest().end_offset == lost.offsets.end {
+        for segment in later {
+            writer.add(segment).await?;
+        }
+    }
+    upload::all(tier, replica, writer, end).await?;
+    warn!(partition = %replica.log().name(), error = %lost.cause, "an object was lost, and is uploaded again from the disk");
+    tier.failed_checks.forget(replica);
+    Ok(true)
+}
+
+/// Checks the object again, by the manifest that this leader has just read.
+async fn confirmed_loss(
+    tier: &Tier,
+    replica: &Replica,
+    manifest: &Manifest,
+) -> Result<Option<UnreadableRange>, TierError> {
+    let suspect = tier.failed_checks.unreadable_offsets(replica);
+    let Some(first) = suspect
+        .map(|offsets| offsets.start.max(manifest.start_offset))
+        .filter(|first| *first < manifest.end_offset)
+    else {
+        return Ok(None);
+    };
+    let place = bucket_place(replica.log_config().place);
+    let found = presence::check(
+        &tier.bucket,
+        place,
+        manifest,
+        first..first + 1,
+        Instant::now(),
+    );
+    match found.await.failure {
+        Some(failure) if failure.cause.is_of_bucket() => Err(failure.cause),
+        lost => Ok(lost),
+    }
 }
 
 /// Whether the log has all records of the segments, unless they are deleted.

@@ -3,11 +3,13 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use chronik_fuzz::taken_by;
+use tokio::time::Instant;
 
 use super::*;
 use crate::BucketConfig;
 use crate::inventory::check;
 use crate::manifest::Owner;
+use crate::presence::{self, Presence};
 
 struct Scene {
     folder: tempfile::TempDir,
@@ -72,6 +74,11 @@ impl Scene {
             .unwrap()
             .unwrap()
             .0
+    }
+
+    async fn presence(&self, offsets: Range<i64>, time: Duration) -> Presence {
+        let (manifest, stop_at) = (self.stored().await, Instant::now() + time);
+        presence::check(&self.bucket, self.place, &manifest, offsets, stop_at).await
     }
 
     async fn segment_count(&self) -> usize {
@@ -259,4 +266,72 @@ async fn the_first_upload_is_that_of_the_first_named_segment() {
     assert_eq!(writer.first_upload_ms().await, Ok(Some(7_000)));
     scene.bucket.delete(vec![key]).await.unwrap();
     assert_eq!(writer.first_upload_ms().await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_lost_segment_or_page_ends_the_proof_and_is_replaced_alone() {
+    let long = Duration::from_secs(600);
+    // Two pages of four segments, and five more segments.
+    for (ending, lost) in [
+        (SEGMENT, 0..10),
+        (SEGMENT, 40..50),
+        (SEGMENT, 60..70),
+        (SEGMENT, 100..110),
+        (SEGMENT, 120..130),
+        (PAGE, 40..80),
+    ] {
+        let scene = Scene::new(13).await;
+        let (bucket, place) = (&scene.bucket, scene.place);
+        assert_eq!(scene.presence(5..125, long).await.end_offset, 125);
+        assert_eq!(scene.presence(5..125, Duration::ZERO).await.end_offset, 10);
+        let listed = bucket.list(&place.prefix(), None).await.unwrap();
+        let mut keys = listed.into_iter().map(|one| one.key);
+        let key =
+            keys.find(|key| key.ends_with(ending) && place.offset_of(key) == Some(lost.start));
+        bucket.put(&key.unwrap(), "short".into()).await.unwrap();
+        let found = scene.presence(0..130, long).await;
+        assert_eq!(found.end_offset, lost.start);
+        assert_eq!(found.failure.unwrap().offsets, lost);
+
+        // Another Raft group has to list what it gives up.
+        let mut writer = scene.open(own(2, 130)).await.unwrap();
+        let later = writer.cut_out(lost.clone()).await.unwrap();
+        let count = (lost.end - lost.start) as usize / 10;
+        add(&mut writer, count).await;
+        for segment in later {
+            writer.add(segment).await.unwrap();
+        }
+        writer.write().await.unwrap();
+        assert_eq!(scene.segment_count().await, 13 + count);
+        writer.clean(i64::MAX).await.unwrap();
+        let whole = Presence {
+            end_offset: 130,
+            failure: None,
+        };
+        assert_eq!(scene.presence(0..130, long).await, whole, "{lost:?}");
+        // The segments of a lost page are unknown, so they stay.
+        let unknown = if ending == PAGE { count } else { 0 };
+        assert_eq!(scene.segment_count().await, 13 + unknown);
+    }
+}
+
+#[tokio::test]
+async fn a_segment_without_its_index_is_not_present() {
+    let scene = Scene::new(0).await;
+    let mut writer = scene.open(own(1, 0)).await.unwrap();
+    let mut upload = writer.upload();
+    upload.add(Batches {
+        batches: vec!["records".into()],
+        end_offset: 10,
+        max_timestamp: 0,
+        aborted: vec![(7, 0)],
+    });
+    let segment = upload.finish(0).await.unwrap();
+    let key = scene.place.key(&segment.name, crate::layout::INDEX);
+    writer.append(segment).await.unwrap();
+    assert_eq!(scene.presence(0..10, Duration::ZERO).await.end_offset, 10);
+    scene.bucket.delete(vec![key.clone()]).await.unwrap();
+    let found = scene.presence(0..10, Duration::ZERO).await;
+    assert_eq!(found.end_offset, 0);
+    assert_eq!(found.failure.unwrap().cause, TierError::Missing(key));
 }

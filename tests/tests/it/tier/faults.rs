@@ -51,7 +51,7 @@ fn consumers_wait_for_objects_that_cannot_be_read_and_never_get_wrong_records() 
         .operator()
         .assert_fails("tier check", &format!("object {short} is damaged"));
 
-    tiered.relay.set(|request| match request.is("GET", ".log") {
+    tiered.relay.set(|request| match request.reads_records() {
         true => request.hang(),
         false => request.forward(),
     });
@@ -61,7 +61,7 @@ fn consumers_wait_for_objects_that_cannot_be_read_and_never_get_wrong_records() 
     // Answers break off.
     tiered.relay.set(|request| {
         let mut answer = request.forward();
-        answer.truncate(answer.len() - usize::from(request.is("GET", ".log")));
+        answer.truncate(answer.len() - usize::from(request.reads_records()));
         answer
     });
     tiered.wait_for_failure(TOPIC, "end of file");

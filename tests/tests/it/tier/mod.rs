@@ -5,6 +5,7 @@
 mod faults;
 mod holds;
 mod keeping;
+mod losses;
 mod metrics;
 mod reading;
 mod recovery;

@@ -73,7 +73,7 @@ fn slow_downloads_are_not_repeated(tiered: &Tiered) {
     let downloads = Arc::new(AtomicUsize::new(0));
     let counter = downloads.clone();
     tiered.relay.set(move |request| {
-        counter.fetch_add(request.is("GET", ".log").into(), Ordering::Relaxed);
+        counter.fetch_add(request.reads_records().into(), Ordering::Relaxed);
         request.forward_slowly(70_000)
     });
     assert_eq!(read(&tiered.cluster, TOPIC), Vec::from_iter(0..301));

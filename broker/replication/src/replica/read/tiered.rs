@@ -11,7 +11,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use chronik_records::marker::{self, Marker};
-use chronik_storage::{AbortedTransaction, StorageError};
+use chronik_storage::AbortedTransaction;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{self, BatchHeader};
@@ -107,11 +107,6 @@ impl Replica {
             tier.foreign_end_offset > Offset::ZERO && self.high_watermark() == Offset::ZERO
         };
         self.partition.borrow().log.tier.mount.is_some() && self.tier_state().is_none_or(is_empty)
-    }
-
-    /// Deletes the local records below `offset`, as far as this broker has seen them in its bucket.
-    pub fn trim_local(&self, offset: Offset) -> Result<(), StorageError> {
-        self.delete_applied_below(offset.min(self.droppable_end()))
     }
 
     /// Returns the state once the entry is applied.
