@@ -71,7 +71,7 @@ test-container: ## the image in a real Docker engine: health check, mapped ports
 test-addresses: ## nine clients with default settings behind HAProxy, in each form of broker addresses, through restarts and kills
 	scripts/test-addresses.sh
 
-test-buckets: ## the tier's tests, with restores, against emulators of Google Cloud Storage and Azure Blob Storage; ARGS=az runs one
+test-buckets: ## the tier's tests, with restores, against MinIO and emulators of Google and Azure; ARGS=minio, gs or az runs one
 	scripts/test-buckets.sh $(ARGS)
 
 test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites

@@ -16,6 +16,7 @@
 #   scripts/install-test-tools.sh kubernetes  Kubernetes, etcd, CoreDNS, containerd (1 GB; needs Debian)
 #   scripts/install-test-tools.sh linters     what scripts/lint.sh runs, cargo-deny, and Grafana's SDK
 #   scripts/install-test-tools.sh mdbook      only mdBook, for the site of the manual
+#   scripts/install-test-tools.sh minio       the S3 server MinIO
 #   scripts/install-test-tools.sh msk         AWS's signer of tokens for Amazon MSK
 #   scripts/install-test-tools.sh oidc        the OpenID provider oidc-provider
 #   scripts/install-test-tools.sh prometheus  only Prometheus and promtool
@@ -616,6 +617,7 @@ jaeger) install_jaeger ;;
 kubernetes) install_kubernetes ;;
 linters) install_linters ;;
 mdbook) install_conda_forge mdbook ;;
+minio) install_conda_forge minio ;;
 msk) install_venv msk-signer "$clients/python/requirements-msk.txt" ;;
 oidc) install_oidc ;;
 prometheus) install_prometheus ;;

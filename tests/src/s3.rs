@@ -1,7 +1,6 @@
-//! A real S3 server (SeaweedFS) on loopback, or the emulator of another `Platform` in its place, with one bucket. Tests
-//! read and change its objects with curl.
+//! A real S3 server (SeaweedFS or MinIO) on loopback, or the emulator of another `Platform` in its place, with one
+//! bucket. Tests read and change its objects with curl.
 
-mod gaps;
 mod google;
 mod platform;
 pub mod relay;
@@ -14,7 +13,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use self::platform::AZURE_SIGNATURE;
-pub use self::platform::Platform;
+pub use self::platform::{Platform, is_minio};
 use crate::ports::Ports;
 use crate::process::OwnChild;
 use crate::tools::{run, words};
@@ -107,9 +106,12 @@ impl S3Server {
         }
     }
 
-    /// The keys of the uploads in parts that were neither completed nor aborted. Only for S3.
+    /// The keys of the segments whose upload in parts was neither completed nor aborted. Only for SeaweedFS.
     pub fn unfinished(&self) -> Vec<String> {
-        elements(&self.ok(&self.url("?uploads="), &[]), "Key")
+        elements(
+            &self.ok(&self.url("?prefix=topics%2F&uploads="), &[]),
+            "Key",
+        )
     }
 
     pub fn get(&self, key: &str) -> Vec<u8> {

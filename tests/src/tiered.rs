@@ -192,8 +192,8 @@ impl Tiered {
             )?;
             let checked: Value = check.output_of_success("tier check").parse().expect("JSON");
             holds(checked["orphan_count"] == 0, checked)?;
-            // At Google and Azure, the server drops unfinished uploads after days.
-            if Platform::chosen() != Platform::S3 {
+            // Google, Azure and MinIO drop unfinished uploads themselves, after a day or more.
+            if Platform::chosen() != Platform::S3 || s3::is_minio() {
                 return Ok(());
             }
             let unfinished = self.s3.unfinished();

@@ -22,6 +22,7 @@ struct Shared {
     bucket: Option<Bucket>,
     turn: tokio::sync::Mutex<()>,
     health: Mutex<v1::BucketHealth>,
+    unfit_server: Mutex<Option<String>>,
     metrics: TierMetrics,
 }
 
@@ -36,6 +37,7 @@ impl TierController {
             bucket,
             turn: tokio::sync::Mutex::default(),
             health: Mutex::default(),
+            unfit_server: Mutex::default(),
             metrics,
         })))
     }
@@ -52,6 +54,11 @@ impl TierController {
     /// What the leader's tasks found last.
     pub(crate) fn bucket_health(&self) -> MutexGuard<'_, v1::BucketHealth> {
         self.0.health.lock()
+    }
+
+    /// What the last trial has found wrong with the bucket's server.
+    pub(crate) fn unfit_server(&self) -> MutexGuard<'_, Option<String>> {
+        self.0.unfit_server.lock()
     }
 
     pub(crate) fn tier_metrics(&self) -> &TierMetrics {

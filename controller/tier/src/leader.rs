@@ -4,7 +4,7 @@ use chronik_controller_core::controller::work_pools;
 use chronik_proto::v1;
 
 use crate::controller::TierController;
-use crate::{backup, heartbeat, mount, offset_restore, purge, strays};
+use crate::{backup, heartbeat, mount, offset_restore, purge, strays, trial};
 
 /// The leader's work. Never returns.
 pub async fn run(controller: &TierController) {
@@ -19,6 +19,7 @@ async fn keep_bucket(controller: &TierController) {
     if let Some(bucket) = controller.bucket() {
         *controller.bucket_health() = v1::BucketHealth::default();
         tokio::join!(
+            trial::run(controller, bucket),
             backup::run(controller, bucket),
             offset_restore::run(controller, bucket),
             heartbeat::run(controller, bucket),

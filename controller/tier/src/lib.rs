@@ -29,6 +29,7 @@ mod service;
 mod source;
 mod status;
 mod strays;
+mod trial;
 
 #[cfg(test)]
 mod formats_test;

@@ -113,7 +113,11 @@ impl TierAdmin for TierRpc {
         &self,
         request: Request<v1::DescribeBucketHealthRequest>,
     ) -> Result<Response<v1::BucketHealth>, Status> {
-        let local = |_| async { Ok(Response::new(self.0.bucket_health().clone())) };
+        let local = |_| async {
+            let mut health = self.0.bucket_health().clone();
+            health.backup_failure = self.0.unfit_server().clone().or(health.backup_failure);
+            Ok(Response::new(health))
+        };
         let forward: LeaderCall<_, _> = leader_call!(tier_admin, describe_bucket_health);
         self.0
             .on_leader(request, Duration::ZERO, forward, local)

@@ -4,6 +4,7 @@
 //! delay the caller's other tasks. Only `Missing` means that an object does not exist.
 
 mod attempts;
+mod checksums;
 mod cloud;
 mod conditions;
 mod folder;
@@ -30,6 +31,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::attempts::{delay_after, transfer_time, unless_stalled};
+use self::checksums::Checksum;
 use self::conditions::EtagForm;
 use crate::config::{BucketConfig, Location};
 use crate::object::Listed;
@@ -65,6 +67,8 @@ struct Shared {
     config: BucketConfig,
     requests: Requests,
     level: RecordedLevel,
+    /// Known after the trial of checksums.
+    checksum: OnceCell<Checksum>,
     /// Known after the trial of conditions.
     etag_form: OnceCell<EtagForm>,
     /// Without one, as in a simulation, tasks run on the caller's runtime.
@@ -116,6 +120,10 @@ type Answer<'a, T> = BoxFuture<'a, Result<T>>;
 
 /// One attempt of each request.
 trait Server: Send + Sync {
+    /// Whether uploads get the checksum that a trial has chosen. Other servers ignore that argument.
+    fn has_choice_of_checksums(&self) -> bool {
+        false
+    }
     /// Notifies `progress` while the bytes arrive.
     fn get(
         &self,
@@ -124,7 +132,13 @@ trait Server: Send + Sync {
         progress: Arc<Notify>,
     ) -> Answer<'_, Object>;
     /// Returns the ETag.
-    fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String>;
+    fn put(
+        &self,
+        key: String,
+        bytes: Bytes,
+        condition: Condition,
+        checksum: Checksum,
+    ) -> Answer<'_, String>;
     fn list(&self, prefix: String, token: Option<String>) -> Answer<'_, Page>;
     /// Names of the folders directly under the prefix.
     fn folders(
@@ -133,12 +147,18 @@ trait Server: Send + Sync {
         token: Option<String>,
     ) -> Answer<'_, (Vec<String>, Option<String>)>;
     fn delete(&self, keys: Vec<String>) -> Answer<'_, ()>;
-    fn begin(&self, key: String) -> Answer<'_, Multipart>;
+    fn begin(&self, key: String, checksum: Checksum) -> Answer<'_, Multipart>;
     /// Parts are numbered from 1.
-    fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part>;
+    fn put_part(
+        &self,
+        upload: Multipart,
+        number: i32,
+        bytes: Bytes,
+        checksum: Checksum,
+    ) -> Answer<'_, Part>;
     fn complete(&self, upload: Multipart, parts: Vec<Part>) -> Answer<'_, ()>;
     fn abort(&self, upload: Multipart) -> Answer<'_, ()>;
-    /// With the time at which each began.
+    /// With the time at which each began, or `i64::MIN` if the server does not say.
     fn unfinished(&self, prefix: String) -> Answer<'_, Vec<(Multipart, i64)>>;
 }
 
@@ -192,6 +212,7 @@ impl Bucket {
             config: config.clone(),
             requests,
             level,
+            checksum: OnceCell::new(),
             etag_form: OnceCell::new(),
             runtime,
         }))
@@ -306,18 +327,12 @@ impl Bucket {
     }
 
     pub async fn begin(&self, key: &str) -> Result<Multipart> {
-        let key = key.to_owned();
-        self.request("put", 0, call!(begin(key))).await
+        self.begin_with(key, self.checksum().await?).await
     }
 
     pub async fn put_part(&self, upload: &Multipart, number: i32, bytes: Bytes) -> Result<Part> {
-        let upload = upload.clone();
-        self.request(
-            "put",
-            bytes.len() as u64,
-            call!(put_part(upload, number, bytes)),
-        )
-        .await
+        let checksum = self.checksum().await?;
+        self.put_part_with(upload, number, bytes, checksum).await
     }
 
     pub async fn complete(
@@ -376,9 +391,45 @@ impl Bucket {
     }
 
     async fn try_put(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {
+        let checksum = self.checksum().await?;
+        self.put_with(key, bytes, condition, checksum).await
+    }
+
+    async fn put_with(
+        &self,
+        key: &str,
+        bytes: Bytes,
+        condition: Condition,
+        checksum: Checksum,
+    ) -> Result<String> {
+        let (key, size_bytes) = (key.to_owned(), bytes.len() as u64);
+        let call = self.request(
+            "put",
+            size_bytes,
+            call!(put(key, bytes, condition, checksum)),
+        );
+        call.await
+    }
+
+    async fn begin_with(&self, key: &str, checksum: Checksum) -> Result<Multipart> {
         let key = key.to_owned();
-        self.request("put", bytes.len() as u64, call!(put(key, bytes, condition)))
-            .await
+        self.request("put", 0, call!(begin(key, checksum))).await
+    }
+
+    async fn put_part_with(
+        &self,
+        upload: &Multipart,
+        number: i32,
+        bytes: Bytes,
+        checksum: Checksum,
+    ) -> Result<Part> {
+        let (upload, size_bytes) = (upload.clone(), bytes.len() as u64);
+        let call = self.request(
+            "put",
+            size_bytes,
+            call!(put_part(upload, number, bytes, checksum)),
+        );
+        call.await
     }
 
     async fn request<T: Send + 'static>(

@@ -17,6 +17,9 @@ pub enum TierError {
     /// Credentials, permissions or settings have to change first.
     #[error("the bucket refuses the request: {0}")]
     Refused(String),
+    /// A trial has shown that the server lacks a property that data depends on.
+    #[error("the bucket's server is unfit for the tier: it {0}")]
+    Unfit(&'static str),
     #[error("object {0} is missing")]
     Missing(String),
     #[error("object {key} is damaged: {why}")]
@@ -56,6 +59,9 @@ impl TierError {
 
     /// Whether requests for other objects would fail as well.
     pub fn is_of_bucket(&self) -> bool {
-        matches!(self, TierError::Unavailable { .. } | TierError::Refused(_))
+        matches!(
+            self,
+            TierError::Unavailable { .. } | TierError::Refused(_) | TierError::Unfit(_)
+        )
     }
 }

@@ -7,7 +7,7 @@
 //!                           OFFSET-RANDOM.page.json      older segments that the manifest has no room for
 //! backups/CLUSTER-ID.FOUNDING-ID/REVISION-TIME.json      the controllers' backups
 //! heartbeats/CLUSTER-ID.FOUNDING-ID                      shows that a cluster runs, and that this is its bucket
-//! probes/RANDOM                                          temporary, to test conditional writes
+//! probes/RANDOM/NAME                                     temporary, to try the server
 //! ```
 //!
 //! Invariant: only the keys of manifests and heartbeats are used more than once. Keys have the topic's id and not its

@@ -1,5 +1,5 @@
 //! The parts of Google's XML API that fake-gcs-server 1.56 lacks, and that the relay adds: writes, which become uploads
-//! of the JSON API, uploads in parts, and the codes of errors.
+//! of the JSON API, uploads in parts, the check of a body's CRC32C, and the codes of errors.
 //!
 //! Invariant: the emulator has all objects and decides all conditions. Reads, listings and deletions pass unchanged.
 
@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::relay::{Request, error, exchange};
 use super::{BUCKET, elements};
+use crate::wire::crc32c;
 
 /// A second bucket, for the parts of uploads.
 pub(super) const PARTS: &str = "parts";
@@ -31,6 +32,13 @@ pub(super) fn forward(request: &Request, body: &[u8]) -> Vec<u8> {
     match (method, parameter("uploadId")) {
         _ if bucket == "batch" => request.pass(body),
         _ if bucket != BUCKET => error(404, "NoSuchBucket", ""),
+        ("PUT", _)
+            if request
+                .header("x-goog-hash")
+                .is_some_and(|sent| sent != hash(body)) =>
+        {
+            error(400, "BadDigest", "")
+        }
         ("PUT", None) => {
             let generation = request.header("x-goog-if-generation-match");
             upload(server, BUCKET, key, generation, body, "")
@@ -51,6 +59,15 @@ pub(super) fn forward(request: &Request, body: &[u8]) -> Vec<u8> {
             answer => answer,
         },
     }
+}
+
+/// The value of `x-goog-hash` for this body: four bytes in Base64.
+fn hash(body: &[u8]) -> String {
+    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let bits = u64::from(crc32c(body)) << 4;
+    let digits =
+        [30, 24, 18, 12, 6, 0].map(|shift| char::from(DIGITS[((bits >> shift) & 63) as usize]));
+    format!("crc32c={}==", String::from_iter(digits))
 }
 
 fn complete(server: &str, key: &str, id: &str, parts: &[u8]) -> Vec<u8> {

@@ -1,5 +1,5 @@
-//! The kind of bucket that the tests use. `CHRONIK_TEST_BUCKET=gs` or `az` puts an emulator in the place of the S3
-//! server, as `make test-buckets` does.
+//! The kind of bucket that the tests use. `CHRONIK_TEST_BUCKET=minio` puts MinIO in the place of SeaweedFS, and `gs`
+//! or `az` an emulator, as `make test-buckets` does.
 //!
 //! Invariant: the services always get credentials and an endpoint, so they never ask a cloud's identity service.
 
@@ -13,6 +13,18 @@ use crate::tools::{cached, words};
 
 const ACCESS_KEY: &str = "test-access-key";
 const SECRET_KEY: &str = "test-secret-key";
+const MINIO_SETTINGS: [(&str, &str); 6] = [
+    ("MINIO_ROOT_USER", ACCESS_KEY),
+    ("MINIO_ROOT_PASSWORD", SECRET_KEY),
+    ("MINIO_UPDATE", "off"),
+    ("MINIO_BROWSER", "off"),
+    ("MINIO_DOMAIN", "s3.localhost"),
+    // For server-side encryption: 32 zero bytes in Base64.
+    (
+        "MINIO_KMS_SECRET_KEY",
+        "test:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
+    ),
+];
 const AZURE_ACCOUNT: &str = "test";
 /// "test-account-key" in Base64.
 const AZURE_KEY: &str = "dGVzdC1hY2NvdW50LWtleQ==";
@@ -22,7 +34,7 @@ pub(super) const AZURE_SIGNATURE: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwdlc&se
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Platform {
-    /// SeaweedFS.
+    /// SeaweedFS or MinIO.
     S3,
     /// fake-gcs-server, which only works behind the relay.
     Google,
@@ -30,13 +42,20 @@ pub enum Platform {
     Azure,
 }
 
+/// Whether the S3 server is MinIO.
+pub fn is_minio() -> bool {
+    std::env::var("CHRONIK_TEST_BUCKET").as_deref() == Ok("minio")
+}
+
 impl Platform {
     pub fn chosen() -> Self {
         match std::env::var("CHRONIK_TEST_BUCKET").as_deref() {
-            Err(_) | Ok("s3") => Self::S3,
+            Err(_) | Ok("s3" | "minio") => Self::S3,
             Ok("gs") => Self::Google,
             Ok("az") => Self::Azure,
-            Ok(other) => panic!("CHRONIK_TEST_BUCKET is '{other}', but must be s3, gs or az"),
+            Ok(other) => {
+                panic!("CHRONIK_TEST_BUCKET is '{other}', but must be s3, minio, gs or az")
+            }
         }
     }
 
@@ -93,6 +112,11 @@ impl Platform {
         let address = ports.pick();
         let port = address.trim_start_matches("127.0.0.1:");
         match self {
+            Self::S3 if is_minio() => command
+                .arg(cached("minio/bin/minio"))
+                .args(words("server data --quiet --certs-dir certs --address"))
+                .arg(&address)
+                .envs(MINIO_SETTINGS),
             Self::S3 => add_seaweedfs(command.arg(cached("conda-forge/bin/weed")), folder, ports)
                 .arg(format!("-s3.port={port}")),
             Self::Google => command

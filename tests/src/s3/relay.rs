@@ -1,6 +1,7 @@
 //! A relay in front of an S3 server, in which a test decides what happens to each request.
 //!
-//! Invariant: a connection carries one request, and has a thread of its own, so a rule may block.
+//! Invariant: a connection carries one request, and has a thread of its own, so a rule may block. Without a rule, an
+//! S3 server's requests and responses pass unchanged, so the relay makes no server look better than it is.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,7 +11,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::gaps::{UploadTimes, checksum};
 use super::{Platform, google};
 use crate::wait::paced;
 
@@ -32,7 +32,6 @@ pub struct Request {
     body: Vec<u8>,
     client: TcpStream,
     pub(super) server: String,
-    uploads: Arc<UploadTimes>,
 }
 
 /// A request that waits in the relay. It goes on when this is dropped.
@@ -61,12 +60,11 @@ impl Relay {
             rule: Arc::new(Mutex::new(Arc::new(Request::forward))),
         };
         let (server, rule) = (server.to_owned(), relay.rule.clone());
-        let uploads = Arc::new(UploadTimes::default());
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let (server, rule, uploads) = (server.clone(), rule.clone(), uploads.clone());
+                let (server, rule) = (server.clone(), rule.clone());
                 std::thread::spawn(move || {
-                    let request = Request::read(client, server, uploads)?;
+                    let request = Request::read(client, server)?;
                     let rule = rule.lock().clone();
                     (&request.client).write_all(&rule(&request)).ok()
                 });
@@ -129,7 +127,7 @@ impl Drop for Relay {
 }
 
 impl Request {
-    fn read(client: TcpStream, server: String, uploads: Arc<UploadTimes>) -> Option<Self> {
+    fn read(client: TcpStream, server: String) -> Option<Self> {
         let mut reader = BufReader::new(client.try_clone().ok()?);
         let mut head = (&mut reader)
             .lines()
@@ -141,7 +139,6 @@ impl Request {
             body: Vec::new(),
             client,
             server,
-            uploads,
         };
         request.body = vec![
             0;
@@ -190,15 +187,8 @@ impl Request {
         self.forward_with(&self.body)
     }
 
-    /// The answer to the request with one bit of its body changed. Only the right checksum keeps it from being stored.
+    /// The server's response to the request with one bit of its body changed.
     pub fn forward_damaged(&self) -> Vec<u8> {
-        let of_google = self
-            .header("x-goog-hash")
-            .and_then(|hash| hash.strip_prefix("crc32c="));
-        if self.header("x-amz-checksum-crc32c").or(of_google) == Some(checksum(&self.body).as_str())
-        {
-            return error(400, "BadDigest", "");
-        }
         let mut body = self.body.clone();
         body.iter_mut().rev().take(1).for_each(|last| *last ^= 1);
         self.forward_with(&body)
@@ -234,9 +224,6 @@ impl Request {
     fn forward_with(&self, body: &[u8]) -> Vec<u8> {
         match Platform::chosen() {
             Platform::Google => google::forward(self, body),
-            Platform::S3 if self.line.contains("?uploads") => {
-                self.uploads.complete(self.pass(body))
-            }
             Platform::S3 | Platform::Azure => self.pass(body),
         }
     }

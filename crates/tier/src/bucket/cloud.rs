@@ -22,7 +22,7 @@ use tokio::sync::{Notify, OnceCell};
 
 use self::failure::failure;
 use super::transfer::Download;
-use super::{Answer, Condition, Multipart, Object, Page, Part, Result, Server};
+use super::{Answer, Checksum, Condition, Multipart, Object, Page, Part, Result, Server};
 use crate::TierError;
 use crate::config::{CloudBucket, Platform};
 use crate::object::Listed;
@@ -130,7 +130,13 @@ impl Server for Cloud {
         })
     }
 
-    fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String> {
+    fn put(
+        &self,
+        key: String,
+        bytes: Bytes,
+        condition: Condition,
+        _: Checksum,
+    ) -> Answer<'_, String> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&key)?);
             let mode = match condition {
@@ -204,7 +210,7 @@ impl Server for Cloud {
         })
     }
 
-    fn begin(&self, key: String) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, _: Checksum) -> Answer<'_, Multipart> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&key)?);
             let id = store
@@ -215,7 +221,13 @@ impl Server for Cloud {
         })
     }
 
-    fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part> {
+    fn put_part(
+        &self,
+        upload: Multipart,
+        number: i32,
+        bytes: Bytes,
+        _: Checksum,
+    ) -> Answer<'_, Part> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&upload.key)?);
             let index = usize::try_from(number - 1).expect("parts are numbered from 1");

@@ -1,4 +1,5 @@
-//! Conditional writes, and the trial that finds out whether and how a server supports them.
+//! Conditional writes, and the trial that finds out whether and how a server supports them. It also tries the
+//! reads that follow a write.
 //!
 //! Invariant: no conditional write is sent before the server has accepted a right condition and refused wrong ones.
 
@@ -10,6 +11,9 @@ use crate::TierError;
 
 /// Writers that try to create the same object at once.
 const RIVALS: usize = 4;
+/// What the probe has after a trial of conditions that has succeeded.
+const LAST_WRITE: &[u8] = b"right";
+const WRONG_BYTES: &str = "returns other bytes than the requested range of the last write";
 
 /// How a server wants the ETag in `If-Match`.
 #[derive(Debug, Clone, Copy)]
@@ -39,11 +43,28 @@ impl Bucket {
         self.put_once(key, bytes, condition).await
     }
 
+    /// Tries each property of the server that data depends on, unless that has succeeded before.
+    pub async fn try_server(&self) -> Result<()> {
+        self.etag_form().await.map(drop)
+    }
+
     /// A server that ignores conditions reports success, so nothing but a trial finds it out.
     async fn etag_form(&self) -> Result<EtagForm> {
         let trial = async || {
-            let key = crate::layout::probe();
-            let form = self.try_conditions(&key).await;
+            self.checksum().await?;
+            let folder = format!("{}/", crate::layout::probe());
+            let key = format!("{folder}conditions");
+            let tried = async {
+                let form = self.try_conditions(&key).await?;
+                self.try_reads(&folder, &key).await.map(|()| form)
+            };
+            let form = tried.await.map_err(|error| match error {
+                TierError::Missing(_) => {
+                    TierError::Unfit("does not find an object that was just written")
+                }
+                TierError::Damaged { .. } => TierError::Unfit(WRONG_BYTES),
+                other => other,
+            });
             // A probe that stays does no harm, and another trial would leave another. The metrics count the failure.
             let _ = self.delete(vec![key]).await;
             form
@@ -52,8 +73,7 @@ impl Bucket {
     }
 
     async fn try_conditions(&self, key: &str) -> Result<EtagForm> {
-        let unfit = |what| TierError::Refused(format!("the server {what}, which the tier needs"));
-        let ignored = || unfit("ignores If-Match or If-None-Match");
+        let ignored = || TierError::Unfit("ignores If-Match or If-None-Match");
         let create = |rival: usize| self.try_put(key, rival.to_string().into(), Condition::Absent);
         let mut created = 0;
         for outcome in join_all((0..RIVALS).map(create)).await {
@@ -65,7 +85,7 @@ impl Bucket {
         let etag = self.get(key).await?.etag;
         for form in [EtagForm::AsReceived, EtagForm::Unquoted] {
             if is_written(
-                self.put_once(key, "right".into(), form.matches(&etag))
+                self.put_once(key, LAST_WRITE.into(), form.matches(&etag))
                     .await,
             )? {
                 // The same ETag is outdated now.
@@ -75,7 +95,23 @@ impl Bucket {
                 return Ok(form);
             }
         }
-        Err(unfit("refuses If-Match with an object's own ETag"))
+        Err(TierError::Unfit(
+            "refuses If-Match with an object's own ETag",
+        ))
+    }
+
+    /// Consumers read ranges. Restores and repairs take an object that no listing shows for absent.
+    async fn try_reads(&self, folder: &str, key: &str) -> Result<()> {
+        if self.get_range(key, 1..3).await? != LAST_WRITE[1..3] {
+            return Err(TierError::Unfit(WRONG_BYTES));
+        }
+        let listed = self.list(folder, None).await?;
+        match listed.iter().any(|one| one.key == key) {
+            true => Ok(()),
+            false => Err(TierError::Unfit(
+                "does not list an object that was just written",
+            )),
+        }
     }
 
     async fn put_once(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {

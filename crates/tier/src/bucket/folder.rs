@@ -14,7 +14,7 @@ use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
 use tokio::sync::Notify;
 
-use super::{Answer, Condition, Multipart, Object, Page, Part, Server};
+use super::{Answer, Checksum, Condition, Multipart, Object, Page, Part, Server};
 use crate::TierError;
 use crate::object::Listed;
 
@@ -84,7 +84,13 @@ impl Server for Folder {
         })
     }
 
-    fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String> {
+    fn put(
+        &self,
+        key: String,
+        bytes: Bytes,
+        condition: Condition,
+        _: Checksum,
+    ) -> Answer<'_, String> {
         self.run(&key.clone(), move |root| {
             let upload = begin(root, key)?;
             let put =
@@ -151,12 +157,18 @@ impl Server for Folder {
         })
     }
 
-    fn begin(&self, key: String) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, _: Checksum) -> Answer<'_, Multipart> {
         self.run(&key.clone(), move |root| begin(root, key))
     }
 
     /// Parts come in order, and all but the last have one size, as some S3 servers demand too.
-    fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part> {
+    fn put_part(
+        &self,
+        upload: Multipart,
+        number: i32,
+        bytes: Bytes,
+        _: Checksum,
+    ) -> Answer<'_, Part> {
         self.run(&upload.key.clone(), move |root| {
             let position = u64::from(number.unsigned_abs() - 1) * crate::object::PART_BYTES as u64;
             write(root, &upload, position, &bytes).map(|()| Part {

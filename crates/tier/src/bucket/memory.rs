@@ -15,7 +15,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Answer, Bucket, Condition, Multipart, Object, Page, Part, Requests, Result, Server};
+use super::{
+    Answer, Bucket, Checksum, Condition, Multipart, Object, Page, Part, Requests, Result, Server,
+};
 use crate::layout::{INDEX, PAGE, Place, SEGMENT};
 use crate::manifest::{Manifest, Segment};
 use crate::object::Listed;
@@ -261,7 +263,13 @@ impl Server for Connection {
         })
     }
 
-    fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String> {
+    fn put(
+        &self,
+        key: String,
+        bytes: Bytes,
+        condition: Condition,
+        _: Checksum,
+    ) -> Answer<'_, String> {
         self.send(RequestKind::Put, &key.clone(), move |contents| {
             let etag = contents.objects.get(&key).map(|one| &one.object.etag);
             match (condition, etag) {
@@ -315,7 +323,7 @@ impl Server for Connection {
         })
     }
 
-    fn begin(&self, key: String) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, _: Checksum) -> Answer<'_, Multipart> {
         self.send(RequestKind::Put, &key.clone(), move |contents| {
             let id = contents.next_number().to_string();
             let upload = UnfinishedUpload {
@@ -328,7 +336,13 @@ impl Server for Connection {
         })
     }
 
-    fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part> {
+    fn put_part(
+        &self,
+        upload: Multipart,
+        number: i32,
+        bytes: Bytes,
+        _: Checksum,
+    ) -> Answer<'_, Part> {
         self.send(RequestKind::Put, &upload.key.clone(), move |contents| {
             let found = contents.unfinished.get_mut(&upload.id);
             let found = found.ok_or(TierError::Missing(upload.key))?;

@@ -1,7 +1,7 @@
 //! Requests to an S3 server, through the AWS SDK.
 //!
-//! Invariant: bodies are in memory and carry their CRC32C as a header, which the server checks. The SDK's default, a
-//! trailer, is refused by many servers.
+//! Invariant: bodies are in memory and carry their checksum as a header, of the kind that the server was seen to check.
+//! The SDK's default, a trailer, is refused by many servers.
 
 use std::error::Error;
 use std::ops::Range;
@@ -26,10 +26,12 @@ use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
 use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
+use md5::{Digest as _, Md5};
 use tokio::sync::{Notify, OnceCell};
 
+use super::checksums::ChecksumKind;
 use super::transfer::{Download, IDLE_MAX, causes, header};
-use super::{Answer, Condition, Multipart, Object, Page, Part, Server};
+use super::{Answer, Checksum, Condition, Multipart, Object, Page, Part, Server};
 use crate::object::Listed;
 use crate::{BucketConfig, TierError};
 
@@ -103,6 +105,10 @@ async fn connect(config: &BucketConfig) -> Client {
 }
 
 impl Server for S3 {
+    fn has_choice_of_checksums(&self) -> bool {
+        true
+    }
+
     fn get(
         &self,
         key: String,
@@ -137,7 +143,13 @@ impl Server for S3 {
         })
     }
 
-    fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String> {
+    fn put(
+        &self,
+        key: String,
+        bytes: Bytes,
+        condition: Condition,
+        checksum: Checksum,
+    ) -> Answer<'_, String> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -150,14 +162,16 @@ impl Server for S3 {
                 Condition::Absent => request.if_none_match("*"),
                 Condition::Matches(etag) => request.if_match(etag),
             };
+            let (crc32c, md5) = digests(&bytes, checksum);
             let request = request
-                .checksum_crc32_c(header(crc32c(&bytes)))
+                .set_checksum_crc32_c(crc32c.map(header))
+                .set_content_md5(md5)
                 .set_server_side_encryption(self.encryption())
                 .set_ssekms_key_id(self.config.kms_key_id.clone())
                 .body(bytes.into());
             let answer = request.customize().disable_payload_signing().send().await;
             Ok(answer
-                .map_err(|error| failure(&key, &error))?
+                .map_err(|error| upload_failure(&key, &error, checksum))?
                 .e_tag
                 .unwrap_or_default())
         })
@@ -180,7 +194,8 @@ impl Server for S3 {
                 Some(Listed {
                     key: self.relative(object.key())?,
                     size_bytes: object.size.unwrap_or(0).unsigned_abs(),
-                    modified_ms: millis(object.last_modified),
+                    // An object without a time is never old.
+                    modified_ms: millis(object.last_modified).unwrap_or(i64::MAX),
                 })
             });
             Ok((
@@ -262,7 +277,7 @@ impl Server for S3 {
         })
     }
 
-    fn begin(&self, key: String) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, checksum: Checksum) -> Answer<'_, Multipart> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -270,8 +285,9 @@ impl Server for S3 {
                 .create_multipart_upload()
                 .bucket(&self.bucket)
                 .key(self.full(&key));
+            let has_crc32c = checksum.kind == ChecksumKind::Crc32c;
             let request = request
-                .checksum_algorithm(ChecksumAlgorithm::Crc32C)
+                .set_checksum_algorithm(has_crc32c.then_some(ChecksumAlgorithm::Crc32C))
                 .set_server_side_encryption(self.encryption())
                 .set_ssekms_key_id(self.config.kms_key_id.clone());
             let id = request
@@ -284,9 +300,15 @@ impl Server for S3 {
         })
     }
 
-    fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part> {
+    fn put_part(
+        &self,
+        upload: Multipart,
+        number: i32,
+        bytes: Bytes,
+        checksum: Checksum,
+    ) -> Answer<'_, Part> {
         Box::pin(async move {
-            let crc32c = crc32c(&bytes);
+            let (crc32c, md5) = digests(&bytes, checksum);
             let request = self
                 .client()
                 .await
@@ -296,7 +318,8 @@ impl Server for S3 {
             let request = request
                 .upload_id(upload.id)
                 .part_number(number)
-                .checksum_crc32_c(header(crc32c));
+                .set_checksum_crc32_c(crc32c.map(header))
+                .set_content_md5(md5);
             let answer = request
                 .body(bytes.into())
                 .customize()
@@ -304,13 +327,10 @@ impl Server for S3 {
                 .send()
                 .await;
             let etag = answer
-                .map_err(|error| failure(&upload.key, &error))?
+                .map_err(|error| upload_failure(&upload.key, &error, checksum))?
                 .e_tag
                 .unwrap_or_default();
-            Ok(Part {
-                etag,
-                crc32c: Some(crc32c),
-            })
+            Ok(Part { etag, crc32c })
         })
     }
 
@@ -378,7 +398,8 @@ impl Server for S3 {
                     key: self.relative(one.key())?,
                     id: one.upload_id()?.to_owned(),
                 };
-                Some((upload, millis(one.initiated)))
+                // SeaweedFS has no time. An upload that is aborted too early only fails, and is repeated.
+                Some((upload, millis(one.initiated).unwrap_or(i64::MIN)))
             });
             Ok(found
                 .filter(|(upload, _)| upload.key.starts_with(&prefix))
@@ -387,10 +408,34 @@ impl Server for S3 {
     }
 }
 
-/// What has no time is never old.
-fn millis(time: Option<DateTime>) -> i64 {
-    time.and_then(|time| time.to_millis().ok())
-        .unwrap_or(i64::MAX)
+fn millis(time: Option<DateTime>) -> Option<i64> {
+    time?.to_millis().ok()
+}
+
+/// The CRC32C or the value of Content-MD5, never both.
+fn digests(bytes: &[u8], checksum: Checksum) -> (Option<u32>, Option<String>) {
+    let bytes = if checksum.is_wrong { b"other" } else { bytes };
+    match checksum.kind {
+        ChecksumKind::Crc32c => (Some(crc32c(bytes)), None),
+        ChecksumKind::Md5 => {
+            let md5 = aws_smithy_types::base64::encode(Md5::digest(bytes));
+            (None, Some(md5))
+        }
+    }
+}
+
+/// Servers have many codes for a wrong checksum. The trial also sends the same request with a right one.
+fn upload_failure<E: ProvideErrorMetadata + Error + 'static>(
+    key: &str,
+    error: &SdkError<E>,
+    checksum: Checksum,
+) -> TierError {
+    let status = error.raw_response().map(|raw| raw.status().as_u16());
+    let is_passing = matches!(error.code(), Some("RequestTimeout" | "ExpiredToken"));
+    match checksum.is_wrong && status == Some(400) && !is_passing {
+        true => TierError::damaged(key, "its checksum is wrong"),
+        false => failure(key, error),
+    }
 }
 
 fn failure<E: ProvideErrorMetadata + Error + 'static>(key: &str, error: &SdkError<E>) -> TierError {
@@ -421,7 +466,8 @@ fn failure<E: ProvideErrorMetadata + Error + 'static>(key: &str, error: &SdkErro
         (501, _) => TierError::Refused(why),
         // The SDK has new credentials, or the server's time, for the next attempt. 200 may carry an error.
         (200 | 408 | 409 | 429 | 500.., _)
-        | (_, "RequestTimeout" | "ExpiredToken" | "RequestTimeTooSkewed" | "BadDigest") => {
+        | (_, "RequestTimeout" | "ExpiredToken" | "RequestTimeTooSkewed")
+        | (_, "BadDigest" | "XAmzContentChecksumMismatch") => {
             let status = Some(status);
             TierError::Unavailable { why, status }
         }

@@ -1,6 +1,6 @@
 //! The S3 tier with a real S3 server, which the cluster reaches through a relay that injects faults.
-//! `make test-buckets` runs all but `servers` against emulators of Google Cloud Storage and Azure Blob Storage.
-//! The slowest tests are in `long/bucket`.
+//! `make test-buckets` runs them against MinIO, and all but `servers` against emulators of Google Cloud Storage and
+//! Azure Blob Storage. The slowest tests are in `long/bucket`.
 
 mod faults;
 mod holds;

@@ -30,7 +30,7 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
         relay.set(|request| {
             let is_encrypted = request.header("x-amz-server-side-encryption") == Some("AES256");
             match request.header("host") == Some("chronik.s3.localhost")
-                && (is_encrypted || !request.is("PUT", ""))
+                && (is_encrypted || !request.is("PUT", "") || request.is("PUT", "partNumber="))
             {
                 true => request.forward(),
                 false => s3::relay::error(403, "AccessDenied", ""),

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use chronik_tests::s3::relay::{Relay, error};
+use chronik_tests::s3::relay::{Relay, Request, error};
+use chronik_tests::tiered::runbooks::{small, wait_for_health};
 use parking_lot::Mutex;
 
 use super::*;
@@ -96,6 +97,113 @@ fn closed_connections_are_retried(tiered: &Tiered) {
     });
     let checked = tiered.operator().run(&format!("tier check {TOPIC}"));
     assert!(checked.stdout.contains("problems: 0"), "{}", checked.stderr);
+}
+
+#[test]
+fn a_bit_that_flips_in_an_upload_loses_nothing() {
+    let tiered = Tiered::start_with("tier-flipped-bit", |relay| small(relay, &[]));
+    // The first attempt of each upload is damaged. The server's status shows whether it has noticed.
+    let attempts = Arc::new(Mutex::new(HashMap::new()));
+    let noted = attempts.clone();
+    tiered.relay.set(move |request| {
+        if !request.is("PUT", "/topics/") || noted.lock().contains_key(&request.line) {
+            return request.forward();
+        }
+        let checksums =
+            ["x-amz-checksum-crc32c", "content-md5"].map(|name| request.header(name).is_some());
+        let response = request.forward_damaged();
+        let is_refused = response.starts_with(b"HTTP/1.1 400");
+        noted
+            .lock()
+            .insert(request.line.clone(), (checksums, is_refused));
+        response
+    });
+    let configs = json!({"remote.storage.enable": "true", "local.retention.ms": "1"});
+    tiered.cluster.rest().create_topic(TOPIC, 1, 1, configs);
+    tiered.fill(TOPIC, 0, 100);
+    // These records wait together, so they are uploaded in parts.
+    tiered.alter(
+        TOPIC,
+        "--set remote.log.copy.disable=true --set local.retention.ms=-2",
+    );
+    write(&tiered.cluster, TOPIC, 100, 18_000);
+    tiered.alter(
+        TOPIC,
+        "--set remote.log.copy.disable=false --set local.retention.ms=1",
+    );
+    tiered.assert_whole(TOPIC, 18_100);
+
+    let attempts = attempts.lock().clone();
+    for kind in [
+        ".log?x-id=PutObject",
+        "partNumber=2",
+        ".index.json",
+        "manifest.json",
+    ] {
+        assert!(
+            attempts.keys().any(|line| line.contains(kind)),
+            "{kind}: {attempts:?}"
+        );
+    }
+    // SeaweedFS ignores a CRC32C.
+    let expected = ([s3::is_minio(), !s3::is_minio()], true);
+    assert!(
+        attempts.values().all(|attempt| *attempt == expected),
+        "{attempts:?}"
+    );
+    tiered.stop();
+}
+
+#[test]
+fn health_reports_an_unfit_server_before_there_is_a_topic() {
+    /// Reports success in place of this status, as a server does that lacks a check.
+    fn without(status: &str, request: &Request) -> Vec<u8> {
+        let response = request.forward();
+        match response.starts_with(format!("HTTP/1.1 {status}").as_bytes()) {
+            true => success(""),
+            false => response,
+        }
+    }
+    fn success(body: &str) -> Vec<u8> {
+        let head = "HTTP/1.1 200 OK\r\netag: \"1\"\r\nconnection: close\r\ncontent-length";
+        format!("{head}: {}\r\n\r\n{body}", body.len()).into()
+    }
+    type Defect = fn(&Request) -> Vec<u8>;
+    let defects: [(&str, Defect); 4] = [
+        // It checks whole objects, but no parts.
+        (
+            "accepts uploads with a wrong CRC32C or Content-MD5",
+            |request| match request.is("PUT", "partNumber=") {
+                true => without("400", request),
+                false => request.forward(),
+            },
+        ),
+        ("ignores If-Match", |request| without("412", request)),
+        ("returns other bytes", |request| {
+            match request.header("range") {
+                Some(_) => success("right"),
+                None => request.forward(),
+            }
+        }),
+        ("does not list", |request| {
+            match request.is("GET", "prefix=probes") {
+                true => success("<ListBucketResult></ListBucketResult>"),
+                false => request.forward(),
+            }
+        }),
+    ];
+    let mut tiered = Tiered::start_with("tier-unfit", |relay| small(relay, &[]));
+    for (cause, defect) in defects {
+        // A process tries the server only until it has passed.
+        tiered.cluster.kill_9("controller-1");
+        tiered.relay.set(defect);
+        tiered.cluster.start_service("controller-1");
+        wait_for_health(&tiered.cluster, &format!("unfit for the tier: it {cause}"));
+        assert!(!tiered.operator().run("cluster health").success);
+    }
+    tiered.relay.heal();
+    wait_for_health(&tiered.cluster, r#""healthy":true"#);
+    tiered.stop();
 }
 
 #[test]

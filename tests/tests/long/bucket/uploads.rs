@@ -36,17 +36,20 @@ fn uploads_outlast_every_failure_of_the_bucket() {
     let mut end = STEP;
     tiered.fill(TOPIC, 0, end);
     let platform = Platform::chosen();
+    let wrong_checksum = match chronik_tests::s3::is_minio() {
+        true => "XAmzContentChecksumMismatch",
+        false => "BadDigest",
+    };
     let faults: [(&str, Fault); 5] = [
         ("503 SlowDown", |_| error(503, "SlowDown", "")),
         ("500 InternalError", |_| error(500, "InternalError", "")),
         ("no answer within", Request::hang),
         ("reset", Request::reset),
-        // The relay compares the checksum.
-        ("BadDigest", Request::forward_damaged),
+        (wrong_checksum, Request::forward_damaged),
     ];
     for (cause, fault) in faults {
         // Uploads to Azure carry no checksum.
-        if (platform, cause) == (Platform::Azure, "BadDigest") {
+        if (platform, cause) == (Platform::Azure, wrong_checksum) {
             continue;
         }
         tiered.relay.set(fault);

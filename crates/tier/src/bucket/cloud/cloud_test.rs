@@ -61,7 +61,9 @@ fn azure() -> Platform {
 
 async fn replace(cloud: &Cloud) -> Result<String> {
     let (bytes, condition) = (Bytes::from("123456789"), Condition::Matches("7".to_owned()));
-    cloud.put("k".to_owned(), bytes, condition).await
+    cloud
+        .put("k".to_owned(), bytes, condition, Checksum::default())
+        .await
 }
 
 #[tokio::test]

@@ -1,0 +1,107 @@
+//! The checksums of uploads, and the trial that finds out which kind an S3 server checks.
+//!
+//! Invariant: nothing but a probe is uploaded before the server has accepted a right checksum and refused a wrong one,
+//! both for a whole object and for a part. A request has one kind of checksum, because R2 refuses two.
+
+use bytes::Bytes;
+
+use super::{Bucket, Condition, Multipart, Result};
+use crate::TierError;
+
+const PROBE: Bytes = Bytes::from_static(b"probe");
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ChecksumKind {
+    #[default]
+    Crc32c,
+    /// It takes more time, but SeaweedFS and older versions of Ceph check no other.
+    Md5,
+}
+
+/// What an upload to an S3 server carries.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Checksum {
+    pub kind: ChecksumKind,
+    /// The trial sends a wrong value. A server that refuses it causes `TierError::Damaged`.
+    pub is_wrong: bool,
+}
+
+impl Bucket {
+    /// A server that ignores a checksum reports success, so nothing but a trial finds it out.
+    pub(super) async fn checksum(&self) -> Result<Checksum> {
+        if !self.0.server.has_choice_of_checksums() {
+            return Ok(Checksum::default());
+        }
+        let chosen = self.0.checksum.get_or_try_init(|| self.choose_checksum());
+        chosen.await.copied()
+    }
+
+    async fn choose_checksum(&self) -> Result<Checksum> {
+        let mut failure = None;
+        for kind in [ChecksumKind::Crc32c, ChecksumKind::Md5] {
+            let right = Checksum {
+                kind,
+                is_wrong: false,
+            };
+            let folder = crate::layout::probe();
+            let keys = ["wrong", "right"].map(|name| format!("{folder}/{name}"));
+            let is_checked = self.try_checksum(&keys, right).await;
+            // A probe that stays does no harm. The metrics count the failure.
+            let _ = self.delete(keys.to_vec()).await;
+            match is_checked {
+                Ok(true) => return Ok(right),
+                Ok(false) => {}
+                // The server may fail at this header, and take the other.
+                Err(
+                    error @ (TierError::Refused(_)
+                    | TierError::Unavailable {
+                        status: Some(400 | 500),
+                        ..
+                    }),
+                ) => failure = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        let unfit = TierError::Unfit("accepts uploads with a wrong CRC32C or Content-MD5");
+        Err(failure.unwrap_or(unfit))
+    }
+
+    async fn try_checksum(&self, keys: &[String; 2], right: Checksum) -> Result<bool> {
+        let wrong = Checksum {
+            is_wrong: true,
+            ..right
+        };
+        let put = |key, checksum| self.put_with(key, PROBE, Condition::None, checksum);
+        if !is_refused(put(&keys[0], wrong).await)? {
+            return Ok(false);
+        }
+        put(&keys[1], right).await?;
+        let upload = self.begin_with(&keys[0], right).await?;
+        let is_checked = self.try_parts(&upload, wrong, right).await;
+        let _ = self.abort(upload).await;
+        is_checked
+    }
+
+    async fn try_parts(
+        &self,
+        upload: &Multipart,
+        wrong: Checksum,
+        right: Checksum,
+    ) -> Result<bool> {
+        let put = |checksum| self.put_part_with(upload, 1, PROBE, checksum);
+        let is_checked = is_refused(put(wrong).await)?;
+        match put(right).await {
+            // Callers would take this for an object of theirs.
+            Err(TierError::Missing(_)) => Err(TierError::Unfit("loses uploads in parts")),
+            outcome => outcome.map(|_| is_checked),
+        }
+    }
+}
+
+fn is_refused<T>(outcome: Result<T>) -> Result<bool> {
+    match outcome {
+        Err(TierError::Damaged { .. }) => Ok(true),
+        Ok(_) | Err(TierError::Missing(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
