@@ -253,7 +253,8 @@ impl Bucket {
     }
 
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
-        let size = range.end.saturating_sub(range.start);
+        assert!(range.start < range.end, "bytes {range:?} of {key}");
+        let size = range.end - range.start;
         let bytes = self.download(key, Some(range), size).await?.bytes;
         match bytes.len() as u64 == size {
             true => Ok(bytes),

@@ -178,7 +178,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
             has_failed: false,
         };
         entries.size_bytes += size_bytes;
-        entries.by_key.insert(key.to_owned(), entry);
+        let replaced = entries.by_key.insert(key.to_owned(), entry);
+        assert!(replaced.is_none(), "{key} would be counted twice");
         Some(download)
     }
 }
@@ -194,6 +195,12 @@ impl<T> Entries<T> {
 
     fn remove(&mut self, key: &str) {
         self.size_bytes -= self.by_key.remove(key).map_or(0, |entry| entry.size_bytes);
+        assert_eq!(
+            self.by_key.is_empty(),
+            self.size_bytes == 0,
+            "{} bytes",
+            self.size_bytes
+        );
     }
 
     fn make_room(

@@ -146,13 +146,16 @@ impl<Id: AsRef<str> + ?Sized> From<&Id> for Owner {
 impl Manifest {
     pub fn decode(key: &str, bytes: &[u8]) -> Result<Manifest, TierError> {
         let manifest: Manifest = decode(key, bytes)?;
-        let start = manifest
-            .parts()
-            .next()
-            .map_or(manifest.end_offset, |first| first.start_offset);
-        let is_valid = are_adjacent(manifest.parts(), start, manifest.end_offset)
-            && (start.max(0)..=manifest.end_offset).contains(&manifest.start_offset);
+        let is_valid = manifest.is_contiguous();
         checked(key, manifest, is_valid)
+    }
+
+    /// Whether its parts cover its offsets without a gap.
+    pub(crate) fn is_contiguous(&self) -> bool {
+        let first = self.parts().next();
+        let start = first.map_or(self.end_offset, |first| first.start_offset);
+        are_adjacent(self.parts(), start, self.end_offset)
+            && (start.max(0)..=self.end_offset).contains(&self.start_offset)
     }
 
     pub fn owner(&self) -> Owner {

@@ -196,6 +196,8 @@ impl Writer {
     /// Raises the start offset, and deletes the segments below it. It may lie above the end: those records were
     /// deleted before their upload.
     pub async fn raise_start(&mut self, start_offset: i64) -> Result<()> {
+        let before = self.manifest.start_offset;
+        assert!(before <= start_offset, "from {before} to {start_offset}");
         self.needed.start = start_offset;
         let (tag, manifest) = (self.manifest.tag(), &mut self.manifest);
         (manifest.start_offset, manifest.end_offset) =
@@ -319,6 +321,8 @@ impl Writer {
 
     /// Replaces the manifest, which fences all writers that read it before.
     pub async fn write(&mut self) -> Result<()> {
+        // No reader would accept it, and it would replace one that they do.
+        assert!(self.manifest.is_contiguous(), "{:?}", self.manifest);
         self.manifest.sequence += 1;
         let (key, bytes) = (self.place.manifest(), self.bucket.encode(&self.manifest)?);
         self.condition = Condition::Matches(

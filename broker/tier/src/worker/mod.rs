@@ -416,7 +416,9 @@ impl Tier {
     ) -> Option<Pass> {
         let (partition, now) = (pass.replica.log().name(), Instant::now());
         let mut all = self.lock();
-        let led = all.get_mut(&pass.replica.group_id())?;
+        let led = all.get_mut(&pass.replica.group_id());
+        let led = led.expect("a partition is kept while it is busy");
+        assert!(led.is_busy, "{partition} has had two passes at once");
         led.is_busy = false;
         led.conflict = match &outcome {
             Err(PassError::Conflict(conflict)) => Some(conflict.clone()),

@@ -137,6 +137,16 @@ impl Pass {
 
     /// Commits a state, unless it is the present one.
     pub async fn publish(&self, state: TierState) -> Result<TierState, AppendError> {
+        // The entry's encoding has no room for an open backup or a negative offset.
+        assert!(state.is_closed || !state.is_backup, "{state:?}");
+        let lowest = state
+            .start_offset
+            .min(state.kept_offset)
+            .min(state.foreign_end_offset);
+        assert!(
+            Offset::ZERO <= lowest && state.kept_offset <= state.end_offset,
+            "{state:?}"
+        );
         match self.replica.tier_state() == Some(state) {
             true => Ok(state),
             false => {

@@ -46,6 +46,11 @@ pub async fn next(
     if upload.size_bytes() == 0 {
         return Ok(false);
     }
+    let (end, high_watermark) = (upload.end_offset(), replica.high_watermark());
+    assert!(
+        end <= high_watermark.0,
+        "an upload to {end} above {high_watermark}"
+    );
     step.number("bytes", upload.size_bytes());
     writer.add(upload.finish(now_ms()).await?).await?;
     tier.metrics.uploaded_bytes.inc_by(upload.size_bytes());

@@ -65,6 +65,8 @@ impl Upload {
 
     /// Copies and checksums the batches. Call it on a thread that may block, then `send`.
     pub fn add(&mut self, batches: Batches) {
+        let (before, end) = (self.segment.end_offset, batches.end_offset);
+        assert!(before < end, "a chunk from {before} to {end}");
         let from = self.unsent.len();
         self.unsent
             .reserve(batches.batches.iter().map(Bytes::len).sum());
@@ -96,6 +98,7 @@ impl Upload {
 
     /// Makes the objects of a segment with at least one chunk.
     pub async fn finish(&mut self, now_ms: i64) -> Result<Segment> {
+        assert!(!self.chunks.is_empty(), "{:?}", self.segment);
         if self.multipart.is_some() {
             self.send_part(self.unsent.len()).await?;
         }
