@@ -31,7 +31,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::attempts::{delay_after, transfer_time, unless_stalled};
-use self::checksums::Checksum;
+use self::checksums::UploadChecksum;
 use self::conditions::EtagForm;
 use crate::config::{BucketConfig, Location};
 use crate::object::Listed;
@@ -68,7 +68,7 @@ struct Shared {
     requests: Requests,
     level: RecordedLevel,
     /// Known after the trial of checksums.
-    checksum: OnceCell<Checksum>,
+    checksum: OnceCell<UploadChecksum>,
     /// Known after the trial of conditions.
     etag_form: OnceCell<EtagForm>,
     /// Without one, as in a simulation, tasks run on the caller's runtime.
@@ -116,7 +116,7 @@ pub struct Listing {
 
 /// Some of the objects under a prefix, in the order of their keys, and the token for the next page.
 type Page = (Vec<Listed>, Option<String>);
-type Answer<'a, T> = BoxFuture<'a, Result<T>>;
+type PendingResponse<'a, T> = BoxFuture<'a, Result<T>>;
 
 /// One attempt of each request.
 trait Server: Send + Sync {
@@ -130,36 +130,36 @@ trait Server: Send + Sync {
         key: String,
         range: Option<Range<u64>>,
         progress: Arc<Notify>,
-    ) -> Answer<'_, Object>;
+    ) -> PendingResponse<'_, Object>;
     /// Returns the ETag.
     fn put(
         &self,
         key: String,
         bytes: Bytes,
         condition: Condition,
-        checksum: Checksum,
-    ) -> Answer<'_, String>;
-    fn list(&self, prefix: String, token: Option<String>) -> Answer<'_, Page>;
+        checksum: UploadChecksum,
+    ) -> PendingResponse<'_, String>;
+    fn list(&self, prefix: String, token: Option<String>) -> PendingResponse<'_, Page>;
     /// Names of the folders directly under the prefix.
     fn folders(
         &self,
         prefix: String,
         token: Option<String>,
-    ) -> Answer<'_, (Vec<String>, Option<String>)>;
-    fn delete(&self, keys: Vec<String>) -> Answer<'_, ()>;
-    fn begin(&self, key: String, checksum: Checksum) -> Answer<'_, Multipart>;
+    ) -> PendingResponse<'_, (Vec<String>, Option<String>)>;
+    fn delete(&self, keys: Vec<String>) -> PendingResponse<'_, ()>;
+    fn begin(&self, key: String, checksum: UploadChecksum) -> PendingResponse<'_, Multipart>;
     /// Parts are numbered from 1.
     fn put_part(
         &self,
         upload: Multipart,
         number: i32,
         bytes: Bytes,
-        checksum: Checksum,
-    ) -> Answer<'_, Part>;
-    fn complete(&self, upload: Multipart, parts: Vec<Part>) -> Answer<'_, ()>;
-    fn abort(&self, upload: Multipart) -> Answer<'_, ()>;
+        checksum: UploadChecksum,
+    ) -> PendingResponse<'_, Part>;
+    fn complete(&self, upload: Multipart, parts: Vec<Part>) -> PendingResponse<'_, ()>;
+    fn abort(&self, upload: Multipart) -> PendingResponse<'_, ()>;
     /// With the time at which each began, or `i64::MIN` if the server does not say.
-    fn unfinished(&self, prefix: String) -> Answer<'_, Vec<(Multipart, i64)>>;
+    fn unfinished(&self, prefix: String) -> PendingResponse<'_, Vec<(Multipart, i64)>>;
 }
 
 /// Makes `Bucket::request`'s closure, which clones the arguments for each attempt.
@@ -401,7 +401,7 @@ impl Bucket {
         key: &str,
         bytes: Bytes,
         condition: Condition,
-        checksum: Checksum,
+        checksum: UploadChecksum,
     ) -> Result<String> {
         let (key, size_bytes) = (key.to_owned(), bytes.len() as u64);
         let call = self.request(
@@ -412,7 +412,7 @@ impl Bucket {
         call.await
     }
 
-    async fn begin_with(&self, key: &str, checksum: Checksum) -> Result<Multipart> {
+    async fn begin_with(&self, key: &str, checksum: UploadChecksum) -> Result<Multipart> {
         let key = key.to_owned();
         self.request("put", 0, call!(begin(key, checksum))).await
     }
@@ -422,7 +422,7 @@ impl Bucket {
         upload: &Multipart,
         number: i32,
         bytes: Bytes,
-        checksum: Checksum,
+        checksum: UploadChecksum,
     ) -> Result<Part> {
         let (upload, size_bytes) = (upload.clone(), bytes.len() as u64);
         let call = self.request(
@@ -437,7 +437,7 @@ impl Bucket {
         &self,
         kind: &'static str,
         size_bytes: u64,
-        call: impl Fn(&dyn Server, Arc<Notify>) -> Answer<'_, T> + Send + 'static,
+        call: impl Fn(&dyn Server, Arc<Notify>) -> PendingResponse<'_, T> + Send + 'static,
     ) -> Result<T> {
         let limit = Duration::from_millis(self.0.config.request_timeout_ms);
         let (server, requests) = (self.0.server.clone(), self.0.requests.clone());

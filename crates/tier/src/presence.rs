@@ -15,7 +15,7 @@ use crate::{Bucket, TierError};
 
 /// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Presence {
+pub struct CheckedRange {
     /// The checked offsets below it are present.
     pub end_offset: i64,
     /// Why the next ones are not known to be.
@@ -37,7 +37,7 @@ pub async fn check(
     manifest: &Manifest,
     offsets: Range<i64>,
     stop_at: Instant,
-) -> Presence {
+) -> CheckedRange {
     assert!(
         manifest.start_offset <= offsets.start && offsets.end <= manifest.end_offset,
         "{offsets:?} in {}..{}",
@@ -46,7 +46,7 @@ pub async fn check(
     );
     let is_wanted =
         |part: &&Segment| offsets.start < part.end_offset && part.start_offset < offsets.end;
-    let failed = |part: &Segment, cause| Presence {
+    let failed = |part: &Segment, cause| CheckedRange {
         end_offset: part.start_offset.max(offsets.start),
         failure: Some(UnreadableRange {
             offsets: part.start_offset..part.end_offset,
@@ -77,7 +77,7 @@ pub async fn check(
             }
         }
     }
-    Presence {
+    CheckedRange {
         end_offset,
         failure: None,
     }

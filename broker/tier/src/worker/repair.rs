@@ -118,7 +118,7 @@ async fn replace_lost_object(
         }
     }
     upload::all(tier, replica, writer, end).await?;
-    warn!(partition = %replica.log().name(), error = %lost.cause, "an object was lost, and is uploaded again from the disk");
+    warn!(partition = %replica.log().name(), error = %lost.cause, "lost object uploaded again from the disk");
     tier.failed_checks.forget(replica);
     Ok(true)
 }

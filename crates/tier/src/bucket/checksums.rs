@@ -20,7 +20,7 @@ pub enum ChecksumKind {
 
 /// What an upload to an S3 server carries.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Checksum {
+pub struct UploadChecksum {
     pub kind: ChecksumKind,
     /// The trial sends a wrong value. A server that refuses it causes `TierError::Damaged`.
     pub is_wrong: bool,
@@ -28,18 +28,18 @@ pub struct Checksum {
 
 impl Bucket {
     /// A server that ignores a checksum reports success, so nothing but a trial finds it out.
-    pub(super) async fn checksum(&self) -> Result<Checksum> {
+    pub(super) async fn checksum(&self) -> Result<UploadChecksum> {
         if !self.0.server.has_choice_of_checksums() {
-            return Ok(Checksum::default());
+            return Ok(UploadChecksum::default());
         }
         let chosen = self.0.checksum.get_or_try_init(|| self.choose_checksum());
         chosen.await.copied()
     }
 
-    async fn choose_checksum(&self) -> Result<Checksum> {
+    async fn choose_checksum(&self) -> Result<UploadChecksum> {
         let mut failure = None;
         for kind in [ChecksumKind::Crc32c, ChecksumKind::Md5] {
-            let right = Checksum {
+            let right = UploadChecksum {
                 kind,
                 is_wrong: false,
             };
@@ -66,8 +66,8 @@ impl Bucket {
         Err(failure.unwrap_or(unfit))
     }
 
-    async fn try_checksum(&self, keys: &[String; 2], right: Checksum) -> Result<bool> {
-        let wrong = Checksum {
+    async fn try_checksum(&self, keys: &[String; 2], right: UploadChecksum) -> Result<bool> {
+        let wrong = UploadChecksum {
             is_wrong: true,
             ..right
         };
@@ -85,8 +85,8 @@ impl Bucket {
     async fn try_parts(
         &self,
         upload: &Multipart,
-        wrong: Checksum,
-        right: Checksum,
+        wrong: UploadChecksum,
+        right: UploadChecksum,
     ) -> Result<bool> {
         let put = |checksum| self.put_part_with(upload, 1, PROBE, checksum);
         let is_checked = is_refused(put(wrong).await)?;

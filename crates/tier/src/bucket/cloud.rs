@@ -22,7 +22,9 @@ use tokio::sync::{Notify, OnceCell};
 
 use self::failure::failure;
 use super::transfer::Download;
-use super::{Answer, Checksum, Condition, Multipart, Object, Page, Part, Result, Server};
+use super::{
+    Condition, Multipart, Object, Page, Part, PendingResponse, Result, Server, UploadChecksum,
+};
 use crate::TierError;
 use crate::config::{CloudBucket, Platform};
 use crate::object::Listed;
@@ -107,7 +109,7 @@ impl Server for Cloud {
         key: String,
         range: Option<Range<u64>>,
         progress: Arc<Notify>,
-    ) -> Answer<'_, Object> {
+    ) -> PendingResponse<'_, Object> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&key)?);
             let options = GetOptions {
@@ -135,8 +137,8 @@ impl Server for Cloud {
         key: String,
         bytes: Bytes,
         condition: Condition,
-        _: Checksum,
-    ) -> Answer<'_, String> {
+        _: UploadChecksum,
+    ) -> PendingResponse<'_, String> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&key)?);
             let mode = match condition {
@@ -156,7 +158,7 @@ impl Server for Cloud {
         })
     }
 
-    fn list(&self, prefix: String, token: Option<String>) -> Answer<'_, Page> {
+    fn list(&self, prefix: String, token: Option<String>) -> PendingResponse<'_, Page> {
         Box::pin(async move {
             let page = self.page(&prefix, None, token).await?;
             let listed = page.result.objects.iter().filter_map(|object| {
@@ -177,7 +179,7 @@ impl Server for Cloud {
         &self,
         prefix: String,
         token: Option<String>,
-    ) -> Answer<'_, (Vec<String>, Option<String>)> {
+    ) -> PendingResponse<'_, (Vec<String>, Option<String>)> {
         Box::pin(async move {
             let page = self.page(&prefix, Some("/"), token).await?;
             let folders = page.result.common_prefixes.iter();
@@ -186,7 +188,7 @@ impl Server for Cloud {
         })
     }
 
-    fn delete(&self, keys: Vec<String>) -> Answer<'_, ()> {
+    fn delete(&self, keys: Vec<String>) -> PendingResponse<'_, ()> {
         Box::pin(async move {
             let store = self.store().await?;
             let mut paths: Vec<object_store::Result<Path>> = Vec::new();
@@ -210,7 +212,7 @@ impl Server for Cloud {
         })
     }
 
-    fn begin(&self, key: String, _: Checksum) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, _: UploadChecksum) -> PendingResponse<'_, Multipart> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&key)?);
             let id = store
@@ -226,8 +228,8 @@ impl Server for Cloud {
         upload: Multipart,
         number: i32,
         bytes: Bytes,
-        _: Checksum,
-    ) -> Answer<'_, Part> {
+        _: UploadChecksum,
+    ) -> PendingResponse<'_, Part> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&upload.key)?);
             let index = usize::try_from(number - 1).expect("parts are numbered from 1");
@@ -242,7 +244,7 @@ impl Server for Cloud {
         })
     }
 
-    fn complete(&self, upload: Multipart, parts: Vec<Part>) -> Answer<'_, ()> {
+    fn complete(&self, upload: Multipart, parts: Vec<Part>) -> PendingResponse<'_, ()> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&upload.key)?);
             let parts: Vec<PartId> = parts
@@ -260,7 +262,7 @@ impl Server for Cloud {
     }
 
     /// Azure has no such request. It drops the parts after a week.
-    fn abort(&self, upload: Multipart) -> Answer<'_, ()> {
+    fn abort(&self, upload: Multipart) -> PendingResponse<'_, ()> {
         Box::pin(async move {
             let (store, path) = (self.store().await?, self.path(&upload.key)?);
             store
@@ -271,7 +273,7 @@ impl Server for Cloud {
     }
 
     /// The library cannot list them. Azure drops them itself, and Google by the lifecycle rule of docs/tier.md.
-    fn unfinished(&self, _: String) -> Answer<'_, Vec<(Multipart, i64)>> {
+    fn unfinished(&self, _: String) -> PendingResponse<'_, Vec<(Multipart, i64)>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 }

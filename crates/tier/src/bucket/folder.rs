@@ -14,7 +14,7 @@ use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
 use tokio::sync::Notify;
 
-use super::{Answer, Checksum, Condition, Multipart, Object, Page, Part, Server};
+use super::{Condition, Multipart, Object, Page, Part, PendingResponse, Server, UploadChecksum};
 use crate::TierError;
 use crate::object::Listed;
 
@@ -33,7 +33,7 @@ impl Folder {
         &self,
         key: &str,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-    ) -> Answer<'_, T> {
+    ) -> PendingResponse<'_, T> {
         let (root, key) = (self.0.clone(), key.to_owned());
         let work = move || {
             if !root.is_dir() {
@@ -60,7 +60,12 @@ impl Folder {
 }
 
 impl Server for Folder {
-    fn get(&self, key: String, range: Option<Range<u64>>, _: Arc<Notify>) -> Answer<'_, Object> {
+    fn get(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        _: Arc<Notify>,
+    ) -> PendingResponse<'_, Object> {
         self.run(&key.clone(), move |root| {
             let Some(range) = range else {
                 let bytes = fs::read(root.join(key))?;
@@ -89,8 +94,8 @@ impl Server for Folder {
         key: String,
         bytes: Bytes,
         condition: Condition,
-        _: Checksum,
-    ) -> Answer<'_, String> {
+        _: UploadChecksum,
+    ) -> PendingResponse<'_, String> {
         self.run(&key.clone(), move |root| {
             let upload = begin(root, key)?;
             let put =
@@ -100,7 +105,7 @@ impl Server for Folder {
         })
     }
 
-    fn list(&self, prefix: String, after: Option<String>) -> Answer<'_, Page> {
+    fn list(&self, prefix: String, after: Option<String>) -> PendingResponse<'_, Page> {
         self.run(&prefix.clone(), move |root| {
             let (mut folders, mut all) = (vec![prefix], Vec::new());
             while let Some(folder) = folders.pop() {
@@ -127,7 +132,7 @@ impl Server for Folder {
         &self,
         prefix: String,
         _: Option<String>,
-    ) -> Answer<'_, (Vec<String>, Option<String>)> {
+    ) -> PendingResponse<'_, (Vec<String>, Option<String>)> {
         self.run(&prefix.clone(), move |root| {
             let folders = entries(&root.join(prefix))?
                 .into_iter()
@@ -136,7 +141,7 @@ impl Server for Folder {
         })
     }
 
-    fn delete(&self, keys: Vec<String>) -> Answer<'_, ()> {
+    fn delete(&self, keys: Vec<String>) -> PendingResponse<'_, ()> {
         self.run("", move |root| {
             let _locked = lock(root)?;
             for key in keys {
@@ -157,7 +162,7 @@ impl Server for Folder {
         })
     }
 
-    fn begin(&self, key: String, _: Checksum) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, _: UploadChecksum) -> PendingResponse<'_, Multipart> {
         self.run(&key.clone(), move |root| begin(root, key))
     }
 
@@ -167,8 +172,8 @@ impl Server for Folder {
         upload: Multipart,
         number: i32,
         bytes: Bytes,
-        _: Checksum,
-    ) -> Answer<'_, Part> {
+        _: UploadChecksum,
+    ) -> PendingResponse<'_, Part> {
         self.run(&upload.key.clone(), move |root| {
             let position = u64::from(number.unsigned_abs() - 1) * crate::object::PART_BYTES as u64;
             write(root, &upload, position, &bytes).map(|()| Part {
@@ -178,19 +183,19 @@ impl Server for Folder {
         })
     }
 
-    fn complete(&self, upload: Multipart, _: Vec<Part>) -> Answer<'_, ()> {
+    fn complete(&self, upload: Multipart, _: Vec<Part>) -> PendingResponse<'_, ()> {
         self.run(&upload.key.clone(), move |root| {
             publish(root, &upload, &Condition::None)
         })
     }
 
-    fn abort(&self, upload: Multipart) -> Answer<'_, ()> {
+    fn abort(&self, upload: Multipart) -> PendingResponse<'_, ()> {
         self.run(&upload.key.clone(), move |root| {
             fs::remove_file(unfinished(root, &upload))
         })
     }
 
-    fn unfinished(&self, prefix: String) -> Answer<'_, Vec<(Multipart, i64)>> {
+    fn unfinished(&self, prefix: String) -> PendingResponse<'_, Vec<(Multipart, i64)>> {
         self.run(&prefix.clone(), move |root| {
             let found =
                 entries(&root.join(UNFINISHED))?

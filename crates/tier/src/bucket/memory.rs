@@ -16,7 +16,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    Answer, Bucket, Checksum, Condition, Multipart, Object, Page, Part, Requests, Result, Server,
+    Bucket, Condition, Multipart, Object, Page, Part, PendingResponse, Requests, Result, Server,
+    UploadChecksum,
 };
 use crate::layout::{INDEX, PAGE, Place, SEGMENT};
 use crate::manifest::{Manifest, Segment};
@@ -223,7 +224,7 @@ impl Connection {
         kind: RequestKind,
         key: &str,
         effect: impl FnOnce(&mut Contents) -> Result<T> + Send + 'static,
-    ) -> Answer<'_, T> {
+    ) -> PendingResponse<'_, T> {
         let fate = (self.fate_of)(kind, key);
         let arrival = Instant::now() + fate.request_delay;
         let (sender, response) = oneshot::channel();
@@ -252,7 +253,12 @@ impl Connection {
 }
 
 impl Server for Connection {
-    fn get(&self, key: String, range: Option<Range<u64>>, _: Arc<Notify>) -> Answer<'_, Object> {
+    fn get(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        _: Arc<Notify>,
+    ) -> PendingResponse<'_, Object> {
         self.send(RequestKind::Get, &key.clone(), move |contents| {
             let found = contents.objects.get(&key);
             let mut object = found.ok_or(TierError::Missing(key))?.object.clone();
@@ -268,8 +274,8 @@ impl Server for Connection {
         key: String,
         bytes: Bytes,
         condition: Condition,
-        _: Checksum,
-    ) -> Answer<'_, String> {
+        _: UploadChecksum,
+    ) -> PendingResponse<'_, String> {
         self.send(RequestKind::Put, &key.clone(), move |contents| {
             let etag = contents.objects.get(&key).map(|one| &one.object.etag);
             match (condition, etag) {
@@ -283,7 +289,7 @@ impl Server for Connection {
         })
     }
 
-    fn list(&self, prefix: String, after: Option<String>) -> Answer<'_, Page> {
+    fn list(&self, prefix: String, after: Option<String>) -> PendingResponse<'_, Page> {
         self.send(RequestKind::List, &prefix.clone(), move |contents| {
             let later = contents
                 .under(&prefix)
@@ -302,7 +308,7 @@ impl Server for Connection {
         &self,
         prefix: String,
         _: Option<String>,
-    ) -> Answer<'_, (Vec<String>, Option<String>)> {
+    ) -> PendingResponse<'_, (Vec<String>, Option<String>)> {
         self.send(RequestKind::List, &prefix.clone(), move |contents| {
             let names = contents
                 .under(&prefix)
@@ -313,7 +319,7 @@ impl Server for Connection {
         })
     }
 
-    fn delete(&self, keys: Vec<String>) -> Answer<'_, ()> {
+    fn delete(&self, keys: Vec<String>) -> PendingResponse<'_, ()> {
         let first = keys.first().cloned().unwrap_or_default();
         self.send(RequestKind::Delete, &first, move |contents| {
             for key in keys {
@@ -323,7 +329,7 @@ impl Server for Connection {
         })
     }
 
-    fn begin(&self, key: String, _: Checksum) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, _: UploadChecksum) -> PendingResponse<'_, Multipart> {
         self.send(RequestKind::Put, &key.clone(), move |contents| {
             let id = contents.next_number().to_string();
             let upload = UnfinishedUpload {
@@ -341,8 +347,8 @@ impl Server for Connection {
         upload: Multipart,
         number: i32,
         bytes: Bytes,
-        _: Checksum,
-    ) -> Answer<'_, Part> {
+        _: UploadChecksum,
+    ) -> PendingResponse<'_, Part> {
         self.send(RequestKind::Put, &upload.key.clone(), move |contents| {
             let found = contents.unfinished.get_mut(&upload.id);
             let found = found.ok_or(TierError::Missing(upload.key))?;
@@ -354,7 +360,7 @@ impl Server for Connection {
         })
     }
 
-    fn complete(&self, upload: Multipart, _: Vec<Part>) -> Answer<'_, ()> {
+    fn complete(&self, upload: Multipart, _: Vec<Part>) -> PendingResponse<'_, ()> {
         self.send(RequestKind::Put, &upload.key.clone(), move |contents| {
             let upload = contents.take_upload(upload)?;
             let bytes = Vec::from_iter(upload.parts.into_values()).concat();
@@ -363,13 +369,13 @@ impl Server for Connection {
         })
     }
 
-    fn abort(&self, upload: Multipart) -> Answer<'_, ()> {
+    fn abort(&self, upload: Multipart) -> PendingResponse<'_, ()> {
         self.send(RequestKind::Delete, &upload.key.clone(), move |contents| {
             contents.take_upload(upload).map(drop)
         })
     }
 
-    fn unfinished(&self, prefix: String) -> Answer<'_, Vec<(Multipart, i64)>> {
+    fn unfinished(&self, prefix: String) -> PendingResponse<'_, Vec<(Multipart, i64)>> {
         self.send(RequestKind::List, &prefix.clone(), move |contents| {
             let all = contents.unfinished.iter();
             let wanted = all.filter(|(_, upload)| upload.key.starts_with(&prefix));

@@ -31,7 +31,7 @@ use tokio::sync::{Notify, OnceCell};
 
 use super::checksums::ChecksumKind;
 use super::transfer::{Download, IDLE_MAX, causes, header};
-use super::{Answer, Checksum, Condition, Multipart, Object, Page, Part, Server};
+use super::{Condition, Multipart, Object, Page, Part, PendingResponse, Server, UploadChecksum};
 use crate::object::Listed;
 use crate::{BucketConfig, TierError};
 
@@ -114,7 +114,7 @@ impl Server for S3 {
         key: String,
         range: Option<Range<u64>>,
         progress: Arc<Notify>,
-    ) -> Answer<'_, Object> {
+    ) -> PendingResponse<'_, Object> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -148,8 +148,8 @@ impl Server for S3 {
         key: String,
         bytes: Bytes,
         condition: Condition,
-        checksum: Checksum,
-    ) -> Answer<'_, String> {
+        checksum: UploadChecksum,
+    ) -> PendingResponse<'_, String> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -177,7 +177,7 @@ impl Server for S3 {
         })
     }
 
-    fn list(&self, prefix: String, token: Option<String>) -> Answer<'_, Page> {
+    fn list(&self, prefix: String, token: Option<String>) -> PendingResponse<'_, Page> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -211,7 +211,7 @@ impl Server for S3 {
         &self,
         prefix: String,
         token: Option<String>,
-    ) -> Answer<'_, (Vec<String>, Option<String>)> {
+    ) -> PendingResponse<'_, (Vec<String>, Option<String>)> {
         Box::pin(async move {
             let full = self.full(&prefix);
             let request = self
@@ -239,7 +239,7 @@ impl Server for S3 {
         })
     }
 
-    fn delete(&self, keys: Vec<String>) -> Answer<'_, ()> {
+    fn delete(&self, keys: Vec<String>) -> PendingResponse<'_, ()> {
         Box::pin(async move {
             let client = self.client().await;
             let objects = keys
@@ -277,7 +277,7 @@ impl Server for S3 {
         })
     }
 
-    fn begin(&self, key: String, checksum: Checksum) -> Answer<'_, Multipart> {
+    fn begin(&self, key: String, checksum: UploadChecksum) -> PendingResponse<'_, Multipart> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -305,8 +305,8 @@ impl Server for S3 {
         upload: Multipart,
         number: i32,
         bytes: Bytes,
-        checksum: Checksum,
-    ) -> Answer<'_, Part> {
+        checksum: UploadChecksum,
+    ) -> PendingResponse<'_, Part> {
         Box::pin(async move {
             let (crc32c, md5) = digests(&bytes, checksum);
             let request = self
@@ -334,7 +334,7 @@ impl Server for S3 {
         })
     }
 
-    fn complete(&self, upload: Multipart, parts: Vec<Part>) -> Answer<'_, ()> {
+    fn complete(&self, upload: Multipart, parts: Vec<Part>) -> PendingResponse<'_, ()> {
         Box::pin(async move {
             let parts = (1..).zip(parts).map(|(number, part)| {
                 CompletedPart::builder()
@@ -363,7 +363,7 @@ impl Server for S3 {
         })
     }
 
-    fn abort(&self, upload: Multipart) -> Answer<'_, ()> {
+    fn abort(&self, upload: Multipart) -> PendingResponse<'_, ()> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -381,7 +381,7 @@ impl Server for S3 {
     }
 
     /// The first thousand. The next round finds the rest.
-    fn unfinished(&self, prefix: String) -> Answer<'_, Vec<(Multipart, i64)>> {
+    fn unfinished(&self, prefix: String) -> PendingResponse<'_, Vec<(Multipart, i64)>> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -413,7 +413,7 @@ fn millis(time: Option<DateTime>) -> Option<i64> {
 }
 
 /// The CRC32C or the value of Content-MD5, never both.
-fn digests(bytes: &[u8], checksum: Checksum) -> (Option<u32>, Option<String>) {
+fn digests(bytes: &[u8], checksum: UploadChecksum) -> (Option<u32>, Option<String>) {
     let bytes = if checksum.is_wrong { b"other" } else { bytes };
     match checksum.kind {
         ChecksumKind::Crc32c => (Some(crc32c(bytes)), None),
@@ -428,7 +428,7 @@ fn digests(bytes: &[u8], checksum: Checksum) -> (Option<u32>, Option<String>) {
 fn upload_failure<E: ProvideErrorMetadata + Error + 'static>(
     key: &str,
     error: &SdkError<E>,
-    checksum: Checksum,
+    checksum: UploadChecksum,
 ) -> TierError {
     let status = error.raw_response().map(|raw| raw.status().as_u16());
     let is_passing = matches!(error.code(), Some("RequestTimeout" | "ExpiredToken"));

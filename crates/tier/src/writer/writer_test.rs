@@ -9,7 +9,7 @@ use super::*;
 use crate::BucketConfig;
 use crate::inventory::check;
 use crate::manifest::Owner;
-use crate::presence::{self, Presence};
+use crate::presence::{self, CheckedRange};
 
 struct Scene {
     folder: tempfile::TempDir,
@@ -76,7 +76,7 @@ impl Scene {
             .0
     }
 
-    async fn presence(&self, offsets: Range<i64>, time: Duration) -> Presence {
+    async fn presence(&self, offsets: Range<i64>, time: Duration) -> CheckedRange {
         let (manifest, stop_at) = (self.stored().await, Instant::now() + time);
         presence::check(&self.bucket, self.place, &manifest, offsets, stop_at).await
     }
@@ -304,7 +304,7 @@ async fn a_lost_segment_or_page_ends_the_proof_and_is_replaced_alone() {
         writer.write().await.unwrap();
         assert_eq!(scene.segment_count().await, 13 + count);
         writer.clean(i64::MAX).await.unwrap();
-        let whole = Presence {
+        let whole = CheckedRange {
             end_offset: 130,
             failure: None,
         };

@@ -62,7 +62,7 @@ fn azure() -> Platform {
 async fn replace(cloud: &Cloud) -> Result<String> {
     let (bytes, condition) = (Bytes::from("123456789"), Condition::Matches("7".to_owned()));
     cloud
-        .put("k".to_owned(), bytes, condition, Checksum::default())
+        .put("k".to_owned(), bytes, condition, UploadChecksum::default())
         .await
 }
 
