@@ -2,24 +2,28 @@
 //! leader failures are detected per broker, not per group.
 //!
 //! Invariant: a wrong decision costs at most a moment without a leader, never a record, because Raft still counts votes
-//! and compares logs. Decisions are pure functions; `driver` carries them out.
+//! and compares logs. `election` decides for one group, with the pure functions of this file, and `driver` carries
+//! that out.
 
 pub(crate) mod campaign;
 mod campaigns;
 mod contention;
 mod driver;
+mod election;
 mod hand_back_limit;
 mod hand_over;
 #[cfg(test)]
 mod hand_over_test;
 pub mod membership;
 mod progress;
+mod stopwatch;
 pub(crate) mod survey;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_broker_raft::Vote;
 use chronik_types::cluster_image::Partition;
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
@@ -86,11 +90,7 @@ pub struct GroupView<'a> {
     pub replicas: &'a [ReplicaId],
     pub leader: Option<ReplicaId>,
     pub is_leader: bool,
-    pub term: u64,
-    /// The replica that this one last voted for.
-    pub voted_for: ReplicaId,
-    /// Campaigns of this replica since it last had a live leader.
-    pub attempts: u32,
+    pub vote: Vote,
     /// Parts of its log cannot be read, or its disk is full, so any other replica is a better leader.
     pub is_damaged: bool,
 }
@@ -162,7 +162,7 @@ pub fn leader_status(view: &GroupView<'_>, world: &World<'_>) -> LeaderStatus {
         };
     };
     match world.contact {
-        Some(contact) if contact.broker == leader.broker_id && contact.term == view.term => {
+        Some(contact) if contact.broker == leader.broker_id && contact.term == view.vote.term => {
             if process != contact.incarnation {
                 LeaderStatus::Restarted
             } else if fenced {
@@ -203,11 +203,13 @@ pub fn rank(view: &GroupView<'_>, world: &World<'_>, status: LeaderStatus) -> Op
     u32::try_from(place).ok()
 }
 
-/// How long to wait before this replica campaigns; `None` if it should not.
+/// How long to wait before this replica campaigns; `None` if it should not. `attempts` are its campaigns
+/// since it last had a live leader.
 pub fn campaign_delay(
     view: &GroupView<'_>,
     world: &World<'_>,
     status: LeaderStatus,
+    attempts: u32,
     timing: &CampaignTiming,
 ) -> Option<Duration> {
     if !view.replicas.contains(&view.me) {
@@ -231,10 +233,8 @@ pub fn campaign_delay(
     let rank = rank(view, world, status)?;
     let last = u32::try_from(view.replicas.len()).ok()?;
     let rank = if view.is_damaged { last + rank } else { rank };
-    if view.attempts > 0 {
-        let doubled = timing
-            .retry_min
-            .saturating_mul(1 << (view.attempts - 1).min(16));
+    if attempts > 0 {
+        let doubled = timing.retry_min.saturating_mul(1 << (attempts - 1).min(16));
         return Some(
             doubled
                 .min(timing.retry_max)
@@ -243,7 +243,8 @@ pub fn campaign_delay(
         );
     }
     // This replica led before its process restarted. The other replicas still consider it the leader and wait.
-    let led_last = status == LeaderStatus::None && view.term > 0 && view.voted_for == view.me;
+    let led_last =
+        status == LeaderStatus::None && view.vote.term > 0 && view.vote.voted_for == view.me;
     let rank = if led_last && !view.is_damaged {
         0
     } else {
@@ -310,9 +311,7 @@ mod tests {
                 replicas: &replicas,
                 leader: self.leader.map(replica_on),
                 is_leader: self.leader == Some(self.me),
-                term: 5,
-                voted_for: replica_on(self.voted_for),
-                attempts: self.attempts,
+                vote: Vote::new(5, replica_on(self.voted_for)),
                 is_damaged: self.is_damaged,
             };
             let world = World {
@@ -322,7 +321,8 @@ mod tests {
             };
             let status = leader_status(&view, &world);
             let timing = CampaignTiming::new(150 * MS);
-            (status, campaign_delay(&view, &world, status, &timing))
+            let delay = campaign_delay(&view, &world, status, self.attempts, &timing);
+            (status, delay)
         }
     }
 

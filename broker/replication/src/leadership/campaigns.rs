@@ -35,7 +35,7 @@ impl CampaignQueue {
     }
 
     /// Whether the maximum number of campaigns is running.
-    pub fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.running >= RUNNING_MAX
     }
 

@@ -7,10 +7,7 @@
 use std::time::Duration;
 
 use chronik_broker_raft::Vote;
-use rand::Rng as _;
 use tokio::time::Instant;
-
-use crate::replica::Pace;
 
 const TERMS_WITHOUT_PAUSE: u32 = 2;
 /// Doubles with each further term. A random part of up to the same length is added.
@@ -22,56 +19,52 @@ const DOUBLINGS_MAX: u32 = 4;
 /// 3. They campaign at once, and depose the winner of the hand-over.
 const FOREIGN_ELECTION: Duration = Duration::from_millis(400);
 
+/// A replica's vote, and its circumstances.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SeenVote {
+    pub vote: Vote,
+    /// The vote is that of a campaign which the driver runs.
+    pub is_own_campaign: bool,
+    pub has_leader: bool,
+}
+
 /// The terms that one replica has seen since its group last had a leader.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
     term: Option<u64>,
     term_count: u32,
-    /// When this term was first seen, as long as its winner is unknown.
-    undecided_since: Option<Instant>,
     paused_until: Option<Instant>,
 }
 
 impl Contention {
-    /// Returns the time before which this replica starts no campaign, so that the election of this term can finish.
-    /// Reports to `pace` how long an election took from the vote to the first entry, which is one round trip.
-    /// `is_own_campaign`: the vote is that of a campaign which the driver runs.
+    /// Begins a pause at a new term, so that its election can finish. `jitter` is a random number from 0 to 1.
     pub(super) fn observe(
         &mut self,
-        vote: Vote,
-        is_own_campaign: bool,
-        has_leader: bool,
-        pace: &Pace,
+        seen: SeenVote,
+        round_trip: Duration,
+        jitter: f64,
         now: Instant,
-    ) -> Option<Instant> {
-        let last_term = self.term.replace(vote.term);
-        let is_new = last_term.unwrap_or(0) != vote.term;
-        if is_new {
-            self.undecided_since = (!vote.is_committed).then_some(now);
-        } else if let Some(since) = self.undecided_since.take_if(|_| vote.is_committed) {
-            pace.observe(since, now);
-        }
-        if has_leader {
+    ) {
+        let last_term = self.term.replace(seen.vote.term);
+        if seen.has_leader {
             (self.term_count, self.paused_until) = (0, None);
-        } else if is_new {
+        } else if last_term.unwrap_or(0) != seen.vote.term {
             let doublings = self.term_count.checked_sub(TERMS_WITHOUT_PAUSE);
             let least = doublings.map(|count| PAUSE_MIN * (1 << count.min(DOUBLINGS_MAX)));
             let mut least = least.unwrap_or_default();
             // The first vote that is seen may be from before a restart.
-            if last_term.is_some() && !vote.is_committed && !is_own_campaign {
+            if last_term.is_some() && !seen.vote.is_committed && !seen.is_own_campaign {
                 least = least.max(FOREIGN_ELECTION);
             }
-            let least = least + pace.round_trip(now) * 2;
-            let until = || now + rand::rng().random_range(least..least * 2);
-            self.paused_until = (!least.is_zero()).then(until);
+            let least = least + round_trip * 2;
+            self.paused_until = (!least.is_zero()).then(|| now + least + least.mul_f64(jitter));
             self.term_count = self.term_count.saturating_add(1);
         }
-        self.paused_until
     }
 
-    /// For a candidate, which measures its votes itself.
-    pub(super) fn skip_round_trip(&mut self) {
-        self.undecided_since = None;
+    /// The time before which this replica starts no campaign.
+    pub(super) fn paused_until(&self) -> Option<Instant> {
+        self.paused_until
     }
 
     pub(super) fn end_pause(&mut self) {
@@ -88,61 +81,50 @@ mod tests {
     use super::*;
     use crate::testing::values::replica_on;
 
-    fn vote(term: u64, is_committed: bool) -> Vote {
-        Vote {
-            term,
-            voted_for: replica_on(1),
-            is_committed,
+    /// Each row has a term, whether it has a leader, and the pause in milliseconds without its random part.
+    #[track_caller]
+    fn check(is_own_campaign: bool, round_trip_ms: u64, rows: &[(u64, bool, u128)]) {
+        for (jitter, factor) in [(0.0, 1), (1.0, 2)] {
+            let (mut contention, now) = (Contention::default(), Instant::now());
+            for &(term, has_leader, pause_ms) in rows {
+                let vote = Vote {
+                    is_committed: has_leader,
+                    ..Vote::new(term, replica_on(1))
+                };
+                let seen = SeenVote {
+                    vote,
+                    is_own_campaign,
+                    has_leader,
+                };
+                contention.observe(seen, Duration::from_millis(round_trip_ms), jitter, now);
+                let pause = contention.paused_until().unwrap_or(now) - now;
+                assert_eq!(pause.as_millis(), pause_ms * factor, "term {term}");
+            }
         }
     }
 
     #[test]
     fn pauses_grow_with_each_term_and_end_with_a_leader() {
-        let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
-        let mut observe =
-            |term, is_led| contention.observe(vote(term, is_led), true, is_led, &pace, now);
-        for (term, least_ms) in (1..).zip([0, 0, 200, 400, 800, 1600, 3200, 3200]) {
-            let until = observe(term, false);
-            let pause_ms = until.map_or(0, |until| (until - now).as_millis());
-            assert!((least_ms..=least_ms * 2).contains(&pause_ms), "term {term}");
-            assert_eq!(observe(term, false), until);
-        }
-        assert_eq!(observe(8, true), None);
-        assert_eq!(observe(9, false), None);
+        let terms = (1..).zip([0, 0, 200, 400, 800, 1600, 3200, 3200]);
+        let mut rows = Vec::from_iter(terms.flat_map(|(term, ms)| [(term, false, ms); 2]));
+        rows.extend([(8, true, 0), (9, false, 0)]);
+        check(true, 0, &rows);
     }
 
+    /// The first vote is from before the start.
     #[test]
     fn an_election_that_the_driver_did_not_start_gets_time_until_it_has_a_winner() {
-        let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
-        let mut observe =
-            |term, is_led| contention.observe(vote(term, is_led), false, is_led, &pace, now);
-        assert_eq!(observe(3, false), None, "a vote from before the start");
-        assert_eq!(observe(3, true), None);
-        let pause = observe(4, false).unwrap() - now;
-        assert!((FOREIGN_ELECTION..FOREIGN_ELECTION * 2).contains(&pause));
-        assert_eq!(observe(4, true), None);
+        let rows = [(3, false, 0), (3, true, 0), (4, false, 400), (4, true, 0)];
+        check(false, 0, &rows);
     }
 
     #[test]
     fn a_voter_lets_the_first_election_of_a_new_group_finish() {
-        let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
-        let mut observe = |term| contention.observe(vote(term, false), false, false, &pace, now);
-        assert_eq!(observe(0), None);
-        assert!(observe(1) >= Some(now + FOREIGN_ELECTION));
+        check(false, 0, &[(0, false, 0), (1, false, 400)]);
     }
 
     #[test]
     fn after_slow_elections_in_other_groups_a_voter_lets_its_candidate_finish() {
-        let (pace, began, took) = (Pace::default(), Instant::now(), Duration::from_secs(2));
-        for mut other in [Contention::default(), Contention::default()] {
-            assert_eq!(
-                other.observe(vote(1, false), false, false, &pace, began),
-                None
-            );
-            other.observe(vote(1, true), false, true, &pace, began + took);
-        }
-        let (mut contention, now) = (Contention::default(), began + took);
-        contention.observe(vote(1, false), false, false, &pace, now);
-        assert!(contention.is_paused(now + took));
+        check(false, 2_000, &[(1, false, 4_000)]);
     }
 }

@@ -33,10 +33,11 @@ use tracing::debug;
 use self::hand_back::{HAND_BACK_INTERVAL, HAND_OVER_RETRY_MAX, HAND_OVER_RETRY_MIN};
 use self::summary::Summary;
 use super::campaigns::CampaignQueue;
-use super::contention::Contention;
+use super::election::{Election, ElectionEvent};
 use super::hand_back_limit::HandBackLimit;
 use super::hand_over::HandOverOutcome;
-use super::{GroupEvent, LeaderStatus, ReassignmentState, ReplicaAssignment};
+use super::stopwatch::ElectionStopwatch;
+use super::{GroupEvent, ReplicaAssignment};
 use crate::failures::RetryDelays;
 use crate::metrics::BrokerMetrics;
 use crate::peers::{CampaignRequest, LinkTable, Peers};
@@ -78,34 +79,16 @@ pub enum LeadershipEvent {
 
 struct Group {
     replica: Arc<Replica>,
-    place: TopicIdPartition,
-    replicas: Vec<ReplicaId>,
-    /// The voters that the assignment requires, preferred leader first.
-    voters: Vec<ReplicaId>,
-    moving: Option<ReassignmentState>,
+    assigned: ReplicaAssignment,
     leadership: Leadership,
-    status: LeaderStatus,
-    attempts: u32,
-    /// The last leader is certainly gone, so the voters need not check whether they still hear it.
-    leader_gone: bool,
-    due: Option<Instant>,
-    /// When this leader steps down, unless it reaches a majority before.
-    step_down_at: Option<Instant>,
-    /// A client has asked for this partition since it lost its leader.
-    missed: bool,
-    /// Its campaign is queued or running.
-    campaigning: bool,
-    /// Cancels the running campaign once it cannot be won.
-    running: Option<CancellationToken>,
-    /// The term of a rival with a shorter log. The next campaign uses a higher one.
-    rival_term: Option<u64>,
+    election: Election,
+    stopwatch: ElectionStopwatch,
+    /// Ends the wait for the running campaign.
+    campaign: Option<CancellationToken>,
     /// The replica that was asked to take over, until it does or has failed to.
     handing_back: Option<ReplicaId>,
     /// When a replica was last asked to.
     handed_back_at: Option<Instant>,
-    /// This replica is handing over and leaves the election to its successor until then.
-    yields_until: Option<Instant>,
-    contention: Contention,
     /// Cancels the running change of voters when the assignment changes or another replica should lead.
     changing_voters: Option<CancellationToken>,
     /// Set once the log was found incomplete. Cancels the survey.
@@ -180,8 +163,12 @@ async fn run_until_stopped(options: DriverOptions) {
             }
             Some(event) = driver.options.groups.recv() => driver.group_event(event),
             Some(event) = task_events.recv() => driver.task_event(event),
-            Some(nudge) = driver.options.nudges.recv() => driver.nudged(nudge),
-            missed = replicas.missed() => missed.into_iter().for_each(|group| driver.missed(group)),
+            Some(nudge) = driver.options.nudges.recv() => {
+                driver.step_and_start(nudge.group, ElectionEvent::Rival(nudge.term));
+            }
+            missed = replicas.missed() => for group in missed {
+                driver.step_and_start(group, ElectionEvent::Requested);
+            },
             changed = view.changed() => {
                 if changed.is_err() {
                     break;
@@ -240,13 +227,7 @@ impl Driver {
     fn group_event(&mut self, event: GroupEvent) {
         match event {
             GroupEvent::Opened(assigned, replica) => {
-                let ReplicaAssignment {
-                    group,
-                    place,
-                    replicas,
-                    voters,
-                    moving,
-                } = assigned;
+                let group = assigned.group;
                 let stop_tasks = self.options.stop.child_token();
                 let events = self.events.clone();
                 replica.observe(Box::new(move || {
@@ -255,23 +236,12 @@ impl Driver {
                 let state = Group {
                     leadership: *replica.leadership().borrow(),
                     replica,
-                    place,
-                    replicas,
-                    voters,
-                    moving,
-                    status: LeaderStatus::None,
-                    attempts: 0,
-                    leader_gone: false,
-                    due: None,
-                    step_down_at: None,
-                    missed: false,
-                    campaigning: false,
-                    running: None,
-                    rival_term: None,
+                    assigned,
+                    election: Election::default(),
+                    stopwatch: ElectionStopwatch::default(),
+                    campaign: None,
                     handing_back: None,
                     handed_back_at: None,
-                    yields_until: None,
-                    contention: Contention::default(),
                     changing_voters: None,
                     surveying: None,
                     stop_tasks,
@@ -286,12 +256,12 @@ impl Driver {
             GroupEvent::Assigned(assigned) => {
                 let group = assigned.group;
                 if let Some(state) = self.groups.get_mut(&group) {
-                    state.moving = assigned.moving;
-                    if state.voters != assigned.voters || state.replicas != assigned.replicas {
-                        (state.voters, state.replicas) = (assigned.voters, assigned.replicas);
-                        if let Some(change) = &state.changing_voters {
-                            change.cancel();
-                        }
+                    let before = std::mem::replace(&mut state.assigned, assigned);
+                    let now = &state.assigned;
+                    if let Some(change) = &state.changing_voters
+                        && (before.voters != now.voters || before.replicas != now.replicas)
+                    {
+                        change.cancel();
                     }
                     self.survey(group);
                     self.check_voters(group);
@@ -311,10 +281,10 @@ impl Driver {
 
     fn forget(&mut self, state: &Group) {
         state.stop_tasks.cancel();
-        if let Some(campaign) = &state.running {
+        if let Some(campaign) = &state.campaign {
             campaign.cancel();
         }
-        if !has_leader(state.status) {
+        if !state.election.has_leader() {
             self.leaderless -= 1;
         }
     }
@@ -329,16 +299,11 @@ impl Driver {
                 {
                     debug!(
                         partition = %state.replica.log().name(),
-                        attempts = state.attempts,
                         leader = ?state.leadership.leader,
                         "partition campaign ended"
                     );
-                    state.campaigning = false;
-                    state.running = None;
-                    state.attempts += 1;
-                    state.due = None;
-                    self.evaluate(group);
-                    self.go_ahead(group);
+                    state.campaign = None;
+                    self.step(group, ElectionEvent::CampaignEnded);
                 }
                 self.start_campaigns();
             }
@@ -369,7 +334,7 @@ impl Driver {
             }
         }
         let event = match now.is_leader {
-            true => LeadershipEvent::Leads(group, state.place, state.replica.clone(), now),
+            true => LeadershipEvent::Leads(group, state.assigned.place, state.replica.clone(), now),
             false => LeadershipEvent::Follows(group),
         };
         self.options.led.send(event).ok();
@@ -384,7 +349,12 @@ impl Driver {
     /// their leader and get the entries that they missed.
     fn contact_followers_on(&self, broker: BrokerId) {
         for group in self.groups.values() {
-            for follower in group.replicas.iter().filter(|id| id.broker_id == broker) {
+            for follower in group
+                .assigned
+                .replicas
+                .iter()
+                .filter(|id| id.broker_id == broker)
+            {
                 group.replica.engine().contact(*follower);
             }
         }
@@ -407,8 +377,4 @@ impl Driver {
         self.check_unsettled();
         self.plan_hand_back(HAND_BACK_INTERVAL);
     }
-}
-
-fn has_leader(status: LeaderStatus) -> bool {
-    matches!(status, LeaderStatus::Me | LeaderStatus::Live)
 }

@@ -157,67 +157,30 @@ async fn a_new_replica_takes_no_term_until_a_majority_answers() {
     driver.links = links(&[(2, Up), (3, Up)]);
     driver.group_event(opened(&setup.voters, &setup.replica));
     driver.timers(Instant::now());
-    assert!(driver.groups[&GROUP].running.is_some());
+    assert!(driver.groups[&GROUP].campaign.is_some());
     while !matches!(events.recv().await.unwrap(), TaskEvent::Campaigned(..)) {}
     assert_eq!(setup.replica.vote().term, 0);
     setup.stop().await;
 }
 
-/// Regression: two replicas forced elections against each other, and the one with the shorter log was always a term
-/// ahead. The partition had no leader for 20 seconds.
 #[tokio::test]
-async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
+async fn a_rival_ends_the_wait_for_a_campaign_and_the_next_one_starts() {
     let (setup, mut driver, mut events) = Setup::start().await;
-    let (replica, voters) = (&setup.replica, setup.voters);
-    campaign(replica);
-    until("the first election", || replica.vote().term == 1).await;
-    driver.group_event(opened(&voters, replica));
-    let nudge = |term| CampaignRequest { group: GROUP, term };
     // Broker 2 is connected, broker 3 is not.
     driver.links = links(&[(2, Up)]);
-    driver.nudged(nudge(1));
-    until("the replica campaigns", || replica.vote().term == 2).await;
-    let running = driver.groups[&GROUP].running.clone().unwrap();
-
-    driver.nudged(nudge(1));
-    assert!(!running.is_cancelled(), "its term is above the rival's");
-    driver.nudged(nudge(5));
+    driver.group_event(opened(&setup.voters, &setup.replica));
+    driver.step_and_start(GROUP, ElectionEvent::Rival(1));
+    let running = driver.groups[&GROUP].campaign.clone().unwrap();
+    driver.step_and_start(GROUP, ElectionEvent::Rival(5));
     assert!(running.is_cancelled());
-    while driver.groups[&GROUP].rival_term.is_some() {
-        let event = events.recv().await.unwrap();
-        driver.task_event(event);
-    }
-    until("it outbids the rival", || replica.vote().term > 5).await;
-    assert_eq!(replica.vote().term, 6);
-
-    // With both other brokers connected, the rival may win without this replica, and gets a moment to do so.
-    driver.links = links(&[(2, Up), (3, Up)]);
-    driver.nudged(nudge(20));
-    while driver.groups[&GROUP].running.is_some() {
-        let event = events.recv().await.unwrap();
-        driver.task_event(event);
-    }
-    let group = &driver.groups[&GROUP];
-    assert!(group.rival_term == Some(20) && group.due.is_some() && !group.campaigning);
-    setup.stop().await;
-}
-
-/// Regression: after slow votes, a rival's retries came sooner than the time that it got to win. The partition had no
-/// leader for 20 seconds.
-#[tokio::test]
-async fn the_retries_of_a_rival_do_not_postpone_the_campaign_against_it() {
-    let (setup, mut driver, _events) = Setup::start().await;
-    let [me, second, third] = setup.voters;
-    driver.links = links(&[(2, Up), (3, Up)]);
-    driver.group_event(opened(&[second, third, me], &setup.replica));
-    let own_turn = driver.groups[&GROUP].due.unwrap();
-    let mut due_after_nudge = |term| {
-        driver.nudged(CampaignRequest { group: GROUP, term });
-        driver.groups[&GROUP].due.unwrap()
+    let has_next = |driver: &Driver| {
+        let campaign = driver.groups[&GROUP].campaign.as_ref();
+        campaign.is_some_and(|campaign| !campaign.is_cancelled())
     };
-    let due = due_after_nudge(1);
-    assert!(due < own_turn);
-    assert_eq!(due_after_nudge(2), due);
+    while !has_next(&driver) {
+        driver.task_event(events.recv().await.unwrap());
+    }
+    assert_eq!(driver.campaigns.running(), 1);
     setup.stop().await;
 }
 
@@ -230,14 +193,16 @@ async fn the_election_of_a_hand_over_is_not_interrupted_by_a_campaign() {
     until("the first election", || replica.vote().term == 1).await;
     driver.links = links(&[(2, Up), (3, Up)]);
     driver.group_event(opened(&voters, replica));
-    assert!(driver.groups[&GROUP].due.unwrap() <= Instant::now());
+    assert!(driver.groups[&GROUP].election.wake_at().unwrap() <= Instant::now());
 
     // As in a hand-over, Raft starts this election without the driver.
     campaign(replica);
     until("the next election", || replica.vote().term == 2).await;
     let began = Instant::now();
     driver.task_event(TaskEvent::Leadership(GROUP));
-    assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+    assert!(
+        driver.groups[&GROUP].election.wake_at().unwrap() >= began + Duration::from_millis(400)
+    );
     setup.stop().await;
 }
 
@@ -251,12 +216,13 @@ async fn a_voter_does_not_wait_for_the_election_of_a_dead_candidate() {
     grant(replica, Vote::new(2, voters[1])).await;
     let began = Instant::now();
     driver.task_event(TaskEvent::Leadership(GROUP));
-    assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+    assert!(
+        driver.groups[&GROUP].election.wake_at().unwrap() >= began + Duration::from_millis(400)
+    );
 
     driver.links = links(&[(2, Refused), (3, Up)]);
     driver.evaluate(GROUP);
-    let group = &driver.groups[&GROUP];
-    assert!(group.due.unwrap() <= Instant::now() && !group.contention.is_paused(began));
+    assert!(driver.groups[&GROUP].election.wake_at().unwrap() <= Instant::now());
     setup.stop().await;
 }
 
@@ -282,7 +248,7 @@ async fn the_second_candidate_waits_less_as_groups_get_leaders() {
     let second = [2, 1, 3].map(replica_on);
     let began = Instant::now();
     driver.group_event(opened(&second, replica));
-    let due = |driver: &Driver| driver.groups[&GROUP].due.unwrap();
+    let due = |driver: &Driver| driver.groups[&GROUP].election.wake_at().unwrap();
     driver.wait_less();
     let late = began + Duration::from_secs(19);
     assert!(due(&driver) > late);

@@ -74,7 +74,7 @@ impl Driver {
             .iter()
             .filter(|(_, group)| group.leadership.is_leader || group.surveying.is_some());
         let mut partitions: Vec<&Partition> = led
-            .filter_map(|(id, group)| group.place.find(&image, *id))
+            .filter_map(|(id, group)| group.assigned.place.find(&image, *id))
             .collect();
         // Partitions whose hand-overs keep failing must not use up the turns of the others.
         let turn = |id| {
@@ -179,7 +179,9 @@ impl Driver {
         } else {
             DRAIN_TIMEOUT
         };
-        group.yields_until = Some(now + drain + YIELD_TIME + slowdown(&group.replica));
+        group
+            .election
+            .yield_until(Some(now + drain + YIELD_TIME + slowdown(&group.replica)));
         let (replica, events) = (group.replica.clone(), self.events.clone());
         let (partition, to) = (group.replica.log().name(), successor.broker_id.0);
         if self.options.peers.folder().is_full() {
@@ -202,7 +204,7 @@ impl Driver {
             return;
         };
         group.changing_voters = None;
-        let place = group.place;
+        let place = group.assigned.place;
         let (image, now) = (self.options.view.borrow().image.clone(), Instant::now());
         let is_stopping = *self.options.draining.borrow();
         if let Some(partition) = place.find(&image, id).filter(|_| !is_stopping)
@@ -230,7 +232,7 @@ impl Driver {
         let asked = match group.handing_back.take() {
             Some(successor) => vec![successor],
             // A leader that leaves the group after a move asks all voters.
-            None => group.voters.clone(),
+            None => group.assigned.voters.clone(),
         };
         match outcome {
             HandOverOutcome::Done => {
@@ -244,7 +246,7 @@ impl Driver {
                 self.plan_hand_back(HAND_BACK_INTERVAL);
             }
             HandOverOutcome::Failed => {
-                group.yields_until = None;
+                group.election.yield_until(None);
                 for successor in asked {
                     let failed = (id, successor);
                     self.failed_hand_overs.failed(failed, Instant::now());

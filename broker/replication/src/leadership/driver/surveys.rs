@@ -27,14 +27,14 @@ impl Driver {
         };
         let stop = group.stop_tasks.child_token();
         let outdated = group.surveying.replace(stop.clone());
-        for task in outdated.iter().chain(&group.running) {
+        for task in outdated.iter().chain(&group.campaign) {
             task.cancel();
         }
         let replica = group.replica.clone();
-        let others = group.replicas.iter().copied();
+        let others = group.assigned.replicas.iter().copied();
         let witnesses = Witnesses {
             replicas: others.filter(|id| *id != replica.replica_id()).collect(),
-            is_moving: group.moving.is_some(),
+            is_moving: group.assigned.moving.is_some(),
         };
         let (peers, events) = (self.options.peers.clone(), self.events.clone());
         self.tasks.spawn(

@@ -32,7 +32,7 @@ impl Driver {
             return;
         };
         let leads = group.leadership.is_leader && group.leadership.ready;
-        let is_known = group.moving.is_none_or(|moving| {
+        let is_known = group.assigned.moving.is_none_or(|moving| {
             moving.leader == Some(self.options.broker_id)
                 && moving.leader_epoch == group.leadership.leader_epoch
         });
@@ -41,13 +41,13 @@ impl Driver {
             self.unsettled.remove(&id);
             return;
         }
-        let wanted: BTreeSet<ReplicaId> = group.voters.iter().copied().collect();
+        let wanted: BTreeSet<ReplicaId> = group.assigned.voters.iter().copied().collect();
         let Some(members) = RaftMembers::of(&group.replica) else {
             return;
         };
         if members.are(&wanted) {
             self.unsettled.remove(&id);
-            if let Some(moving) = group.moving {
+            if let Some(moving) = group.assigned.moving {
                 let event = LeadershipEvent::Settled(id, moving.partition_epoch);
                 self.options.led.send(event).ok();
             }
@@ -58,14 +58,21 @@ impl Driver {
             group.replica.replica_id(),
             self.options.view.borrow().image.clone(),
         );
-        let goal = Goal::new(leader, &group.voters, &group.replicas, &image);
+        let goal = Goal::new(
+            leader,
+            &group.assigned.voters,
+            &group.assigned.replicas,
+            &image,
+        );
         if goal.is_blocked(&members, &self.links) {
             // Checked again when the links or the image change.
             return;
         }
         if !wanted.contains(&leader) {
             // This leader will hand over at the end of the change, and must not campaign against its successor.
-            group.yields_until = Some(Instant::now() + CHANGE_RETRY_DELAY + YIELD_TIME);
+            group
+                .election
+                .yield_until(Some(Instant::now() + CHANGE_RETRY_DELAY + YIELD_TIME));
         }
         let abandoned = group.stop_tasks.child_token();
         group.changing_voters = Some(abandoned.clone());
@@ -123,12 +130,12 @@ pub(super) fn electorate(group: &Group) -> Vec<ReplicaId> {
         .map(|members| members.all_voters())
         .unwrap_or_default();
     if voting.is_empty() {
-        return group.replicas.clone();
+        return group.assigned.replicas.clone();
     }
-    let assigned = group.replicas.iter().copied();
+    let assigned = group.assigned.replicas.iter().copied();
     let mut voters: Vec<ReplicaId> = assigned.filter(|id| voting.contains(id)).collect();
     let others = voting.iter().copied();
-    voters.extend(others.filter(|id| !group.replicas.contains(id)));
+    voters.extend(others.filter(|id| !group.assigned.replicas.contains(id)));
     // A voter that an uncommitted change has removed may have the only log that can win.
     let me = group.replica.replica_id();
     if !voting.contains(&me) && group.replica.engine().read(Raft::is_eligible) == Ok(true) {

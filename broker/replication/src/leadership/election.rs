@@ -1,0 +1,411 @@
+//! Decides when one replica campaigns, and when it steps down. It has no I/O, clock or randomness: the driver passes
+//! in an [`ElectionEvent`] with what it observes, and carries out the [`ElectionAction`] that results.
+//!
+//! ```text
+//!          no live leader          its time has come            its turn has come
+//!   None -----------------> Due ----------------------> Queued --------------------> Running
+//!    ^                       |                            |                             |
+//!    +-----------------------+----------------------------+-----------------------------+
+//!                       no longer needed or possible                                it has ended
+//! ```
+//!
+//! Invariant: a campaign moves on only if the current observation still calls for it, so late and repeated events do no
+//! harm. A group with a live leader needs no timer.
+
+#[cfg(test)]
+mod election_test;
+
+use std::time::Duration;
+
+use chronik_broker_raft::Candidacy;
+use chronik_types::id::ReplicaId;
+use tokio::time::Instant;
+
+use super::contention::{Contention, SeenVote};
+use super::{GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority};
+use crate::peers::LinkState;
+use crate::timing::CampaignTiming;
+
+/// How long to wait for a campaign before the next attempt is considered.
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(150);
+const CAMPAIGN_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+/// The same for a new group, whose other replicas may not be open yet.
+const NEW_TIMEOUT: Duration = Duration::from_millis(40);
+/// Added to the campaign timeout for each campaign that runs.
+const TIMEOUT_PER_CAMPAIGN: Duration = Duration::from_millis(10);
+/// Delay before a campaign against a rival that may win without this replica's vote.
+const RIVAL_WINS: Duration = Duration::from_millis(50);
+/// For each partition without a leader, second candidates wait this much longer, because the first candidate may have
+/// that many campaigns to run. If the first one cannot win, its vote request shows that, and the second stops waiting.
+const STAGGER_PER_GROUP: Duration = Duration::from_millis(3);
+const STAGGER_EXTRA_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ElectionEvent {
+    /// Something in the observation may have changed.
+    Changed,
+    /// The time of [`Election::wake_at`] has come.
+    Timer,
+    /// A client has asked for the partition, and found no leader.
+    Requested,
+    /// A rival with a shorter log has asked for this replica's vote. It has reached this term.
+    Rival(u64),
+    /// The group has reached the head of the queue.
+    Turn,
+    CampaignEnded,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ElectionAction {
+    /// Queue the group, and report its `Turn`.
+    Enqueue { is_urgent: bool },
+    /// Start the campaign, wait for it up to `limit`, and report `CampaignEnded`.
+    Campaign {
+        candidacy: Candidacy,
+        limit: Duration,
+    },
+    /// Stop waiting for the campaign, and report `CampaignEnded`.
+    CancelCampaign,
+    /// Stop leading, so that records which could not be committed are rejected.
+    StepDown,
+}
+
+/// All that a decision depends on, at one moment.
+#[derive(Debug, Clone)]
+pub struct Observation<'a> {
+    pub view: GroupView<'a>,
+    pub world: World<'a>,
+    /// The log is complete, and the broker is not stopping.
+    pub may_campaign: bool,
+    /// This replica leads, and too many voters are absent although their brokers respond.
+    pub lacks_present_majority: bool,
+    /// The groups of this broker without a live leader, and those whose campaigns run.
+    pub leaderless_count: u32,
+    pub campaign_count: u32,
+    pub timing: CampaignTiming,
+    pub step_down_after: Duration,
+    /// How much longer than usual a round trip takes now.
+    pub round_trip: Duration,
+    pub now: Instant,
+    /// A random number from 0 to 1.
+    pub jitter: f64,
+}
+
+/// One per replica, owned by the driver.
+#[derive(Debug)]
+pub struct Election {
+    standing: Standing,
+    campaign: Campaign,
+    /// The term of a rival with a shorter log. The next campaign uses a higher one.
+    rival_term: Option<u64>,
+    /// This replica is handing over, and leaves the election to its successor until then.
+    yields_until: Option<Instant>,
+    contention: Contention,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Leading,
+    /// It leads, and steps down at this time unless it reaches a majority before.
+    CutOff(Instant),
+    Following,
+    Leaderless(Vacancy),
+}
+
+/// What has happened since the group last had a live leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Vacancy {
+    status: LeaderStatus,
+    /// The campaigns of this replica that have ended.
+    attempts: u32,
+    /// The last leader is certainly gone, so the voters need not check whether they still hear it.
+    is_leader_gone: bool,
+    /// A client waits for the partition.
+    is_requested: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Campaign {
+    None,
+    Due(Instant),
+    Queued,
+    Running,
+}
+
+impl Vacancy {
+    const NEW: Vacancy = Vacancy {
+        status: LeaderStatus::None,
+        attempts: 0,
+        is_leader_gone: false,
+        is_requested: false,
+    };
+}
+
+impl Default for Election {
+    fn default() -> Election {
+        Election {
+            standing: Standing::Leaderless(Vacancy::NEW),
+            campaign: Campaign::None,
+            rival_term: None,
+            yields_until: None,
+            contention: Contention::default(),
+        }
+    }
+}
+
+impl Election {
+    pub fn step(&mut self, event: ElectionEvent, seen: &Observation<'_>) -> Option<ElectionAction> {
+        match event {
+            ElectionEvent::Changed => {
+                self.update(seen);
+                None
+            }
+            ElectionEvent::Timer => self.on_timer(seen),
+            ElectionEvent::Requested => self.on_request(seen),
+            ElectionEvent::Rival(term) => self.on_rival(term, seen),
+            ElectionEvent::Turn => self.on_turn(seen),
+            ElectionEvent::CampaignEnded => self.on_campaign_end(seen),
+        }
+    }
+
+    /// When the next `Timer` is due. Any step may change that.
+    pub fn wake_at(&self) -> Option<Instant> {
+        match (self.standing, self.campaign) {
+            (Standing::CutOff(at), _) | (_, Campaign::Due(at)) => Some(at),
+            _ => None,
+        }
+    }
+
+    pub fn has_leader(&self) -> bool {
+        !matches!(self.standing, Standing::Leaderless(_))
+    }
+
+    /// Whether another replica leads, and is alive.
+    pub fn is_following(&self) -> bool {
+        self.standing == Standing::Following
+    }
+
+    /// Schedules no campaign before this time.
+    pub fn yield_until(&mut self, until: Option<Instant>) {
+        self.yields_until = until;
+    }
+
+    /// Takes in the observation. Every event does this before it decides.
+    fn update(&mut self, seen: &Observation<'_>) {
+        let status = |election: &Election| election.vacancy().map(|vacancy| vacancy.status);
+        let before = status(self);
+        self.update_standing(seen);
+        self.update_contention(seen);
+        let kept = match self.campaign {
+            Campaign::Queued | Campaign::Running => return,
+            // As long as its reason stays the same, a campaign only moves forward.
+            Campaign::Due(at) if status(self) == before && !self.contention.is_paused(at) => {
+                Some(at)
+            }
+            Campaign::Due(_) | Campaign::None => None,
+        };
+        self.campaign = match self.campaign_time(seen) {
+            Some(at) => Campaign::Due(kept.map_or(at, |kept| kept.min(at))),
+            None => Campaign::None,
+        };
+    }
+
+    fn update_standing(&mut self, seen: &Observation<'_>) {
+        let (view, links) = (&seen.view, seen.world.links);
+        let is_cut_off = || !reaches_majority(view, links) || seen.lacks_present_majority;
+        self.standing = match (leader_status(view, &seen.world), self.standing) {
+            (LeaderStatus::Me, _) if !is_cut_off() => Standing::Leading,
+            (LeaderStatus::Me, Standing::CutOff(at)) => Standing::CutOff(at),
+            (LeaderStatus::Me, _) => Standing::CutOff(seen.now + seen.step_down_after),
+            (LeaderStatus::Live, _) => Standing::Following,
+            (status, _) => {
+                let vacancy = self.vacancy().unwrap_or(Vacancy::NEW);
+                Standing::Leaderless(Vacancy {
+                    status,
+                    is_leader_gone: vacancy.is_leader_gone || status.is_certainly_gone(),
+                    ..vacancy
+                })
+            }
+        };
+        if self.has_leader() {
+            self.rival_term.take_if(|term| *term <= view.vote.term);
+        }
+    }
+
+    fn update_contention(&mut self, seen: &Observation<'_>) {
+        let (view, links) = (&seen.view, seen.world.links);
+        let vote = SeenVote {
+            vote: view.vote,
+            is_own_campaign: self.campaign == Campaign::Running && view.vote.voted_for == view.me,
+            has_leader: self.has_leader(),
+        };
+        (self.contention).observe(vote, seen.round_trip, seen.jitter, seen.now);
+        // The election of a dead candidate cannot finish.
+        if links.status(view.vote.voted_for.broker_id).state == LinkState::Refused {
+            self.contention.end_pause();
+        }
+    }
+
+    /// When this replica should campaign, after the better candidates have had their time. `None` if it should not.
+    fn campaign_time(&self, seen: &Observation<'_>) -> Option<Instant> {
+        let vacancy = self.vacancy().filter(|_| seen.may_campaign)?;
+        let extra = match vacancy.is_requested {
+            true => Duration::ZERO,
+            false => (STAGGER_PER_GROUP * seen.leaderless_count).min(STAGGER_EXTRA_MAX),
+        };
+        // Only later candidates wait for slow round trips. A pre-vote that comes too early takes no term.
+        let timing = CampaignTiming {
+            extra,
+            lost: seen.timing.lost,
+            retry_min: seen.timing.retry_min,
+            ..seen.timing.with_round_trip(seen.round_trip)
+        };
+        let (status, attempts) = (vacancy.status, vacancy.attempts);
+        let delay = campaign_delay(&seen.view, &seen.world, status, attempts, &timing)?;
+        // Jitter only for retries, where two replicas may have blocked each other.
+        let jitter = match attempts {
+            0 => Duration::ZERO,
+            _ => delay.mul_f64(seen.jitter / 2.0),
+        };
+        let waits = [self.yields_until, self.contention.paused_until()];
+        Some((waits.into_iter().flatten()).fold(seen.now + delay + jitter, Instant::max))
+    }
+
+    fn on_timer(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
+        // The reason may have gone without an event, such as when a leader made contact.
+        self.update(seen);
+        match (self.standing, self.campaign) {
+            (Standing::CutOff(at), _) if at <= seen.now => {
+                self.standing = Standing::Leading;
+                Some(ElectionAction::StepDown)
+            }
+            (Standing::Leaderless(vacancy), Campaign::Due(at)) if at <= seen.now => {
+                self.enqueue(vacancy.is_requested)
+            }
+            _ => None,
+        }
+    }
+
+    /// The campaign of a requested partition does not wait for those of other partitions.
+    fn on_request(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
+        match &mut self.standing {
+            Standing::Leaderless(vacancy) if !vacancy.is_requested => vacancy.is_requested = true,
+            _ => return None,
+        }
+        self.update(seen);
+        match self.campaign {
+            Campaign::Queued => self.enqueue(true),
+            Campaign::None | Campaign::Due(_) | Campaign::Running => None,
+        }
+    }
+
+    /// The rival cannot get this replica's vote, and its terms could block this replica's campaigns for a long time.
+    fn on_rival(&mut self, term: u64, seen: &Observation<'_>) -> Option<ElectionAction> {
+        let is_running = self.campaign == Campaign::Running;
+        if seen.view.vote.term > term && is_running {
+            // The running campaign has a higher term already, and the rival is about to learn of it.
+            return None;
+        }
+        let (due, had_rival) = (self.campaign, self.rival_term.is_some());
+        self.rival_term = self.rival_term.max(Some(term));
+        if is_running {
+            return Some(ElectionAction::CancelCampaign);
+        }
+        self.update(seen);
+        let action = self.outbid(seen);
+        // The rival gets its time to win only once, or its retries would postpone this campaign again and again.
+        if let (Campaign::Due(before), Campaign::Due(at)) = (due, &mut self.campaign)
+            && had_rival
+        {
+            *at = before.min(*at);
+        }
+        action
+    }
+
+    /// Campaigns against the rival, if there is one, without waiting for this replica's rank.
+    fn outbid(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
+        let (view, links) = (&seen.view, seen.world.links);
+        let may_win = view.replicas.contains(&view.me) && reaches_majority(view, links);
+        self.rival_term = self.rival_term.filter(|_| seen.may_campaign && may_win);
+        let (Some(_), Standing::Leaderless(vacancy)) = (self.rival_term, &mut self.standing) else {
+            return None;
+        };
+        vacancy.is_leader_gone = true;
+        let is_other =
+            |id: &&ReplicaId| **id != view.me && links.status(id.broker_id).is_answered();
+        let may_rival_win = view.replicas.iter().filter(is_other).count() > view.replicas.len() / 2;
+        if !may_rival_win {
+            return self.enqueue(true);
+        }
+        if self.campaign != Campaign::Queued {
+            self.campaign = Campaign::Due(seen.now + RIVAL_WINS + seen.travel());
+        }
+        None
+    }
+
+    fn enqueue(&mut self, is_urgent: bool) -> Option<ElectionAction> {
+        self.campaign = Campaign::Queued;
+        Some(ElectionAction::Enqueue { is_urgent })
+    }
+
+    fn on_turn(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
+        // A group may be in the queue twice.
+        if self.campaign != Campaign::Queued {
+            return None;
+        }
+        self.update(seen);
+        // Another replica may have won, or begun a term, while this one was queued.
+        let is_paused = self.rival_term.is_none() && self.contention.is_paused(seen.now);
+        let Some(vacancy) = self.vacancy().filter(|_| seen.may_campaign && !is_paused) else {
+            self.campaign = Campaign::None;
+            self.update(seen);
+            return None;
+        };
+        self.campaign = Campaign::Running;
+        let candidacy = match self.rival_term.take() {
+            Some(rival) => Candidacy::Above(rival),
+            None if vacancy.is_leader_gone => Candidacy::Forced,
+            // A new partition takes no term while its other replicas are still opening, and so normally begins with
+            // leader epoch 1. That matters when a topic is created again: librdkafka ignores leaders whose epoch is
+            // lower than in the deleted topic.
+            None => Candidacy::PreVote,
+        };
+        let limit = seen.campaign_limit(vacancy.attempts);
+        Some(ElectionAction::Campaign { candidacy, limit })
+    }
+
+    fn on_campaign_end(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
+        assert_eq!(self.campaign, Campaign::Running, "a campaign ends once");
+        self.campaign = Campaign::None;
+        if let Standing::Leaderless(vacancy) = &mut self.standing {
+            vacancy.attempts = vacancy.attempts.saturating_add(1);
+        }
+        self.update(seen);
+        self.outbid(seen)
+    }
+
+    fn vacancy(&self) -> Option<Vacancy> {
+        match self.standing {
+            Standing::Leaderless(vacancy) => Some(vacancy),
+            Standing::Leading | Standing::CutOff(_) | Standing::Following => None,
+        }
+    }
+}
+
+impl Observation<'_> {
+    /// How long the messages of one election travel now.
+    fn travel(&self) -> Duration {
+        self.timing.with_round_trip(self.round_trip).travel
+    }
+
+    /// The limit grows with each attempt. On a busy machine it may be too short at first, and the next attempt, with a
+    /// new term, would undo an election that this one is about to win.
+    fn campaign_limit(&self, attempts: u32) -> Duration {
+        let limit = match self.view.vote.term {
+            0 => NEW_TIMEOUT,
+            _ => CAMPAIGN_TIMEOUT,
+        };
+        let limit = (limit + TIMEOUT_PER_CAMPAIGN * self.campaign_count) * (1 << attempts.min(3));
+        limit.min(CAMPAIGN_TIMEOUT_MAX) + self.travel()
+    }
+}
