@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use chronik_broker_raft::Vote;
 use chronik_types::cluster_image::Partition;
-use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
+use chronik_types::epoch::PartitionEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
 use tokio::time::Instant;
 
@@ -45,7 +45,8 @@ pub struct ReplicaAssignment {
     pub replicas: Vec<ReplicaId>,
     /// The voters once any move has completed.
     pub voters: Vec<ReplicaId>,
-    pub moving: Option<ReassignmentState>,
+    /// The partition epoch, while replicas are being moved.
+    pub moving: Option<PartitionEpoch>,
 }
 
 impl ReplicaAssignment {
@@ -58,21 +59,9 @@ impl ReplicaAssignment {
             },
             replicas: partition.replicas.clone(),
             voters: partition.target_replicas(),
-            moving: partition.active_reassignment().map(|_| ReassignmentState {
-                partition_epoch: partition.partition_epoch,
-                leader: partition.leader,
-                leader_epoch: partition.leader_epoch,
-            }),
+            moving: (partition.active_reassignment()).map(|_| partition.partition_epoch),
         }
     }
-}
-
-/// The image's state of a partition whose replicas are being moved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReassignmentState {
-    pub partition_epoch: PartitionEpoch,
-    pub leader: Option<BrokerId>,
-    pub leader_epoch: LeaderEpoch,
 }
 
 /// Events from `reconcile` to the driver.

@@ -13,6 +13,8 @@ mod hand_back_test;
 mod summary;
 mod surveys;
 mod voters;
+#[cfg(test)]
+mod voters_test;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
@@ -117,7 +119,7 @@ struct Driver {
     /// The number of leaderless groups on which the delays of second candidates are currently based.
     staggered_for: u32,
     fenced: BTreeSet<BrokerId>,
-    /// Groups led here whose voters differ from the assignment.
+    /// Groups led here whose voters wait for another image or link.
     unsettled: BTreeSet<RaftGroupId>,
     next_hand_back: Option<Instant>,
     /// Replicas that did not take over when they were asked to.

@@ -25,8 +25,8 @@ use crate::testing::values::{broker, links, replica_on};
 use crate::testing::wait::within;
 
 /// The group of the replicas in `Cluster`.
-const GROUP: RaftGroupId = RaftGroupId(1);
-const PLACE: TopicIdPartition = TopicIdPartition {
+pub const GROUP: RaftGroupId = RaftGroupId(1);
+pub const PLACE: TopicIdPartition = TopicIdPartition {
     topic_id: TopicId(Uuid::nil()),
     partition: PartitionIndex(0),
 };
@@ -35,7 +35,7 @@ const WANTED: BrokerId = BrokerId(2);
 const THIRD: BrokerId = BrokerId(3);
 
 /// A partition on these replicas. The first one leads, and the second one is asked to take over.
-fn partition(replicas: Vec<ReplicaId>) -> Partition {
+pub fn partition(replicas: Vec<ReplicaId>) -> Partition {
     Partition {
         partition: PLACE.partition,
         raft_group_id: GROUP,
@@ -48,7 +48,7 @@ fn partition(replicas: Vec<ReplicaId>) -> Partition {
 }
 
 /// The partition in a cluster where some brokers are being drained.
-fn image(partition: Partition, drained: &[BrokerId]) -> ClusterImage {
+pub fn image(partition: Partition, drained: &[BrokerId]) -> ClusterImage {
     let mut image = ClusterImage::default();
     for broker_id in partition.brokers() {
         let mut broker = broker(broker_id);
@@ -67,15 +67,15 @@ fn image(partition: Partition, drained: &[BrokerId]) -> ClusterImage {
 }
 
 /// Three replicas with one record, and the driver of the one that leads.
-struct Scene {
-    cluster: Cluster,
-    driver: Driver,
+pub struct Scene {
+    pub cluster: Cluster,
+    pub driver: Driver,
     events: mpsc::UnboundedReceiver<TaskEvent>,
     stop: CancellationToken,
 }
 
 impl Scene {
-    async fn start() -> Scene {
+    pub async fn start() -> Scene {
         let cluster = Cluster::start(3, 2).await;
         assert_eq!(cluster.ack(0, value("a")).await, 0);
         cluster.wait_for_followers(0).await;
@@ -90,12 +90,12 @@ impl Scene {
         }
     }
 
-    fn replicas(&self) -> Vec<ReplicaId> {
+    pub fn replicas(&self) -> Vec<ReplicaId> {
         self.cluster.nodes.iter().map(|node| node.id).collect()
     }
 
     /// Shows the image to the driver, and gives it the first replica.
-    fn open(&mut self, image: ClusterImage) {
+    pub fn open(&mut self, image: ClusterImage) {
         let partition = PLACE.find(&image, GROUP).unwrap();
         let assigned = ReplicaAssignment::new(PLACE.topic_id, partition);
         let view = ClusterView {
@@ -132,7 +132,7 @@ impl Scene {
         within(changed).await
     }
 
-    async fn end(mut self) {
+    pub async fn end(mut self) {
         self.stop.cancel();
         self.cluster.stop_all().await;
     }

@@ -1,11 +1,12 @@
 //! Changes the voters of the partitions led here to those that the assignment requires.
 //!
-//! Invariant: while replicas are being moved, a leader acts only on an image that shows it as the leader. Leadership
-//! does not wait for a move: any leader can resume the change of its predecessor.
+//! Invariant: a leader acts only on a live image that shows it as the leader in its own epoch. Leadership does not wait
+//! for a move: any leader can resume the change of its predecessor.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_client::ClusterView;
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
@@ -15,6 +16,7 @@ use tracing::info;
 
 use super::hand_back::{HAND_OVER_RETRY_MIN, YIELD_TIME};
 use super::{Driver, Group, LeadershipEvent, TaskEvent};
+use crate::leadership::ReplicaAssignment;
 use crate::leadership::hand_over::{HandOverOutcome, hand_over_to};
 use crate::leadership::membership::{Goal, MembershipError, change_voters};
 use crate::peers::LinkTable;
@@ -24,20 +26,14 @@ use crate::replica::{RaftMembers, Replica};
 const CHANGE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Driver {
-    /// Changes the voters of a group led here if they differ from the assignment. During a move, the leader waits until
-    /// the image shows it as the leader. So it never acts on an image from before a step that a previous leader
-    /// completed.
+    /// Changes the voters of a group led here if they differ from the assignment.
     pub(super) fn check_voters(&mut self, id: RaftGroupId) {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
         let leads = group.leadership.is_leader && group.leadership.ready;
-        let is_known = group.assigned.moving.is_none_or(|moving| {
-            moving.leader == Some(self.options.broker_id)
-                && moving.leader_epoch == group.leadership.leader_epoch
-        });
         let is_busy = group.changing_voters.is_some() || group.handing_back.is_some();
-        if !leads || is_busy || !is_known {
+        if !leads || is_busy {
             self.unsettled.remove(&id);
             return;
         }
@@ -45,19 +41,24 @@ impl Driver {
         let Some(members) = RaftMembers::of(&group.replica) else {
             return;
         };
-        if members.are(&wanted) {
+        let is_settled = members.are(&wanted);
+        if is_settled && group.assigned.moving.is_none() {
             self.unsettled.remove(&id);
-            if let Some(moving) = group.assigned.moving {
-                let event = LeadershipEvent::Settled(id, moving.partition_epoch);
-                self.options.led.send(event).ok();
-            }
             return;
         }
+        // Checked again when the links or the image change.
         self.unsettled.insert(id);
-        let (leader, image) = (
-            group.replica.replica_id(),
-            self.options.view.borrow().image.clone(),
-        );
+        let view = self.options.view.borrow().clone();
+        if !is_assignment_current(group, &view) {
+            return;
+        }
+        if let Some(partition_epoch) = group.assigned.moving.filter(|_| is_settled) {
+            self.unsettled.remove(&id);
+            let event = LeadershipEvent::Settled(id, partition_epoch);
+            self.options.led.send(event).ok();
+            return;
+        }
+        let (leader, image) = (group.replica.replica_id(), view.image);
         let goal = Goal::new(
             leader,
             &group.assigned.voters,
@@ -65,7 +66,6 @@ impl Driver {
             &image,
         );
         if goal.is_blocked(&members, &self.links) {
-            // Checked again when the links or the image change.
             return;
         }
         if !wanted.contains(&leader) {
@@ -120,6 +120,20 @@ impl Driver {
             self.check_voters(group);
         }
     }
+}
+
+/// Whether the assignment is at least as new as the leader's log. An image that has recorded this leader is newer than
+/// any on which an earlier leader has acted. Any other image may be from before a move that is complete.
+fn is_assignment_current(group: &Group, view: &ClusterView) -> bool {
+    let (assigned, me) = (&group.assigned, group.replica.replica_id());
+    let partition = assigned.place.find(&view.image, assigned.group);
+    partition.is_some_and(|partition| {
+        view.live
+            && partition.leader == Some(me.broker_id)
+            && partition.leader_epoch == group.leadership.leader_epoch
+            // The assignment arrives later than its image.
+            && ReplicaAssignment::new(assigned.place.topic_id, partition) == *assigned
+    })
 }
 
 /// The voters of the group as far as this replica knows, preferred leader first. A new replica has no membership yet

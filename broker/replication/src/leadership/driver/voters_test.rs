@@ -1,0 +1,49 @@
+//! Tests of the images on which a leader changes its voters.
+
+use std::sync::Arc;
+
+use chronik_client::ClusterView;
+use chronik_types::cluster_image::Partition;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::id::BrokerId;
+use tokio::sync::watch;
+
+use super::hand_back_test::{GROUP, Scene, image, partition};
+
+/// Regression: a broker with an image from before a move was elected, and undid the move.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_changes_voters_only_on_a_live_image_that_has_recorded_it() {
+    let mut scene = Scene::start().await;
+    let (all, leadership) = (scene.replicas(), scene.cluster.replica(0).leadership());
+    let own = leadership.borrow().leader_epoch;
+    let earlier = LeaderEpoch(own.0 - 1);
+    let shown = |replica_count: usize, leader, leader_epoch| {
+        let partition = Partition {
+            leader: Some(BrokerId(leader)),
+            leader_epoch,
+            wanted_leader: None,
+            ..partition(all[..replica_count].to_vec())
+        };
+        image(partition, &[])
+    };
+    // The log has three voters, and the assignment two.
+    scene.open(shown(2, 1, earlier));
+    for (what, image, live, changes) in [
+        ("an earlier epoch", shown(2, 1, earlier), true, false),
+        ("another leader", shown(2, 2, own), true, false),
+        ("a saved image", shown(2, 1, own), false, false),
+        ("another assignment", shown(3, 1, own), true, false),
+        ("the current image", shown(2, 1, own), true, true),
+    ] {
+        let view = ClusterView {
+            image: Arc::new(image),
+            live,
+            connected: live,
+        };
+        scene.driver.options.view = watch::channel(view.clone()).1;
+        scene.driver.view_changed(&view);
+        let change = &scene.driver.groups[&GROUP].changing_voters;
+        assert_eq!(change.is_some(), changes, "{what}");
+    }
+    scene.end().await;
+}
