@@ -15,6 +15,7 @@ mod hand_over;
 #[cfg(test)]
 mod hand_over_test;
 pub mod membership;
+mod newer_members;
 mod progress;
 mod stopwatch;
 pub(crate) mod survey;
@@ -23,7 +24,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_raft::Vote;
+use chronik_broker_raft::{Membership, Vote};
 use chronik_types::cluster_image::Partition;
 use chronik_types::epoch::PartitionEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
@@ -75,8 +76,12 @@ pub enum GroupEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupView<'a> {
     pub me: ReplicaId,
-    /// The voters, preferred leader first.
-    pub replicas: &'a [ReplicaId],
+    /// The last membership in the log. The assignment may be older or newer, and Raft does not count it.
+    pub membership: &'a Membership,
+    /// The replicas that may campaign, preferred leader first.
+    pub candidates: &'a [ReplicaId],
+    /// The followers of this leader whose brokers respond, but not for them.
+    pub absent: &'a [ReplicaId],
     pub leader: Option<ReplicaId>,
     pub is_leader: bool,
     pub vote: Vote,
@@ -165,14 +170,12 @@ pub fn leader_status(view: &GroupView<'_>, world: &World<'_>) -> LeaderStatus {
     }
 }
 
-/// Whether this broker reaches enough voters to win an election at all.
+/// Whether this replica reaches a quorum, so that it can win an election or commit at all.
 pub fn reaches_majority(view: &GroupView<'_>, links: &LinkTable) -> bool {
-    let reached = view
-        .replicas
-        .iter()
-        .filter(|replica| **replica == view.me || links.status(replica.broker_id).is_answered())
-        .count();
-    reached > view.replicas.len() / 2
+    let responds =
+        |id: ReplicaId| links.status(id.broker_id).is_answered() && !view.absent.contains(&id);
+    view.membership
+        .has_quorum(|id| id == view.me || responds(id))
 }
 
 /// This replica's rank among those that can campaign now; 0 campaigns first. `None` if it cannot campaign.
@@ -185,7 +188,7 @@ pub fn rank(view: &GroupView<'_>, world: &World<'_>, status: LeaderStatus) -> Op
             && (view.is_damaged || !link.is_disk_full)
             && !world.fenced.contains(&broker)
     };
-    let mut candidates = view.replicas.iter().filter(|replica| {
+    let mut candidates = view.candidates.iter().filter(|replica| {
         **replica == view.me || (Some(**replica) != gone && may_campaign(replica.broker_id))
     });
     let place = candidates.position(|replica| *replica == view.me)?;
@@ -201,7 +204,7 @@ pub fn campaign_delay(
     attempts: u32,
     timing: &CampaignTiming,
 ) -> Option<Duration> {
-    if !view.replicas.contains(&view.me) {
+    if !view.candidates.contains(&view.me) {
         // A learner or a removed replica has no vote.
         return None;
     }
@@ -220,7 +223,7 @@ pub fn campaign_delay(
         return None;
     }
     let rank = rank(view, world, status)?;
-    let last = u32::try_from(view.replicas.len()).ok()?;
+    let last = u32::try_from(view.candidates.len()).ok()?;
     let rank = if view.is_damaged { last + rank } else { rank };
     if attempts > 0 {
         let doubled = timing.retry_min.saturating_mul(1 << (attempts - 1).min(16));
@@ -297,7 +300,9 @@ mod tests {
             let replicas = [1, 2, 3].map(replica_on);
             let view = GroupView {
                 me: replica_on(self.me),
-                replicas: &replicas,
+                membership: &Membership::new(vec![replicas.into()], []),
+                candidates: &replicas,
+                absent: &[],
                 leader: self.leader.map(replica_on),
                 is_leader: self.leader == Some(self.me),
                 vote: Vote::new(5, replica_on(self.voted_for)),

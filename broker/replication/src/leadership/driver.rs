@@ -38,6 +38,7 @@ use super::campaigns::CampaignQueue;
 use super::election::{Election, ElectionEvent};
 use super::hand_back_limit::HandBackLimit;
 use super::hand_over::HandOverOutcome;
+use super::newer_members::NewerMembers;
 use super::stopwatch::ElectionStopwatch;
 use super::{GroupEvent, ReplicaAssignment};
 use crate::failures::RetryDelays;
@@ -129,6 +130,7 @@ struct Driver {
     hand_backs: HashMap<RaftGroupId, BrokerId>,
     events: mpsc::UnboundedSender<TaskEvent>,
     campaigns: CampaignQueue,
+    newer_members: NewerMembers,
     summary: Summary,
     changes: Arc<Semaphore>,
     tasks: TaskTracker,
@@ -196,6 +198,7 @@ impl Driver {
     fn new(options: DriverOptions) -> (Driver, mpsc::UnboundedReceiver<TaskEvent>) {
         let (events, task_events) = mpsc::unbounded_channel();
         let driver = Driver {
+            newer_members: NewerMembers::new(options.peers.clone(), options.view.clone()),
             options,
             groups: HashMap::new(),
             due: BinaryHeap::new(),
@@ -351,14 +354,12 @@ impl Driver {
     /// their leader and get the entries that they missed.
     fn contact_followers_on(&self, broker: BrokerId) {
         for group in self.groups.values() {
-            for follower in group
-                .assigned
-                .replicas
-                .iter()
-                .filter(|id| id.broker_id == broker)
-            {
-                group.replica.engine().contact(*follower);
-            }
+            let engine = group.replica.engine();
+            let on_broker = engine.read(|raft| {
+                let followers = raft.followers().map(|follower| follower.replica);
+                Vec::from_iter(followers.filter(|id| id.broker_id == broker))
+            });
+            (on_broker.into_iter().flatten()).for_each(|follower| engine.contact(follower));
         }
     }
 
@@ -376,6 +377,7 @@ impl Driver {
             self.fenced = fenced;
             self.evaluate_all();
         }
+        self.newer_members.follow_image();
         self.check_unsettled();
         self.plan_hand_back(HAND_BACK_INTERVAL);
     }

@@ -77,8 +77,6 @@ pub struct Observation<'a> {
     pub world: World<'a>,
     /// The log is complete, and the broker is not stopping.
     pub may_campaign: bool,
-    /// This replica leads, and too many voters are absent although their brokers respond.
-    pub lacks_present_majority: bool,
     /// The groups of this broker without a live leader, and those whose campaigns run.
     pub leaderless_count: u32,
     pub campaign_count: u32,
@@ -212,9 +210,8 @@ impl Election {
 
     fn update_standing(&mut self, seen: &Observation<'_>) {
         let (view, links) = (&seen.view, seen.world.links);
-        let is_cut_off = || !reaches_majority(view, links) || seen.lacks_present_majority;
         self.standing = match (leader_status(view, &seen.world), self.standing) {
-            (LeaderStatus::Me, _) if !is_cut_off() => Standing::Leading,
+            (LeaderStatus::Me, _) if reaches_majority(view, links) => Standing::Leading,
             (LeaderStatus::Me, Standing::CutOff(at)) => Standing::CutOff(at),
             (LeaderStatus::Me, _) => Standing::CutOff(seen.now + seen.step_down_after),
             (LeaderStatus::Live, _) => Standing::Following,
@@ -325,16 +322,15 @@ impl Election {
     /// Campaigns against the rival, if there is one, without waiting for this replica's rank.
     fn outbid(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
         let (view, links) = (&seen.view, seen.world.links);
-        let may_win = view.replicas.contains(&view.me) && reaches_majority(view, links);
+        let may_win = view.candidates.contains(&view.me) && reaches_majority(view, links);
         self.rival_term = self.rival_term.filter(|_| seen.may_campaign && may_win);
         let (Some(_), Standing::Leaderless(vacancy)) = (self.rival_term, &mut self.standing) else {
             return None;
         };
         vacancy.is_leader_gone = true;
-        let is_other =
-            |id: &&ReplicaId| **id != view.me && links.status(id.broker_id).is_answered();
-        let may_rival_win = view.replicas.iter().filter(is_other).count() > view.replicas.len() / 2;
-        if !may_rival_win {
+        let is_other = |id: ReplicaId| id != view.me && links.status(id.broker_id).is_answered();
+        // The rival may win only if the other voters are a quorum.
+        if !view.membership.has_quorum(is_other) {
             return self.enqueue(true);
         }
         if self.campaign != Campaign::Queued {

@@ -111,6 +111,8 @@ struct Inner {
     options: PeersOptions,
     connector: Arc<dyn Connector>,
     folder: Arc<DataFolder>,
+    /// Locked before `links`.
+    addresses: Mutex<PeerAddresses>,
     links: Mutex<HashMap<BrokerId, PeerLink>>,
     table: watch::Sender<LinkTable>,
     leader_contacts: LeaderContacts,
@@ -118,6 +120,12 @@ struct Inner {
     tasks: TaskTracker,
     /// The common time base for the pings of all links.
     beat: Instant,
+}
+
+#[derive(Default)]
+struct PeerAddresses {
+    assigned: BTreeMap<BrokerId, String>,
+    further: BTreeMap<BrokerId, String>,
 }
 
 struct PeerLink {
@@ -150,6 +158,7 @@ impl Peers {
             options,
             connector,
             folder,
+            addresses: Mutex::default(),
             links: Mutex::default(),
             table: watch::Sender::new(LinkTable::default()),
             leader_contacts: LeaderContacts::default(),
@@ -189,12 +198,30 @@ impl Peers {
         Arc::new(self.links())
     }
 
-    /// Connects to exactly these peers, at these addresses. Safe to repeat.
-    pub fn set_addresses(&self, wanted: &BTreeMap<BrokerId, String>) {
+    /// Connects to these peers of the assignment, at these addresses, and to no earlier ones. Safe to repeat.
+    pub fn set_addresses(&self, assigned: &BTreeMap<BrokerId, String>) {
+        let mut addresses = self.inner.addresses.lock();
+        addresses.assigned.clone_from(assigned);
+        self.dial_exactly(&addresses);
+    }
+
+    /// The same for the peers that only a Raft log names.
+    pub fn set_further_addresses(&self, further: BTreeMap<BrokerId, String>) {
+        let mut addresses = self.inner.addresses.lock();
+        addresses.further = further;
+        self.dial_exactly(&addresses);
+    }
+
+    fn dial_exactly(&self, addresses: &PeerAddresses) {
+        let wanted: BTreeMap<_, _> = addresses
+            .further
+            .iter()
+            .chain(&addresses.assigned)
+            .collect();
         let mut links = self.lock();
         for (broker, peer) in links.iter_mut() {
             if let Some((address, stop)) = &peer.dialling
-                && wanted.get(broker) != Some(address)
+                && wanted.get(broker) != Some(&address)
             {
                 stop.cancel();
                 peer.dialling = None;
@@ -252,7 +279,7 @@ impl Peers {
         self.inner.tasks.wait().await;
     }
 
-    /// The link to a peer. Created if it is new, but dialled only by `set_addresses`.
+    /// The link to a peer. Created if it is new, but dialled only by `dial_exactly`.
     fn link(&self, broker: BrokerId) -> Arc<Link> {
         let mut links = self.lock();
         links

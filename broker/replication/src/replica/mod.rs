@@ -330,8 +330,8 @@ impl Replica {
         })
     }
 
-    /// Calls `observer` after each change of the leadership, or of the followers that are absent. It must not call the
-    /// replica.
+    /// Calls `observer` when Raft starts, and after each change of the leadership or of the followers that are absent.
+    /// It must not call the replica.
     pub fn observe(&self, observer: Box<dyn Fn() + Send>) {
         *self.state.observer.lock() = Some(observer);
     }

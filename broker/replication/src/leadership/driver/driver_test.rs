@@ -226,6 +226,19 @@ async fn a_voter_does_not_wait_for_the_election_of_a_dead_candidate() {
     setup.stop().await;
 }
 
+/// Regression: a replica with an outdated image counted the assigned replicas, and waited for them.
+#[tokio::test]
+async fn the_voters_of_the_log_decide_whether_a_replica_campaigns() {
+    let (setup, mut driver, _events) = Setup::start().await;
+    driver.group_event(opened(&[4, 1, 5].map(replica_on), &setup.replica));
+    driver.links_changed(links(&[(4, Up), (5, Up)]));
+    assert_eq!(driver.groups[&GROUP].election.wake_at(), None);
+    // Broker 4 is preferred, but cannot campaign.
+    driver.links_changed(links(&[(2, Up), (4, Up)]));
+    assert!(driver.groups[&GROUP].election.wake_at().unwrap() <= Instant::now());
+    setup.stop().await;
+}
+
 #[tokio::test]
 async fn requested_hand_overs_are_considered_again_after_a_change_of_voters() {
     let (setup, mut driver, _events) = Setup::start().await;

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_raft::Candidacy;
+use chronik_broker_raft::{Candidacy, Membership};
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use futures::FutureExt;
 use tokio::time::Instant;
@@ -14,13 +14,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::hand_back::HAND_BACK_INTERVAL;
-use super::voters::electorate;
 use super::{Driver, Group, TaskEvent};
 use crate::leadership::campaign::{campaign, pass_on};
 use crate::leadership::election::{ElectionAction, ElectionEvent, Observation};
 use crate::leadership::{GroupView, World};
 use crate::peers::LinkTable;
-use crate::replica::RaftMembers;
 
 /// A partition that was used within this time counts as in use.
 const IN_USE: Duration = Duration::from_secs(10);
@@ -135,17 +133,26 @@ impl Driver {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
-        let (voters, replica, options) = (voters(group), &group.replica, &self.options);
+        let (replica, options) = (&group.replica, &self.options);
+        let (membership, candidates) = electorate(group);
+        let members = membership.members().iter();
+        (self.newer_members).connect(members.filter(|id| !group.assigned.replicas.contains(id)));
         let (me, vote, now) = (replica.replica_id(), replica.vote(), Instant::now());
         if let Some(began) = group.stopwatch.observe(vote, me, now) {
             replica.pace().observe(began, now);
         }
         let is_leader = group.leadership.is_leader;
+        let absent = match is_leader {
+            true => replica.engine().absent_followers(),
+            false => Vec::new(),
+        };
         let is_stopping = *options.draining.borrow();
         let seen = Observation {
             view: GroupView {
                 me,
-                replicas: &voters,
+                membership: &membership,
+                candidates: &candidates,
+                absent: &absent,
                 leader: group.leadership.leader,
                 is_leader,
                 vote,
@@ -157,7 +164,6 @@ impl Driver {
                 contact: options.peers.leader_contacts().leader(id),
             },
             may_campaign: !is_stopping && !replica.log().is_incomplete(),
-            lacks_present_majority: is_leader && lacks_present_majority(group, &self.links),
             leaderless_count: self.leaderless.max(self.leaderless_soon),
             campaign_count: self.campaigns.running(),
             timing: options.timing,
@@ -205,7 +211,7 @@ impl Driver {
             return;
         };
         let cancelled = group.campaign.insert(CancellationToken::new()).clone();
-        let (replica, voters) = (group.replica.clone(), voters(group));
+        let (replica, (_, voters)) = (group.replica.clone(), electorate(group));
         debug!(partition = %replica.log().name(), ?candidacy, "partition campaign starts");
         self.campaigns.started();
         let (metrics, links) = (
@@ -242,27 +248,21 @@ impl Driver {
     }
 }
 
-/// The group's voters. Without a move, these are all assigned replicas.
-fn voters(group: &Group) -> Vec<ReplicaId> {
-    match group.assigned.moving {
-        Some(_) => electorate(group),
-        None => group.assigned.replicas.clone(),
+/// The membership that Raft counts, and its candidates in the order of the assignment. A new replica has no membership
+/// yet, and uses its assignment.
+fn electorate(group: &Group) -> (Membership, Vec<ReplicaId>) {
+    let (replica, assigned) = (&group.replica, &group.assigned.replicas);
+    let of_raft = (replica.engine()).read(|raft| (raft.membership().clone(), raft.is_eligible()));
+    let (mut membership, is_eligible) =
+        of_raft.unwrap_or_else(|_| (replica.state.with_membership(Membership::clone), false));
+    if membership.members().is_empty() {
+        membership = Membership::new(vec![assigned.iter().copied().collect()], []);
     }
-}
-
-/// Whether absent voters leave the leader without a majority, although their brokers answer. The voters are those of
-/// the log: the assignment may already have their replacements, which cannot join without that majority.
-fn lacks_present_majority(group: &Group, links: &LinkTable) -> bool {
-    let (me, absent) = (
-        group.replica.replica_id(),
-        group.replica.engine().absent_followers(),
-    );
-    let is_present = |id: &&ReplicaId| {
-        **id == me || (links.status(id.broker_id).is_answered() && !absent.contains(id))
-    };
-    let lacks_majority = |members: RaftMembers| {
-        let mut sets = members.voters.iter();
-        sets.any(|voters| voters.iter().filter(is_present).count() <= voters.len() / 2)
-    };
-    !absent.is_empty() && RaftMembers::of(&group.replica).is_some_and(lacks_majority)
+    let mut candidates = Vec::from_iter(membership.voters());
+    candidates.sort_by_key(|id| assigned.iter().take_while(|other| *other != id).count());
+    // A voter that an uncommitted change has removed may have the only log that can win.
+    if is_eligible && !membership.is_voter(replica.replica_id()) {
+        candidates.push(replica.replica_id());
+    }
+    (membership, candidates)
 }

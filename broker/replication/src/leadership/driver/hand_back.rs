@@ -213,6 +213,7 @@ impl Driver {
             self.hand_back_to(id, successor, now);
         }
         self.check_voters(id);
+        self.evaluate(id);
         self.plan_hand_back(HAND_BACK_INTERVAL);
     }
 

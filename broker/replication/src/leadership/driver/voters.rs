@@ -20,7 +20,6 @@ use crate::leadership::ReplicaAssignment;
 use crate::leadership::hand_over::{HandOverOutcome, hand_over_to};
 use crate::leadership::membership::{Goal, MembershipError, change_voters};
 use crate::peers::LinkTable;
-use crate::replica::raft::engine::Raft;
 use crate::replica::{RaftMembers, Replica};
 
 const CHANGE_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -134,28 +133,6 @@ fn is_assignment_current(group: &Group, view: &ClusterView) -> bool {
             // The assignment arrives later than its image.
             && ReplicaAssignment::new(assigned.place.topic_id, partition) == *assigned
     })
-}
-
-/// The voters of the group as far as this replica knows, preferred leader first. A new replica has no membership yet
-/// and uses its assignment.
-pub(super) fn electorate(group: &Group) -> Vec<ReplicaId> {
-    let members = RaftMembers::of(&group.replica);
-    let voting = members
-        .map(|members| members.all_voters())
-        .unwrap_or_default();
-    if voting.is_empty() {
-        return group.assigned.replicas.clone();
-    }
-    let assigned = group.assigned.replicas.iter().copied();
-    let mut voters: Vec<ReplicaId> = assigned.filter(|id| voting.contains(id)).collect();
-    let others = voting.iter().copied();
-    voters.extend(others.filter(|id| !group.assigned.replicas.contains(id)));
-    // A voter that an uncommitted change has removed may have the only log that can win.
-    let me = group.replica.replica_id();
-    if !voting.contains(&me) && group.replica.engine().read(Raft::is_eligible) == Ok(true) {
-        voters.push(me);
-    }
-    voters
 }
 
 /// Changes the voters to those of the goal. A leader that is not among them hands over afterwards.

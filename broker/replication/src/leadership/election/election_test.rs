@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use chronik_broker_raft::Candidacy::{Above, Forced, PreVote};
-use chronik_broker_raft::Vote;
+use chronik_broker_raft::{Membership, Vote};
 use chronik_types::id::BrokerId;
 use uuid::Uuid;
 
@@ -26,11 +26,18 @@ fn campaign(candidacy: Candidacy, limit_ms: u32) -> Option<ElectionAction> {
     Some(ElectionAction::Campaign { candidacy, limit })
 }
 
+fn membership(sets: &[&[i32]]) -> Membership {
+    let set = |set: &&[i32]| set.iter().copied().map(replica_on).collect();
+    Membership::new(sets.iter().map(set).collect(), [])
+}
+
 /// A replica of the voters 1, 2 and 3. Broker 1 leads in term 5, and all links are up.
 struct Scene {
     election: Election,
     start: Instant,
     me: i32,
+    membership: Membership,
+    absent: Vec<ReplicaId>,
     vote: Vote,
     links: LinkTable,
     may_campaign: bool,
@@ -44,6 +51,8 @@ impl Scene {
             election: Election::default(),
             start: Instant::now(),
             me,
+            membership: membership(&[&[1, 2, 3]]),
+            absent: Vec::new(),
             vote: Vote::committed(5, replica_on(1)),
             links: links(&[(1, Up), (2, Up), (3, Up)]),
             may_campaign: true,
@@ -76,7 +85,9 @@ impl Scene {
             let seen = Observation {
                 view: GroupView {
                     me,
-                    replicas: &[1, 2, 3].map(replica_on),
+                    membership: &self.membership,
+                    candidates: &Vec::from_iter(self.membership.voters()),
+                    absent: &self.absent,
                     leader,
                     is_leader: leader == Some(me),
                     vote: self.vote,
@@ -88,7 +99,6 @@ impl Scene {
                     contact,
                 },
                 may_campaign: self.may_campaign,
-                lacks_present_majority: false,
                 leaderless_count: self.leaderless_count,
                 campaign_count: 0,
                 timing: CampaignTiming::new(100 * MS),
@@ -242,4 +252,24 @@ fn a_replica_that_hands_over_leaves_the_election_to_its_successor() {
     (scene.vote(stepped_down)).check(&[(0, Changed, None, Some(1_000))]);
     scene.election.yield_until(None);
     scene.check(&[(10, Changed, None, Some(10))]);
+}
+
+#[test]
+fn a_joint_change_needs_a_majority_of_each_set_and_not_of_their_union() {
+    let leader_of = |sets: &[&[i32]], up: &[i32]| {
+        let mut scene = Scene::of(1);
+        scene.membership = membership(sets);
+        scene.links = links(&Vec::from_iter(up.iter().map(|broker| (*broker, Up))));
+        scene
+    };
+    leader_of(&[&[1, 2, 3], &[1, 4, 5]], &[2, 3]).check(&[(0, Changed, None, Some(3_000))]);
+    leader_of(&[&[1, 2, 3], &[1, 2, 4]], &[2]).check(&[(0, Changed, None, None)]);
+}
+
+#[test]
+fn a_leader_does_not_count_absent_followers() {
+    let mut scene = Scene::of(1);
+    scene.absent = vec![replica_on(2)];
+    scene.check(&[(0, Changed, None, None)]);
+    (scene.link(3, Silent)).check(&[(0, Changed, None, Some(3_000))]);
 }

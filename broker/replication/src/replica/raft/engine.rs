@@ -460,6 +460,8 @@ impl Engine {
             }
             inner.phase = Phase::Running(Box::new(Running::new(self, raft)));
             inner.has_failed = false;
+            // Only now are the uncommitted memberships known.
+            self.state.notify_observer();
         }
         match &mut inner.phase {
             Phase::Running(running) => running.step(self, context),
