@@ -163,6 +163,10 @@ impl Log {
         &self.committed_membership
     }
 
+    pub fn uncommitted_memberships(&self) -> &[(u64, Membership)] {
+        &self.uncommitted_memberships
+    }
+
     /// The last membership that is certain to be committed. A leader appends the next one only after that, so this can
     /// be beyond the commit index, which may fall in a restart (§3.8).
     pub fn settled_membership(&self) -> &Membership {

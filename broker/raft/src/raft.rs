@@ -182,6 +182,11 @@ impl<D, R> Raft<D, R> {
         self.log.committed_membership()
     }
 
+    /// The memberships after the commit index, with their indexes, oldest first.
+    pub fn uncommitted_memberships(&self) -> &[(u64, Membership)] {
+        self.log.uncommitted_memberships()
+    }
+
     pub fn is_membership_committed(&self) -> bool {
         self.log.is_membership_committed()
     }

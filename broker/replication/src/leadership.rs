@@ -19,6 +19,7 @@ mod newer_members;
 mod progress;
 mod stopwatch;
 pub(crate) mod survey;
+mod witnesses;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -66,14 +66,14 @@ pub fn route(wire: Option<v1::RaftRoute>) -> Result<Route, InvalidPeerMessage> {
     })
 }
 
-fn log_id_to_wire(id: &LogId) -> v1::RaftLogId {
+pub fn log_id_to_wire(id: &LogId) -> v1::RaftLogId {
     v1::RaftLogId {
         term: id.term,
         index: id.index,
     }
 }
 
-fn log_id_from_wire(wire: v1::RaftLogId) -> LogId {
+pub fn log_id_from_wire(wire: v1::RaftLogId) -> LogId {
     LogId::new(wire.term, wire.index)
 }
 
@@ -316,6 +316,7 @@ pub fn response_to_wire(response: Response) -> Answer {
         Response::Vote(response) => Answer::Vote(v1::RaftVoteAnswer {
             vote: Some(vote_to_wire(&response.vote)),
             granted: response.is_granted,
+            memberships: Vec::new(),
             last_log_id: response.last_log_id.as_ref().map(log_id_to_wire),
         }),
         Response::Snapshot(SnapshotResponse::NotNeeded(vote)) => {

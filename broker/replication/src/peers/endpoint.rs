@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use chronik_broker_raft::{Request, Response, Vote, VoteResponse};
+use chronik_broker_raft::{Request, Response, Vote};
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use futures::future::BoxFuture;
 
 use crate::replica::raft::entry::AppendRequest;
 use crate::replica::raft::network::InboundSession;
+use crate::replica::raft::survey::SurveyResponse;
 use crate::replica::{Replica, Stopped};
 use crate::replicas::WeakReplicas;
 
@@ -23,7 +24,7 @@ pub trait RaftEndpoint: Send + Sync + 'static {
         hears_leader: bool,
     ) -> BoxFuture<'static, Result<Response, Stopped>>;
 
-    fn answer_survey(&self) -> VoteResponse;
+    fn answer_survey(&self) -> BoxFuture<'static, SurveyResponse>;
 
     fn awaits_survey(&self) -> bool;
 
@@ -62,8 +63,9 @@ impl RaftEndpoint for Replica {
         self.engine().request(request, hears_leader)
     }
 
-    fn answer_survey(&self) -> VoteResponse {
-        self.engine().answer_survey()
+    fn answer_survey(&self) -> BoxFuture<'static, SurveyResponse> {
+        let engine = self.engine().clone();
+        Box::pin(async move { engine.answer_survey().await })
     }
 
     fn awaits_survey(&self) -> bool {

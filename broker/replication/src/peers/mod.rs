@@ -21,6 +21,7 @@ mod session;
 mod session_window;
 mod silence;
 mod state;
+mod survey;
 mod turns;
 
 #[cfg(test)]
@@ -58,7 +59,6 @@ pub use endpoint::{RaftEndpoint, RaftGroups};
 
 pub use leader_contacts::{LeaderContact, LeaderContacts};
 pub use link::{Link, LinkError};
-pub use network::SURVEY_TERM;
 pub use queue::FrameStream;
 pub use server::PeersService;
 pub use state::{LinkState, LinkStatus, LinkTable};

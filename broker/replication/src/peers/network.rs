@@ -16,9 +16,6 @@ use super::link::LinkError;
 use super::session::Session;
 use crate::replica::raft::network::{Network, NetworkError, OutboundSession};
 
-/// A vote request in this term only asks for the replica's vote and log end. No candidate has it, so brokers before
-/// 0.2 refuse the request, with the same answer.
-pub const SURVEY_TERM: u64 = 0;
 /// How long a follower may take to mark its logs as incomplete.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -62,7 +59,6 @@ impl Network for GroupNetwork {
         let (peers, route) = (self.peers.clone(), self.route(to));
         let kind = match request {
             Request::PreVote(_) => RpcKind::PreVote,
-            Request::Vote(request) if request.vote.term == SURVEY_TERM => RpcKind::Survey,
             Request::Vote(_) => RpcKind::Vote,
             Request::Heartbeat(_) => RpcKind::Heartbeat,
             Request::Snapshot(_) => RpcKind::Snapshot,
@@ -73,7 +69,7 @@ impl Network for GroupNetwork {
             let call = link.request(route, codec::request_to_wire(request));
             let response = codec::response_from_wire(metrics.rpc(kind).count(call).await?)?;
             match response {
-                Response::Vote(response) if kind != RpcKind::Survey => {
+                Response::Vote(response) => {
                     metrics.vote_received(kind, response.is_granted);
                 }
                 Response::Append(AppendResponse::Conflict(_) | AppendResponse::HigherVote(_)) => {

@@ -35,6 +35,7 @@ use super::*;
 use crate::replica::Stopped;
 use crate::replica::raft::entry::{AppendRequest, Batches, Entry, EntryData};
 use crate::replica::raft::network::{InboundSession, NetworkError, OutboundSession};
+use crate::replica::raft::survey::{LoggedMembers, SurveyResponse};
 use crate::testing::port::HeldPort;
 use crate::testing::wait::within;
 use crate::throttle::Throttle;
@@ -129,11 +130,12 @@ impl RaftEndpoint for FakeReplica {
         if self.is_stuck {
             return Box::pin(std::future::pending());
         }
-        let own = self.answer_survey();
+        let last_log_id = Some(LogId::new(3, HAS_UP_TO));
         let response = match request {
             Request::PreVote(request) | Request::Vote(request) => Response::Vote(VoteResponse {
-                is_granted: request.last_log_id >= own.last_log_id && !hears_leader,
-                ..own
+                is_granted: request.last_log_id >= last_log_id && !hears_leader,
+                vote: self.vote,
+                last_log_id,
             }),
             Request::Heartbeat(request) => Response::Append(match request.prev_log_id {
                 Some(id) if id.index > HAS_UP_TO => AppendResponse::Conflict(id),
@@ -148,12 +150,17 @@ impl RaftEndpoint for FakeReplica {
         Box::pin(std::future::ready(Ok(response)))
     }
 
-    fn answer_survey(&self) -> VoteResponse {
-        VoteResponse {
+    fn answer_survey(&self) -> BoxFuture<'static, SurveyResponse> {
+        let members = |index, is_committed| LoggedMembers {
+            index,
+            is_committed,
+            members: [replica(ONE), self.id].into(),
+        };
+        Box::pin(std::future::ready(SurveyResponse {
             vote: self.vote,
             last_log_id: Some(LogId::new(3, HAS_UP_TO)),
-            is_granted: false,
-        }
+            memberships: vec![members(4, true), members(9, false)],
+        }))
     }
 
     fn awaits_survey(&self) -> bool {

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker::config::ReplicationSettings;
+use chronik_broker_replication::peers::LinkState;
 use chronik_broker_replication::replica::EngineStatus;
 use chronik_broker_testing::wait::{stays, until};
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Storage, StorageConfig};
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::offset::Offset;
 
 use super::harness::{
@@ -196,4 +197,58 @@ async fn a_leader_steps_down_when_the_other_brokers_answer_but_lack_their_replic
         until("the leader steps down", || !cluster.is_leader(1)).await;
         cluster.end();
     }
+}
+
+/// Regression: the survey asked only the replicas of the image, and acknowledged records were lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incomplete_replica_with_an_old_image_waits_for_a_voter_that_only_the_logs_name() {
+    let (mut cluster, controller) = Cluster::on_faulty_disks().await;
+    all_registered(&controller).await;
+    controller.create_topic("t", 1, &[1, 2]);
+    cluster.produce_at(&[1, 2], GROUP, "a").await;
+    let addresses = BROKERS.map(|id| cluster.brokers[&id].rpc_address);
+    // A clean stop saves the image.
+    cluster.stop_in_order(1).await;
+    let image_file = cluster.folder.path().join("broker-1").join("cluster-image");
+    let (old_image, old_disk) = (
+        std::fs::read(&image_file).unwrap(),
+        cluster.disks[&1].copy(),
+    );
+    cluster.start_broker(1, Some(addresses[0]));
+
+    controller.change(|image| {
+        let third = ReplicaId {
+            broker_id: BrokerId(3),
+            incarnation: image.revision,
+        };
+        let mut topic = image.topic_by_name("t").unwrap().as_ref().clone();
+        (topic.partitions.iter_mut()).for_each(|partition| partition.replicas.push(third));
+        image.put_topic(Arc::new(topic));
+    });
+    let third = cluster.started_replica_of(3, GROUP).await;
+    until("broker 3 votes", || third.applied_voters().len() == 3).await;
+    drop(third);
+    cluster.produce(GROUP, "b").await;
+    cluster.until_all_have(&["a", "b"]).await;
+    for id in BROKERS {
+        cluster.stop_in_order(id).await;
+    }
+    cluster.serving = None;
+
+    // Only the log of broker 2 names broker 3.
+    std::fs::write(&image_file, old_image).unwrap();
+    cluster.disks.insert(1, old_disk);
+    cluster.change_storage(1, |storage| storage.mark_all_incomplete().unwrap());
+    cluster.start_broker(1, Some(addresses[0]));
+    cluster.start_broker(2, Some(addresses[1]));
+    cluster.until_replicas_run(GROUP).await;
+    let links = cluster.brokers[&1].peers.links();
+    let has_dialled = || links.borrow().status(BrokerId(3)).state == LinkState::Refused;
+    until("broker 1 has learned of broker 3", has_dialled).await;
+    let waits = || cluster.replica_of(1, GROUP).engine().awaits_survey();
+    stays("it takes no part", Duration::from_secs(1), waits).await;
+
+    cluster.start_broker(3, Some(addresses[2]));
+    cluster.until_all_have(&["a", "b"]).await;
+    cluster.end();
 }

@@ -1,13 +1,14 @@
 //! Runs a survey for each incomplete replica of this broker.
 //!
-//! Invariant: a replica has at most one survey, which asks the replicas of its current assignment.
+//! Invariant: a replica has at most one survey, which has its current assignment.
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::RaftGroupId;
 use futures::FutureExt;
 
 use super::{Driver, TaskEvent};
-use crate::leadership::survey::{Witnesses, until_complete};
+use crate::leadership::survey::Surveyor;
+use crate::leadership::witnesses::Witnesses;
 
 impl Driver {
     /// Called when the whole data folder turns out to have lost writes.
@@ -30,16 +31,18 @@ impl Driver {
         for task in outdated.iter().chain(&group.campaign) {
             task.cancel();
         }
-        let replica = group.replica.clone();
-        let others = group.assigned.replicas.iter().copied();
-        let witnesses = Witnesses {
-            replicas: others.filter(|id| *id != replica.replica_id()).collect(),
-            is_moving: group.assigned.moving.is_some(),
+        let surveyor = Surveyor {
+            peers: self.options.peers.clone(),
+            newer_members: self.newer_members.clone(),
+            view: self.options.view.clone(),
+            replica: group.replica.clone(),
+            assigned: group.assigned.clone(),
+            witnesses: Witnesses::default(),
         };
-        let (peers, events) = (self.options.peers.clone(), self.events.clone());
+        let events = self.events.clone();
         self.tasks.spawn(
             stop.run_until_cancelled_owned(async move {
-                until_complete(&peers, &replica, &witnesses).await;
+                surveyor.until_complete().await;
                 events.send(TaskEvent::Leadership(id)).ok();
             })
             .boxed(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use chronik_broker_raft::{Request, Response, SnapshotResponse, VoteRequest, VoteResponse};
 use chronik_proto::v1;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 use v1::peer_answer::Answer;
@@ -15,7 +16,8 @@ use v1::peer_error::Code;
 use super::{InboundPeer, peer_error};
 use crate::peers::codec::{self, InvalidPeerMessage, Route};
 use crate::peers::endpoint::RaftEndpoint;
-use crate::peers::{CampaignRequest, LogCopyRequest, Peers, SURVEY_TERM};
+use crate::peers::survey::{self, SURVEY_TERM};
+use crate::peers::{CampaignRequest, LogCopyRequest, Peers};
 
 /// How long a replica may take to answer, as a multiple of `LinkTiming::silence`. Its disk may be stuck.
 const ANSWER_SILENCES: u32 = 5;
@@ -71,9 +73,7 @@ impl InboundPeer {
             Some(_) if is_survey => {
                 // A leader refills the replica that asks.
                 endpoint.contact(route.from);
-                ready(codec::response_to_wire(Response::Vote(
-                    endpoint.answer_survey(),
-                )))
+                Box::pin(endpoint.answer_survey().map(survey::response_to_wire))
             }
             Some(request) => self.pass_to_raft(route, &*endpoint, request),
         })

@@ -66,14 +66,17 @@ async fn a_replica_that_awaits_its_survey_answers_only_surveys() {
         ..FakeReplica::new(replica(TWO))
     };
     let incomplete = two.groups.add(5, incomplete);
-    let mut request = candidacy(ONE, 60);
-    let refused = one.ask(TWO, Request::Vote(request)).await;
+    let refused = one.ask(TWO, Request::Vote(candidacy(ONE, 60))).await;
     assert_eq!(refused, Err(NetworkError::Absent));
     let mut client = one.session(5, replica(TWO)).await;
     assert_eq!(client.next().await, Err(NetworkError::Absent));
-    request.vote.term = SURVEY_TERM;
-    let answer = one.ask(TWO, Request::Vote(request)).await;
-    assert_eq!(answer, Ok(Response::Vote(incomplete.answer_survey())));
+    let route = Route {
+        group: RaftGroupId(5),
+        from: replica(ONE),
+        to: replica(TWO),
+    };
+    let response = one.peers.survey(route).await;
+    assert_eq!(response, Ok(incomplete.answer_survey().await));
 }
 
 /// Senders give up and ask again, while the number of open requests of a peer is limited.

@@ -26,9 +26,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use chronik_broker_raft::{
-    ProposeError, Request, Response, StoredState, Survey, Vote, VoteResponse,
-};
+use chronik_broker_raft::{ProposeError, Request, Response, StoredState, Survey, Vote};
 use chronik_service::memory::{Pool, Waits};
 use chronik_storage::{PartitionLog, WriteBatch};
 use chronik_types::backoff::Backoff;
@@ -231,22 +229,6 @@ impl Engine {
     pub fn vote(&self) -> Vote {
         let vote = self.read(Raft::vote);
         vote.unwrap_or_else(|_| stored::vote(&self.log, self.replica_id))
-    }
-
-    /// The response to the survey of an incomplete replica. If Raft does not run, the log has all that counts.
-    pub fn answer_survey(&self) -> VoteResponse {
-        let of_raft = self.read(|raft| (raft.vote(), raft.answer_survey().last_log_id));
-        let (vote, last_log_id) = of_raft.unwrap_or_else(|_| {
-            (
-                stored::vote(&self.log, self.replica_id),
-                stored::last_log_id(&self.log),
-            )
-        });
-        VoteResponse {
-            vote,
-            last_log_id,
-            is_granted: false,
-        }
     }
 
     /// Whether the replica takes no part in Raft, because it is incomplete and has not heard from all others yet.

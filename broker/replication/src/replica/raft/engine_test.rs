@@ -98,7 +98,10 @@ async fn an_incomplete_replica_votes_only_beyond_what_the_others_reported() {
     };
     assert!(grants(51, 9).await.is_err(), "the others were not heard");
     assert!(!replica.leadership().borrow().is_leader);
-    assert_eq!(engine.answer_survey().last_log_id, last_log_id(&replica));
+    let response = engine.answer_survey().await;
+    assert_eq!(response.last_log_id, last_log_id(&replica));
+    let members = &response.memberships[0];
+    assert!(members.is_committed && members.members.len() == 3);
 
     let accept_survey = |last_log_id| {
         let term = 50;

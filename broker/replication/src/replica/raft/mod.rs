@@ -15,4 +15,5 @@ pub(crate) mod purge;
 pub mod shard;
 pub(crate) mod state_machine;
 pub(crate) mod stored;
+pub mod survey;
 pub(super) mod traces;

@@ -1,0 +1,96 @@
+//! Decides which replicas an incomplete one has to hear. Its own log may have lost the latest memberships, and its
+//! image may be older than its log, so neither is enough alone.
+//!
+//! Invariant: pure. A replica is left out only if a later state shows that it was removed: a committed membership, or
+//! an image. Each change of members is on a quorum of the members before it, so their responses name the next ones.
+
+use std::collections::BTreeSet;
+
+use chronik_types::id::ReplicaId;
+
+use crate::replica::raft::survey::LoggedMembers;
+
+/// What the logs of a group say about its members: the latest committed membership, and all later ones.
+#[derive(Debug, Default)]
+pub struct Witnesses(BTreeSet<LoggedMembers>);
+
+impl Witnesses {
+    pub fn add(&mut self, memberships: &[LoggedMembers]) {
+        self.0.extend(memberships.iter().cloned());
+        let committed = self.0.iter().filter(|logged| logged.is_committed);
+        let latest = committed.map(|logged| logged.index).max();
+        self.0.retain(|logged| Some(logged.index) >= latest);
+    }
+
+    /// The replicas that may have votes or entries that count. The image that assigns `assigned` has at least
+    /// `revision`.
+    pub fn required(&self, assigned: &[ReplicaId], revision: u64) -> BTreeSet<ReplicaId> {
+        // An incarnation is the revision at which the replica was assigned.
+        let revision = (assigned.iter().map(|id| id.incarnation)).fold(revision, u64::max);
+        let is_newer = |id: &ReplicaId| id.incarnation > revision;
+        let mut committed = self.0.iter().filter(|logged| logged.is_committed);
+        let is_image_older = committed.any(|logged| logged.members.iter().any(is_newer));
+
+        let members = self.0.iter().flat_map(|logged| &logged.members);
+        let members = members.filter(|id| is_newer(id) || assigned.contains(id));
+        let assigned = assigned.iter().filter(|_| !is_image_older);
+        members.chain(assigned).copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::id::BrokerId;
+
+    use super::*;
+
+    /// The replicas up to 3 are the first ones. Replica 4 was assigned at revision 40, and so on.
+    fn replica(broker: &i32) -> ReplicaId {
+        ReplicaId {
+            broker_id: BrokerId(*broker),
+            incarnation: if *broker <= 3 { 1 } else { *broker as u64 * 10 },
+        }
+    }
+
+    /// Each membership has its index, whether it is committed, and its members.
+    fn required(assigned: &[i32], revision: u64, logs: &[(u64, bool, &[i32])]) -> Vec<i32> {
+        let mut witnesses = Witnesses::default();
+        for &(index, is_committed, members) in logs {
+            witnesses.add(&[LoggedMembers {
+                index,
+                is_committed,
+                members: members.iter().map(replica).collect(),
+            }]);
+        }
+        let required = witnesses.required(&Vec::from_iter(assigned.iter().map(replica)), revision);
+        required.iter().map(|id| id.broker_id.0).collect()
+    }
+
+    const FIRST: (u64, bool, &[i32]) = (5, true, &[1, 2, 3]);
+    const MOVED: (u64, bool, &[i32]) = (9, true, &[1, 2, 4]);
+
+    /// Regression: only the assigned replicas were heard, and the records on replicas 1 and 4 were lost.
+    #[test]
+    fn members_that_are_newer_than_the_image_are_heard() {
+        let moving = (8, false, [1, 2, 3, 4].as_slice());
+        assert_eq!(required(&[1, 2, 3], 30, &[FIRST, moving]), [1, 2, 3, 4]);
+        assert_eq!(required(&[1, 2, 3], 30, &[FIRST, MOVED]), [1, 2, 4]);
+        assert_eq!(required(&[1, 2, 3], 30, &[MOVED, FIRST]), [1, 2, 4]);
+    }
+
+    #[test]
+    fn members_that_a_later_membership_or_image_has_removed_are_not_heard() {
+        let moved_on = (12, true, [1, 2, 5].as_slice());
+        assert_eq!(required(&[1, 2, 3], 30, &[MOVED, moved_on]), [1, 2, 5]);
+        // Brokers of 0.4 name no members, so only the replica's own log is known.
+        assert_eq!(required(&[1, 2, 4], 0, &[FIRST]), [1, 2, 4]);
+        assert_eq!(required(&[1, 2, 3], 45, &[MOVED]), [1, 2, 3]);
+    }
+
+    /// The logs may have lost the entries that added them.
+    #[test]
+    fn assigned_replicas_are_heard_unless_the_image_is_known_to_be_older() {
+        assert_eq!(required(&[1, 2, 3], 30, &[]), [1, 2, 3]);
+        assert_eq!(required(&[1, 4, 5], 50, &[(5, true, &[1])]), [1, 4, 5]);
+    }
+}

@@ -1,0 +1,60 @@
+//! Sends the survey of an incomplete replica, and converts its response. On the wire, it is a vote request.
+
+use chronik_broker_raft::{Request, Vote, VoteRequest};
+use chronik_proto::v1;
+use chronik_telemetry::metrics::RpcKind;
+use chronik_types::id::ReplicaId;
+use v1::peer_answer::Answer;
+
+use super::Peers;
+use super::codec::{self, InvalidPeerMessage, Route};
+use crate::replica::raft::network::NetworkError;
+use crate::replica::raft::survey::{LoggedMembers, SurveyResponse};
+
+/// A vote request in this term only asks for the replica's state. No candidate has it, so brokers before 0.2 refuse the
+/// request, with the same response.
+pub const SURVEY_TERM: u64 = 0;
+
+impl Peers {
+    pub async fn survey(&self, route: Route) -> Result<SurveyResponse, NetworkError> {
+        let request = codec::request_to_wire(Request::Vote(VoteRequest {
+            vote: Vote::new(SURVEY_TERM, route.from),
+            last_log_id: None,
+            is_forced: false,
+        }));
+        let (link, metrics) = (self.link(route.to.broker_id), self.metrics());
+        let call = link.request(route, request);
+        let response = metrics.rpc(RpcKind::Survey).count(call).await?;
+        Ok(response_from_wire(response)?)
+    }
+}
+
+pub fn response_to_wire(response: SurveyResponse) -> Answer {
+    let to_wire = |logged: LoggedMembers| v1::RaftLoggedMembers {
+        index: logged.index,
+        is_committed: logged.is_committed,
+        members: logged.members.into_iter().map(Into::into).collect(),
+    };
+    Answer::Vote(v1::RaftVoteAnswer {
+        vote: Some(codec::vote_to_wire(&response.vote)),
+        granted: false,
+        last_log_id: response.last_log_id.as_ref().map(codec::log_id_to_wire),
+        memberships: response.memberships.into_iter().map(to_wire).collect(),
+    })
+}
+
+fn response_from_wire(wire: Answer) -> Result<SurveyResponse, InvalidPeerMessage> {
+    let Answer::Vote(wire) = wire else {
+        return Err(InvalidPeerMessage::Missing("vote"));
+    };
+    let from_wire = |wire: v1::RaftLoggedMembers| LoggedMembers {
+        index: wire.index,
+        is_committed: wire.is_committed,
+        members: wire.members.into_iter().map(ReplicaId::from).collect(),
+    };
+    Ok(SurveyResponse {
+        vote: codec::vote_from_wire(wire.vote)?,
+        last_log_id: wire.last_log_id.map(codec::log_id_from_wire),
+        memberships: wire.memberships.into_iter().map(from_wire).collect(),
+    })
+}

@@ -1,0 +1,64 @@
+//! What a replica reports to the survey of an incomplete one.
+
+use std::collections::BTreeSet;
+
+use chronik_broker_raft::{LogId, Membership, Vote};
+use chronik_types::id::ReplicaId;
+
+use super::engine::{Engine, Raft};
+use super::stored;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SurveyResponse {
+    pub vote: Vote,
+    pub last_log_id: Option<LogId>,
+    /// The last committed membership, and all later ones. A broker before 0.5 reports none.
+    pub memberships: Vec<LoggedMembers>,
+}
+
+/// The voters and learners that a log has at one entry.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoggedMembers {
+    pub index: u64,
+    pub is_committed: bool,
+    pub members: BTreeSet<ReplicaId>,
+}
+
+impl LoggedMembers {
+    fn new(index: u64, is_committed: bool, membership: &Membership) -> LoggedMembers {
+        LoggedMembers {
+            index,
+            is_committed,
+            members: membership.members().clone(),
+        }
+    }
+}
+
+impl Engine {
+    /// Waits while the log is read, because only Raft has the uncommitted memberships.
+    pub async fn answer_survey(&self) -> SurveyResponse {
+        while self.started().await.is_ok() {
+            if let Ok(response) = self.read(response_of) {
+                return response;
+            }
+        }
+        let applied = self.state.membership();
+        let applied = applied.map(|(index, it)| LoggedMembers::new(index, true, &it));
+        SurveyResponse {
+            vote: stored::vote(&self.log, self.replica_id),
+            last_log_id: stored::last_log_id(&self.log),
+            memberships: Vec::from_iter(applied),
+        }
+    }
+}
+
+fn response_of(raft: &Raft) -> SurveyResponse {
+    let committed = |index| LoggedMembers::new(index, true, raft.committed_membership());
+    let later = raft.uncommitted_memberships().iter();
+    let later = later.map(|(index, membership)| LoggedMembers::new(*index, false, membership));
+    SurveyResponse {
+        vote: raft.vote(),
+        last_log_id: raft.answer_survey().last_log_id,
+        memberships: (raft.commit_index().map(committed).into_iter().chain(later)).collect(),
+    }
+}
