@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn a_leader_whose_messages_arrive_is_not_replaced() {
         use LinkState::{Connecting, Unreachable};
-        for state in [Silent, Connecting, Unreachable] {
+        for state in [Silent, Connecting, Unreachable, Refused] {
             let mut case = Case::new(2, Some(1), &[(1, state), (3, Up)]);
             let link = case.links.0.get_mut(&BrokerId(1)).unwrap();
             link.inbound = Some(incarnation(1));
@@ -390,10 +390,6 @@ mod tests {
                 (LeaderStatus::Restarted, Some(Duration::ZERO))
             );
         }
-        let mut case = Case::new(2, Some(1), &[(1, Refused), (3, Up)]);
-        let link = case.links.0.get_mut(&BrokerId(1)).unwrap();
-        link.inbound = Some(incarnation(1));
-        assert_eq!(case.decide().0, LeaderStatus::Dead);
     }
 
     #[test]

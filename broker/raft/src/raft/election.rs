@@ -15,10 +15,12 @@ use crate::vote::Vote;
 pub enum Candidacy {
     /// It takes a term only after a quorum has said that it would vote for it (§9.6).
     PreVote,
-    /// At once, and also against a leader that the voters still hear. That leader has handed over, or is gone.
-    Forced,
-    /// At once, in a term above this one. It is that of a rival whose shorter log cannot win.
+    /// The same, but also against a leader that the voters still hear, and in a term above this one. That is the term
+    /// of a leader that is gone, or of a rival whose shorter log cannot win.
     Above(u64),
+    /// Without a pre-vote, and also against a leader that the voters still hear. Only for a hand-over: any other
+    /// candidate may have a log that cannot win, and its term would depose a leader for nothing.
+    Forced,
 }
 
 /// Why a replica does not campaign.
@@ -56,13 +58,13 @@ impl<D, R> Raft<D, R> {
         let request = VoteRequest {
             vote: Vote::new(term, self.id),
             last_log_id: self.log.last(),
-            is_forced: candidacy == Candidacy::Forced,
+            is_forced: candidacy != Candidacy::PreVote,
         };
         match candidacy {
-            Candidacy::PreVote => {
+            Candidacy::PreVote | Candidacy::Above(_) => {
                 self.role = Role::PreCandidate(self.ask(Request::PreVote(request)))
             }
-            Candidacy::Forced | Candidacy::Above(_) => self.become_candidate(request),
+            Candidacy::Forced => self.become_candidate(request),
         }
         self.count_votes();
         Ok(())

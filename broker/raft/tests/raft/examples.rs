@@ -107,6 +107,24 @@ fn a_voter_that_hears_its_leader_grants_only_a_forced_vote() {
     }
 }
 
+/// Regression: a follower that lagged took its leader for dead, and deposed it with each campaign.
+#[test]
+fn a_candidate_whose_log_cannot_win_takes_no_term() {
+    for (voter_terms, term) in [([1, 1].as_slice(), 1), (&[1], 8)] {
+        let mut candidate = Replica::new(0, &[1], None);
+        assert_eq!(candidate.raft.campaign(Candidacy::Above(7)), Ok(()));
+        candidate.carry_out();
+        let Some(Action::Send(to, request)) = candidate.actions.pop() else {
+            panic!("a candidate asks the voters");
+        };
+        // It still hears its leader.
+        let mut voter = Replica::new(1, voter_terms, None);
+        assert_eq!(voter.raft.on_request(request, true, ()), Ok(()));
+        (candidate.raft).on_response(to, request, Some(voter.response()));
+        assert_eq!(candidate.raft.vote().term, term);
+    }
+}
+
 /// One of the two voters 0 and 1. Its writes are durable at once.
 struct Replica {
     raft: Raft<u64, ()>,

@@ -23,7 +23,6 @@ use tokio::time::Instant;
 
 use super::contention::{Contention, SeenVote};
 use super::{GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority};
-use crate::peers::LinkState;
 use crate::timing::CampaignTiming;
 
 /// How long to wait for a campaign before the next attempt is considered.
@@ -238,7 +237,7 @@ impl Election {
         };
         (self.contention).observe(vote, seen.round_trip, seen.jitter, seen.now);
         // The election of a dead candidate cannot finish.
-        if links.status(view.vote.voted_for.broker_id).state == LinkState::Refused {
+        if links.status(view.vote.voted_for.broker_id).is_dead() {
             self.contention.end_pause();
         }
     }
@@ -360,7 +359,7 @@ impl Election {
         self.campaign = Campaign::Running;
         let candidacy = match self.rival_term.take() {
             Some(rival) => Candidacy::Above(rival),
-            None if vacancy.is_leader_gone => Candidacy::Forced,
+            None if vacancy.is_leader_gone => Candidacy::Above(seen.view.vote.term),
             // A new partition takes no term while its other replicas are still opening, and so normally begins with
             // leader epoch 1. That matters when a topic is created again: librdkafka ignores leaders whose epoch is
             // lower than in the deleted topic.

@@ -1,7 +1,6 @@
 //! Keeps the link to one peer connected: dials, exchanges hellos, pings, detects silence and redials.
 //!
-//! Invariant: the published state is `Up` only while frames arrive, and `Refused` only if a connection was refused,
-//! which alone proves that the peer's process is dead.
+//! Invariant: the published state is `Up` only while frames arrive, and `Refused` only if a connection was refused.
 
 mod open;
 mod pings;
@@ -116,7 +115,7 @@ pub async fn dial(
                     met_other_cluster = false;
                     warn_at = Instant::now() + FIRST_WARNING_AFTER;
                     if started.elapsed() > timing.redial_max {
-                        // Redial at once: if that is refused, the peer is dead.
+                        // Redial at once: a refusal is the quickest sign that the peer is dead.
                         continue;
                     }
                     error

@@ -20,7 +20,7 @@ pub enum LinkState {
     Silent,
     /// Attempts to connect fail in a way that says nothing about the peer's process.
     Unreachable,
-    /// The peer's machine refused the connection: the process is dead.
+    /// The peer's machine refused the connection. The process is dead, or a firewall rejects this direction.
     Refused,
 }
 
@@ -49,9 +49,17 @@ impl LinkStatus {
     pub fn live_incarnation(&self) -> Option<Uuid> {
         match self.state {
             LinkState::Up => self.incarnation,
-            LinkState::Connecting | LinkState::Silent | LinkState::Unreachable => self.inbound,
-            LinkState::OneWay | LinkState::Refused => None,
+            LinkState::Connecting
+            | LinkState::Silent
+            | LinkState::Unreachable
+            | LinkState::Refused => self.inbound,
+            LinkState::OneWay => None,
         }
+    }
+
+    /// A refusal is no proof of death while the peer's own messages arrive.
+    pub fn is_dead(&self) -> bool {
+        self.state == LinkState::Refused && self.inbound.is_none()
     }
 
     /// Whether messages arrive in both directions.

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use chronik_broker::config::ReplicationSettings;
+use chronik_broker_replication::peers::LinkState;
 use chronik_broker_testing::batches;
 use chronik_broker_testing::requests::produce;
 use chronik_broker_testing::wait::{stays, until, wait_for};
@@ -64,6 +65,14 @@ impl Scene {
     fn leads(&self, id: i32) -> bool {
         let replicas = self.cluster.brokers[&id].replicas.all();
         replicas[0].leadership().borrow().is_leader
+    }
+
+    /// Refuses the connections of one broker to another, and waits until it has noticed.
+    async fn refuse(&self, from: i32, to: i32) {
+        self.cluster.links.refuse(&[(from, to)]);
+        let links = self.cluster.brokers[&from].peers.links();
+        let is_refused = || links.borrow().status(BrokerId(to)).state == LinkState::Refused;
+        until("the connection is refused", is_refused).await;
     }
 
     /// Appends the value at one of the other brokers.
@@ -257,4 +266,25 @@ async fn a_follower_that_only_loses_its_leader_causes_no_election() {
     expected.extend((0..count).map(|n| format!("more {n}")));
     let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
     scene.heal(&expected).await;
+}
+
+/// Regression: the follower took the refusal for the death of its leader, and forced an election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_whose_connections_the_leader_refuses_causes_no_election() {
+    let scene = scene_of(Cluster::start().await).await;
+    let (leader, follower) = (scene.leader, scene.others[0]);
+    let links = scene.cluster.brokers[&follower].peers.links();
+    let is_heard = || links.borrow().status(BrokerId(leader)).inbound.is_some();
+    until("the leader's pings arrive", is_heard).await;
+    let term = scene.term(leader);
+    scene.refuse(follower, leader).await;
+    let has_same_term = || BROKERS.iter().all(|id| scene.term(*id) <= term);
+    stays(
+        "there is no election",
+        Duration::from_secs(2),
+        has_same_term,
+    )
+    .await;
+    assert_eq!(scene.ask(leader, "two").await, v1::PartitionError::None);
+    scene.heal(&["one", "two"]).await;
 }

@@ -1,5 +1,5 @@
-//! The links between the brokers, which a test can cut in either direction, on which it can delay answers, and
-//! whose messages it can count.
+//! The links between the brokers, which a test can cut or refuse in either direction, on which it can delay answers,
+//! and whose messages it can count.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -28,6 +28,7 @@ pub type Direction = (i32, i32);
 #[derive(Clone, Default)]
 pub struct Links {
     cut: Arc<watch::Sender<BTreeSet<Direction>>>,
+    refused: Arc<watch::Sender<BTreeSet<Direction>>>,
     brokers: Arc<Mutex<BTreeMap<SocketAddr, i32>>>,
     answer_delay: Arc<Mutex<Duration>>,
     sent: Arc<Mutex<Sent>>,
@@ -58,7 +59,13 @@ impl Links {
         self.cut.send_modify(|cut| cut.extend(directions));
     }
 
+    /// Ends and refuses the connections that the first broker opens to the second, as a firewall does.
+    pub fn refuse(&self, directions: &[Direction]) {
+        self.refused.send_modify(|all| all.extend(directions));
+    }
+
     pub fn heal(&self) {
+        self.refused.send_modify(BTreeSet::clear);
         self.cut.send_modify(BTreeSet::clear);
     }
 
@@ -182,6 +189,16 @@ impl Connector for CuttableConnector {
                 let known = links.brokers.lock().get(&socket).copied();
                 known.unwrap_or_default()
             };
+            let mut refused = links.refused.subscribe();
+            if refused.borrow().contains(&(from, to)) {
+                return Err(ConnectError::Refused);
+            }
+            let rejected = async move {
+                refused
+                    .wait_for(|all| all.contains(&(from, to)))
+                    .await
+                    .is_ok()
+            };
             // The TCP handshake needs both directions.
             until_open(links.cut.subscribe(), vec![(from, to), (to, from)]).await;
             let channel = rpc::endpoint(&address)?.connect().await;
@@ -193,7 +210,8 @@ impl Connector for CuttableConnector {
             let response = PeersClient::new(channel).exchange(outbound).await;
             let inbound =
                 response.map_err(|status: Status| ConnectError::Stream(Box::new(status)))?;
-            Ok(links.gate(links.slow(inbound.into_inner().boxed()), (to, from)))
+            let inbound = inbound.into_inner().take_until(rejected).boxed();
+            Ok(links.gate(links.slow(inbound), (to, from)))
         })
     }
 }

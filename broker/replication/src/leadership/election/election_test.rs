@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_broker_raft::Candidacy::{Above, Forced, PreVote};
+use chronik_broker_raft::Candidacy::{Above, PreVote};
 use chronik_broker_raft::{Membership, Vote};
 use chronik_types::id::BrokerId;
 use uuid::Uuid;
@@ -121,11 +121,11 @@ fn the_first_survivor_of_a_dead_leader_campaigns_at_once_and_backs_off() {
     scene.link(1, Refused).check(&[
         (10, Changed, None, Some(10)),
         (10, Timer, QUEUE, None),
-        (10, Turn, campaign(Forced, 150), None),
+        (10, Turn, campaign(Above(5), 150), None),
         (10, Turn, None, None),
         (160, CampaignEnded, None, Some(200)),
         (200, Timer, QUEUE, None),
-        (200, Turn, campaign(Forced, 300), None),
+        (200, Turn, campaign(Above(5), 300), None),
     ]);
     scene.jitter = 1.0;
     scene.check(&[(500, CampaignEnded, None, Some(620))]);

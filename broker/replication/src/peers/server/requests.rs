@@ -94,13 +94,14 @@ impl InboundPeer {
         match request {
             Request::Heartbeat(request) => record_contact(request.vote),
             Request::Snapshot(request) => record_contact(request.vote),
-            // A follower that campaigns against its leader has not heard from it.
-            Request::PreVote(_) => endpoint.contact(route.from),
+            // A follower that campaigns against its leader has not heard from it. One that forces the election has
+            // another reason, and an append would end its pre-vote.
+            Request::PreVote(request) if !request.is_forced => endpoint.contact(route.from),
             // Released leaders send it to all voters.
             Request::TimeoutNow(request) if request.successor == route.to => {
                 peers.metrics().leader_transfers.inc();
             }
-            Request::Vote(_) | Request::TimeoutNow(_) => {}
+            Request::PreVote(_) | Request::Vote(_) | Request::TimeoutNow(_) => {}
         }
         let response = endpoint.request(request, hears_leader);
         Box::pin(async move {
