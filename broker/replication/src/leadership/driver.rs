@@ -324,6 +324,10 @@ impl Driver {
         let before = state.leadership;
         let now = *state.replica.leadership().borrow();
         state.leadership = now;
+        if before.leader_epoch != now.leader_epoch {
+            let contacts = self.options.peers.leader_contacts();
+            contacts.reached_term(group, state.replica.vote().term);
+        }
         if before.is_leader != now.is_leader || before.leader_epoch != now.leader_epoch {
             if now.is_leader {
                 debug!(

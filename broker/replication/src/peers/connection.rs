@@ -129,9 +129,10 @@ impl Connection {
         Ok(0)
     }
 
-    /// Passes the answers in one frame to the sessions and requests that wait for them. Returns its last pong.
+    /// Passes the answers in one frame to the sessions and requests that wait for them. Returns its last pong,
+    /// with the later terms of all.
     pub fn receive(&self, frame: v1::PeerFrame) -> Option<v1::PeerPong> {
-        let mut last_pong = None;
+        let mut last_pong: Option<v1::PeerPong> = None;
         let mut waiting = self.waiting.lock();
         for message in frame.messages {
             match message.message {
@@ -162,7 +163,11 @@ impl Connection {
                     let _ = caller.send(result);
                 }
                 Some(Message::Receipt(_)) => self.queue.receipt_arrived(Instant::now()),
-                Some(Message::Pong(pong)) => last_pong = Some(pong),
+                Some(Message::Pong(mut pong)) => {
+                    let earlier = last_pong.take().map(|it| it.later_terms);
+                    pong.later_terms.extend(earlier.into_iter().flatten());
+                    last_pong = Some(pong);
+                }
                 _ => {}
             }
         }

@@ -14,12 +14,12 @@ use chronik_types::backoff::Backoff;
 use chronik_types::id::BrokerId;
 use futures::StreamExt;
 use open::{Attempt, Dialled};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
+use super::Peers;
 use super::connector::{ConnectError, Connector, Frames};
 use super::link::Link;
 use super::state::LinkState;
@@ -83,15 +83,14 @@ impl DialError {
 /// Runs until `stop` is cancelled. While this broker's disk is stuck, the link stays closed, so that the peer does not
 /// consider the leaders here alive.
 pub async fn dial(
+    peers: Peers,
     link: Arc<Link>,
-    connector: Arc<dyn Connector>,
     address: String,
     ends: Ends,
-    timing: LinkTiming,
-    is_disk_stuck: watch::Receiver<bool>,
     stop: CancellationToken,
 ) {
-    let is_stuck = || *is_disk_stuck.borrow();
+    let (connector, timing) = (&*peers.inner.connector, peers.timing());
+    let is_stuck = || *peers.inner.options.is_disk_stuck.borrow();
     let work = async {
         let mut backoff = Backoff::new(timing.redial_min, timing.redial_max);
         let mut met_other_cluster = false;
@@ -102,13 +101,14 @@ pub async fn dial(
                 Err(DialError::DiskStuck)
             } else {
                 let on_slow = || link.set_state(LinkState::Unreachable);
-                connect_by_name(&link, &*connector, &address, ends, timing, on_slow).await
+                connect_by_name(&link, connector, &address, ends, timing, on_slow).await
             };
             let error = match connection {
                 Ok(connection) => {
                     info!(peer = ends.to.0, address, "peer link connected");
                     backoff.reset();
-                    let error = pings::run(&link, connection, ends, timing, is_stuck).await;
+                    let error =
+                        pings::run(&link, connection, ends, timing, peers.groups(), is_stuck).await;
                     link.disconnected();
                     link.set_state(LinkState::Connecting);
                     info!(peer = ends.to.0, error = %error, "peer link lost");
@@ -202,6 +202,7 @@ async fn next_frame(inbound: &mut Frames) -> Result<v1::PeerFrame, DialError> {
 #[cfg(test)]
 mod tests {
     use futures::future::BoxFuture;
+    use tokio::sync::watch;
     use v1::peer_message::Message;
 
     use super::*;

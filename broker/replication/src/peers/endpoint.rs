@@ -33,6 +33,8 @@ pub trait RaftEndpoint: Send + Sync + 'static {
     fn current_vote(&self) -> Vote;
 
     fn contact(&self, follower: ReplicaId);
+
+    fn step_down_before(&self, term: u64);
 }
 
 /// Finds the replicas of this broker.
@@ -82,5 +84,9 @@ impl RaftEndpoint for Replica {
 
     fn contact(&self, follower: ReplicaId) {
         self.engine().contact(follower);
+    }
+
+    fn step_down_before(&self, term: u64) {
+        self.engine().step_down_before(term);
     }
 }

@@ -1,12 +1,20 @@
 //! Records which leaders have contacted this process, so that a leader does not count as alive if it is known only from
-//! disk or has since died.
+//! disk or has since died. It also notes the leaders that were left for a later term: an idle one sends nothing that
+//! could be refused, so the next pong to its broker reports the term.
+//!
+//! Invariant: a note may be lost only with its connection or this process. The leader's broker then connects again, and
+//! its leaders contact all their followers here.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use chronik_broker_raft::Vote;
+use chronik_proto::v1;
 use chronik_types::id::{BrokerId, RaftGroupId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use uuid::Uuid;
+
+/// Keeps a pong small. The other terms follow with the next ones.
+const TERMS_PER_PONG_MAX: usize = 4096;
 
 /// A leader that contacted this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,39 +27,116 @@ pub struct LeaderContact {
 
 /// The last leader of each group that made contact.
 #[derive(Default)]
-pub struct LeaderContacts {
-    leaders: Mutex<HashMap<RaftGroupId, LeaderContact>>,
+pub struct LeaderContacts(Mutex<Contacts>);
+
+#[derive(Default)]
+struct Contacts {
+    leaders: HashMap<RaftGroupId, LeaderContact>,
+    /// The terms that each broker has yet to be told.
+    later_terms: BTreeMap<BrokerId, BTreeMap<RaftGroupId, u64>>,
 }
 
 impl LeaderContacts {
     /// Records that a process has sent a leader's message with `vote`, unless the replica has a higher one.
     pub(super) fn record(&self, group: RaftGroupId, vote: Vote, held: Vote, incarnation: Uuid) {
-        if let Some(leader) = vote.leader().filter(|_| vote >= held) {
-            let leader = LeaderContact {
-                term: vote.term,
-                broker: leader.broker_id,
-                incarnation,
-            };
-            // A later leader may have made contact, and the replica not have handled that yet.
-            let mut leaders = self.lock();
-            if leaders
-                .get(&group)
-                .is_none_or(|known| known.term <= vote.term)
-            {
-                leaders.insert(group, leader);
+        let Some(leader) = vote.leader().filter(|_| vote >= held) else {
+            return;
+        };
+        let contact = LeaderContact {
+            term: vote.term,
+            broker: leader.broker_id,
+            incarnation,
+        };
+        let mut contacts = self.0.lock();
+        contacts.leave_before(group, vote.term);
+        match contacts.leaders.get(&group).copied() {
+            // A later leader has made contact, and the replica has not handled that yet.
+            Some(later) if later.term > vote.term => {
+                contacts.note(contact.broker, group, later.term)
             }
+            _ => drop(contacts.leaders.insert(group, contact)),
         }
     }
 
+    /// Records the term of the replica here, which also rises without a contact when it votes or campaigns.
+    pub fn reached_term(&self, group: RaftGroupId, term: u64) {
+        self.0.lock().leave_before(group, term);
+    }
+
     pub fn leader(&self, group: RaftGroupId) -> Option<LeaderContact> {
-        self.lock().get(&group).copied()
+        self.0.lock().leaders.get(&group).copied()
     }
 
     pub fn forget(&self, group: RaftGroupId) {
-        self.lock().remove(&group);
+        let mut contacts = self.0.lock();
+        contacts.leaders.remove(&group);
+        for terms in contacts.later_terms.values_mut() {
+            terms.remove(&group);
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<RaftGroupId, LeaderContact>> {
-        self.leaders.lock()
+    /// Takes the terms for the next pong to that broker.
+    pub(super) fn take_later_terms(&self, broker: BrokerId) -> Vec<v1::RaftLaterTerm> {
+        let mut contacts = self.0.lock();
+        let Some(terms) = contacts.later_terms.get_mut(&broker) else {
+            return Vec::new();
+        };
+        let terms = std::iter::from_fn(|| terms.pop_first()).take(TERMS_PER_PONG_MAX);
+        let to_wire = |(RaftGroupId(raft_group_id), term)| v1::RaftLaterTerm {
+            raft_group_id,
+            term,
+        };
+        terms.map(to_wire).collect()
+    }
+}
+
+impl Contacts {
+    fn leave_before(&mut self, group: RaftGroupId, term: u64) {
+        if let Some(left) = self
+            .leaders
+            .get(&group)
+            .copied()
+            .filter(|it| it.term < term)
+        {
+            self.leaders.remove(&group);
+            self.note(left.broker, group, term);
+        }
+    }
+
+    fn note(&mut self, broker: BrokerId, group: RaftGroupId, term: u64) {
+        let terms = self.later_terms.entry(broker).or_default();
+        terms.insert(group, term);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::values::replica_on;
+
+    const GROUP: RaftGroupId = RaftGroupId(7);
+
+    #[test]
+    fn each_leader_that_was_left_is_told_once() {
+        let contacts = LeaderContacts::default();
+        let contact = |term, broker| {
+            let vote = Vote::committed(term, replica_on(broker));
+            contacts.record(GROUP, vote, Vote::new(0, replica_on(9)), Uuid::nil());
+        };
+        let told = || {
+            let of = |broker| contacts.take_later_terms(BrokerId(broker)).pop();
+            [1, 2, 3].map(|broker| of(broker).map(|later| later.term))
+        };
+        contact(5, 1);
+        contact(5, 1);
+        contacts.reached_term(GROUP, 5);
+        assert_eq!(told(), [None; 3]);
+        contact(6, 2);
+        contact(8, 3);
+        assert_eq!(told(), [Some(6), Some(8), None]);
+        assert_eq!(told(), [None; 3]);
+        contact(7, 1);
+        contacts.reached_term(GROUP, 9);
+        assert_eq!(told(), [Some(8), None, Some(9)]);
     }
 }

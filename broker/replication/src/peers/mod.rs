@@ -243,11 +243,7 @@ impl Peers {
                     beat: self.inner.beat,
                     to: *broker,
                 };
-                let timing = self.inner.options.timing;
-                let (link, connector) = (peer.link.clone(), self.inner.connector.clone());
-                let address = address.clone();
-                let is_stuck = self.inner.options.is_disk_stuck.clone();
-                let dial = dial::dial(link, connector, address, ends, timing, is_stuck, stop);
+                let dial = dial::dial(self.clone(), peer.link.clone(), address.clone(), ends, stop);
                 self.inner.tasks.spawn(dial.boxed());
             }
         }

@@ -230,7 +230,12 @@ impl InboundPeer {
             Message::Ping(ping) => {
                 // A peer that gets no answers cannot lead, although its messages arrive here.
                 self.set_alive(!ping.unanswered);
+                let later_terms = match self.is_first {
+                    true => self.peers.leader_contacts().take_later_terms(self.broker),
+                    false => Vec::new(),
+                };
                 let pong = v1::PeerPong {
+                    later_terms,
                     sequence: ping.sequence,
                     unreached: self.peers.reports_unreachable(self.broker),
                     wal_position: self.peers.folder().report(self.broker),

@@ -178,6 +178,9 @@ impl RaftEndpoint for FakeReplica {
     fn contact(&self, follower: ReplicaId) {
         self.contacted.lock().push(follower);
     }
+
+    /// It never leads.
+    fn step_down_before(&self, _: u64) {}
 }
 
 #[derive(Default)]

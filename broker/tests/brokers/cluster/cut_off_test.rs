@@ -288,3 +288,22 @@ async fn a_follower_whose_connections_the_leader_refuses_causes_no_election() {
     assert_eq!(scene.ask(leader, "two").await, v1::PartitionError::None);
     scene.heal(&["one", "two"]).await;
 }
+
+/// Regression: the third broker still responded to pings, so the old leader served its outdated end for good.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_leader_learns_that_it_was_replaced_from_a_follower_that_cannot_connect_to_it() {
+    let scene = scene_of(Cluster::start().await).await;
+    let (old, successor, third) = (scene.leader, scene.others[0], scene.others[1]);
+    let has_commit = |id: &i32| scene.cluster.replica_of(*id, GROUP).high_watermark().0 == 1;
+    until("nothing is left to send", || BROKERS.iter().all(has_commit)).await;
+    for (from, to) in [(third, old), (old, successor), (successor, old)] {
+        scene.refuse(from, to).await;
+    }
+    scene.produce_elsewhere("two").await;
+    until("the old leader steps down", || !scene.leads(old)).await;
+    let replica = scene.cluster.replica_of(old, GROUP);
+    let knows_leader = || replica.leader_hint().is_some();
+    until("it can name the new leader", knows_leader).await;
+    drop(replica);
+    scene.heal(&["one", "two"]).await;
+}

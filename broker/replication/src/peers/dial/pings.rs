@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1;
+use chronik_types::id::RaftGroupId;
 use tokio::time::{Instant, sleep_until};
 use v1::peer_message::Message;
 
 use super::{DialError, Dialled, Ends, next_frame};
 use crate::peers::connection::Connection;
+use crate::peers::endpoint::RaftGroups;
 use crate::peers::link::Link;
 use crate::peers::silence::Silence;
 use crate::peers::state::LinkState;
@@ -31,6 +33,7 @@ pub(super) async fn run(
     mut dialled: Dialled,
     ends: Ends,
     timing: LinkTiming,
+    groups: &dyn RaftGroups,
     is_stuck: impl Fn() -> bool,
 ) -> DialError {
     let connections = &dialled.connections.0;
@@ -53,6 +56,7 @@ pub(super) async fn run(
                         let round_trip = ends.beat.elapsed().saturating_sub(Duration::from_micros(pong.sequence));
                         link.pong_arrived(&pong, Instant::now() - round_trip, timing.silence);
                         one_way = pong.unreached;
+                        depose_leaders(groups, &pong.later_terms);
                         if dialled.has_windows {
                             // One late pong changes nothing.
                             link.set_round_trip(round_trip.min(last_round_trip));
@@ -96,6 +100,14 @@ pub(super) async fn run(
             timer.as_mut().reset(ping_at);
         } else {
             timer.as_mut().reset(ping_at.min(silence.deadline()));
+        }
+    }
+}
+
+fn depose_leaders(groups: &dyn RaftGroups, later_terms: &[v1::RaftLaterTerm]) {
+    for later in later_terms {
+        if let Some(replica) = groups.endpoint(RaftGroupId(later.raft_group_id)) {
+            replica.step_down_before(later.term);
         }
     }
 }

@@ -311,6 +311,17 @@ impl Engine {
         let _ = self.control_locked(&mut self.inner.lock(), Running::step_down);
     }
 
+    /// Steps down if this replica leads in a term before `term`. It keeps its own term, so that it can still vote in
+    /// the later one. The responses to its next pre-vote show it the new leader.
+    pub fn step_down_before(&self, term: u64) {
+        let is_replaced = |raft: &Raft| raft.is_leader() && raft.vote().term < term;
+        let mut inner = self.inner.lock();
+        if inner.running().is_ok_and(|it| is_replaced(&it.raft)) {
+            // Raft runs, so this cannot fail.
+            let _ = self.control_locked(&mut inner, |running| running.raft.step_down());
+        }
+    }
+
     /// The followers whose broker responds, but not for them. They count for no majority.
     pub fn absent_followers(&self) -> Vec<ReplicaId> {
         let mut inner = self.inner.lock();
