@@ -191,6 +191,34 @@ FAULTS = [
         "self.outbox.durable_log_id()",
         "self.log.last()",
     ),
+    Fault(
+        "count as complete before the survey's term is durable",
+        "crashes_after_the_survey",
+        "raft/incomplete.rs",
+        "has_entries && self.outbox.is_vote_durable()",
+        "has_entries",
+    ),
+    Fault(
+        "count the response to a heartbeat of an earlier term",
+        "confirmations_in_two_terms",
+        "raft/leader.rs",
+        "} else if request.vote == self.vote",
+        "} else if true",
+    ),
+    Fault(
+        "respond to a heartbeat before the survey",
+        "a_voter_that_has_lost_its_vote",
+        "raft.rs",
+        "self.check_surveyed()?;",
+        "if !matches!(request, Request::Heartbeat(_)) { self.check_surveyed()?; }",
+    ),
+    Fault(
+        "confirm a leader by a plain majority in a joint change",
+        "the_new_voters_of_a_joint_change",
+        "raft/leader.rs",
+        "(self.log.membership())",
+        "crate::Membership::new(vec![self.log.membership().voters().collect()], [])",
+    ),
 ]
 
 

@@ -27,6 +27,8 @@ pub enum Law {
     OnlyRealLossesAreReported,
     RequestsAreValid,
     NoAssertionFails,
+    /// The group recovers once the faults have ended (`schedule`).
+    Liveness,
 }
 
 /// What a scenario has to reach, to show that it tests what it is meant to.

@@ -125,9 +125,7 @@ impl Exploration {
     fn is_live(&self, State { world, .. }: &State) -> bool {
         let count = self.visit_count.fetch_add(1, Ordering::Relaxed);
         let is_tried = count < RECOVERIES_IN_A_ROW || count.is_multiple_of(RECOVERY_SPACING);
-        !is_tried
-            || world.broken.is_some()
-            || catch_unwind(|| world.clone().recovers()).unwrap_or(false)
+        !is_tried || world.broken.is_some() || world.broken_in_recovery().is_none()
     }
 
     /// The check ends at the first violation, or after about so many transitions.
@@ -149,14 +147,21 @@ fn judge(checker: &impl Checker<Exploration>) {
         .remove("safety")
         .or(discoveries.remove("liveness"))
     {
-        let broken = path.last_state().world.broken;
+        let world = &path.last_state().world;
+        let (law, when) = match world.broken {
+            Some(law) => (law, "by these events"),
+            None => {
+                let law = world.broken_in_recovery();
+                (
+                    law.expect("it failed before"),
+                    "in the recovery after these events",
+                )
+            }
+        };
         for (event, _) in path.into_actions() {
             eprintln!("{event:?}");
         }
-        match broken {
-            Some(law) => panic!("violation of {law:?}"),
-            None => panic!("violation of Liveness"),
-        }
+        panic!("violation of {law:?} {when}");
     }
     for sight in checker.model().sights {
         let is_reached = discoveries.contains_key(format!("{sight:?}").as_str());

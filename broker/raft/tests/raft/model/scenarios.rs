@@ -175,6 +175,50 @@ fn a_leader_is_deposed_between_two_confirmations() {
     });
 }
 
+/// The response to a heartbeat of its first term may arrive in its second one, in a round with the same number.
+#[test]
+fn a_leader_asks_for_confirmations_in_two_terms() {
+    World::led(3, &[0, 1, 2]).explore(Scenario {
+        events: &[
+            Confirm(0),
+            StepDown(0),
+            Campaign(0, Forced),
+            Campaign(2, Above(2)),
+            Confirm(0),
+        ],
+        long_events: &[Crash(1)],
+        cut: &[(0, 2)],
+        sights: &[Confirmation, DeposedLeaderAsks],
+        ..Scenario::default()
+    });
+}
+
+#[test]
+fn a_deposed_leader_asks_a_voter_that_has_lost_its_vote() {
+    World::led(3, &[0, 1, 2]).explore(Scenario {
+        events: &[Campaign(2, Forced), Restore(1), Confirm(0)],
+        long_events: &[Crash(1), Confirm(2)],
+        cut: &[(0, 2)],
+        sights: &[Completion, DeposedLeaderAsks],
+        ..Scenario::default()
+    });
+}
+
+/// Replicas 0, 3 and 4 are a majority of all voters, but not of the old ones, which have elected replica 1.
+#[test]
+fn a_deposed_leader_asks_the_new_voters_of_a_joint_change() {
+    let mut world = World::led(5, &[0, 1, 2]);
+    world.run(&[Change(0, &[0, 3, 4], &[])], &[0, 3, 4]);
+    world.run(&[Campaign(1, Forced)], &[1, 2]);
+    world.explore(Scenario {
+        events: &[Confirm(0)],
+        long_events: &[Campaign(3, Forced), Crash(4)],
+        cut: &[(0, 1), (0, 2)],
+        sights: &[DeposedLeaderAsks],
+        ..Scenario::default()
+    });
+}
+
 /// Replica 0 still leads in term 1, with entries that replica 1 has replaced and committed.
 #[test]
 fn a_copy_replaces_the_log_of_a_deposed_leader() {
@@ -222,6 +266,23 @@ fn a_disk_loses_a_vote() {
         cut: &[(0, 2)],
         sights: &[Completion, Election],
         ..Scenario::default()
+    });
+}
+
+/// The term of its survey has to be on the disk before the mark is removed.
+#[test]
+fn a_replica_crashes_after_the_survey_that_restores_its_term() {
+    World::new(3, &[0, 1, 2]).explore(Scenario {
+        events: &[
+            Campaign(0, Forced),
+            Campaign(2, Forced),
+            Restore(1),
+            Crash(1),
+        ],
+        long_events: &[Campaign(1, Forced)],
+        slow_disks: &[1],
+        cut: &[(0, 2)],
+        sights: &[Completion, Election, LostWrite],
     });
 }
 

@@ -1,8 +1,11 @@
 //! Fair schedules. They prepare the first state of a scenario, and show that a group recovers from any state.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use chronik_broker_raft::Candidacy;
 
 use super::event::Event;
+use super::history::Law;
 use super::world::{Host, World};
 use crate::number;
 
@@ -24,10 +27,19 @@ impl World {
         })
     }
 
+    /// The first law that a recovery from this state breaks.
+    pub fn broken_in_recovery(&self) -> Option<Law> {
+        let mut world = self.clone();
+        let outcome = catch_unwind(AssertUnwindSafe(|| world.recovers()));
+        world.require(Law::NoAssertionFails, outcome.is_ok());
+        world.require(Law::Liveness, outcome.unwrap_or(false));
+        world.broken
+    }
+
     /// Liveness: the messages outside the sessions are lost, and that is the last fault. Then the group elects a
     /// leader, all its members get its log and its commit index, and no work is left. The hosts only repeat surveys,
     /// confirm leaders, and take turns to campaign if none leads.
-    pub fn recovers(mut self) -> bool {
+    fn recovers(&mut self) -> bool {
         for message in self.network.clone() {
             self.apply(&Event::Lose(message));
         }
