@@ -2,6 +2,7 @@
 
 mod disk_test;
 mod follower_test;
+mod refusal_test;
 mod session_test;
 mod stand_still_test;
 mod transaction_test;

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::SecurityConfig;
-use crate::controllers::presence::ControllerPresence;
+use crate::controller_presence::ControllerPresence;
 use crate::metrics::Metrics;
 
 /// How often the age is updated while there is no contact.

@@ -1,10 +1,9 @@
 //! The gateway's session with the controllers, and the cluster images that it gets from them. The modules below
-//! have what it reports to them, whether they are present, and the producer ids that they hand out.
+//! have what it reports to them, and the producer ids that they hand out.
 //!
 //! Invariant: while no controller is reachable, the gateway continues with the last image.
 
 pub mod address_report;
-pub mod presence;
 pub mod producer_ids;
 pub mod sample;
 pub mod security_report;

@@ -15,6 +15,7 @@ mod sasl;
 
 mod admission;
 mod audit_trail;
+mod controller_presence;
 mod controllers;
 mod fetch_sessions;
 mod leader_router;
@@ -71,7 +72,7 @@ use uuid::Uuid;
 use client_metrics::exporter::Exporter;
 use config::Config;
 use config::policy::Policies;
-use controllers::presence::ObservedMember;
+use controller_presence::{ControllerPresence, ObservedMember};
 use controllers::{
     ControllerClient, GatewayMember, address_report, follow_image, sample, security_report,
     store_saved_image,
@@ -168,6 +169,7 @@ async fn start_parts(
     let router = Arc::new(LeaderRouter::new(
         controllers.cluster().clone(),
         shards.clone(),
+        ControllerPresence::default(),
         in_flight_max,
         metrics.clone(),
     ));
@@ -237,6 +239,7 @@ async fn start_parts(
         .refill(controllers.clone(), cache.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(refill).map(drop));
     tasks.spawn(follow_image(view, cache.clone(), metrics, stop.clone()));
+    tasks.spawn(router.clone().run_inquiries(stop.clone()));
     tasks.spawn(router.follow_cache(cache.clone(), stop.clone()));
     spawn_login_upkeep(&mut tasks, services.clone(), &policies, &stop);
     tasks.spawn(report_health(

@@ -32,8 +32,8 @@ use crate::audit_trail::AuditTrail;
 use crate::client_metrics::exporter::Exporter;
 use crate::client_metrics::instance::Instance;
 use crate::config::{AclMode, Config};
+use crate::controller_presence::ControllerPresence;
 use crate::controllers::ControllerClient;
-use crate::controllers::presence::ControllerPresence;
 use crate::controllers::producer_ids::ProducerIds;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_sessions::FetchSessions;
@@ -257,9 +257,9 @@ impl Services {
             audit: AuditLog::open(config.security.audit_log.as_deref())?,
             config,
             cache,
+            presence: router.presence().clone(),
             router,
             controllers,
-            presence: ControllerPresence::default(),
             producer_ids: ProducerIds::default(),
             fetch_sessions: FetchSessions::default(),
             share_session_ids: AtomicU64::new(0),

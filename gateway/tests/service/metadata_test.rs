@@ -246,6 +246,47 @@ async fn another_replica_names_the_new_leader_if_the_old_one_is_unreachable() {
     .await;
 }
 
+/// The leader and its epoch of a topic's first partition.
+async fn shown_leader(client: &mut KafkaClient, topic: &str) -> Option<(i32, i32)> {
+    let topics = client.call(&all_topics(), 12).await.topics;
+    let shown = topics
+        .iter()
+        .find(|one| one.name.as_deref() == Some(topic))?;
+    let partition = &shown.partitions[0];
+    Some((partition.leader_id, partition.leader_epoch))
+}
+
+#[tokio::test]
+async fn without_controllers_a_leader_is_found_that_neither_the_image_nor_a_refusal_names() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    cluster.controller.add_topic("leaderless", 20, &[None]);
+    until("the gateway gets the topic", async || {
+        shown_leader(&mut client, "leaderless").await == Some((-1, 1))
+    })
+    .await;
+    drop(cluster.controller);
+    for raft_group_id in [10, 20] {
+        cluster.brokers[0].set_not_leader(raft_group_id, hint(2, 5));
+    }
+    until("metadata alone finds the leader", async || {
+        shown_leader(&mut client, "leaderless").await == Some((2, 5))
+    })
+    .await;
+
+    assert_eq!(shown_leader(&mut client, "t").await, Some((1, 1)));
+    // Like a broker of 0.4, the fake refuses this request without naming the leader.
+    let mut topic = k::describe_producers_request::TopicRequest::default();
+    (topic.name, topic.partition_indexes) = ("t".into(), vec![0]);
+    let mut request = k::DescribeProducersRequest::default();
+    request.topics = vec![topic];
+    until("the request reaches the leader", async || {
+        client.call(&request, 0).await.topics[0].partitions[0].error_code == 0
+    })
+    .await;
+    assert_eq!(shown_leader(&mut client, "t").await, Some((2, 5)));
+}
+
 #[tokio::test]
 async fn partitions_are_described_in_pages() {
     let cluster = Cluster::start(1).await;

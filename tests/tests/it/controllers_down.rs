@@ -1,11 +1,13 @@
 //! The data path must not need the controllers: with all down, clients write and read, and brokers and gateways
 //! restart.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::{Produced, Production, produce};
 use chronik_tests::rest::Rest;
@@ -75,6 +77,53 @@ fn records_flow_and_processes_restart_while_every_controller_is_down() {
     }
     for produced in &filled {
         produced.verify(&cluster);
+    }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// Both consumers name the image's leader epoch in a request that is no fetch. Each has a topic of its own, and nothing
+/// is written, because any response about a partition could show its leader to the gateway.
+#[test]
+fn consumers_start_after_a_change_of_leader_while_the_controllers_are_down() {
+    let mut cluster = Cluster::start_with("starting-consumers", Options::one_controller());
+    let (rest, tools) = (cluster.rest(), KafkaTools::start(&cluster));
+    let lines = |numbers: Range<u32>| String::from_iter(numbers.map(|n| format!("{n}\n")));
+    let topics = ["resumed", "new"];
+    for topic in topics {
+        rest.create_topic(topic, 1, 3, json!({}));
+        rest.wait_until_healthy(topic, DEADLINE);
+    }
+    Kcat::of(&cluster, "new", DEADLINE).write("", &lines(0..20));
+    // Java commits the leader epoch with the offset, and checks both with OffsetForLeaderEpoch when it resumes.
+    let read_ten_with_java = || {
+        let line =
+            "--topic resumed --group g --from-beginning --max-messages 10 --timeout-ms 60000";
+        tools.ok(
+            "org.apache.kafka.tools.consumer.ConsoleConsumer",
+            &words(line),
+        )
+    };
+    // Had the tool fetched more than it prints, it would seek back, and commit no epoch.
+    let resumed = Kcat::of(&cluster, "resumed", DEADLINE);
+    resumed.write("", &lines(0..10));
+    assert_eq!(read_ten_with_java(), lines(0..10));
+    resumed.write("", &lines(10..20));
+
+    cluster.kill_9("controller-1");
+    // A leader that restarts does not continue its term, so every epoch in the gateway's image is old afterwards.
+    for broker in ["broker-1", "broker-2", "broker-3"] {
+        cluster.crash_and_restart(broker, DEADLINE);
+    }
+    // librdkafka begins with ListOffsets.
+    let mut consumer = python("first_records.py", &[&cluster.bootstrap(), "new", "20"]);
+    let new = run(&mut consumer, "", DEADLINE);
+    let read = (new.stdout, read_ten_with_java());
+    assert_eq!(read, (lines(0..20), lines(10..20)), "{}", new.stderr);
+
+    cluster.start_service("controller-1");
+    for topic in topics {
+        rest.wait_until_healthy(topic, DEADLINE);
     }
     cluster.assert_no_panic();
     cluster.stop();

@@ -11,7 +11,7 @@ use chronik_broker_replication::memory::fetch::FetchMemory;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::rpc::data::share::{ShareFetchService, ShareFetchStream};
 use chronik_broker_replication::rpc::data::{MAX_BYTES_MAX, MAX_WAIT_MAX};
-use chronik_broker_replication::rpc::error::{WireError, leader};
+use chronik_broker_replication::rpc::error::{ReplicaError, known_leader};
 use chronik_proto::v1::{self, PartitionError};
 use chronik_telemetry::SpanKind;
 use chronik_telemetry::trace::{self, TraceContext};
@@ -161,16 +161,15 @@ fn acknowledgements(batches: &[v1::AcknowledgementBatch]) -> Result<Acknowledgem
 
 fn result(replicas: &Replicas, raft_group_id: u64, answer: Answer) -> v1::PartitionShareResult {
     let replica = replicas.get(RaftGroupId(raft_group_id));
-    let hint = replica.as_ref().and_then(|replica| replica.leader_hint());
+    // The result names the leader with either of its two errors, and without any.
     let mut result = v1::PartitionShareResult {
         raft_group_id,
-        leader: hint.as_ref().map(leader),
+        leader: replica.as_deref().and_then(known_leader),
         ..Default::default()
     };
     if let Err(error) = answer.acknowledged {
-        let failed = WireError::from(&error);
         (result.acknowledge_error, result.acknowledge_message) =
-            (failed.error.into(), failed.message);
+            (error.partition_error().into(), error.to_string());
     }
     match answer.fetched {
         Ok(delivery) => {
@@ -191,25 +190,24 @@ fn result(replicas: &Replicas, raft_group_id: u64, answer: Answer) -> v1::Partit
             (result.acquired, result.records) = (acquired.collect(), delivery.records);
         }
         Err(error) => {
-            let failed = WireError::from(&error);
-            (result.error, result.error_message) = (failed.error.into(), failed.message);
+            (result.error, result.error_message) =
+                (error.partition_error().into(), error.to_string());
         }
     }
     result
 }
 
-impl From<&ShareError> for WireError {
-    fn from(share_error: &ShareError) -> WireError {
-        let error = match share_error {
+impl ReplicaError for ShareError {
+    fn partition_error(&self) -> PartitionError {
+        match self {
             ShareError::UnknownPartition => PartitionError::UnknownPartition,
             ShareError::NotInGroup => PartitionError::NotInShareGroup,
             ShareError::NotLeader => PartitionError::NotLeader,
             ShareError::TimedOut => PartitionError::TimedOut,
             ShareError::NotAcquired(_) => PartitionError::NotAcquired,
             ShareError::InvalidAcknowledgement(_) => PartitionError::InvalidAcknowledgement,
-            ShareError::Read(error) => return WireError::from(error),
-        };
-        WireError::new(error, share_error.to_string())
+            ShareError::Read(error) => error.partition_error(),
+        }
     }
 }
 

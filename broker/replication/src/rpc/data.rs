@@ -35,7 +35,7 @@ use uuid::Uuid;
 
 pub use self::fetch::{MAX_BYTES_MAX, MAX_WAIT_MAX};
 use self::share::ShareFetchService;
-use super::error::{WireError, leader};
+use super::error::{WireError, known_leader};
 use crate::disk::readers::DiskReaders;
 use crate::memory::MemoryPools;
 use crate::memory::produce::ProduceMemory;
@@ -118,14 +118,14 @@ impl DataService {
                         result.timestamp = found.timestamp;
                         result.leader_epoch = found.leader_epoch.0;
                     }
-                    result.leader = replica.leader_hint().as_ref().map(leader);
+                    result.leader = known_leader(&replica);
                     None
                 }
                 Err(error) => {
                     if matches!(error, ReadError::NotLeader { .. }) {
                         self.replicas.miss_leader(replica.group_id());
                     }
-                    Some(WireError::from(&error))
+                    Some(WireError::of(&replica, &error))
                 }
             },
         };
@@ -156,13 +156,14 @@ impl DataService {
                         None
                     }
                     Ok(None) => None,
-                    Err(error) => Some(WireError::from(&error)),
+                    Err(error) => Some(WireError::of(&replica, &error)),
                 }
             }
         };
         if let Some(failed) = failed {
             result.error = failed.error.into();
             result.error_message = failed.message;
+            result.leader = failed.leader;
         }
         result
     }
@@ -185,7 +186,7 @@ impl DataService {
                     result.log_start_offset = log_start_offset.0;
                     None
                 }
-                Err(error) => Some(WireError::from(&error)),
+                Err(error) => Some(WireError::of(&replica, &error)),
             },
         };
         if let Some(failed) = failed {

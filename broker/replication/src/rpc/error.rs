@@ -1,7 +1,9 @@
 //! The one table that maps the broker's partition errors to the wire's `PartitionError`.
 //!
-//! Invariant: the conversions from `AppendError`, `LogStartError` and `ReadError` name every variant, so a new error
-//! cannot be forgotten here.
+//! Invariants: the error of a replica becomes a `WireError` only by `WireError::of`, which names the partition's leader.
+//! The mappings name every variant, so a new error cannot be forgotten here.
+
+use std::fmt::Display;
 
 use chronik_proto::v1::{self, PartitionError};
 use chronik_storage::producer_state::{NO_MARKER, ProducerError};
@@ -9,8 +11,7 @@ use chronik_types::offset::Offset;
 use chronik_types::record_batch::InvalidBatch;
 
 use crate::replica::{
-    AppendError, InvalidRecordReason, InvalidRecords, LeaderHint, LogStartError, ReadError,
-    is_corrupt,
+    AppendError, InvalidRecordReason, InvalidRecords, LogStartError, ReadError, Replica, is_corrupt,
 };
 
 /// An error in the form in which a partition's result reports it.
@@ -18,7 +19,7 @@ use crate::replica::{
 pub struct WireError {
     pub error: PartitionError,
     pub message: String,
-    /// The current leader, if the error is that this broker does not lead.
+    /// The leader that the replica follows, or is. While no controller is up, gateways learn of a new one only here.
     pub leader: Option<v1::Leader>,
     /// The invalid records, if the batch was rejected because of them.
     pub record_errors: Vec<v1::RecordError>,
@@ -26,8 +27,42 @@ pub struct WireError {
     pub last_marker: Offset,
 }
 
+/// An error with which a replica refuses a request.
+pub trait ReplicaError: Display {
+    fn partition_error(&self) -> PartitionError;
+
+    fn record_errors(&self) -> Vec<v1::RecordError> {
+        Vec::new()
+    }
+
+    fn last_marker(&self) -> Offset {
+        NO_MARKER
+    }
+}
+
 impl WireError {
-    pub fn new(error: PartitionError, message: String) -> WireError {
+    pub fn of(replica: &Replica, error: &impl ReplicaError) -> WireError {
+        WireError {
+            error: error.partition_error(),
+            message: error.to_string(),
+            leader: known_leader(replica),
+            record_errors: error.record_errors(),
+            last_marker: error.last_marker(),
+        }
+    }
+
+    /// This broker has no replica of the partition.
+    pub fn unknown_partition() -> WireError {
+        let message = "this broker has no replica of the partition";
+        WireError::without_replica(PartitionError::UnknownPartition, message.to_owned())
+    }
+
+    /// No replica was asked, because the request is invalid for all of them.
+    pub fn invalid_request(message: String) -> WireError {
+        WireError::without_replica(PartitionError::InvalidBatch, message)
+    }
+
+    fn without_replica(error: PartitionError, message: String) -> WireError {
         WireError {
             error,
             message,
@@ -36,19 +71,14 @@ impl WireError {
             last_marker: NO_MARKER,
         }
     }
-
-    /// This broker has no replica of the partition.
-    pub fn unknown_partition() -> WireError {
-        let message = "this broker has no replica of the partition";
-        WireError::new(PartitionError::UnknownPartition, message.to_owned())
-    }
 }
 
-pub fn leader(hint: &LeaderHint) -> v1::Leader {
-    v1::Leader {
+/// The leader that the replica follows, or is.
+pub fn known_leader(replica: &Replica) -> Option<v1::Leader> {
+    replica.leader_hint().map(|hint| v1::Leader {
         broker_id: hint.broker_id.0,
         leader_epoch: hint.leader_epoch.0,
-    }
+    })
 }
 
 fn invalid_batch(invalid: &InvalidBatch) -> PartitionError {
@@ -59,30 +89,19 @@ fn invalid_batch(invalid: &InvalidBatch) -> PartitionError {
     }
 }
 
-fn invalid_records(invalid: &InvalidRecords) -> (PartitionError, Vec<v1::RecordError>) {
+fn invalid_records(invalid: &InvalidRecords) -> PartitionError {
     let is_about_time =
         |reason: &InvalidRecordReason| matches!(reason, InvalidRecordReason::Timestamp { .. });
-    let error = match invalid.records.iter().any(|r| is_about_time(&r.reason)) {
+    match invalid.records.iter().any(|r| is_about_time(&r.reason)) {
         true => PartitionError::InvalidTimestamp,
         false => PartitionError::InvalidBatch,
-    };
-    let records = invalid.records.iter().map(|record| v1::RecordError {
-        batch_index: record.index,
-        message: record.reason.to_string(),
-    });
-    (error, records.collect())
+    }
 }
 
-impl From<&AppendError> for WireError {
-    fn from(append_error: &AppendError) -> WireError {
-        let mut hint = None;
-        let mut record_errors = Vec::new();
-        let mut marker = NO_MARKER;
-        let error = match append_error {
-            AppendError::NotLeader { leader } => {
-                hint = *leader;
-                PartitionError::NotLeader
-            }
+impl ReplicaError for AppendError {
+    fn partition_error(&self) -> PartitionError {
+        match self {
+            AppendError::NotLeader { .. } => PartitionError::NotLeader,
             AppendError::TimedOut => PartitionError::TimedOut,
             AppendError::NotEnoughReplicas { .. } | AppendError::NoProgress => {
                 PartitionError::NotEnoughReplicas
@@ -100,11 +119,7 @@ impl From<&AppendError> for WireError {
             | AppendError::SeveralBatches
             | AppendError::UnreadableRecords(_)
             | AppendError::InvalidProducerFields { .. } => PartitionError::InvalidBatch,
-            AppendError::InvalidRecords(invalid) => {
-                let error;
-                (error, record_errors) = invalid_records(invalid);
-                error
-            }
+            AppendError::InvalidRecords(invalid) => invalid_records(invalid),
             // No error makes an idempotent client fetch another id. After the errors about producers, clients only
             // raise their epoch and try again. On this one they fail the batch.
             AppendError::SharedProducerId(_) | AppendError::ReusedSequence(_) => {
@@ -115,8 +130,7 @@ impl From<&AppendError> for WireError {
             AppendError::Producer(ProducerError::InvalidTransactionState { .. }) => {
                 PartitionError::InvalidTransactionState
             }
-            AppendError::Producer(ProducerError::TransactionUnconfirmed { last_marker }) => {
-                marker = *last_marker;
+            AppendError::Producer(ProducerError::TransactionUnconfirmed { .. }) => {
                 PartitionError::TransactionUnconfirmed
             }
             // On this error, producers try again with the same leader.
@@ -136,36 +150,43 @@ impl From<&AppendError> for WireError {
             AppendError::ReadOnly | AppendError::Mirrored | AppendError::Sealed => {
                 PartitionError::ReadOnly
             }
+        }
+    }
+
+    fn record_errors(&self) -> Vec<v1::RecordError> {
+        let AppendError::InvalidRecords(invalid) = self else {
+            return Vec::new();
         };
-        WireError {
-            error,
-            message: append_error.to_string(),
-            leader: hint.as_ref().map(leader),
-            record_errors,
-            last_marker: marker,
+        let records = invalid.records.iter().map(|record| v1::RecordError {
+            batch_index: record.index,
+            message: record.reason.to_string(),
+        });
+        records.collect()
+    }
+
+    fn last_marker(&self) -> Offset {
+        match self {
+            AppendError::Producer(ProducerError::TransactionUnconfirmed { last_marker }) => {
+                *last_marker
+            }
+            _ => NO_MARKER,
         }
     }
 }
 
-impl From<&LogStartError> for WireError {
-    fn from(error: &LogStartError) -> WireError {
-        match error {
-            LogStartError::NotProposed(error) => WireError::from(error),
-            LogStartError::OutOfRange { .. } => {
-                WireError::new(PartitionError::OffsetOutOfRange, error.to_string())
-            }
+impl ReplicaError for LogStartError {
+    fn partition_error(&self) -> PartitionError {
+        match self {
+            LogStartError::NotProposed(error) => error.partition_error(),
+            LogStartError::OutOfRange { .. } => PartitionError::OffsetOutOfRange,
         }
     }
 }
 
-impl From<&ReadError> for WireError {
-    fn from(read_error: &ReadError) -> WireError {
-        let mut hint = None;
-        let error = match read_error {
-            ReadError::NotLeader { leader } => {
-                hint = *leader;
-                PartitionError::NotLeader
-            }
+impl ReplicaError for ReadError {
+    fn partition_error(&self) -> PartitionError {
+        match self {
+            ReadError::NotLeader { .. } => PartitionError::NotLeader,
             ReadError::OffsetOutOfRange { .. } => PartitionError::OffsetOutOfRange,
             ReadError::FencedLeaderEpoch { .. } => PartitionError::FencedLeaderEpoch,
             ReadError::UnknownLeaderEpoch { .. } => PartitionError::UnknownLeaderEpoch,
@@ -173,37 +194,13 @@ impl From<&ReadError> for WireError {
             ReadError::Corrupt(_) | ReadError::Storage(_) | ReadError::Tier(_) => {
                 PartitionError::Storage
             }
-        };
-        WireError {
-            leader: hint.as_ref().map(leader),
-            ..WireError::new(error, read_error.to_string())
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::epoch::LeaderEpoch;
-    use chronik_types::id::BrokerId;
-
     use super::*;
-
-    #[test]
-    fn not_leader_carries_the_hint() {
-        let hint = LeaderHint {
-            broker_id: BrokerId(2),
-            leader_epoch: LeaderEpoch(9),
-        };
-        let wire = WireError::from(&AppendError::NotLeader { leader: Some(hint) });
-        assert_eq!(wire.error, PartitionError::NotLeader);
-        assert_eq!(
-            wire.leader,
-            Some(v1::Leader {
-                broker_id: 2,
-                leader_epoch: 9
-            })
-        );
-    }
 
     #[test]
     fn corrupt_and_invalid_batches_have_different_errors() {

@@ -16,8 +16,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
+use crate::controller_presence::ControllerPresence;
 use crate::controllers::ControllerClient;
-use crate::controllers::presence::ControllerPresence;
 use crate::metadata_cache::MetadataCache;
 
 /// Size of a block, as in Kafka's brokers. The next one is fetched when half of that is left.

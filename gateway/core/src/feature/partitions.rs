@@ -57,7 +57,6 @@ pub enum ProduceNotSent {
 /// A batch that is on its way to a leader. Dropping it leaves the outcome unknown.
 pub struct PendingProduce<'a> {
     pub leader: BrokerId,
-    raft_group_id: u64,
     response: PendingResponse<ProduceTraffic>,
     router: &'a LeaderRouter,
 }
@@ -174,7 +173,6 @@ impl GatewayHandle {
             };
             Ok(PendingProduce {
                 leader: link.broker_id,
-                raft_group_id,
                 response,
                 router,
             })
@@ -187,9 +185,7 @@ impl<'a> PendingProduce<'a> {
     pub fn result(mut self) -> BoxFuture<'a, Option<v1::PartitionProduceResult>> {
         Box::pin(async move {
             let result = self.response.wait().await.ok()?.partitions.pop()?;
-            if let Some(leader) = &result.leader {
-                self.router.note_leader(self.raft_group_id, leader);
-            }
+            self.router.note_response(&result);
             Some(result)
         })
     }

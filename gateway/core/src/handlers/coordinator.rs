@@ -94,6 +94,7 @@ where
         if error_of(&answer) != GroupError::NotCoordinator {
             return Ok(answer);
         }
+        services.router.search_leader(&partition);
         if refused != ErrorCode::UnsupportedVersion {
             refused = group_error(GroupError::NotCoordinator);
         }

@@ -429,12 +429,7 @@ fn take_answer(
     };
     response.lock_duration_ms = i32::try_from(answer.lock_duration_ms).unwrap_or(i32::MAX);
     for ((key, _, acknowledges), result) in sent.into_iter().zip(answer.partitions) {
-        if let Some(leader) = &result.leader {
-            context
-                .services
-                .router
-                .note_leader(result.raft_group_id, leader);
-        }
+        context.services.router.note_response(&result);
         let fetch_error = share_fetch_error(result.error());
         if !acknowledges && !fetch_error.is_error() && result.acquired.is_empty() {
             continue;

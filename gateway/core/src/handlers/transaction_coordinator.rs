@@ -133,7 +133,10 @@ where
         let answer = unless_replaced(COORDINATOR_TIMEOUT, is_replaced, called).await??;
         match answer.error() {
             TransactionError::None => return Ok(answer),
-            TransactionError::NotCoordinator => refused = ErrorCode::NotCoordinator,
+            TransactionError::NotCoordinator => {
+                services.router.search_leader(partition);
+                refused = ErrorCode::NotCoordinator;
+            }
             error => return Err(transaction_error(error)),
         }
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::call_error;
-use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
@@ -14,45 +13,11 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{BrokerLink, LeaderRouter};
+use super::{BrokerLink, LeaderResponse, LeaderRouter};
 use crate::error::CallError;
 
 /// How long a broker may take to answer a question that does not wait for anything.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What all answers about a partition have in common.
-pub trait LeaderResponse {
-    fn raft_group_id(&self) -> u64;
-    fn error(&self) -> PartitionError;
-    fn leader(&self) -> Option<&v1::Leader>;
-}
-
-/// For messages that have these fields. Some lack the leader.
-macro_rules! leader_responses {
-    ($($message:ident $(with $leader:ident)?),*) => {$(
-        impl LeaderResponse for v1::$message {
-            fn raft_group_id(&self) -> u64 {
-                self.raft_group_id
-            }
-
-            fn error(&self) -> PartitionError {
-                self.error()
-            }
-
-            fn leader(&self) -> Option<&v1::Leader> {
-                None$(.or(self.$leader.as_ref()))?
-            }
-        }
-    )*};
-}
-
-leader_responses! {
-    PartitionDeleteRecordsResult with leader,
-    PartitionEpochEndOffset,
-    PartitionFetchResult with leader,
-    PartitionListOffsetsResult with leader,
-    PartitionProducers
-}
 
 /// A request to the leader of one partition.
 pub struct PartitionRequest<Q> {
@@ -132,14 +97,13 @@ fn record<A: LeaderResponse>(
     match outcome {
         Ok(results) => {
             for result in results {
-                if let Some(leader) = result.leader() {
-                    router.note_leader(result.raft_group_id(), leader);
-                }
+                router.note_response(&result);
                 answers.insert(result.raft_group_id(), Ok(result));
             }
         }
         Err(error) => {
             for group in groups {
+                router.search_leader_of(group);
                 answers.insert(group, Err(error.clone()));
             }
         }

@@ -1,5 +1,5 @@
-//! Asks a partition's other replicas for its leader while the known one is silent. The image shows a new leader later,
-//! or not at all if the leading controller has vanished with the same host.
+//! Asks a partition's replicas for its leader, while the known one is silent or none is known. The image shows a new
+//! leader later, or not at all while the controllers are absent.
 //!
 //! Invariant: one round runs at a time, with one call per broker, however many requests wait.
 
@@ -11,7 +11,10 @@ use chronik_proto::v1;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::LeaderRouter;
 
@@ -20,60 +23,91 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// ListOffsets for the log start reads nothing from the disk, and every release names the leader in its answer.
 const EARLIEST: i64 = -2;
 
-/// The partitions of the next round, by Raft group. `None` while no task runs rounds.
-pub(super) type Inquiries = Option<HashMap<u64, Inquiry>>;
+#[derive(Default)]
+pub(super) struct Inquiries {
+    /// The partitions of the next round, by Raft group.
+    next: Mutex<HashMap<u64, Inquiry>>,
+    added: Notify,
+}
 
-pub(super) struct Inquiry {
-    leader: BrokerId,
-    others: Vec<BrokerId>,
+struct Inquiry {
+    /// The replicas are asked only if this leader is silent. `None`: they are asked in any case.
+    leader: Option<BrokerId>,
+    replicas: Vec<BrokerId>,
 }
 
 impl LeaderRouter {
-    /// Looks for a newer leader, which `leader` returns once it is found. For requests whose answer is overdue.
-    pub fn inquire(self: &Arc<Self>, partition: &Partition) {
+    /// Looks for a newer leader, which `leader` returns once it is found. For requests whose response is overdue.
+    pub fn inquire(&self, partition: &Partition) {
         let Some(leader) = self.leader(partition).map(|leader| leader.broker_id) else {
             return;
         };
-        let mut inquiries = self.inquiries.lock();
-        let next = inquiries.get_or_insert_with(|| {
-            tokio::spawn(self.clone().run_rounds());
-            HashMap::new()
-        });
+        let inquiry = || Inquiry {
+            leader: Some(leader),
+            replicas: partition.brokers().filter(|id| *id != leader).collect(),
+        };
+        let mut next = self.inquiries.next.lock();
         next.entry(partition.raft_group_id.0)
-            .or_insert_with(|| Inquiry {
-                leader,
-                others: partition.brokers().filter(|id| *id != leader).collect(),
-            });
+            .or_insert_with(inquiry);
+        self.inquiries.added.notify_one();
     }
 
-    async fn run_rounds(self: Arc<Self>) {
-        while let Some(round) = self.next_round() {
-            // A leader that answers other requests is only slow.
-            let mut silent: BTreeSet<BrokerId> = round.values().map(|one| one.leader).collect();
-            silent.retain(|id| {
-                self.link(*id)
-                    .is_none_or(|link| !link.produce.take_has_answered())
-            });
-            let mut groups: BTreeMap<BrokerId, Vec<u64>> = BTreeMap::new();
-            for (group, inquiry) in round.iter().filter(|(_, one)| silent.contains(&one.leader)) {
-                for other in &inquiry.others {
-                    groups.entry(*other).or_default().push(*group);
-                }
-            }
-            join_all(
-                groups
-                    .into_iter()
-                    .map(|(id, groups)| self.ask_for_leaders(id, groups)),
-            )
-            .await;
-            sleep(ROUND_INTERVAL).await;
+    /// Asks all replicas for the leader, unless the controllers are present: their next image will show it.
+    pub fn search_leader(&self, partition: &Partition) {
+        if !self.presence.is_absent() {
+            return;
+        }
+        let inquiry = Inquiry {
+            leader: None,
+            replicas: partition.brokers().collect(),
+        };
+        let mut next = self.inquiries.next.lock();
+        next.insert(partition.raft_group_id.0, inquiry);
+        self.inquiries.added.notify_one();
+    }
+
+    /// Like `search_leader`, for the partition of a Raft group.
+    pub(super) fn search_leader_of(&self, raft_group_id: u64) {
+        // The index is locked while the router follows an image, which a response must not wait for.
+        if self.presence.is_absent()
+            && let Some(partition) = self.groups.lock().partition(raft_group_id.into())
+        {
+            self.search_leader(partition);
         }
     }
 
-    fn next_round(&self) -> Inquiries {
-        let mut inquiries = self.inquiries.lock();
-        inquiries.take_if(|next| next.is_empty());
-        inquiries.as_mut().map(std::mem::take)
+    /// Runs rounds until `stop`. It sleeps while there is no inquiry.
+    pub async fn run_inquiries(self: Arc<Self>, stop: CancellationToken) {
+        let rounds = async {
+            loop {
+                self.inquiries.added.notified().await;
+                let round = std::mem::take(&mut *self.inquiries.next.lock());
+                self.run_round(round).await;
+                sleep(ROUND_INTERVAL).await;
+            }
+        };
+        stop.run_until_cancelled(rounds).await;
+    }
+
+    async fn run_round(&self, round: HashMap<u64, Inquiry>) {
+        // A leader that responds to other requests is only slow.
+        let mut silent: BTreeSet<BrokerId> = round.values().filter_map(|one| one.leader).collect();
+        silent.retain(|id| {
+            self.link(*id)
+                .is_none_or(|link| !link.produce.take_has_answered())
+        });
+        let mut groups: BTreeMap<BrokerId, Vec<u64>> = BTreeMap::new();
+        for (group, inquiry) in round {
+            if inquiry.leader.is_none_or(|id| silent.contains(&id)) {
+                for replica in inquiry.replicas {
+                    groups.entry(replica).or_default().push(group);
+                }
+            }
+        }
+        let calls = groups
+            .into_iter()
+            .map(|(id, groups)| self.ask_for_leaders(id, groups));
+        join_all(calls).await;
     }
 
     async fn ask_for_leaders(&self, broker_id: BrokerId, groups: Vec<u64>) {

@@ -1,13 +1,15 @@
 //! Finds the broker that leads a partition, from the cluster image and from leaders that brokers have reported since.
 //! Keeps produce streams and fetch streams to each broker.
 //!
-//! Invariant: a known leader is never replaced by one with a lower leader epoch.
+//! Invariants: a known leader is never replaced by one with a lower leader epoch. While the controllers are absent, no
+//! request fails for want of a leader without the partition's replicas being asked for it.
 
 mod ask;
 mod broker_clock;
 mod bundle;
 mod grid;
 mod inquiry;
+mod leader_response;
 mod link;
 mod route_changes;
 mod stream;
@@ -37,12 +39,14 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 use uuid::Uuid;
 
-pub use ask::{LeaderResponse, PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
+pub use ask::{PartitionRequest, RESPONSE_TIMEOUT, ask_leaders};
 pub use bundle::{BULK_BYTES, StreamBundle, StreamKey};
+pub use leader_response::LeaderResponse;
 pub use route_changes::ChangeCursor;
 pub use stream::{BrokerStream, PendingResponse};
 pub use window::PartitionPermit;
 
+use crate::controller_presence::ControllerPresence;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 use broker_clock::BrokerClock;
@@ -216,7 +220,8 @@ pub struct LeaderRouter {
     links: ArcSwap<Links>,
     /// Leaders that brokers reported and that the image does not show yet, by Raft group.
     hints: RwLock<HashMap<u64, LeaderHint>>,
-    inquiries: Mutex<inquiry::Inquiries>,
+    presence: ControllerPresence,
+    inquiries: inquiry::Inquiries,
     groups: Mutex<GroupIndex>,
     route_changes: RwLock<RouteChanges>,
     produce_bytes_max: usize,
@@ -233,6 +238,7 @@ impl LeaderRouter {
     pub fn new(
         cluster: OwnCluster,
         shards: Shards,
+        presence: ControllerPresence,
         produce_bytes_max: usize,
         metrics: Arc<Metrics>,
     ) -> Self {
@@ -241,7 +247,8 @@ impl LeaderRouter {
             shards,
             links: ArcSwap::default(),
             hints: RwLock::default(),
-            inquiries: Mutex::default(),
+            presence,
+            inquiries: inquiry::Inquiries::default(),
             groups: Mutex::default(),
             route_changes: RwLock::default(),
             produce_bytes_max,
@@ -249,6 +256,10 @@ impl LeaderRouter {
             metrics,
             probe: AtomicUsize::new(0),
         }
+    }
+
+    pub fn presence(&self) -> &ControllerPresence {
+        &self.presence
     }
 
     /// For connections to the services in `image`.
@@ -306,14 +317,18 @@ impl LeaderRouter {
         self.links.load().get(&broker_id).cloned()
     }
 
-    /// The leader according to the image or to a newer hint.
+    /// The leader according to the image or to a newer hint. If neither has one, a search for it begins.
     pub fn leader(&self, partition: &Partition) -> Option<LeaderHint> {
         let known = partition.leader.map(|broker_id| LeaderHint {
             broker_id,
             leader_epoch: partition.leader_epoch.0,
         });
         let hint = self.read_hints().get(&partition.raft_group_id.0).copied();
-        hint.filter(|hint| hint.is_newer_than(partition)).or(known)
+        let leader = hint.filter(|hint| hint.is_newer_than(partition)).or(known);
+        if leader.is_none() {
+            self.search_leader(partition);
+        }
+        leader
     }
 
     /// The Raft groups whose leader or replicas may have changed since `cursor`, for a caller that routes by the image
@@ -398,7 +413,7 @@ impl LeaderRouter {
     }
 
     /// Stores a leader that a broker reported, if it is newer than the known one.
-    pub fn note_leader(&self, raft_group_id: u64, leader: &v1::Leader) {
+    fn note_leader(&self, raft_group_id: u64, leader: &v1::Leader) {
         let hint = LeaderHint {
             broker_id: BrokerId(leader.broker_id),
             leader_epoch: leader.leader_epoch,
@@ -479,6 +494,7 @@ mod tests {
         LeaderRouter::new(
             OwnCluster::default(),
             Shards::default(),
+            ControllerPresence::default(),
             1 << 20,
             Metrics::new(&mut Registry::default()),
         )

@@ -27,7 +27,7 @@ use super::StreamSession;
 use crate::memory::produce::{IN_FLIGHT_BYTES_MAX, ProduceMemory};
 use crate::replica::{Acks, AppendError, AppendFuture, ProduceItem, Replica};
 use crate::replicas::Replicas;
-use crate::rpc::error::{WireError, leader};
+use crate::rpc::error::{WireError, known_leader};
 
 /// Limit for the unanswered requests of a stream. No further request is started once it or `IN_FLIGHT_BYTES_MAX` is
 /// reached.
@@ -252,7 +252,7 @@ async fn finish(
             Started::Refused { replica, error } => failed(
                 replica.group_id().0,
                 Some(&replica),
-                WireError::from(&error),
+                WireError::of(&replica, &error),
             ),
             Started::Waiting { replica, outcome } => match outcome.until(deadline).await {
                 Ok(appended) => v1::PartitionProduceResult {
@@ -260,7 +260,7 @@ async fn finish(
                     base_offset: appended.base_offset.0,
                     log_append_time_ms: appended.log_append_time_ms.unwrap_or(-1),
                     log_start_offset: replica.log_start_offset().0,
-                    leader: replica.leader_hint().as_ref().map(leader),
+                    leader: known_leader(&replica),
                     ..Default::default()
                 },
                 Err(error) => {
@@ -268,7 +268,7 @@ async fn finish(
                     failed(
                         replica.group_id().0,
                         Some(&replica),
-                        WireError::from(&error),
+                        WireError::of(&replica, &error),
                     )
                 }
             },
@@ -312,7 +312,7 @@ fn invalid_acks(
 ) -> v1::ProduceResponse {
     let refused = |partition: v1::PartitionProduce| {
         let message = format!("acks {asked} is not 0, 1 or -1");
-        let error = WireError::new(v1::PartitionError::InvalidBatch, message);
+        let error = WireError::invalid_request(message);
         failed(partition.raft_group_id, None, error)
     };
     v1::ProduceResponse {

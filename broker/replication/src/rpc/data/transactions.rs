@@ -42,7 +42,7 @@ async fn append_marker(
 ) -> Result<Offset, WireError> {
     let marker = marker(asked).ok_or_else(|| {
         let message = format!("producer epoch {} is invalid", asked.producer_epoch);
-        WireError::new(v1::PartitionError::InvalidBatch, message)
+        WireError::invalid_request(message)
     })?;
     let replica = replicas.get(RaftGroupId(asked.raft_group_id));
     let replica = replica.ok_or_else(WireError::unknown_partition)?;
@@ -50,7 +50,7 @@ async fn append_marker(
         if matches!(error, AppendError::NotLeader { .. }) {
             replicas.miss_leader(replica.group_id());
         }
-        WireError::from(&error)
+        WireError::of(&replica, &error)
     })
 }
 
@@ -72,7 +72,7 @@ pub async fn describe_producers(replicas: &Replicas, raft_group_id: u64) -> v1::
         None => Err(WireError::unknown_partition()),
         Some(replica) => {
             let described = replica.describe_producers().await;
-            described.map_err(|error| WireError::from(&error))
+            described.map_err(|error| WireError::of(&replica, &error))
         }
     };
     match described {
@@ -86,6 +86,7 @@ pub async fn describe_producers(replicas: &Replicas, raft_group_id: u64) -> v1::
             error: failed.error.into(),
             error_message: failed.message,
             producers: Vec::new(),
+            leader: failed.leader,
         },
     }
 }

@@ -22,7 +22,7 @@ use super::{FetchContext, MAX_BYTES_MAX, epoch_end};
 use crate::memory::fetch::{FetchReservation, READ_MIN_BYTES};
 use crate::replica::{Isolation, ReadError, ReadRequest, ReadResult, Replica};
 use crate::rpc::data::aborted::without_aborted;
-use crate::rpc::error::{WireError, leader};
+use crate::rpc::error::{WireError, known_leader};
 
 /// Each ends when a partition's records have come from the bucket.
 type Downloads = FuturesUnordered<BoxFuture<'static, ()>>;
@@ -335,13 +335,16 @@ impl<'a> Attempt<'a> {
         read: Result<ReadResult, ReadError>,
     ) -> v1::PartitionFetchResult {
         let (asked, replica) = (&self.start.partitions[part.place], &part.replica);
-        let mut result = match read {
+        match read {
             Ok(mut read) => {
                 self.urgent |= read.diverging.is_some();
                 if !self.start.knows_aborted {
                     read.records = without_aborted(read.records, &read.aborted);
                 }
-                found(asked.raft_group_id, read)
+                v1::PartitionFetchResult {
+                    leader: known_leader(replica),
+                    ..found(asked.raft_group_id, read)
+                }
             }
             Err(error) => {
                 self.urgent |= !matches!(error, ReadError::Tier(_));
@@ -351,7 +354,7 @@ impl<'a> Attempt<'a> {
                 if error.is_beyond_end() {
                     self.beyond_end.push(part.clone());
                 }
-                let mut result = failed(asked.raft_group_id, &WireError::from(&error));
+                let mut result = failed(asked.raft_group_id, &WireError::of(replica, &error));
                 if let ReadError::OffsetOutOfRange {
                     log_start_offset, ..
                 } = error
@@ -363,11 +366,7 @@ impl<'a> Attempt<'a> {
                 }
                 result
             }
-        };
-        if result.leader.is_none() {
-            result.leader = replica.leader_hint().as_ref().map(leader);
         }
-        result
     }
 
     /// Confirms with a majority that a replica still leads before it reports an offset past its log end. Without that
@@ -378,15 +377,13 @@ impl<'a> Attempt<'a> {
     /// 3. The old leader reports the offset as out of range, and the consumer resets its position.
     async fn confirm(&mut self) {
         let ask = |part: Part| async move {
-            (
-                part.place,
-                part.replica.leads_still(part.leader_epoch).await,
-            )
+            let leads = part.replica.leads_still(part.leader_epoch).await;
+            (part, leads)
         };
-        for (place, leads) in join_all(self.beyond_end.drain(..).map(ask)).await {
-            if let Some(result) = self.partitions.get_mut(place).filter(|_| !leads) {
+        for (part, leads) in join_all(self.beyond_end.drain(..).map(ask)).await {
+            if let Some(result) = self.partitions.get_mut(part.place).filter(|_| !leads) {
                 let error = ReadError::NotLeader { leader: None };
-                *result = failed(result.raft_group_id, &WireError::from(&error));
+                *result = failed(result.raft_group_id, &WireError::of(&part.replica, &error));
             }
         }
     }

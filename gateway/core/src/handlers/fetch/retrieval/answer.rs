@@ -39,9 +39,7 @@ impl Retrieval<'_> {
         }
         for result in response.partitions {
             let group = result.raft_group_id;
-            if let Some(leader) = &result.leader {
-                self.services.router.note_leader(group, leader);
-            }
+            self.services.router.note_response(&result);
             let Some(wanted) = self
                 .by_group
                 .get(&group)

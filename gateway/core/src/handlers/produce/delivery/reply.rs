@@ -65,12 +65,7 @@ impl Delivery {
             let slot = &mut self.topics[*topic].slots[*at];
             match results.remove(&slot.raft_group_id) {
                 Some(result) => {
-                    if let Some(leader) = &result.leader {
-                        self.context
-                            .services
-                            .router
-                            .note_leader(slot.raft_group_id, leader);
-                    }
+                    self.context.services.router.note_response(&result);
                     slot.error = produce_error(result.error());
                     if result.error() == PartitionError::TransactionUnconfirmed
                         && let Some(unconfirmed) = &mut slot.unconfirmed
