@@ -262,6 +262,11 @@ impl SharePartition {
     /// `is_new`: the coordinator does not have this start offset.
     pub(super) fn loaded(&self, window: DeliveryWindow, is_new: bool) {
         let mut state = self.lock();
+        assert!(
+            state.window.is_none(),
+            "it is loaded again after change {}",
+            state.sequence
+        );
         (state.window, state.sequence) = (Some(window), is_new.into());
         state.wake_sessions();
         self.changed.notify_one();

@@ -215,6 +215,7 @@ impl DeliveryWindow {
             };
             let delivery_count = delivery_count.saturating_add(1);
             self.update(offsets.clone(), |run| {
+                assert_eq!(run.state, State::Available, "{offsets:?} are acquired");
                 let (holder, until) = (holder.clone(), now + rules.lock_duration);
                 (run.state, run.delivery_count) =
                     (State::Acquired { holder, until }, delivery_count);
@@ -336,6 +337,12 @@ impl DeliveryWindow {
     pub fn bury(&mut self, dead: &[DeadRecords], end: i64) {
         for one in dead {
             self.update(one.offsets.start..one.offsets.end.min(end), |run| {
+                assert_eq!(
+                    run.state,
+                    State::Dead(one.cause),
+                    "{:?} are buried",
+                    one.offsets
+                );
                 run.state = match one.cause {
                     DeadLetterCause::Exhausted => State::GivenUp,
                     _ => State::Finished,
@@ -435,7 +442,7 @@ impl DeliveryWindow {
     fn finish(&mut self, offsets: Range<i64>) {
         if !offsets.is_empty() {
             self.update(offsets, |run| {
-                if !matches!(run.state, State::Dead(_)) {
+                if !run.state.is_dead() {
                     run.state = State::Finished;
                 }
             });
@@ -469,9 +476,20 @@ impl DeliveryWindow {
                 self.runs.insert(at, rest);
             }
         }
-        self.runs
-            .range_mut(offsets)
-            .for_each(|(_, run)| change(run));
+        for (first, run) in self.runs.range_mut(offsets) {
+            let (was_finished, was_dead) = (run.state == State::Finished, run.state.is_dead());
+            change(run);
+            if was_finished {
+                assert_eq!(run.state, State::Finished, "offset {first} was finished");
+            }
+            if was_dead {
+                assert!(
+                    !run.state.may_be_delivered(),
+                    "offset {first} was dead, and is {:?}",
+                    run.state
+                );
+            }
+        }
     }
 
     /// Moves the start over finished offsets.
@@ -481,6 +499,7 @@ impl DeliveryWindow {
             .first_entry()
             .filter(|first| first.get().state == State::Finished)
         {
+            assert_eq!(*first.key(), self.start, "the start passes a gap");
             self.start = first.remove().end;
         }
     }
@@ -498,6 +517,9 @@ impl DeliveryWindow {
         self.advance();
         let mut joined: Vec<(i64, Run)> = Vec::with_capacity(self.runs.len());
         for (first, run) in std::mem::take(&mut self.runs) {
+            let expected = joined.last().map_or(self.start, |(_, last)| last.end);
+            assert_eq!(first, expected, "runs overlap, or have a gap");
+            assert!(first < run.end, "the run at {first} ends at {}", run.end);
             match joined.last_mut() {
                 Some((_, last))
                     if last.state == run.state
@@ -515,6 +537,18 @@ impl DeliveryWindow {
 }
 
 impl State {
+    fn is_dead(&self) -> bool {
+        matches!(self, State::Dead(_))
+    }
+
+    /// Now or later.
+    fn may_be_delivered(&self) -> bool {
+        matches!(
+            self,
+            State::Available | State::Acquired { .. } | State::Paused { .. }
+        )
+    }
+
     fn after(now: Instant, pause: Duration) -> State {
         match pause.is_zero() {
             true => State::Available,
@@ -525,6 +559,10 @@ impl State {
 
 impl Run {
     fn release(&mut self, now: Instant, rules: &ShareRules) {
+        assert!(
+            matches!(self.state, State::Acquired { .. }),
+            "{self:?} has no lock"
+        );
         self.state = if self.delivery_count < rules.delivery_count_limit {
             State::after(now, rules.pause_after(self.delivery_count))
         } else if rules.has_dead_letters {

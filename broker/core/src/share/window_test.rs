@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::consumer_group::config::ShareRules;
+use chronik_proto::v1;
 use chronik_proto::v1::DeadLetterCause::{Exhausted, Rejected};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -361,4 +362,63 @@ fn dead_records_outlast_leaders_and_retention_and_hold_the_group_back() {
     queue.window.bury(&dead, i64::MAX);
     assert_eq!((queue.start(), queue.window.take_given_up()), (20, 1));
     assert_eq!(queue.fetch("a", 10), "20..30 x1");
+}
+
+/// Begins with any stored state, and changes the group's rules on the way. The model above has neither.
+fn drain_from_any_state(seed: u64) {
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut queue = Queue::new();
+    let range = |_| v1::ShareRange {
+        offset_count: random.random_range(0..10),
+        is_finished: random.random_bool(0.3),
+        delivery_count: [0, 1, 7, u32::MAX][random.random_range(0..4)],
+        dead_letter: random.random_range(-1..4),
+        pause_ms: random.random_range(0..2) * 5_000,
+    };
+    let ranges = Vec::from_iter((0..8).map(range));
+    queue.window = DeliveryWindow::new(0, &ranges, queue.now);
+    let (mut dead, mut start) = (Vec::new(), 0);
+    for _ in 0..20_000 {
+        let member = ["a", "b"][random.random_range(0..2)];
+        let first = random.random_range(start - 2..100.min(start + 30));
+        match random.random_range(0..100) {
+            0..20 => {
+                let acquired = queue.acquire(member, random.random_range(1..25), random.random());
+                if random.random_bool(0.2) {
+                    queue.window.take_back(&holder(member), &acquired);
+                }
+            }
+            20..25 => queue.wait(10),
+            // Requests come between the search for dead records and the commit of their letters.
+            25..30 if dead.is_empty() => dead = queue.window.dead(random.random_range(1..20)),
+            25..30 => queue.window.bury(&std::mem::take(&mut dead), first + 10),
+            30 => _ = queue.window.skip_to(first),
+            31 => {
+                queue.reload();
+                dead.clear();
+            }
+            32..35 => {
+                queue.rules.has_dead_letters = random.random();
+                queue.rules.delivery_count_limit = random.random_range(2..6);
+                queue.rules.record_locks_max = random.random_range(1..60);
+                queue.rules.backoff = Duration::from_secs(random.random_range(0..2));
+            }
+            _ => {
+                let what = [Finish, Reject, Release, Renew][random.random_range(0..4)];
+                // The member may not hold these records.
+                let _ = queue.say(member, first..first + random.random_range(1..4), what);
+            }
+        }
+        assert!(queue.start() >= start, "seed {seed}");
+        start = queue.start();
+        if start == 100 {
+            return;
+        }
+    }
+    panic!("seed {seed}: stuck at {:?}", queue.window);
+}
+
+#[test]
+fn no_stored_state_fails_an_assertion_or_holds_the_group_back() {
+    (0..100).for_each(drain_from_any_state);
 }

@@ -7,6 +7,7 @@ mod brokers;
 mod controllers;
 mod decisions;
 mod former_folders;
+mod invariants;
 mod mirrors;
 mod reassignment;
 mod reports;
@@ -49,7 +50,9 @@ pub(crate) fn apply_observed(
         revision: state.next_revision(),
         ..Default::default()
     };
+    let before = invariants::IdCounters::of(state);
     let outcome = run(state, command, &mut change);
+    invariants::assert_command(before, state, &change, &outcome);
     mirrors::forget_deleted(&state.image, &mut change);
     since_restore::forget_deleted(&state.image, &mut change);
     decisions::record_deletions(&state.image, &mut change);

@@ -299,6 +299,16 @@ impl Changed {
         for ((topic_id, index), mut next) in self.0 {
             let stored = image.topic(topic_id).and_then(|t| t.partition(index));
             if let Some(stored) = stored.filter(|stored| **stored != next) {
+                // Only a leader's report ends a move, and changes who leads.
+                let group = stored.raft_group_id;
+                for broker_id in stored.brokers() {
+                    assert!(
+                        next.replica_on(broker_id).is_some(),
+                        "{group:?} loses its replica on broker {broker_id}"
+                    );
+                }
+                assert_eq!(next.leader, stored.leader, "{group:?} gets another leader");
+                assert_eq!(next.isr, stored.isr, "{group:?} gets another ISR");
                 next.partition_epoch = following(stored);
                 change.partitions.push((topic_id, next));
             }

@@ -106,6 +106,20 @@ fn decide(
     if next == *partition {
         return (outcome, None);
     }
+    let (group, epoch) = (next.raft_group_id, next.leader_epoch);
+    assert!(
+        epoch >= partition.leader_epoch,
+        "{group:?} goes back to {epoch:?}"
+    );
+    assert!(
+        next.isr.contains(&reporter),
+        "leader {reporter} of {group:?} is not in {:?}",
+        next.isr
+    );
+    assert!(
+        next.replica_on(reporter).is_some(),
+        "leader {reporter} of {group:?} has no replica"
+    );
     next.partition_epoch = following(partition);
     (outcome, Some(next))
 }

@@ -90,6 +90,15 @@ impl AssignedGroup {
             Change::Share(partition, Some(state)) => _ = self.shares.insert(partition, state),
             Change::Share(partition, None) => _ = self.shares.remove(&partition),
         }
+        let (instances, members) = (self.instances.len(), self.members.len());
+        assert!(
+            instances <= members,
+            "{members} members have {instances} instance ids"
+        );
+        if members == 0 {
+            assert_eq!(self.holders.len(), 0, "partitions are held without members");
+            self.subscriptions.assert_empty();
+        }
     }
 
     /// Kafka's name of the state.
@@ -163,6 +172,7 @@ impl AssignedGroup {
         let subscribers: Vec<_> = members.iter().zip(indexes).map(subscriber).collect();
         let partition_count = |topic| view.partition_count(topic);
         let targets = (self.assignor()).assign(&subscriptions, &subscribers, &partition_count);
+        assert_eq!(targets.len(), members.len(), "each member has one target");
         let changed = members.into_iter().zip(targets);
         changed
             .filter(|((_, member), target)| member.target != *target)
@@ -179,13 +189,16 @@ impl AssignedGroup {
     ) -> Holding {
         let nothing = Partitions::new();
         let is_shared = self.kind == GroupKind::Share;
-        member.holding.next(&ReconcileContext {
+        let context = ReconcileContext {
             target: &member.target,
             assignment_epoch: self.assignment_epoch,
             is_subscribed: &self.subscriptions.has_topic(&member.profile, view),
             owned: if is_shared { Some(&nothing) } else { owned },
             is_held: &|partition| !is_shared && self.holders.contains_key(partition),
-        })
+        };
+        let next = member.holding.next(&context);
+        member.holding.assert_step(&next, &context);
+        next
     }
 
     /// Whether another member still holds a partition of the member's target.

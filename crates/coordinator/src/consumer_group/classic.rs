@@ -4,6 +4,7 @@
 //! Invariant: members get their assignments only after these are written to the log. Every waiting call is answered
 //! exactly once, or dropped together with its group.
 
+mod invariants;
 mod join;
 pub mod member;
 mod messages;

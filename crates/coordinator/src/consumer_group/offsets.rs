@@ -113,6 +113,7 @@ impl Offsets {
         if !left.is_empty() {
             self.pending_by_partition.insert(key, left);
         }
+        self.assert_indexed();
     }
 
     /// Applies the outcome of an append, as `StateMachine::settle` describes it.
@@ -147,12 +148,27 @@ impl Offsets {
                 .pending_by_partition
                 .get_mut(&key)
                 .expect("it was added with the offset");
-            others.remove(&pending);
+            let was_listed = others.remove(&pending);
+            assert!(
+                was_listed,
+                "{pending:?} was not listed for {topic}-{partition}"
+            );
             if others.is_empty() {
                 self.pending_by_partition.remove(&key);
             }
         }
+        self.assert_indexed();
         offsets
+    }
+
+    /// A partition that stayed in the index would have an unstable offset for ever.
+    fn assert_indexed(&self) {
+        let (transactions, partitions) = (self.pending.len(), self.pending_by_partition.len());
+        assert_eq!(
+            transactions == 0,
+            partitions == 0,
+            "{transactions} transactions have {partitions} pending partitions"
+        );
     }
 
     /// Partitions whose offsets have expired: at their own expiry time, if they have one. Otherwise `retention_ms`
@@ -177,7 +193,12 @@ impl Offsets {
 
     /// Whether nothing but these expired offsets is left.
     pub fn are_all(&self, expired: &[(String, i32)]) -> bool {
-        self.pending.is_empty() && expired.len() == self.iter().count()
+        let (expired, count) = (expired.len(), self.iter().count());
+        assert!(
+            expired <= count,
+            "{expired} of {count} offsets have expired"
+        );
+        self.pending.is_empty() && expired == count
     }
 }
 

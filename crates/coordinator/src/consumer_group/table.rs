@@ -209,7 +209,8 @@ impl GroupTable {
             return;
         };
         if let Some(moment) = entry.timer {
-            self.timers.remove(&(moment, id.clone()));
+            let was_armed = self.timers.remove(&(moment, id.clone()));
+            assert!(was_armed, "group '{id}' had no timer at {moment:?}");
         }
         if !entry.offsets.is_empty() {
             self.entry(id).offsets = entry.offsets;

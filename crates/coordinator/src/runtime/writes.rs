@@ -133,6 +133,7 @@ impl Writes {
     }
 
     fn push_batch(&mut self, records: Vec<Record>, transactional: Option<Transactional>) {
+        assert!(!records.is_empty(), "the batch at {} is empty", self.next);
         let size_bytes = records.iter().map(Record::size_bytes_max).sum();
         self.waiting_bytes += size_bytes;
         self.next = self.next.plus(records.len() as i64);
@@ -145,6 +146,11 @@ impl Writes {
 
     /// Calls `release` when everything so far is committed. Records from `own` on are those of the caller.
     pub fn wait(&mut self, own: Offset, release: Box<dyn FnOnce(Written) + Send>) {
+        assert!(
+            own <= self.next,
+            "a step began at {own}, past the end {}",
+            self.next
+        );
         match self.committed == self.next {
             true => release(Ok(())),
             false => self.answers.push_back(Answer {
@@ -201,15 +207,23 @@ impl Writes {
             round.push(plain);
         }
         self.waiting_bytes -= size_bytes;
+        assert!(end > self.committed, "the round at {end} is empty");
+        assert!(
+            end <= self.next,
+            "a round ends at {end}, past the end {}",
+            self.next
+        );
+        if self.batches.is_empty() {
+            assert_eq!(end, self.next, "records are in no batch");
+            assert_eq!(self.waiting_bytes, 0, "bytes wait without a batch");
+        }
         self.in_flight = Some(end);
         Some(round)
     }
 
     /// The round that was taken last is in the log.
     pub fn appended(&mut self, outcome: Outcome) {
-        let Some(end) = self.in_flight.take() else {
-            return;
-        };
+        let end = self.in_flight.take().expect("a round was taken");
         self.committed = end;
         while let Some(answer) = self.answers.pop_front_if(|answer| answer.own.end <= end) {
             (answer.release)(match outcome {

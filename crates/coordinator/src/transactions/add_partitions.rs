@@ -76,6 +76,15 @@ impl TransactionTable {
             return Decision::answer(Ok(Partitions::new()));
         }
         if let Some(outcome) = self.outcome(id) {
+            assert_eq!(
+                next.previous, None,
+                "'{id}' would lose the markers of a third transaction"
+            );
+            assert!(
+                outcome.version >= EPOCH_PER_TRANSACTION,
+                "'{id}' overlaps a transaction of version {}",
+                outcome.version
+            );
             next.previous = Some(Box::new(outcome));
         }
         next.version = request.version;

@@ -3,15 +3,17 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use chronik_types::epoch::ProducerEpoch;
+use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::config::TransactionConfig;
-use super::record::parse_value;
+use super::record::{parse_value, record};
 use super::script_test::Script;
 use super::table::TransactionTable;
-use super::transaction::{Status, Transaction, merge};
+use super::transaction::{LAST_EPOCH, Outcome, Status, Transaction, merge};
 use crate::runtime::batch::Record;
 use crate::runtime::{Moment, Now, StateMachine};
 
@@ -49,6 +51,28 @@ fn resolved(command: &str, table: &TransactionTable) -> String {
     command
         .replace("current", &format!("{id}/{epoch}"))
         .replace("late", &format!("{id}/{}", (epoch - 1).max(0)))
+}
+
+/// A record with fields that need not fit each other, as another writer or a damaged log could leave it.
+fn any_record() -> impl Strategy<Value = Record> {
+    let epoch = prop_oneof![0i16..3, LAST_EPOCH.0 - 1..=i16::MAX];
+    let fields = (any::<Index>(), epoch, -1i64..3, 0u32..3, any::<[bool; 2]>());
+    fields.prop_map(|(status, epoch, next_id, version, [is_a, has_previous])| {
+        let mut stored = Transaction::new(ProducerId(1), 60_000, 0);
+        stored.producer.epoch = ProducerEpoch(epoch);
+        stored.status = *status.get(&Status::ALL);
+        (stored.next_producer_id, stored.version) = (ProducerId(next_id), version);
+        stored.previous = has_previous.then(|| {
+            Box::new(Outcome {
+                producer: stored.producer,
+                is_commit: true,
+                version,
+                partitions: [("t".to_owned(), [0].into())].into(),
+                image_revisions: 7..=7,
+            })
+        });
+        record(if is_a { "a" } else { "b" }, Some(&stored))
+    })
 }
 
 /// Removes records that have a successor with the same key, below `clean_until`.
@@ -126,6 +150,25 @@ proptest! {
             expected.2 = found.2.into_iter().chain(expected.2).min();
         }
         prop_assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn no_stored_record_fails_an_assertion_or_keeps_an_id_for_ever(
+        log in proptest::collection::vec(any_record(), 1..5),
+        commands in proptest::collection::vec(command(), 0..30),
+    ) {
+        let mut script = Script::new();
+        script.log = log;
+        script.step("move 0");
+        let last = ["marked", "marked", "wait 604800000"].repeat(3);
+        for command in commands.iter().map(String::as_str).chain(last) {
+            if command != "marked" {
+                script.step(&resolved(command, &script.table));
+            } else if let Some(ending) = script.table.next_ending(Offset::ZERO, Offset(i64::MAX)) {
+                script.step(&format!("marked {}", ending.transactional_id));
+            }
+        }
+        prop_assert_eq!(known(&script.table), (Vec::new(), Vec::new(), None));
     }
 
     /// A successful end of a transaction is final: no later request changes what its markers say.

@@ -146,8 +146,16 @@ impl TransactionTable {
 
     /// The first transaction that was decided at or after `from` and before `committed`, and is not complete.
     pub fn next_ending(&self, from: Offset, committed: Offset) -> Option<Ending> {
-        let (_, id) = self.endings.range(from..committed).next()?;
-        self.ending(id)
+        let (decided_at, id) = self.endings.range(from..committed).next()?;
+        let ending = self
+            .ending(id)
+            .expect("an ending is removed with its entry");
+        assert_eq!(ending.decided_at, *decided_at, "'{id}' has another ending");
+        assert!(
+            !ending.outcomes.is_empty(),
+            "'{id}' ends nothing at {decided_at}"
+        );
+        Some(ending)
     }
 
     /// Adds partitions to an open transaction if its last record covers them, and returns whether it has. A record
@@ -224,15 +232,17 @@ impl TransactionTable {
         let due = self.deadlines.iter();
         due.take_while(|(deadline, _)| *deadline <= now.moment)
             .take(DUE_MAX)
-            .filter_map(|(_, id)| {
-                let transaction = self.get(id)?;
-                Some(match transaction.status {
+            .map(|(_, id)| {
+                let transaction = self.get(id).expect("a deadline is removed with its entry");
+                let status = transaction.status;
+                assert!(!status.is_ending(), "'{id}' expires in {status:?}");
+                match status {
                     Status::Ongoing => {
                         tracing::info!(transactional_id = %id, "transaction timed out");
                         record(id, Some(&transaction.timed_out(now.wall_ms)))
                     }
                     _ => record(id, None),
-                })
+                }
             })
             .collect()
     }
@@ -243,7 +253,11 @@ impl TransactionTable {
             self.endings.remove(&decided_at);
         }
         if let Some(deadline) = entry.deadline {
-            self.deadlines.remove(&(deadline, id));
+            let was_listed = self.deadlines.remove(&(deadline, id));
+            assert!(
+                was_listed,
+                "'{transactional_id}' was not due at {deadline:?}"
+            );
         }
         Some(entry)
     }
@@ -292,7 +306,21 @@ impl TransactionTable {
             deadline,
             first_image_revision,
         };
-        self.by_id.insert(id, entry);
+        let replaced = self.by_id.insert(id, entry);
+        assert!(
+            replaced.is_none(),
+            "the record at {written_at} replaces {replaced:?}"
+        );
+        let (deadlines, endings, ids) =
+            (self.deadlines.len(), self.endings.len(), self.by_id.len());
+        assert!(
+            deadlines <= ids,
+            "{ids} transactional ids have {deadlines} deadlines"
+        );
+        assert!(
+            endings <= ids,
+            "{ids} transactional ids have {endings} endings"
+        );
     }
 }
 
@@ -327,6 +355,11 @@ impl StateMachine for TransactionTable {
     }
 
     fn loaded(&mut self, now: Now) {
+        assert_eq!(
+            self.deadlines.first(),
+            None,
+            "a deadline ran during the load"
+        );
         self.set_time(now);
         // The log may have held far more ids than are left.
         self.by_id.shrink_to_fit();

@@ -144,6 +144,18 @@ impl Transaction {
 
     /// The next producer: the next epoch, or `new_id` if the epochs are used up.
     pub fn with_next_producer(&self, new_id: ProducerId, is_same_producer: bool) -> Transaction {
+        let status = self.status;
+        assert_ne!(
+            status,
+            Status::Ongoing,
+            "{:?} loses its epoch, but not its transaction",
+            self.producer
+        );
+        assert!(
+            !status.is_ending(),
+            "{:?} is replaced in {status:?}",
+            self.producer
+        );
         let last_epoch = match is_same_producer {
             true => self.producer.epoch.min(LAST_EPOCH),
             false => NO_EPOCH,
@@ -160,6 +172,7 @@ impl Transaction {
     }
 
     fn replace_producer_id(&mut self, new_id: ProducerId) {
+        assert_ne!(new_id, NO_PRODUCER, "{:?} has no successor", self.producer);
         self.previous_producer_id = self.producer.id;
         self.producer = ProducerIdAndEpoch {
             id: new_id,
@@ -198,6 +211,12 @@ impl Transaction {
         new_id: ProducerId,
         now_ms: i64,
     ) -> Transaction {
+        assert_eq!(
+            self.status,
+            Status::Ongoing,
+            "{:?} has no transaction to decide",
+            self.producer
+        );
         let mut next = Transaction {
             status: match is_commit {
                 true => Status::PrepareCommit,
@@ -233,8 +252,14 @@ impl Transaction {
 
     /// Every partition has its marker.
     pub fn completed(&self, now_ms: i64) -> Transaction {
+        let status = self.status;
+        assert!(
+            status.is_ending(),
+            "{:?} completes a transaction in {status:?}",
+            self.producer
+        );
         let mut next = Transaction {
-            status: match self.status {
+            status: match status {
                 Status::PrepareCommit => Status::CompleteCommit,
                 _ => Status::CompleteAbort,
             },

@@ -269,7 +269,7 @@ impl LogState {
             self.ready_next
         );
         self.was_cut = true;
-        let keep = next.saturating_sub(self.tail_first) as usize;
+        let keep = (next - self.tail_first) as usize;
         let mut bytes = 0;
         while self.tail.len() > keep {
             bytes += self

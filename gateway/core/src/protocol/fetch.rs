@@ -150,10 +150,7 @@ impl Pieces {
     fn finish(mut self, has_error: bool) -> Response {
         self.cut();
         let mut first = self.first.unwrap_or_default();
-        set_size(
-            &mut first,
-            self.finished_size.saturating_sub(super::frame::SIZE_PREFIX),
-        );
+        set_size(&mut first, self.finished_size - super::frame::SIZE_PREFIX);
         let mut pieces = Vec::with_capacity(self.finished.len().saturating_add(1));
         pieces.push(first.freeze());
         pieces.append(&mut self.finished);

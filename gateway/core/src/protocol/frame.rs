@@ -92,7 +92,7 @@ pub fn begin_response(correlation_id: i32, flexible_header: bool) -> BytesMut {
 
 /// Finishes a response that is in one buffer: writes its size.
 pub fn finish_response(mut out: BytesMut, has_error: bool) -> Response {
-    let size = out.len().saturating_sub(SIZE_PREFIX);
+    let size = out.len() - SIZE_PREFIX;
     set_size(&mut out, size);
     Response {
         pieces: vec![out.freeze()],

@@ -140,6 +140,34 @@ impl Holding {
         epoch == self.epoch || since.is_some_and(|since| (*since..self.epoch).contains(&epoch))
     }
 
+    /// The rules that give a partition one owner. They judge only the step, because loaded holdings may overlap.
+    pub fn assert_step(&self, next: &Holding, around: &ReconcileContext<'_>) {
+        for gained in next.partitions().filter(|one| !self.has(one)) {
+            assert!(
+                !(around.is_held)(gained),
+                "{gained:?} is held by another member"
+            );
+            assert!(
+                around.target.contains(gained),
+                "{gained:?} is not in the member's target"
+            );
+        }
+        for lost in self.partitions().filter(|one| !next.has(one)) {
+            let is_released = around.owned.is_some_and(|owned| !owned.contains(lost));
+            assert!(is_released, "the client may still own {lost:?}");
+        }
+        if !next.revoking.is_empty() {
+            assert_eq!(
+                next.epoch, self.epoch,
+                "the epoch changes during a revocation"
+            );
+        }
+    }
+
+    fn has(&self, partition: &TopicPartition) -> bool {
+        self.assigned.contains_key(partition) || self.revoking.contains_key(partition)
+    }
+
     pub fn next(&self, around: &ReconcileContext<'_>) -> Holding {
         let owns_any = |partitions: &Held| match around.owned {
             Some(owned) => partitions.keys().any(|partition| owned.contains(partition)),

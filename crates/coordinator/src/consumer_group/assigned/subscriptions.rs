@@ -103,6 +103,20 @@ impl Subscriptions {
         }
     }
 
+    /// For a group without members: each `add` was taken back.
+    pub fn assert_empty(&self) {
+        assert_eq!(
+            self.names.first_key_value(),
+            None,
+            "a topic has no subscriber"
+        );
+        assert_eq!(
+            self.regexes.keys().next(),
+            None,
+            "a pattern has no subscriber"
+        );
+    }
+
     pub fn has_regex(&self, regex: &str) -> bool {
         self.regexes.contains_key(regex)
     }

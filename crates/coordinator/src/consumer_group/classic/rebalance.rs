@@ -85,6 +85,12 @@ impl<W> ClassicGroup<W> {
     }
 
     pub(super) fn enter(&mut self, now: Now, state: GroupState) {
+        let before = self.state;
+        assert!(
+            before.may_become(state),
+            "generation {} goes from {before:?} to {state:?}",
+            self.generation
+        );
         self.state = state;
         self.state_changed_wall_ms = now.wall_ms;
     }

@@ -169,6 +169,7 @@ impl GroupTable {
             }
         }
         if let Some(Group::Classic(group)) = self.get(id) {
+            group.assert_invariants(id);
             self.arm(id, group.next_deadline());
         }
         failure

@@ -29,9 +29,12 @@ impl GroupTable {
             return;
         }
         if let Some(later) = entry.timer.replace(deadline) {
-            self.timers.remove(&(later, id.to_owned()));
+            let was_armed = self.timers.remove(&(later, id.to_owned()));
+            assert!(was_armed, "group '{id}' had no timer at {later:?}");
         }
         self.timers.insert((deadline, id.to_owned()));
+        let (timers, groups) = (self.timers.len(), self.groups.len());
+        assert!(timers <= groups, "{groups} groups have {timers} timers");
     }
 
     /// Restarts a member's session. `rebalance` returns its new rebalance deadline, given the one that would begin now.
@@ -87,13 +90,15 @@ impl GroupTable {
             .first()
             .is_some_and(|(moment, _)| *moment <= now.moment)
         {
-            due.extend(self.timers.pop_first().map(|(_, id)| id));
+            due.extend(self.timers.pop_first());
         }
-        for id in due {
-            let Some(entry) = self.groups.get_mut(&id) else {
-                continue;
-            };
-            entry.timer = None;
+        for (moment, id) in due {
+            let entry = self
+                .groups
+                .get_mut(&id)
+                .expect("a timer is removed with its group");
+            let timer = entry.timer.take();
+            assert_eq!(timer, Some(moment), "group '{id}' has another timer");
             match &mut entry.group {
                 Group::Classic(group) => {
                     let mut effects = Vec::new();

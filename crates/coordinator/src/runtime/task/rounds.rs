@@ -40,6 +40,7 @@ where
         };
         let encoded = batches.iter().map(encode).collect();
         let outcomes = self.log.append(epoch, encoded).await;
+        assert_eq!(outcomes.len(), batches.len(), "each batch has one outcome");
         batches.into_iter().zip(outcomes).collect()
     }
 

@@ -1,0 +1,72 @@
+//! What holds for a classic group between two steps.
+//!
+//! Invariant: these conditions follow from the state machine alone. A stored record may name any leader, protocol and
+//! instance ids, so nothing is asserted about those.
+
+use super::{ClassicGroup, GroupState};
+
+impl<W> ClassicGroup<W> {
+    /// For after a step whose effects are all carried out. It visits each member once, as `next_deadline` does.
+    pub fn assert_invariants(&self, id: &str) {
+        let (state, count) = (self.state, self.members.len());
+        let is_preparing = state == GroupState::PreparingRebalance;
+        let is_completing = state == GroupState::CompletingRebalance;
+        match state {
+            GroupState::Empty => assert_eq!(count, 0, "group '{id}' is empty"),
+            GroupState::PreparingRebalance => {}
+            GroupState::CompletingRebalance | GroupState::Stable => {
+                assert_ne!(count, 0, "group '{id}' has no members in {state:?}");
+            }
+        }
+        // Every rebalance ends.
+        let deadline = self.join_deadline;
+        assert_eq!(
+            deadline.is_some(),
+            is_preparing,
+            "group '{id}' has the join deadline {deadline:?} in {state:?}"
+        );
+        if is_completing {
+            assert!(
+                self.sync_deadline.is_some(),
+                "group '{id}' has no sync deadline"
+            );
+        }
+        if self.initial_rebalance.is_some() {
+            assert!(is_preparing, "group '{id}' delays a rebalance in {state:?}");
+        }
+        // Every call gets a response, and every member either waits for one or can time out.
+        for (member_id, member) in &self.members {
+            if member.awaiting_join.is_some() {
+                assert!(
+                    is_preparing,
+                    "'{member_id}' of group '{id}' waits to join in {state:?}"
+                );
+            }
+            if member.awaiting_sync.is_some() {
+                assert!(
+                    is_completing,
+                    "'{member_id}' of group '{id}' waits to sync in {state:?}"
+                );
+            }
+            if member.deadline.is_none() {
+                assert!(
+                    member.is_awaiting(),
+                    "'{member_id}' of group '{id}' never times out"
+                );
+            }
+        }
+    }
+}
+
+impl GroupState {
+    /// The arrows in the drawing of `ClassicGroup`.
+    pub(super) fn may_become(self, next: GroupState) -> bool {
+        match next {
+            GroupState::PreparingRebalance => self != GroupState::PreparingRebalance,
+            GroupState::Empty | GroupState::CompletingRebalance => {
+                self == GroupState::PreparingRebalance
+            }
+            GroupState::Stable => self == GroupState::CompletingRebalance,
+        }
+    }
+}
