@@ -1,5 +1,6 @@
 //! Whether the controllers can decide anything at present. The calls of the gateway's session fail while they are down,
 //! frozen or without a leader. A leader that has lost its quorum still answers those, so a long wait starts a probe.
+//! So does a partition without a leader, since such controllers could not record a new one.
 //!
 //! Invariant: producers and consumers do not wait for absent controllers. A request that waited would hold up all later
 //! ones of its connection.
@@ -11,7 +12,7 @@ use std::time::Duration;
 use chronik_client::{ControllerClient, Member, Registered, Sessions, call_error};
 use chronik_proto::v1::AllocateProducerIdsRequest;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -21,12 +22,15 @@ use crate::error::CallError;
 const PROBE_AFTER: Duration = Duration::from_millis(500);
 /// Controllers that take longer to commit a probe count as absent until they have.
 const COMMIT_MAX: Duration = Duration::from_secs(2);
+/// Least time from a probe to one that only a suspicion starts.
+const SUSPICION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Cheap to clone; all clones share it. The controllers count as present until a call has failed.
 #[derive(Clone, Default)]
 pub struct ControllerPresence {
     signs: Arc<watch::Sender<Signs>>,
     long_wait: Arc<Notify>,
+    suspicion: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -53,6 +57,15 @@ impl Signs {
 impl ControllerPresence {
     pub fn is_absent(&self) -> bool {
         self.signs.borrow().is_absent()
+    }
+
+    /// Like `is_absent`, for a caller that misses a decision of the controllers. If they seem present, a probe follows.
+    pub fn check_absent(&self) -> bool {
+        let is_absent = self.is_absent();
+        if !is_absent {
+            self.suspicion.notify_one();
+        }
+        is_absent
     }
 
     pub async fn until_absent(&self, wanted: bool) {
@@ -83,7 +96,8 @@ impl ControllerPresence {
         }
     }
 
-    /// After each long wait, has the controllers commit the most harmless change: one producer id. Runs until dropped.
+    /// After a long wait or a suspicion, has the controllers commit the most harmless change: one producer id. Runs
+    /// until dropped.
     pub async fn probe(self, controllers: ControllerClient) {
         let set_late = |is_late| {
             self.signs
@@ -91,8 +105,16 @@ impl ControllerPresence {
         };
         let allocate =
             || controllers.allocate_producer_ids(AllocateProducerIdsRequest { count: 1 });
+        let mut suspicions_from = Instant::now();
         loop {
-            self.long_wait.notified().await;
+            let suspected = async {
+                sleep_until(suspicions_from).await;
+                self.suspicion.notified().await;
+            };
+            tokio::select! {
+                () = self.long_wait.notified() => {}
+                () = suspected => {}
+            }
             let committed = async {
                 while !matches!(allocate().await, Ok(_) | Err(CallError::Refused(_))) {
                     sleep(PROBE_AFTER).await;
@@ -100,6 +122,7 @@ impl ControllerPresence {
             };
             noting_delay(committed, COMMIT_MAX, || set_late(true)).await;
             set_late(false);
+            suspicions_from = Instant::now() + SUSPICION_INTERVAL;
         }
     }
 

@@ -264,7 +264,7 @@ impl SharePartition {
         let mut state = self.lock();
         assert!(
             state.window.is_none(),
-            "it is loaded again after change {}",
+            "the share partition is loaded again after change {}",
             state.sequence
         );
         (state.window, state.sequence) = (Some(window), is_new.into());

@@ -161,7 +161,7 @@ fn acknowledgements(batches: &[v1::AcknowledgementBatch]) -> Result<Acknowledgem
 
 fn result(replicas: &Replicas, raft_group_id: u64, answer: Answer) -> v1::PartitionShareResult {
     let replica = replicas.get(RaftGroupId(raft_group_id));
-    // The result names the leader with either of its two errors, and without any.
+    // The result always names the leader.
     let mut result = v1::PartitionShareResult {
         raft_group_id,
         leader: replica.as_deref().and_then(known_leader),

@@ -215,7 +215,11 @@ impl DeliveryWindow {
             };
             let delivery_count = delivery_count.saturating_add(1);
             self.update(offsets.clone(), |run| {
-                assert_eq!(run.state, State::Available, "{offsets:?} are acquired");
+                assert_eq!(
+                    run.state,
+                    State::Available,
+                    "{offsets:?} are acquired, but were not available"
+                );
                 let (holder, until) = (holder.clone(), now + rules.lock_duration);
                 (run.state, run.delivery_count) =
                     (State::Acquired { holder, until }, delivery_count);
@@ -340,7 +344,7 @@ impl DeliveryWindow {
                 assert_eq!(
                     run.state,
                     State::Dead(one.cause),
-                    "{:?} are buried",
+                    "{:?} are buried, but were not dead",
                     one.offsets
                 );
                 run.state = match one.cause {

@@ -1,6 +1,6 @@
 //! The one table that maps the broker's partition errors to the wire's `PartitionError`.
 //!
-//! Invariants: the error of a replica becomes a `WireError` only by `WireError::of`, which names the partition's leader.
+//! Invariants: the error of a replica becomes a `WireError` only by `WireError::of`, which names the leader.
 //! The mappings name every variant, so a new error cannot be forgotten here.
 
 use std::fmt::Display;

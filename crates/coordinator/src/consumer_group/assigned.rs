@@ -172,7 +172,11 @@ impl AssignedGroup {
         let subscribers: Vec<_> = members.iter().zip(indexes).map(subscriber).collect();
         let partition_count = |topic| view.partition_count(topic);
         let targets = (self.assignor()).assign(&subscriptions, &subscribers, &partition_count);
-        assert_eq!(targets.len(), members.len(), "each member has one target");
+        assert_eq!(
+            targets.len(),
+            members.len(),
+            "the members and their targets differ in number"
+        );
         let changed = members.into_iter().zip(targets);
         changed
             .filter(|((_, member), target)| member.target != *target)

@@ -278,7 +278,11 @@ impl Endings {
                                 hint = Some(broker);
                                 continue;
                             }
-                            Some(result) => hint = result.leader.map(|l| BrokerId(l.broker_id)),
+                            Some(result) => {
+                                // A leader that is cut off names itself.
+                                let leader = result.leader.map(|l| BrokerId(l.broker_id));
+                                hint = leader.filter(|id| *id != broker);
+                            }
                             None => {}
                         }
                     }

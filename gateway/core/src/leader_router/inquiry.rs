@@ -1,7 +1,7 @@
 //! Asks a partition's replicas for its leader, while the known one is silent or none is known. The image shows a new
 //! leader later, or not at all while the controllers are absent.
 //!
-//! Invariant: one round runs at a time, with one call per broker, however many requests wait.
+//! Invariant: each broker has at most one call, however many requests wait. A silent one holds up no other.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use std::time::Duration;
 use chronik_proto::v1;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::LeaderRouter;
@@ -22,6 +23,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(40);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// ListOffsets for the log start reads nothing from the disk, and every release names the leader in its answer.
 const EARLIEST: i64 = -2;
+
+type GroupsByBroker = BTreeMap<BrokerId, BTreeSet<u64>>;
 
 #[derive(Default)]
 pub(super) struct Inquiries {
@@ -54,7 +57,7 @@ impl LeaderRouter {
 
     /// Asks all replicas for the leader, unless the controllers are present: their next image will show it.
     pub fn search_leader(&self, partition: &Partition) {
-        if !self.presence.is_absent() {
+        if !self.presence.check_absent() {
             return;
         }
         let inquiry = Inquiry {
@@ -68,8 +71,8 @@ impl LeaderRouter {
 
     /// Like `search_leader`, for the partition of a Raft group.
     pub(super) fn search_leader_of(&self, raft_group_id: u64) {
-        // The index is locked while the router follows an image, which a response must not wait for.
-        if self.presence.is_absent()
+        // Checked first, so that responses take the lock only while the controllers are absent.
+        if self.presence.check_absent()
             && let Some(partition) = self.groups.lock().partition(raft_group_id.into())
         {
             self.search_leader(partition);
@@ -79,38 +82,49 @@ impl LeaderRouter {
     /// Runs rounds until `stop`. It sleeps while there is no inquiry.
     pub async fn run_inquiries(self: Arc<Self>, stop: CancellationToken) {
         let rounds = async {
+            let (mut calls, mut called) = (FuturesUnordered::new(), BTreeSet::new());
+            let (mut waiting, mut round_at) = (GroupsByBroker::new(), Instant::now());
             loop {
-                self.inquiries.added.notified().await;
-                let round = std::mem::take(&mut *self.inquiries.next.lock());
-                self.run_round(round).await;
-                sleep(ROUND_INTERVAL).await;
+                let is_due = async {
+                    sleep_until(round_at).await;
+                    self.inquiries.added.notified().await;
+                };
+                tokio::select! {
+                    () = is_due => {
+                        self.add_round(&mut waiting);
+                        round_at = Instant::now() + ROUND_INTERVAL;
+                    }
+                    Some(id) = calls.next() => {
+                        called.remove(&id);
+                    }
+                }
+                for (id, groups) in waiting.extract_if(.., |id, _| called.insert(*id)) {
+                    calls.push(self.ask_for_leaders(id, groups).map(move |()| id));
+                }
             }
         };
         stop.run_until_cancelled(rounds).await;
     }
 
-    async fn run_round(&self, round: HashMap<u64, Inquiry>) {
+    /// Takes the inquiries, and adds what each broker has to be asked.
+    fn add_round(&self, groups: &mut GroupsByBroker) {
+        let round = std::mem::take(&mut *self.inquiries.next.lock());
         // A leader that responds to other requests is only slow.
         let mut silent: BTreeSet<BrokerId> = round.values().filter_map(|one| one.leader).collect();
         silent.retain(|id| {
             self.link(*id)
                 .is_none_or(|link| !link.produce.take_has_answered())
         });
-        let mut groups: BTreeMap<BrokerId, Vec<u64>> = BTreeMap::new();
         for (group, inquiry) in round {
             if inquiry.leader.is_none_or(|id| silent.contains(&id)) {
                 for replica in inquiry.replicas {
-                    groups.entry(replica).or_default().push(group);
+                    groups.entry(replica).or_default().insert(group);
                 }
             }
         }
-        let calls = groups
-            .into_iter()
-            .map(|(id, groups)| self.ask_for_leaders(id, groups));
-        join_all(calls).await;
     }
 
-    async fn ask_for_leaders(&self, broker_id: BrokerId, groups: Vec<u64>) {
+    async fn ask_for_leaders(&self, broker_id: BrokerId, groups: BTreeSet<u64>) {
         let Some(link) = self.link(broker_id).filter(|link| link.is_usable()) else {
             return;
         };

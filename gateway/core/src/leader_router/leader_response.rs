@@ -44,8 +44,8 @@ leader_responses! {
 }
 
 impl LeaderRouter {
-    /// Stores the leader that a result names. If the broker refuses without one, the other replicas are asked: it may be
-    /// cut off from them, have lost its replica, or be of a release before 0.5.
+    /// Stores the leader that a result names. If the broker refuses without one, the other replicas are asked: it may
+    /// be cut off from them, have lost its replica, or be of a release before 0.5.
     pub fn note_response(&self, result: &impl LeaderResponse) {
         if let Some(leader) = result.leader() {
             self.note_leader(result.raft_group_id(), leader);

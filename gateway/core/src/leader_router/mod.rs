@@ -1,8 +1,8 @@
 //! Finds the broker that leads a partition, from the cluster image and from leaders that brokers have reported since.
 //! Keeps produce streams and fetch streams to each broker.
 //!
-//! Invariants: a known leader is never replaced by one with a lower leader epoch. While the controllers are absent, no
-//! request fails for want of a leader without the partition's replicas being asked for it.
+//! Invariants: a known leader is never replaced by one with a lower leader epoch. While the controllers are absent, a
+//! request that finds no leader starts a search among the partition's replicas.
 
 mod ask;
 mod broker_clock;

@@ -12,7 +12,7 @@ impl<W> ClassicGroup<W> {
         let is_preparing = state == GroupState::PreparingRebalance;
         let is_completing = state == GroupState::CompletingRebalance;
         match state {
-            GroupState::Empty => assert_eq!(count, 0, "group '{id}' is empty"),
+            GroupState::Empty => assert_eq!(count, 0, "group '{id}' is Empty, but has members"),
             GroupState::PreparingRebalance => {}
             GroupState::CompletingRebalance | GroupState::Stable => {
                 assert_ne!(count, 0, "group '{id}' has no members in {state:?}");

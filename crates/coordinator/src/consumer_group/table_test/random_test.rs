@@ -181,7 +181,7 @@ impl RandomRequests {
 #[test]
 fn no_request_and_no_damaged_log_fails_an_assertion_or_leaves_a_member_behind() {
     let mut states = HashSet::new();
-    for seed in 0..std::env::var("SEEDS").map_or(100, |n| n.parse().unwrap()) {
+    for seed in 0..100 {
         println!("seed {seed}");
         let mut requests = RandomRequests {
             random: StdRng::seed_from_u64(seed),

@@ -40,7 +40,11 @@ where
         };
         let encoded = batches.iter().map(encode).collect();
         let outcomes = self.log.append(epoch, encoded).await;
-        assert_eq!(outcomes.len(), batches.len(), "each batch has one outcome");
+        assert_eq!(
+            outcomes.len(),
+            batches.len(),
+            "the batches and their outcomes differ in number"
+        );
         batches.into_iter().zip(outcomes).collect()
     }
 
