@@ -1,5 +1,6 @@
 //! Reads the manifests of partitions, and gives each replica a summary of its own.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use chronik_broker_replication::replica::{ManifestSummary, Replica, TopicIdParti
 use chronik_tier::bucket::Condition;
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::presence;
 use chronik_tier::writer::read_manifest;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_image::ClusterImage;
@@ -22,6 +24,8 @@ use tokio::time::{Instant, timeout};
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads for waiting records at the same time.
 const FIRST_READS_MAX: usize = 64;
+/// How long a copy of a log waits for the check of the objects. It includes the records that were not checked by then.
+const COPY_CHECK_MAX: Duration = Duration::from_secs(3);
 /// After a failure of the bucket, no manifest is read for this long.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
 
@@ -66,18 +70,34 @@ impl ManifestReader {
             replica.stop_waiting_for_manifest();
             return None;
         }
-        match self.read_now(replica).await {
+        match self.read_existing(replica).await {
             Err(error) if error.is_of_bucket() => {
                 self.note_failure(replica);
                 None
             }
-            Ok(Some((manifest, _))) => Some(Ok(manifest)),
-            Ok(None) => {
-                let key = bucket_place(replica.log_config().place).manifest();
-                Some(Err(TierError::Missing(key)))
-            }
-            Err(error) => Some(Err(error)),
+            found => Some(found),
         }
+    }
+
+    /// Like `read_now`, but a missing manifest is an error.
+    pub async fn read_existing(&self, replica: &Replica) -> Result<Manifest, TierError> {
+        let missing = || TierError::Missing(bucket_place(replica.log_config().place).manifest());
+        let found = self.read_now(replica).await?;
+        found.map(|(manifest, _)| manifest).ok_or_else(missing)
+    }
+
+    /// How far the bucket has these offsets of the replica's log.
+    pub async fn present_end(&self, replica: &Replica, offsets: Range<Offset>) -> Offset {
+        let stop_at = Instant::now() + COPY_CHECK_MAX * 2 / 3;
+        let check = async {
+            let manifest = listing(replica, self.read(replica).await?.ok()?, offsets.start).ok()?;
+            let listed = offsets.start.0..offsets.end.0.min(manifest.end_offset);
+            let place = bucket_place(replica.log_config().place);
+            Some(presence::check(&self.bucket, place, &manifest, listed, stop_at).await)
+        };
+        let checked = timeout(COPY_CHECK_MAX, check).await;
+        let checked = checked.inspect_err(|_| self.note_failure(replica));
+        (checked.ok().flatten()).map_or(offsets.start, |checked| Offset(checked.end_offset))
     }
 
     /// Like `read_manifest`, but the replica learns the result, also that the manifest is missing or damaged.
@@ -127,6 +147,20 @@ impl ManifestReader {
         *self.failed_at.lock() = Some(Instant::now());
         replica.stop_waiting_for_manifest();
     }
+}
+
+/// Returns the manifest if it lists this offset of the replica's log.
+pub fn listing(replica: &Replica, found: Manifest, offset: Offset) -> Result<Manifest, TierError> {
+    let (start, end) = (found.start_offset, found.end_offset);
+    let why = if replica.tier_state().map(|state| state.log_id) != Some(found.log_id) {
+        "belongs to another log of the partition".to_owned()
+    } else if !(start..end).contains(&offset.0) {
+        format!("begins at offset {start} and ends at {end}, so it lacks offset {offset}")
+    } else {
+        return Ok(found);
+    };
+    let key = bucket_place(replica.log_config().place).manifest();
+    Err(TierError::Foreign { key, why })
 }
 
 /// Where the partition's objects are in the bucket.

@@ -1,6 +1,7 @@
 //! Reads from the bucket for the replicas, and the failures of those reads.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,6 +115,14 @@ impl TierReader for TierReads {
         log: TieredLog,
     ) -> BoxFuture<'a, Result<i64, ReadError>> {
         Box::pin(async move { self.noted(replica, self.reader.max_timestamp(source(log)).await) })
+    }
+
+    fn present_end<'a>(
+        &'a self,
+        replica: &'a Replica,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'a, Offset> {
+        Box::pin(self.manifests.present_end(replica, offsets))
     }
 
     fn count_read(&self, bytes: u64) {

@@ -41,13 +41,15 @@ impl TierService {
         request: &v1::DescribeTierRequest,
         is_wanted: fn(&Replica) -> bool,
     ) -> Response<v1::DescribeTierResponse> {
-        let partitions = request
-            .raft_group_ids
-            .iter()
-            .filter_map(|id| self.replicas.get(RaftGroupId(*id)))
-            .filter(|replica| is_wanted(replica))
-            .map(|replica| describe(self.tier.as_deref(), &replica))
-            .collect();
-        Response::new(v1::DescribeTierResponse { partitions })
+        let mut response = v1::DescribeTierResponse::default();
+        let (tier, groups) = (self.tier.as_deref(), request.raft_group_ids.iter());
+        for replica in groups.filter_map(|id| self.replicas.get(RaftGroupId(*id))) {
+            if is_wanted(&replica) {
+                response.partitions.push(describe(tier, &replica));
+            } else if let Some(failure) = tier.and_then(|it| it.local_retention_failure(&replica)) {
+                (response.follower_failures).insert(replica.group_id().0, failure);
+            }
+        }
+        Response::new(response)
     }
 }

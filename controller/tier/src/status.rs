@@ -110,10 +110,16 @@ fn of_within<'a>(
             answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
         };
         let answers = call_live_brokers(controller, &controller.image(), describe).await;
-        let mut all: Vec<v1::TierPartition> = answers
-            .into_iter()
-            .flat_map(|answer| answer.partitions)
-            .collect();
+        let (mut all, mut follower_failures) = (Vec::new(), HashMap::new());
+        for response in answers {
+            all.extend(response.partitions);
+            follower_failures.extend(response.follower_failures);
+        }
+        // A follower may have the last copy of records that the leader has dropped.
+        for partition in all.iter_mut().filter(|one| one.failure.is_empty()) {
+            let failure = follower_failures.get(&partition.raft_group_id);
+            partition.failure = failure.cloned().unwrap_or_default();
+        }
         // A leader may not have noticed that it was replaced.
         all.sort_by_key(|partition| partition.leader_epoch);
         all.into_iter()

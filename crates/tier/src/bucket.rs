@@ -34,6 +34,7 @@ use self::attempts::{delay_after, transfer_time, unless_stalled};
 use self::checksums::UploadChecksum;
 use self::conditions::EtagForm;
 use crate::config::{BucketConfig, Location};
+use crate::layout::{INDEX, SEGMENT};
 use crate::object::Listed;
 use crate::{TierError, manifest};
 
@@ -392,7 +393,12 @@ impl Bucket {
     }
 
     async fn try_put(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {
-        let checksum = self.checksum().await?;
+        let has_records = key.ends_with(SEGMENT) || key.ends_with(INDEX);
+        let checksum = match self.checksum().await {
+            // Retention, restores and the controllers' backups go on with what an earlier release has uploaded.
+            Err(TierError::Unfit(_)) if !has_records => UploadChecksum::default(),
+            checksum => checksum?,
+        };
         self.put_with(key, bytes, condition, checksum).await
     }
 

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use futures::{FutureExt, StreamExt, stream};
 use tokio::time::Instant;
 
 use crate::bucket::Result;
@@ -12,6 +13,9 @@ use crate::layout::{INDEX, Place, SEGMENT};
 use crate::manifest::{Manifest, Segment};
 use crate::writer::read_page;
 use crate::{Bucket, TierError};
+
+/// Segments that are checked at the same time.
+const PARALLEL_MAX: usize = 8;
 
 /// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,11 +68,12 @@ pub async fn check(
             },
             None => None,
         };
-        for segment in paged.as_ref().unwrap_or(&manifest.segments) {
-            if !is_wanted(&segment) {
-                continue;
-            }
-            if let Err(cause) = check_segment(bucket, place, segment).await {
+        let segments = paged.as_ref().unwrap_or(&manifest.segments).iter();
+        let check = |segment| check_segment(bucket, place, segment).map(move |it| (segment, it));
+        let checks = Vec::from_iter(segments.filter(is_wanted).map(check));
+        let mut checks = stream::iter(checks).buffered(PARALLEL_MAX);
+        while let Some((segment, checked)) = checks.next().await {
+            if let Err(cause) = checked {
                 return failed(segment, cause);
             }
             end_offset = segment.end_offset.min(offsets.end);

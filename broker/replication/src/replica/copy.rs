@@ -10,6 +10,7 @@ use bytes::Bytes;
 use chronik_broker_raft::LogId;
 use chronik_storage::versioned::DecodeError;
 use chronik_storage::{Installer, LogManifest, StorageError};
+use chronik_types::offset::Offset;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -102,13 +103,14 @@ impl Replica {
         split_at: Vec<u64>,
     ) -> BoxFuture<'_, Result<DescribedCopy, CopyError>> {
         Box::pin(async move {
+            let present_end = self.present_end().await;
             *self.state.copies.described_at.lock() = Some(Instant::now());
             for _ in 0..DESCRIBE_ATTEMPTS {
                 let applied = self.state.snapshot();
                 let last_index = applied.log_id.ok_or(CopyError::Empty)?.index;
                 // The receiver reads the rest from the bucket.
                 let tier = applied.tier.filter(|tier| !tier.is_closed);
-                let from = tier.map(|tier| tier.end_offset).unwrap_or_default();
+                let from = tier.map_or(Offset::ZERO, |tier| tier.end_offset.min(present_end));
                 let split_at = split_at.clone();
                 let described = blocking::run(self.log(), move |log| {
                     log.describe(from, last_index, &split_at)

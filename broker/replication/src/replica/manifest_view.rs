@@ -95,11 +95,14 @@ impl Replica {
     /// dropped with a proof.
     pub fn droppable(&self, target: Offset) -> Range<Offset> {
         let start = self.local_start_offset().max(self.log_start_offset());
-        if self.tier_state().is_none_or(|tier| tier.is_backup) {
+        let Some(tier) = self.tier_state().filter(|tier| !tier.is_backup) else {
             return start..start;
-        }
+        };
         // A full follower may not have the entries that list these records as uploaded.
-        let by_leader = Offset(self.state.uploaded_by_leader.load(Ordering::Relaxed));
+        let by_leader = match !tier.is_closed || self.log().is_disk_full() {
+            true => Offset(self.state.uploaded_by_leader.load(Ordering::Relaxed)),
+            false => Offset::ZERO,
+        };
         let end = target.min(self.uploaded_end()).max(by_leader);
         start..end.min(self.high_watermark())
     }
@@ -121,6 +124,19 @@ impl Replica {
         // Below the foreign end, the disk has only fillers, or records that were mounted from the bucket.
         let foreign_end = tier.foreign_end_offset.min(tier.end_offset);
         self.delete_applied_below(droppable.end.min(proven_end).max(foreign_end))
+    }
+
+    /// The end of the local records that the bucket has right now. A copy of the log leaves out no others, because the
+    /// move that it serves deletes this replica.
+    pub(super) async fn present_end(&self) -> Offset {
+        let start = self.local_start_offset().max(self.log_start_offset());
+        let uploads = self
+            .tier_state()
+            .filter(|tier| !tier.is_closed && start < tier.end_offset);
+        match (uploads, &self.state.tier_reads) {
+            (Some(tier), Some(reader)) => reader.present_end(self, start..tier.end_offset).await,
+            _ => start,
+        }
     }
 
     /// Fails if this leader must not take records. The first call waits for the manifest.

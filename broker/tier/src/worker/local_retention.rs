@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use chronik_broker_replication::replica::{BucketProof, Replica};
 use chronik_tier::TierError;
-use chronik_tier::manifest::Manifest;
 use chronik_tier::presence;
 use chronik_types::clock::now_ms;
 use chronik_types::id::RaftGroupId;
@@ -19,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use super::{Pause, Tier, for_each_replica, rules};
-use crate::manifests::bucket_place;
+use crate::manifests::{bucket_place, listing};
 
 /// The replicas whose last check has failed.
 #[derive(Default)]
@@ -61,9 +60,7 @@ fn expired(replica: &Replica) -> Range<Offset> {
 
 async fn check_and_trim(tier: &Tier, replica: &Replica) {
     let began = Instant::now();
-    let Some(found) = tier.reads.manifests.read(replica).await else {
-        return;
-    };
+    let found = tier.reads.manifests.read_existing(replica).await;
     let wanted = expired(replica);
     if wanted.is_empty() {
         return;
@@ -100,43 +97,46 @@ fn trim(replica: &Replica, proof: Option<&BucketProof>) {
     }
 }
 
-/// Returns the manifest if it lists this offset of the replica's log.
-fn listing(replica: &Replica, found: Manifest, offset: Offset) -> Result<Manifest, TierError> {
-    let (start, end) = (found.start_offset, found.end_offset);
-    let why = if replica.tier_state().map(|state| state.log_id) != Some(found.log_id) {
-        "belongs to another log of the partition".to_owned()
-    } else if !(start..end).contains(&offset.0) {
-        format!("begins at offset {start} and ends at {end}, so it lacks offset {offset}")
-    } else {
-        return Ok(found);
-    };
-    let key = bucket_place(replica.log_config().place).manifest();
-    Err(TierError::Foreign { key, why })
+impl FailedCheck {
+    /// Whether the disk has all records of the object, if one is the cause.
+    fn is_on_disk(&self, replica: &Replica) -> bool {
+        self.offsets.as_ref().is_none_or(|offsets| {
+            Offset(offsets.start).max(replica.log_start_offset()) >= replica.local_start_offset()
+        })
+    }
 }
 
 impl FailedChecks {
     /// What an operator has to know.
-    pub fn failure(&self, group: RaftGroupId) -> Option<String> {
+    pub fn failure(&self, replica: &Replica) -> Option<String> {
         let all = self.0.lock();
-        let cause = &all.get(&group).filter(|failed| failed.is_repeated)?.cause;
+        let failed = all
+            .get(&replica.group_id())
+            .filter(|failed| failed.is_repeated)?;
+        let (broker, local_start) = (replica.replica_id().broker_id, replica.local_start_offset());
+        let remedy = match (
+            failed.is_on_disk(replica),
+            replica.leadership().borrow().is_leader,
+        ) {
+            _ if failed.cause.is_of_bucket() => String::new(),
+            (true, true) => String::new(),
+            (true, false) => "; if that lasts, make this broker the leader".to_owned(),
+            (false, _) => {
+                format!("; put it back, or delete the records below offset {local_start}")
+            }
+        };
+        let cause = &failed.cause;
         Some(format!(
-            "the disk keeps records past their local retention: {cause}"
+            "broker {broker} keeps records past their local retention: {cause}{remedy}"
         ))
     }
 
     /// Whether a leader's pass could help: it repairs the manifest, and objects whose records are all on its disk.
-    pub fn need_pass(&self, replica: &Replica) -> bool {
-        let is_on_disk = |offsets: &Range<i64>| {
-            Offset(offsets.start).max(replica.log_start_offset()) >= replica.local_start_offset()
-        };
-        self.0
-            .lock()
-            .get(&replica.group_id())
-            .is_some_and(|failed| {
-                failed.is_repeated
-                    && !failed.cause.is_of_bucket()
-                    && failed.offsets.as_ref().is_none_or(is_on_disk)
-            })
+    pub fn needs_pass(&self, replica: &Replica) -> bool {
+        let all = self.0.lock();
+        all.get(&replica.group_id()).is_some_and(|failed| {
+            failed.is_repeated && !failed.cause.is_of_bucket() && failed.is_on_disk(replica)
+        })
     }
 
     /// The offsets of the object that the last check could not read.

@@ -286,7 +286,8 @@ impl Tier {
     }
 
     /// Why the partition's last pass, a recent read or the last check has failed, and for how long records have waited.
-    fn trouble(&self, group: RaftGroupId) -> (Option<String>, Duration) {
+    fn trouble(&self, replica: &Replica) -> (Option<String>, Duration) {
+        let group = replica.group_id();
         let of = |led: &Led| {
             (
                 led.failure.clone(),
@@ -296,9 +297,14 @@ impl Tier {
         let (failure, waiting) = self.lock().get(&group).map(of).unwrap_or_default();
         let failure = failure.or_else(|| Some(self.reads.failure(group)?.to_string()));
         (
-            failure.or_else(|| self.failed_checks.failure(group)),
+            failure.or_else(|| self.local_retention_failure(replica)),
             waiting,
         )
+    }
+
+    /// Why the replica keeps records that are past their local retention.
+    pub fn local_retention_failure(&self, replica: &Replica) -> Option<String> {
+        self.failed_checks.failure(replica)
     }
 
     /// Returns the passes that are due.
@@ -395,7 +401,7 @@ impl Tier {
         };
         led.is_busy = work != Work::default()
             || led.conflict.is_some()
-            || self.failed_checks.need_pass(replica)
+            || self.failed_checks.needs_pass(replica)
             || rules::is_out_of_date(replica, &self.image.load());
         led.failure.take_if(|_| !led.is_busy);
         led.is_busy.then(|| Pass {
@@ -521,7 +527,7 @@ async fn for_each_replica<F: Future<Output = ()>>(
 /// For operators. `tier` is None if the broker has no bucket.
 pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
     let (failure, waiting) = match tier {
-        Some(tier) => tier.trouble(replica.group_id()),
+        Some(tier) => tier.trouble(replica),
         None => (
             Some("this broker has no bucket.url".to_owned()),
             Duration::ZERO,

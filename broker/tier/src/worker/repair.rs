@@ -98,7 +98,7 @@ async fn replace_lost_object(
     replica: &Replica,
     writer: &mut Writer,
 ) -> Result<bool, PassError> {
-    if !tier.failed_checks.need_pass(replica) {
+    if !tier.failed_checks.needs_pass(replica) {
         return Ok(false);
     }
     let Some(lost) = confirmed_loss(tier, replica, writer.manifest()).await? else {

@@ -52,7 +52,7 @@ pub async fn follow_configs(
         }
         state.start_offset = pass.replica.log_start_offset();
     }
-    state.is_backup = is_backed_up(image, topic) && !state.has_records();
+    state.is_backup = state.is_closed && is_backed_up(image, topic) && !state.has_records();
     let state = pass.publish(state).await?;
     if state.is_closed && !before.is_closed {
         info!(partition = %pass.replica.log().name(), log_start_offset = %state.start_offset, "the tier is off");

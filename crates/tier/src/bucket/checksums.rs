@@ -1,6 +1,6 @@
 //! The checksums of uploads, and the trial that finds out which kind an S3 server checks.
 //!
-//! Invariant: nothing but a probe is uploaded before the server has accepted a right checksum and refused a wrong one,
+//! Invariant: no record is uploaded before the server has accepted a right checksum and refused a wrong one,
 //! both for a whole object and for a part. A request has one kind of checksum, because R2 refuses two.
 
 use bytes::Bytes;
@@ -50,7 +50,7 @@ impl Bucket {
             let _ = self.delete(keys.to_vec()).await;
             match is_checked {
                 Ok(true) => return Ok(right),
-                Ok(false) => {}
+                Ok(false) => failure = None,
                 // The server may fail at this header, and take the other.
                 Err(
                     error @ (TierError::Refused(_)

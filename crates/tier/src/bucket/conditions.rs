@@ -45,13 +45,13 @@ impl Bucket {
 
     /// Tries each property of the server that data depends on, unless that has succeeded before.
     pub async fn try_server(&self) -> Result<()> {
+        self.checksum().await?;
         self.etag_form().await.map(drop)
     }
 
     /// A server that ignores conditions reports success, so nothing but a trial finds it out.
     async fn etag_form(&self) -> Result<EtagForm> {
         let trial = async || {
-            self.checksum().await?;
             let folder = format!("{}/", crate::layout::probe());
             let key = format!("{folder}conditions");
             let tried = async {
@@ -77,6 +77,11 @@ impl Bucket {
         let create = |rival: usize| self.try_put(key, rival.to_string().into(), Condition::Absent);
         let mut created = 0;
         for outcome in join_all((0..RIVALS).map(create)).await {
+            if let Err(TierError::Refused(_)) = outcome {
+                // If a plain write passes, the condition was the reason.
+                self.try_put(key, "plain".into(), Condition::None).await?;
+                return Err(TierError::Unfit("refuses conditional writes"));
+            }
             created += usize::from(is_written(outcome)?);
         }
         if created > 1 {

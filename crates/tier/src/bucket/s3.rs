@@ -431,8 +431,8 @@ fn upload_failure<E: ProvideErrorMetadata + Error + 'static>(
     checksum: UploadChecksum,
 ) -> TierError {
     let status = error.raw_response().map(|raw| raw.status().as_u16());
-    let is_passing = matches!(error.code(), Some("RequestTimeout" | "ExpiredToken"));
-    match checksum.is_wrong && status == Some(400) && !is_passing {
+    let is_transient = matches!(error.code(), Some("RequestTimeout" | "ExpiredToken"));
+    match checksum.is_wrong && status == Some(400) && !is_transient {
         true => TierError::damaged(key, "its checksum is wrong"),
         false => failure(key, error),
     }

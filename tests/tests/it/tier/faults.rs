@@ -111,13 +111,13 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
         TOPIC,
         json!({"segment.bytes": MIB.to_string(), "local.retention.ms": "-2"}),
     );
+    let rest = tiered.cluster.rest();
+    rest.create_topic("probe", 1, 3, json!({}));
+    rest.wait_until_healthy("probe", DEADLINE);
     tiered.relay.set(Request::reset);
     let more_than_fits = "-partitions 1 -records 30000 -size 10000 -retries 0 -idempotent=false";
     let produced = produce(&tiered.cluster, TOPIC, &words(more_than_fits), DEADLINE);
-    assert!(
-        produced.acked > 100 && produced.first_error.contains("KAFKA_STORAGE_ERROR"),
-        "{produced:?}"
-    );
+    assert!((100..30_000).contains(&produced.acked), "{produced:?}");
     let state = tiered.wait_for_failure(TOPIC, "the bucket is unavailable");
     assert!(
         state["local_start_offset"] == 0 && state["bucket_end_offset"] == 0,
@@ -127,6 +127,12 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
     // The WALs shrink after the load, so a broker that has not seen the full disk yet might never see it.
     let ballast = vec![1; usize::try_from(room / 8).expect("it is small")];
     std::fs::write(disk.path().join("ballast"), ballast).expect("the reserve has room");
+    // The first error under load may be that of a hand-over, because the brokers notice one after the other.
+    let once = words("-partitions 1 -records 1 -retries 0 -idempotent=false");
+    wait_for("records to be refused", DEADLINE, || {
+        let error = produce(&tiered.cluster, "probe", &once, DEADLINE).first_error;
+        holds(error.contains("KAFKA_STORAGE_ERROR"), error)
+    });
 
     // Local retention would keep everything, but the disks are full.
     tiered.relay.heal();

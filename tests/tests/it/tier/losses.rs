@@ -20,7 +20,15 @@ fn with_a_part_on_the_disks(name: &str, end: u64) -> Tiered {
     tiered
 }
 
-fn wait_for_empty_disks(tiered: &Tiered) {
+/// Removes the object that begins at this offset, and returns its key.
+fn lose_segment(tiered: &Tiered, first: u64) -> String {
+    let (mut keys, name) = (tiered.segments(TOPIC).into_iter(), format!("/{first:020}-"));
+    let lost = keys.find(|key| key.contains(&name)).expect("a segment");
+    tiered.s3.delete(&lost);
+    lost
+}
+
+pub fn wait_for_empty_disks(tiered: &Tiered) {
     for broker in BROKERS {
         wait_for(&format!("{broker} to delete"), DEADLINE, || {
             let bytes = chronik_tests::log_files::size(&tiered.cluster, broker);
@@ -61,10 +69,7 @@ fn the_disks_keep_the_records_of_a_partition_that_the_bucket_has_lost() {
 #[test]
 fn a_segment_that_is_lost_under_an_intact_manifest_is_uploaded_again() {
     let tiered = with_a_part_on_the_disks("tier-lost-segment", 125);
-    let (before, name) = (tiered.segments(TOPIC), format!("/{:020}-", 75));
-    let lost = before.iter().find(|key| key.contains(&name));
-    let lost = lost.expect("a segment");
-    tiered.s3.delete(lost);
+    let (before, lost) = (tiered.segments(TOPIC), lose_segment(&tiered, 75));
     tiered.relay.set(|request| match request.is("PUT", ".log") {
         true => s3::relay::error(403, "AccessDenied", ""),
         false => request.forward(),
@@ -79,6 +84,47 @@ fn a_segment_that_is_lost_under_an_intact_manifest_is_uploaded_again() {
     tiered.assert_whole(TOPIC, 125);
     let after = tiered.segments(TOPIC);
     let replaced = Vec::from_iter(before.iter().filter(|key| !after.contains(key)));
-    assert_eq!(replaced, [lost]);
+    assert_eq!(replaced, [&lost]);
+    tiered.stop();
+}
+
+/// Waits until the move is complete.
+fn move_to(tiered: &Tiered, brokers: &[i64]) {
+    let rest = tiered.cluster.rest();
+    assert_eq!(rest.reassign(TOPIC, brokers), Ok(()));
+    assert_eq!(rest.settled_replicas(TOPIC, DEADLINE), Ok(brokers.to_vec()));
+}
+
+#[test]
+fn a_move_takes_along_the_records_that_the_bucket_has_lost() {
+    let tiered = with_a_part_on_the_disks("tier-lost-and-moved", 100);
+    move_to(&tiered, &[1]);
+    lose_segment(&tiered, 50);
+    move_to(&tiered, &[2]);
+    let state = tiered.wait_until(TOPIC, "the new leader", |state| {
+        state["high_watermark"] == 100
+    });
+    assert_eq!(state["local_start_offset"], 50);
+    tiered.alter(TOPIC, "--set local.retention.ms=1");
+    tiered.wait_until_only_in_bucket(TOPIC, 100);
+    tiered.assert_whole(TOPIC, 100);
+    tiered.stop();
+}
+
+#[test]
+fn health_names_a_follower_that_has_the_last_copy() {
+    let tiered = with_a_part_on_the_disks("tier-last-copy-on-follower", 100);
+    move_to(&tiered, &[1]);
+    move_to(&tiered, &[2, 1]);
+    let rest = tiered.cluster.rest();
+    rest.make_leader(TOPIC, 2, DEADLINE).unwrap();
+    lose_segment(&tiered, 50);
+    tiered.alter(TOPIC, "--set local.retention.ms=1");
+    tiered.wait_for_failure(TOPIC, "broker 1 keeps records past their local retention");
+    assert!(!tiered.operator().run("cluster health").success);
+
+    rest.make_leader(TOPIC, 1, DEADLINE).unwrap();
+    wait_for_empty_disks(&tiered);
+    tiered.assert_whole(TOPIC, 100);
     tiered.stop();
 }

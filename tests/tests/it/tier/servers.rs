@@ -169,7 +169,7 @@ fn health_reports_an_unfit_server_before_there_is_a_topic() {
         format!("{head}: {}\r\n\r\n{body}", body.len()).into()
     }
     type Defect = fn(&Request) -> Vec<u8>;
-    let defects: [(&str, Defect); 4] = [
+    let defects: [(&str, Defect); 5] = [
         // It checks whole objects, but no parts.
         (
             "accepts uploads with a wrong CRC32C or Content-MD5",
@@ -179,6 +179,12 @@ fn health_reports_an_unfit_server_before_there_is_a_topic() {
             },
         ),
         ("ignores If-Match", |request| without("412", request)),
+        ("refuses conditional writes", |request| {
+            match request.header("if-none-match") {
+                Some(_) => error(501, "NotImplemented", ""),
+                None => request.forward(),
+            }
+        }),
         ("returns other bytes", |request| {
             match request.header("range") {
                 Some(_) => success("right"),

@@ -8,6 +8,7 @@
 //! Invariant: an offset at or above the log start is never reported as out of range after its local copy is gone.
 
 use std::fmt;
+use std::ops::Range;
 
 use bytes::Bytes;
 use chronik_records::marker::{self, Marker};
@@ -52,6 +53,13 @@ pub trait TierReader: fmt::Debug + Send + Sync {
         replica: &'a Replica,
         log: TieredLog,
     ) -> BoxFuture<'a, Result<i64, ReadError>>;
+
+    /// How far the bucket has these offsets right now, as far as a few seconds can show.
+    fn present_end<'a>(
+        &'a self,
+        replica: &'a Replica,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'a, Offset>;
 
     /// Counts bytes that were read for a consumer.
     fn count_read(&self, bytes: u64);

@@ -8,6 +8,9 @@ use std::sync::mpsc::{Receiver, channel};
 use super::*;
 use crate::{Bucket, BucketConfig};
 
+/// In a prepared response, it stands for the random name of the probe that the request names.
+const PROBE_NAME: &str = "the-probe-s-name";
+
 /// Answers one request with each of these. Returns its URL, and the requests in lower case.
 fn serve(answers: Vec<String>) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -25,6 +28,10 @@ fn serve(answers: Vec<String>) -> (String, Receiver<String>) {
             client.read_exact(&mut body).unwrap();
             head.push_str(&String::from_utf8_lossy(&body));
             sender.send(head.to_lowercase()).unwrap();
+            let probe = head
+                .split_once("probes%2F")
+                .map(|(_, rest)| &rest[..PROBE_NAME.len()]);
+            let answer = answer.replace(PROBE_NAME, probe.unwrap_or(PROBE_NAME));
             client.get_mut().write_all(answer.as_bytes()).unwrap();
         }
     });
@@ -226,7 +233,17 @@ async fn a_probe_that_cannot_be_deleted_does_not_fail_the_trial() {
     let rivals = [accepted(), refused(), refused(), refused()];
     // The probe is read, and then replaced with its version and with an outdated one.
     let conditions = [accepted(), accepted(), refused()];
-    let rest = [deleted("<response-b+0>", 403), accepted()];
+    let range = answer(206, "ig").replace("etag:", "content-range: bytes 1-2/5\r\netag:");
+    let listed = format!(
+        "<ListBucketResult><Contents><Key>p/probes/{PROBE_NAME}/conditions</Key><Size>5</Size>\
+         <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>"
+    );
+    let rest = [
+        range,
+        answer(200, &listed),
+        deleted("<response-b+0>", 403),
+        accepted(),
+    ];
     let (url, requests) = serve(rivals.into_iter().chain(conditions).chain(rest).collect());
     let config = BucketConfig {
         url: Some("gs://b/p".to_owned()),
