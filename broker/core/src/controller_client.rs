@@ -137,6 +137,10 @@ impl ControllerClient {
         self.client.start(self.broker.clone(), &self.session);
     }
 
+    pub fn saved_image(&self) -> &chronik_client::SavedImage {
+        self.client.saved_image()
+    }
+
     pub fn traces(&self) -> &chronik_client::ChangeTraces {
         self.client.traces()
     }
@@ -228,7 +232,11 @@ impl ReportSink for ControllerClient {
             };
             let report =
                 |channel| async move { rpc::sessions(channel).report_partitions(request).await };
-            let response = own.client.controllers().ask_once(CALL_TIMEOUT, report).await;
+            let response = own
+                .client
+                .controllers()
+                .ask_once(CALL_TIMEOUT, report)
+                .await;
             let response = response.map_err(|status| ReportError::Unavailable(Box::new(status)))?;
             if response.get_ref().fenced {
                 own.session.lost(epoch);

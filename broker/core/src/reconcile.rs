@@ -24,7 +24,6 @@ use anyhow::Context as _;
 use chronik_broker_replication::timing::RaftTiming;
 use chronik_storage::Storage;
 use chronik_telemetry::step::Step;
-use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::incarnation::have_same_lock;
 use futures::StreamExt;
@@ -46,7 +45,7 @@ use chronik_broker_replication::leadership::{GroupEvent, ReplicaAssignment};
 use chronik_broker_replication::peers::Peers;
 use chronik_broker_replication::replica::{PartitionState, ReplicaDependencies};
 use chronik_broker_replication::replicas::Replicas;
-use chronik_client::{ChangeTraces, ClusterView};
+use chronik_client::{ChangeTraces, ClusterView, SavedImage};
 
 use self::open::{close_one, open_logs, open_one};
 use self::plan::{Logs, Opened, Plan, Trust, note_adopted, plan, trust};
@@ -71,6 +70,7 @@ pub struct ReconcileOptions {
     pub timing: RaftTiming,
     /// The address with which this broker registers.
     pub rpc_address: String,
+    pub saved_image: SavedImage,
     pub traces: ChangeTraces,
     /// Set to each revision whose assignment the broker runs exactly.
     pub acted_revision: Arc<AtomicU64>,
@@ -111,8 +111,8 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    /// `saved` is the image that the broker has found on its disk.
-    pub fn new(options: ReconcileOptions, saved: &ClusterImage) -> anyhow::Result<Self> {
+    pub fn new(options: ReconcileOptions) -> anyhow::Result<Self> {
+        let saved = options.saved_image.get();
         // A copy of a whole disk looks like the disk after a reboot. At another address, the original may still work
         // with some of the peers.
         if saved.brokers.get(&options.broker_id).is_some_and(|last| {
@@ -160,9 +160,11 @@ impl Reconciler {
     async fn run_until_stopped(mut self, mut view: watch::Receiver<ClusterView>) {
         let stop = self.options.stop.clone();
         let mut contradicted = self.options.dependencies.contradicted.subscribe();
+        let mut saved_image = self.options.saved_image.subscribe();
         let mut request = None;
         loop {
             let now = view.borrow_and_update().clone();
+            saved_image.mark_unchanged();
             let complete = self.reconcile_traced(&now).await;
             if let Some(request) = request.take() {
                 self.answer(request).await;
@@ -182,6 +184,7 @@ impl Reconciler {
                     return;
                 },
                 () = retry => {}
+                _ = saved_image.changed(), if !complete => {}
                 _ = contradicted.changed() => self.done = None,
                 next = self.requests.1.recv() => request = next,
                 never = self.deletions.run() => match never {},
@@ -251,6 +254,7 @@ impl Reconciler {
                 trust,
             );
             self.keep_other_histories(&mut plan);
+            plan.assert_sound(wanted, &running, &self.logs, trust);
             self.close(&plan).await;
             for (group, reason) in &plan.delete {
                 self.delete(*group, reason);
@@ -345,12 +349,15 @@ impl Reconciler {
             .for_each_concurrent(PARALLEL_MAX, |group| close_one(&self.options, *group))
             .await;
         for group in &plan.close {
-            self.running.remove(group);
+            let closed = self.running.remove(group);
+            assert!(closed.is_some(), "{group:?} is closed, but did not run");
         }
     }
 
-    /// Queues a log for deletion. No replica runs on it.
+    /// Queues a log for deletion.
     fn delete(&mut self, group: RaftGroupId, reason: &str) {
+        let is_running = self.running.contains_key(&group);
+        assert!(!is_running, "{group:?} runs on a log to delete: {reason}");
         if let Ok(log) = self.options.storage.open_log(group) {
             info!(partition = %log.name(), raft_group_id = group.0, reason, "deleting a replica log");
         }
@@ -381,7 +388,12 @@ impl Reconciler {
     /// Returns how many were opened.
     async fn open_chunk(&mut self, groups: &[RaftGroupId], trust: Trust) -> usize {
         let mut ready = Vec::with_capacity(groups.len());
+        let saved = self.options.saved_image.get();
         for group in groups {
+            if self.assignment.wanted()[group].has_other_id_in(&saved) {
+                self.options.saved_image.request_save();
+                continue;
+            }
             if self.logs.contains_key(group) && self.is_given_up(*group) {
                 // A saved image may name the replica of another data folder.
                 if trust != Trust::Full || !self.assignment.has_leader(*group) {
@@ -427,7 +439,8 @@ impl Reconciler {
                         assigned: wanted.assigned,
                         state,
                     };
-                    self.running.insert(group, running);
+                    let replaced = self.running.insert(group, running);
+                    assert!(replaced.is_none(), "{group:?} has two replicas here");
                 }
                 Err(error) => error!(
                     partition = wanted.name(),

@@ -116,6 +116,37 @@ fn a_replica_that_lost_its_log_is_not_opened_under_its_old_id() {
     assert_eq!(check(&image, &[], &[], Trust::Full), opened);
 }
 
+/// Regression: after a crash, the new log on a replaced disk ran under the id of the lost one, and its vote elected a
+/// leader that lacked acknowledged records.
+#[test]
+fn a_new_replica_waits_while_the_saved_image_names_its_predecessor() {
+    let other = replica(2, 5);
+    let now = image(&[(7, &[replica(1, 9), other])]);
+    let waits_with =
+        |saved: &ClusterImage| wanted(&now, BrokerId(1))[&RaftGroupId(7)].has_other_id_in(saved);
+    assert!(waits_with(&image(&[(7, &[replica(1, 5), other])])));
+    assert!(!waits_with(&now));
+    assert!(!waits_with(&image(&[(7, &[other])])));
+    assert!(!waits_with(&ClusterImage::default()));
+}
+
+/// Regression: no replica began the group, because their incarnations differed.
+#[test]
+fn a_group_begins_with_its_first_voters_although_one_has_got_a_new_disk() {
+    let image = image(&[(7, &[replica(1, 5), replica(2, 9), replica(3, 5)])]);
+    let of = |broker| wanted(&image, BrokerId(broker))[&RaftGroupId(7)].clone();
+    assert_eq!(
+        of(1).first_voters(),
+        Some([1, 2, 3].map(|id| replica(id, 5)).into())
+    );
+    assert_eq!(of(2).first_voters(), None);
+    let after_a_move = Wanted {
+        was_led: true,
+        ..of(1)
+    };
+    assert_eq!(after_a_move.first_voters(), None);
+}
+
 #[test]
 fn unassigned_logs_are_deleted_only_on_a_trusted_image() {
     let image = image(&[]);
@@ -135,7 +166,6 @@ fn unassigned_logs_are_deleted_only_on_a_trusted_image() {
 
 #[test]
 fn a_new_incarnation_opens_on_the_log_of_the_old_one() {
-    let image = image(&[(7, &[replica(1, 9), replica(2, 5)])]);
     let running = [(7, replica(1, 5))];
     let replaced = Plan {
         close: groups(&[7]),
@@ -144,9 +174,15 @@ fn a_new_incarnation_opens_on_the_log_of_the_old_one() {
     };
     assert_eq!(check(&image, &running, &[7], Trust::Full), replaced);
     assert_eq!(check(&image, &running, &[7], Trust::Disk), Plan::default());
-    // It is no founder: the other replica has run the group since revision 5.
-    assert!(!wanted(&image, BrokerId(1))[&RaftGroupId(7)].is_founder());
-    assert!(!wanted(&image, BrokerId(2))[&RaftGroupId(7)].is_founder());
+    // It is no first voter: the other replica has run the group since revision 5.
+    assert_eq!(
+        wanted(&image, BrokerId(1))[&RaftGroupId(7)].first_voters(),
+        None
+    );
+    assert_eq!(
+        wanted(&image, BrokerId(2))[&RaftGroupId(7)].first_voters(),
+        None
+    );
 }
 
 #[test]
@@ -357,7 +393,10 @@ fn other_logs_are_untouched_until_a_recovery_has_a_leader() {
     elect(&mut image, 1001);
     expected.open = groups(&[7]);
     assert_eq!(check(&image, &[], &[7, 8], Trust::Full), expected);
-    assert!(!wanted(&image, BrokerId(1))[&RaftGroupId(7)].is_founder());
+    assert_eq!(
+        wanted(&image, BrokerId(1))[&RaftGroupId(7)].first_voters(),
+        None
+    );
 }
 
 #[test]

@@ -262,6 +262,7 @@ impl Parts {
             peers: peers.clone(),
             timing: config.replication.raft_timing(),
             rpc_address: client.registration().rpc_address.clone(),
+            saved_image: client.saved_image().clone(),
             traces: client.traces().clone(),
             acted_revision: client.acted_revision(),
             groups: groups_sender,
@@ -288,7 +289,7 @@ impl Parts {
             missing: missing.clone(),
             stop: stop.clone(),
         };
-        let reconciler = Reconciler::new(reconcile_options, &image.load())?;
+        let reconciler = Reconciler::new(reconcile_options)?;
         let coordinator_resources = CoordinatorResources::new(shards.count(), memory.loads.clone());
         let groups = Arc::new(ConsumerGroups::new(
             config.consumer_groups.clone(),

@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use crate::rpc::{self, ClusterIdentity, OwnCluster};
 use crate::session_thread::SessionPlace;
-use crate::{ChangeTraces, Controllers, SessionThread, image_file};
+use crate::{ChangeTraces, Controllers, SavedImage, SessionThread, image_file};
 use image_watch::WatchError;
 use session::{Member, Session};
 
@@ -113,6 +113,7 @@ struct Inner {
     /// For registrations, which controllers before 0.2 check too.
     cluster_id: OnceLock<String>,
     view: watch::Sender<ClusterView>,
+    saved_image: SavedImage,
     traces: ChangeTraces,
     stop: CancellationToken,
 }
@@ -198,6 +199,7 @@ impl ControllerClient {
             for_downloads: Controllers::in_order(&options.controllers, &cluster)?,
             seeds: options.controllers.join("\n"),
             view: watch::Sender::new(view),
+            saved_image: SavedImage::default(),
             traces: ChangeTraces::default(),
             data_dir: folder,
             joins: options.joins,
@@ -208,6 +210,7 @@ impl ControllerClient {
             stop: options.stop,
         };
         let saved = inner.view.borrow().image.clone();
+        inner.saved_image.set(saved.clone());
         inner.cluster.names().learn(&saved);
         if inner.joins == Joins::ClusterOfData || inner.has_saved_seeds() {
             inner.learn(&saved);
@@ -239,6 +242,10 @@ impl ControllerClient {
     /// The cluster of this process, for its other connections and its server.
     pub fn cluster(&self) -> &OwnCluster {
         &self.inner.cluster
+    }
+
+    pub fn saved_image(&self) -> &SavedImage {
+        &self.inner.saved_image
     }
 
     pub fn traces(&self) -> &ChangeTraces {

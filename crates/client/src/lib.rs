@@ -8,6 +8,7 @@ mod memory_health;
 pub mod names;
 mod process_sample;
 pub mod rpc;
+mod saved_image;
 mod security_report;
 mod session_thread;
 
@@ -32,6 +33,7 @@ pub use image_file::{
 };
 pub use memory_health::memory_health;
 pub use process_sample::ProcessSampler;
+pub use saved_image::SavedImage;
 pub use security_report::SecurityReporter;
 pub use session_thread::SessionThread;
 

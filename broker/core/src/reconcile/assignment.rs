@@ -57,6 +57,14 @@ impl Wanted {
         format!("{}-{}", self.topic, self.state.log.place.partition)
     }
 
+    /// Whether a start from `saved` would open this replica's log under another id. That replica would then vote, and
+    /// confirm entries, without what it has stored. So this one opens only after a newer image is saved.
+    pub fn has_other_id_in(&self, saved: &ClusterImage) -> bool {
+        let partition = self.assigned.place.find(saved, self.assigned.group);
+        let saved_id = partition.and_then(|it| it.replica_on(self.replica_id.broker_id));
+        saved_id.is_some_and(|id| id != self.replica_id)
+    }
+
     /// The recovery that waits for this replica to lead.
     pub fn starts_recovery(&self) -> Option<Recovery> {
         self.recovery
@@ -77,12 +85,16 @@ impl Wanted {
         log.tier.deletes_on_disable = false;
     }
 
-    /// Whether all replicas were assigned together and thus are the group's first voters. A replica that was assigned
-    /// later waits for the leader to add it.
-    pub fn is_founder(&self) -> bool {
-        let mut replicas = self.assigned.replicas.iter();
-        self.recovery.is_none()
-            && replicas.all(|replica| replica.incarnation == self.replica_id.incarnation)
+    /// The replicas with which the partition was created, if this is one of them. A later one waits for the leader to
+    /// add it. A partition cannot move before it was led, but a new disk gives a replica a new id. The first voters
+    /// still have the old one, because others may have begun with that.
+    pub fn first_voters(&self) -> Option<BTreeSet<ReplicaId>> {
+        let (replicas, incarnation) = (self.assigned.replicas.iter(), self.replica_id.incarnation);
+        let is_first = |id: &ReplicaId| {
+            id.incarnation == incarnation || (!self.was_led && id.incarnation > incarnation)
+        };
+        let first = replicas.clone().map(|id| ReplicaId { incarnation, ..*id });
+        (self.recovery.is_none() && replicas.clone().all(is_first)).then(|| first.collect())
     }
 }
 

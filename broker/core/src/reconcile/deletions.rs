@@ -68,9 +68,11 @@ impl Deletions {
     }
 
     fn start(&mut self, groups: Vec<RaftGroupId>) {
+        assert!(self.batch.is_empty(), "{groups:?} are a second batch");
         let storage = self.storage.clone();
         let deleted = blocking::spawn(move || delete(&storage, groups));
-        self.batch.spawn(async { deleted.await.unwrap_or_default() });
+        self.batch
+            .spawn(async { deleted.await.unwrap_or_default() });
     }
 
     /// Waits for the running batch, if there is one. Returns whether it has deleted its logs.

@@ -1,7 +1,7 @@
 //! Opens and closes one replica, and notifies the leadership driver.
 //!
 //! Invariant: a replica is in the registry only while it runs. A group is initialized with its first voters only if
-//! the log is empty and all replicas were assigned together.
+//! the log is empty and the replica is one of them.
 
 use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::leadership::GroupEvent;
@@ -65,10 +65,8 @@ pub(super) async fn open_one(
     })?;
     // A replica with a log already has its membership.
     if is_new
-        && wanted.is_founder()
-        && let Err(error) = replica
-            .initialize(wanted.assigned.replicas.iter().copied().collect())
-            .await
+        && let Some(voters) = wanted.first_voters()
+        && let Err(error) = replica.initialize(voters).await
     {
         replica.shutdown().await;
         return Err(error);

@@ -48,6 +48,41 @@ pub struct Plan {
     pub open: Vec<RaftGroupId>,
 }
 
+impl Plan {
+    /// Asserts that the lists of a pass's final plan fit each other, what runs, and the trust in the image.
+    pub fn assert_sound(
+        &self,
+        wanted: &BTreeMap<RaftGroupId, Wanted>,
+        running: &HashMap<RaftGroupId, ReplicaId>,
+        logs: &Logs,
+        trust: Trust,
+    ) {
+        let closed = BTreeSet::from_iter(&self.close);
+        let stays = |group| running.contains_key(group) && !closed.contains(group);
+        for (group, reason) in &self.delete {
+            assert_eq!(trust, Trust::Full, "{group:?} is deleted: {reason}");
+            assert!(
+                !wanted.contains_key(group),
+                "{group:?} is assigned, but deleted: {reason}"
+            );
+            assert!(
+                !self.kept.contains(group),
+                "{group:?} is kept, but deleted: {reason}"
+            );
+        }
+        for group in &self.open {
+            assert!(!stays(group), "{group:?} is opened, but runs");
+            assert!(!self.kept.contains(group), "{group:?} is opened, but kept");
+            if !logs.contains_key(group) {
+                assert_eq!(trust, Trust::Full, "{group:?} is opened without a log");
+            }
+        }
+        for group in &self.kept {
+            assert!(!stays(group), "{group:?} is kept, but runs");
+        }
+    }
+}
+
 /// How far to trust an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trust {

@@ -9,7 +9,7 @@ use chronik_telemetry::log_limit::Reminder;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::members::MemberId;
 use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, GroupRole, Logouts, Role};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::{ClusterView, Inner};
@@ -25,14 +25,19 @@ pub(super) async fn save_images(inner: Arc<Inner>) {
     let mut view = inner.view.subscribe();
     // With the level, because a complete image can replace an incomplete one of the same revision.
     let version_of = |image: &ClusterImage| (image.revision, image.level());
-    let (mut saved, mut due) = (view.borrow().image.clone(), Instant::now());
+    let mut due = Instant::now();
     let failures = Reminder::default();
     while !inner.stop.is_cancelled() {
+        let saved = inner.saved_image.get();
         let is_new =
             |view: &ClusterView| view.live && version_of(&view.image) != version_of(&saved);
         let next = async {
             drop(view.wait_for(is_new).await);
-            drop(timeout_at(due, view.wait_for(|view| is_urgent(&saved, &view.image))).await);
+            tokio::select! {
+                _ = view.wait_for(|view| is_urgent(&saved, &view.image)) => {}
+                () = inner.saved_image.until_save_requested() => {}
+                () = sleep_until(due) => {}
+            }
             sleep(SAVE_DELAY).await;
         };
         inner.stop.run_until_cancelled(next).await;
@@ -46,7 +51,10 @@ pub(super) async fn save_images(inner: Arc<Inner>) {
             image_file::size_bytes(&saver.data_dir)
         };
         match tokio::task::spawn_blocking(save).await {
-            Ok(Ok(size_bytes)) => (saved, due) = (image, Instant::now() + pause_after(size_bytes)),
+            Ok(Ok(size_bytes)) => {
+                inner.saved_image.set(image);
+                due = Instant::now() + pause_after(size_bytes);
+            }
             Ok(Err(error)) => {
                 if failures.is_due() {
                     warn!(%error, "cannot save the cluster image; check data-dir");
