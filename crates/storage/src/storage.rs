@@ -263,27 +263,14 @@ impl Storage {
         result
     }
 
-    /// Starts a copy that replaces the content of the Raft group's log, or creates the log. Continues
-    /// the copy that an earlier process left, as far as it can be used. Several copies for one Raft
-    /// group can be made at the same time; the last one that is committed stays. Waits for the disk.
+    /// Like `PartitionLog::install`, but it creates the log if there is none.
     pub fn install(
         &self,
         group: RaftGroupId,
         manifest: LogManifest,
     ) -> Result<Installer, StorageError> {
         manifest.check()?;
-        match self.take_unfinished_copy(group)? {
-            Some(installer) => installer.go_on(manifest),
-            None => Installer::begin(self.open_log(group)?.log, manifest),
-        }
-    }
-
-    /// The copy that an earlier process left, with the manifest that it had then.
-    pub fn take_unfinished_copy(
-        &self,
-        group: RaftGroupId,
-    ) -> Result<Option<Installer>, StorageError> {
-        Ok(Installer::left_for(self.open_log(group)?.log))
+        self.open_log(group)?.install(manifest)
     }
 
     /// Waits until the files are gone that have left their logs so far, or that a dropped installer has received.

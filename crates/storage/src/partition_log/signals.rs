@@ -339,7 +339,12 @@ impl Signals {
             if let Some(work) = work.or_else(|| pending.take_retry(now)) {
                 return work;
             }
-            match pending.tick_at.into_iter().chain(pending.next_retry_at()).min() {
+            match pending
+                .tick_at
+                .into_iter()
+                .chain(pending.next_retry_at())
+                .min()
+            {
                 Some(at) => _ = self.changed.wait_until(&mut pending, at),
                 None => self.changed.wait(&mut pending),
             }

@@ -22,8 +22,8 @@ use crate::entry::{Purged, ReplicaState};
 use crate::error::StorageError;
 use crate::manifest::{LogManifest, ManifestSegment, SegmentFile};
 use crate::pace::HalfOfTheTime;
-use crate::partition_log::Log;
 use crate::partition_log::signals::InstallRequest;
+use crate::partition_log::{Log, PartitionLog};
 use crate::segment::indexer::Indexer;
 use crate::segment::lookup::SegmentView;
 use crate::segment::sidecar::Slot;
@@ -65,6 +65,25 @@ struct Part {
 
 fn received_of(parts: &[Mutex<Part>]) -> u64 {
     parts.iter().map(|part| part.lock().received.bytes()).sum()
+}
+
+impl PartitionLog {
+    /// Starts a copy that replaces the content of this log. Continues the copy that an earlier process left, as far as
+    /// it can be used. Several copies can be made at the same time; the last one that is committed stays. Waits for the
+    /// disk.
+    pub fn install(&self, manifest: LogManifest) -> Result<Installer, StorageError> {
+        manifest.check()?;
+        self.log.check_usable(&self.log.lock())?;
+        match self.take_unfinished_copy() {
+            Some(installer) => installer.go_on(manifest),
+            None => Installer::begin(self.log.clone(), manifest),
+        }
+    }
+
+    /// The copy that an earlier process left, with the manifest that it had then.
+    pub fn take_unfinished_copy(&self) -> Option<Installer> {
+        Installer::left_for(self.log.clone())
+    }
 }
 
 impl Installer {

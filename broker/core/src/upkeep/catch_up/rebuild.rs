@@ -69,6 +69,17 @@ async fn purge_damage(replica: &Replica) {
     replica.ask_upkeep();
 }
 
+/// Lets Raft give up the entries that a peer has compacted, so that its segments can take their place. The own
+/// compaction would do that, but it waits for the repair.
+async fn purge_compacted(replica: &Replica, peer: &Description) {
+    let Some(last) = peer.manifest.segments.iter().rfind(|it| it.is_compacted) else {
+        return;
+    };
+    if let Err(error) = replica.purge(last.next_index - 1).await {
+        debug!(partition = %replica.log().name(), %error, "log entries not purged for a repair, will retry");
+    }
+}
+
 /// Continues from where another replica is. Unless that ends the damage, it returns the last error, or `failure`.
 async fn pass_damage(
     shared: &Arc<Shared>,
@@ -135,6 +146,7 @@ async fn replace_segments(shared: &Shared, replica: &Replica) -> Result<bool, Fe
             continue;
         }
         for (source, description) in describe_peers(shared, replica, end, &mut failure).await {
+            purge_compacted(replica, &description).await;
             let log = replica.log().clone();
             let replaced = match blocking(move || log.rebuild(description.manifest)).await {
                 Ok(Some(begun)) => replace(shared, replica, begun, &[source]).await,

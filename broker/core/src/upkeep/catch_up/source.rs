@@ -152,11 +152,14 @@ impl CatchUpSource {
             split_at_indexes,
             range,
         };
-        let described = timeout(DESCRIBE_TIMEOUT, self.client.describe(Request::new(request)))
-            .await
-            .map_err(|elapsed| self.timed_out(elapsed))?
-            .map_err(|status| self.status(status))?
-            .into_inner();
+        let described = timeout(
+            DESCRIBE_TIMEOUT,
+            self.client.describe(Request::new(request)),
+        )
+        .await
+        .map_err(|elapsed| self.timed_out(elapsed))?
+        .map_err(|status| self.status(status))?
+        .into_inner();
         let last = described
             .last_log_id
             .ok_or_else(|| self.invalid("the last log id is missing"))?;

@@ -101,14 +101,12 @@ async fn begin(
     origin: &CatchUpSource,
     mut description: Description,
 ) -> Result<(Arc<Installer>, Description), FetchError> {
-    let (storage, group) = (shared.storage.clone(), replica.group_id());
-    let earlier = match shared.unfinished.take(group) {
-        None => storage.take_unfinished_copy(group)?,
-        kept => kept,
-    };
+    // If the replica has been removed meanwhile, a lookup by its group would create the log again.
+    let (log, group) = (replica.log().clone(), replica.group_id());
+    let earlier = (shared.unfinished.take(group)).or_else(|| log.take_unfinished_copy());
     let Some(earlier) = earlier else {
         let manifest = description.manifest.clone();
-        let installer = blocking(move || storage.install(group, manifest)).await?;
+        let installer = blocking(move || log.install(manifest)).await?;
         return Ok((Arc::new(installer), description));
     };
     let split_points = earlier.split_points();

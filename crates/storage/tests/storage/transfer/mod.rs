@@ -321,6 +321,18 @@ fn an_interrupted_copy_continues_with_the_received_data() {
     assert!(paths_with(&disk, "/6/").is_empty());
 }
 
+/// Regression: a copy for a replica that had just been removed created its log again.
+#[test]
+fn a_deleted_log_takes_no_copy() {
+    let (_from, _, export) = exported();
+    let storage = open(&FaultyDisk::new());
+    let log = storage.open_log(group(5)).unwrap();
+    storage.delete_logs(&[group(5)]).unwrap();
+    let refused = log.install(export.manifest().clone()).err().unwrap();
+    assert!(matches!(refused, StorageError::Deleted(_)), "{refused}");
+    assert_eq!(storage.group_ids(), []);
+}
+
 #[test]
 fn leftovers_of_a_deleted_log_do_not_affect_later_ones() {
     let (_from, log, export) = exported();
