@@ -51,7 +51,8 @@ pub enum Response {
 pub struct VoteRequest {
     pub vote: Vote,
     pub last_log_id: Option<LogId>,
-    /// The last leader has handed over or is gone, so it does not matter whether the voter still hears it (§4.2.3).
+    /// It does not matter whether the voter still hears a leader (§4.2.3): that one has handed over or is gone, or a
+    /// rival has campaigned against it.
     pub is_forced: bool,
 }
 

@@ -34,8 +34,7 @@ pub fn links(states: &[(i32, LinkState)]) -> LinkTable {
     let status = |state| LinkStatus {
         state,
         incarnation: Some(Uuid::from_u128(1)),
-        inbound: None,
-        is_disk_full: false,
+        ..LinkStatus::UNKNOWN
     };
     let link = |&(broker, state): &(i32, LinkState)| (BrokerId(broker), status(state));
     LinkTable(states.iter().map(link).collect())

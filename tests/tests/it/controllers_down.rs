@@ -129,6 +129,61 @@ fn consumers_start_after_a_change_of_leader_while_the_controllers_are_down() {
     cluster.stop();
 }
 
+#[test]
+fn a_replica_that_returns_while_the_controllers_are_down_counts_for_min_insync_replicas() {
+    let mut cluster = Cluster::start_with("unrecorded-isr", Options::one_controller());
+    let rest = cluster.rest();
+    rest.create_topic("strict", 1, 3, json!({"min.insync.replicas": "3"}));
+    rest.wait_until_healthy("strict", DEADLINE);
+    cluster.kill_9("broker-3");
+    let once = words("-partitions 1 -records 1 -retries 0 -idempotent=false");
+    wait_for("the leader to know the smaller ISR", DEADLINE, || {
+        let error = produce(&cluster, "strict", &once, DEADLINE).first_error;
+        holds(error.contains("NOT_ENOUGH_REPLICAS"), error)
+    });
+    cluster.kill_9("controller-1");
+    cluster.start_service("broker-3");
+    Kcat::of(&cluster, "strict", DEADLINE).write("-X acks=all", "accepted\n");
+    let last = Kcat::of(&cluster, "strict", DEADLINE).read("-o -1");
+    assert_eq!(last, "accepted\n");
+    cluster.start_service("controller-1");
+    rest.wait_until_healthy("strict", DEADLINE);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// The leading controller still responds to heartbeats, but can record no leader.
+#[test]
+fn a_leader_is_found_while_the_controllers_lack_a_majority() {
+    let options = Options {
+        controllers: 3,
+        ..Options::smallest()
+    };
+    let mut cluster = Cluster::start_with("no-majority", options);
+    let rest = cluster.rest();
+    rest.create_topic("single", 1, 1, json!({}));
+    rest.wait_until_healthy("single", DEADLINE);
+    Kcat::of(&cluster, "single", DEADLINE).write("", "first\n");
+    cluster.kill_9("broker-1");
+    wait_for("the partition to lose its leader", DEADLINE, || {
+        let partition = rest.partition("single", 0)?;
+        holds(partition.leader.is_none(), format!("{partition:?}"))
+    });
+    let leader = rest.controller_leader(DEADLINE);
+    let followers = (1..=3).filter(|id| *id != leader);
+    let followers = Vec::from_iter(followers.map(|id| format!("controller-{id}")));
+    followers.iter().for_each(|name| cluster.kill_9(name));
+    cluster.start_service("broker-1");
+    let read = Kcat::of(&cluster, "single", DEADLINE).read("-o beginning");
+    assert_eq!(read, "first\n");
+    followers
+        .iter()
+        .for_each(|name| cluster.start_service(name));
+    rest.wait_until_healthy("single", DEADLINE);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
 /// If each record waited for the creation of the other topic, the deadline would pass.
 #[test]
 fn a_new_producer_with_a_missing_topic_does_not_wait_for_the_controllers() {

@@ -13,6 +13,7 @@ use chronik_broker_replication::leadership::{FollowerState, FollowerTracker};
 use chronik_broker_replication::peers::{LinkState, LinkTable};
 use chronik_broker_replication::replica::TopicIdPartition;
 use chronik_broker_replication::replica::{RaftMembers, Replica};
+use chronik_client::ClusterView;
 use chronik_proto::v1;
 use chronik_types::backoff::Backoff;
 use chronik_types::cluster_image::{ClusterImage, Partition};
@@ -55,6 +56,7 @@ pub struct LedTable {
     lag_max: Duration,
     growth: mpsc::UnboundedSender<RaftGroupId>,
     image: Arc<ClusterImage>,
+    has_controller: bool,
     fenced: BTreeSet<BrokerId>,
     links: LinkTable,
     led: HashMap<RaftGroupId, Led>,
@@ -82,6 +84,7 @@ impl LedTable {
             lag_max,
             growth,
             image: Arc::default(),
+            has_controller: false,
             fenced: BTreeSet::new(),
             links: LinkTable::default(),
             led: HashMap::new(),
@@ -151,6 +154,7 @@ impl LedTable {
         let Some(led) = self.led.remove(&group) else {
             return;
         };
+        led.replica.set_unrecorded_isr_size(0);
         self.stale.remove(&group);
         self.unsettled.remove(&group);
         self.moving.remove(&group);
@@ -165,11 +169,14 @@ impl LedTable {
         self.stale.extend(self.led.keys());
     }
 
-    pub fn image_changed(&mut self, image: Arc<ClusterImage>) {
+    pub fn view_changed(&mut self, view: ClusterView) {
+        let ClusterView {
+            image, connected, ..
+        } = view;
         let brokers = image.brokers.values();
         let fenced = brokers.filter(|b| b.fenced).map(|b| b.broker_id).collect();
-        if fenced != self.fenced {
-            self.fenced = fenced;
+        if fenced != self.fenced || connected != self.has_controller {
+            (self.fenced, self.has_controller) = (fenced, connected);
             self.stale.extend(self.led.keys());
         }
         let before = std::mem::replace(&mut self.image, image);
@@ -242,6 +249,8 @@ impl LedTable {
             state.and_modify(|state| *state = (*state).max(FollowerState::Lagging));
         }
         states.insert(self.broker_id, FollowerState::CaughtUp);
+        let is_unrecorded = |state: &&_| !self.has_controller && **state == FollowerState::CaughtUp;
+        (led.replica).set_unrecorded_isr_size(states.values().filter(is_unrecorded).count());
         led.states = states;
         if !is_settled || !all_vote {
             self.unsettled.insert(group);

@@ -116,7 +116,7 @@ async fn report_changes(mut options: ReporterOptions) {
     let (growth, mut grown) = mpsc::unbounded_channel();
     let mut table = LedTable::new(options.broker_id, options.lag_max, growth);
     table.links_changed(options.links.borrow_and_update().clone());
-    table.image_changed(options.view.borrow_and_update().image.clone());
+    table.view_changed(options.view.borrow_and_update().clone());
     let mut copy_count = options.copies.count();
     let mut sending: Option<PendingReport> = None;
     let mut scan_at: Option<Instant> = None;
@@ -154,7 +154,7 @@ async fn report_changes(mut options: ReporterOptions) {
                 if changed.is_err() {
                     return;
                 }
-                table.image_changed(options.view.borrow_and_update().image.clone());
+                table.view_changed(options.view.borrow_and_update().clone());
             }
             // Never closed: `options` holds the sender.
             Ok(()) = copy_count.changed() => {

@@ -8,7 +8,7 @@ pub mod health;
 pub mod holdings;
 pub mod routes;
 mod samples;
-mod segments;
+pub mod segments;
 mod transactions;
 #[cfg(test)]
 mod transactions_test;

@@ -67,6 +67,8 @@ pub enum ElectionAction {
     CancelCampaign,
     /// Stop leading, so that records which could not be committed are rejected.
     StepDown,
+    /// Ask the voters that respond to take over.
+    PassOn,
 }
 
 /// All that a decision depends on, at one moment.
@@ -97,7 +99,16 @@ pub struct Election {
     rival_term: Option<u64>,
     /// This replica is handing over, and leaves the election to its successor until then.
     yields_until: Option<Instant>,
+    resignation: Option<Resignation>,
     contention: Contention,
+}
+
+/// This replica has stepped down for lack of a majority.
+#[derive(Debug, Clone, Copy)]
+struct Resignation {
+    term: u64,
+    /// Identifies the connections over which the voters were last told.
+    told_over: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +156,7 @@ impl Default for Election {
             campaign: Campaign::None,
             rival_term: None,
             yields_until: None,
+            resignation: None,
             contention: Contention::default(),
         }
     }
@@ -155,7 +167,7 @@ impl Election {
         match event {
             ElectionEvent::Changed => {
                 self.update(seen);
-                None
+                self.announce_resignation(seen)
             }
             ElectionEvent::Timer => self.on_timer(seen),
             ElectionEvent::Requested => self.on_request(seen),
@@ -187,7 +199,7 @@ impl Election {
         self.yields_until = until;
     }
 
-    /// Takes in the observation. Every event does this before it decides.
+    /// Takes in the observation. An event does this before it schedules or starts a campaign.
     fn update(&mut self, seen: &Observation<'_>) {
         let status = |election: &Election| election.vacancy().map(|vacancy| vacancy.status);
         let before = status(self);
@@ -273,6 +285,8 @@ impl Election {
         match (self.standing, self.campaign) {
             (Standing::CutOff(at), _) if at <= seen.now => {
                 self.standing = Standing::Leading;
+                let term = seen.view.vote.term;
+                self.resignation = Some(Resignation { term, told_over: 0 });
                 Some(ElectionAction::StepDown)
             }
             (Standing::Leaderless(vacancy), Campaign::Due(at)) if at <= seen.now => {
@@ -280,6 +294,24 @@ impl Election {
             }
             _ => None,
         }
+    }
+
+    /// The voters that this replica still reaches take it for their leader, and refuse the pre-votes of all others.
+    /// They are told again after each new connection, until the term ends.
+    fn announce_resignation(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
+        let (view, links) = (&seen.view, seen.world.links);
+        self.resignation.take_if(|it| it.term != view.vote.term);
+        let resignation = self.resignation.as_mut()?;
+        if view.is_leader || reaches_majority(view, links) {
+            return None;
+        }
+        let others = view.candidates.iter().filter(|id| **id != view.me);
+        let reached = others
+            .map(|id| links.status(id.broker_id))
+            .filter(|link| link.is_answered());
+        let connections = reached.map(|link| 1 + link.connect_count).sum();
+        let is_new = std::mem::replace(&mut resignation.told_over, connections) != connections;
+        (is_new && connections > 0).then_some(ElectionAction::PassOn)
     }
 
     /// The campaign of a requested partition does not wait for those of other partitions.

@@ -151,9 +151,9 @@ impl SuccessorFinder {
     ///
     /// A fenced broker may be alive and take over: the controllers also fence brokers whose heartbeats they missed.
     pub async fn are_dead(&self) {
-        let is_dead = |link: &LinkStatus| link.state == LinkState::Refused;
+        let is_refused = |link: &LinkStatus| link.state == LinkState::Refused;
         let mut links = self.links.clone();
-        let dead = links.wait_for(|links| links.0.values().all(is_dead));
+        let dead = links.wait_for(|links| links.0.values().all(is_refused));
         if dead.await.is_err() {
             // The part that reports the links has ended.
             std::future::pending::<()>().await;

@@ -115,7 +115,8 @@ impl Surveyor {
         let partition = assigned.place.find(&image, assigned.group);
         let is_of_image = partition.is_some_and(|it| it.replicas == assigned.replicas);
         let revision = if is_of_image { image.revision } else { 0 };
-        let mut required = self.witnesses.required(&assigned.replicas, revision);
+        let mut required =
+            (self.witnesses).required(&assigned.replicas, revision, |at| image.is_forgotten(at));
         required.remove(&self.replica.replica_id());
         self.newer_members.connect(&required);
         let links = self.peers.links();
@@ -159,11 +160,13 @@ impl Surveyor {
     /// This may take days, so it waits without a timer.
     async fn until_changed(&self, reach: &Reach) {
         let (mut links, mut view) = (self.peers.links(), self.view.clone());
+        // A change of the assignment starts another survey anyway.
+        let depends_on_image = reach.keys().any(|id| !self.assigned.replicas.contains(id));
         while self.reach() == *reach {
             tokio::select! {
                 biased;
                 Ok(()) = links.changed() => {}
-                Ok(()) = view.changed() => {}
+                Ok(()) = view.changed(), if depends_on_image => {}
                 // The broker is stopping.
                 else => std::future::pending().await,
             }

@@ -23,8 +23,13 @@ impl Witnesses {
     }
 
     /// The replicas that may have votes or entries that count. The image that assigns `assigned` has at least
-    /// `revision`.
-    pub fn required(&self, assigned: &[ReplicaId], revision: u64) -> BTreeSet<ReplicaId> {
+    /// `revision`. It says nothing about a replica whose assignment restored controllers have forgotten.
+    pub fn required(
+        &self,
+        assigned: &[ReplicaId],
+        revision: u64,
+        is_forgotten: impl Fn(u64) -> bool,
+    ) -> BTreeSet<ReplicaId> {
         // An incarnation is the revision at which the replica was assigned.
         let revision = (assigned.iter().map(|id| id.incarnation)).fold(revision, u64::max);
         let is_newer = |id: &ReplicaId| id.incarnation > revision;
@@ -32,7 +37,8 @@ impl Witnesses {
         let is_image_older = committed.any(|logged| logged.members.iter().any(is_newer));
 
         let members = self.0.iter().flat_map(|logged| &logged.members);
-        let members = members.filter(|id| is_newer(id) || assigned.contains(id));
+        let members = members
+            .filter(|id| is_newer(id) || is_forgotten(id.incarnation) || assigned.contains(id));
         let assigned = assigned.iter().filter(|_| !is_image_older);
         members.chain(assigned).copied().collect()
     }
@@ -62,10 +68,14 @@ mod tests {
                 members: members.iter().map(replica).collect(),
             }]);
         }
-        let required = witnesses.required(&Vec::from_iter(assigned.iter().map(replica)), revision);
+        let is_forgotten = |incarnation| revision == RESTORED && incarnation > 30;
+        let assigned = Vec::from_iter(assigned.iter().map(replica));
+        let required = witnesses.required(&assigned, revision, is_forgotten);
         required.iter().map(|id| id.broker_id.0).collect()
     }
 
+    /// The revision after a restore from a backup of revision 30.
+    const RESTORED: u64 = 1_000;
     const FIRST: (u64, bool, &[i32]) = (5, true, &[1, 2, 3]);
     const MOVED: (u64, bool, &[i32]) = (9, true, &[1, 2, 4]);
 
@@ -85,6 +95,11 @@ mod tests {
         // Brokers of 0.4 name no members, so only the replica's own log is known.
         assert_eq!(required(&[1, 2, 4], 0, &[FIRST]), [1, 2, 4]);
         assert_eq!(required(&[1, 2, 3], 45, &[MOVED]), [1, 2, 3]);
+    }
+
+    #[test]
+    fn members_that_restored_controllers_have_forgotten_are_heard() {
+        assert_eq!(required(&[1, 2, 3], RESTORED, &[MOVED]), [1, 2, 3, 4]);
     }
 
     /// The logs may have lost the entries that added them.

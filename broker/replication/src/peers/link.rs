@@ -164,6 +164,7 @@ impl Link {
         self.publish(|status| {
             status.state = LinkState::Up;
             status.incarnation = Some(incarnation);
+            status.connect_count += 1;
         });
     }
 

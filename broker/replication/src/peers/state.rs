@@ -30,6 +30,8 @@ pub struct LinkStatus {
     pub state: LinkState,
     /// The peer's process. If it changes, the peer was restarted.
     pub incarnation: Option<Uuid>,
+    /// How often this broker has connected. It shows a new connection even if the states before it were missed.
+    pub connect_count: u64,
     /// The peer's process whose own stream reaches this broker now.
     pub inbound: Option<Uuid>,
     /// The peer reports that its disk has no room for records.
@@ -40,6 +42,7 @@ impl LinkStatus {
     pub const UNKNOWN: LinkStatus = LinkStatus {
         state: LinkState::Connecting,
         incarnation: None,
+        connect_count: 0,
         inbound: None,
         is_disk_full: false,
     };
@@ -96,7 +99,9 @@ impl PeerDisks for watch::Receiver<LinkTable> {
         let table = self.borrow();
         let followers = voters.iter().filter(|voter| voter.broker_id != leader);
         let mut links = followers.map(|voter| table.status(voter.broker_id));
-        let unable = links.clone().filter(|one| one.is_disk_full || !one.is_up());
+        let unable = links
+            .clone()
+            .filter(|one| one.is_disk_full || !one.is_answered());
         links.any(|one| one.is_disk_full) && unable.count() >= voters.len().div_ceil(2)
     }
 }
@@ -106,11 +111,12 @@ mod tests {
     use super::*;
     use crate::testing::values::replica_on;
 
-    /// Broker 1 leads. Each letter is another voter: up, full or down.
+    /// Broker 1 leads. Each letter is another voter: up, full, down, or reached only one way.
     fn is_prevented(followers: &str) -> bool {
         let status = |letter| LinkStatus {
             state: match letter {
                 'd' => LinkState::Refused,
+                'o' => LinkState::OneWay,
                 _ => LinkState::Up,
             },
             is_disk_full: letter == 'f',
@@ -127,7 +133,7 @@ mod tests {
         for followers in ["f", "ff", "fd", "uff", "ufdd"] {
             assert!(is_prevented(followers), "{followers}");
         }
-        for followers in ["", "u", "d", "uf", "dd", "uuf", "uuff"] {
+        for followers in ["", "u", "d", "uf", "dd", "fo", "uuf", "uuff"] {
             assert!(!is_prevented(followers), "{followers}");
         }
     }

@@ -45,6 +45,7 @@ use chronik_broker_raft::{Membership, Vote};
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_storage::PartitionLog;
@@ -236,6 +237,8 @@ pub struct Replica {
     traffic: Arc<TrafficCounters>,
     log_ends: Mutex<LogEnds>,
     partition: watch::Receiver<PartitionState>,
+    /// The replicas that this leader finds in sync while no controller can record them. Otherwise 0.
+    unrecorded_isr_size: AtomicUsize,
 }
 
 impl Replica {
@@ -276,6 +279,7 @@ impl Replica {
             log_ends: Mutex::default(),
             cause: cause::Cause::default(),
             partition,
+            unrecorded_isr_size: AtomicUsize::new(0),
         }))
     }
 
@@ -416,7 +420,17 @@ impl Replica {
     /// Size of the ISR, and the size that acks=all requires.
     fn in_sync(&self) -> (usize, usize) {
         let partition = self.partition.borrow();
-        (partition.isr.len(), partition.min_insync_replicas)
+        let unrecorded = self.unrecorded_isr_size.load(Ordering::Relaxed);
+        (
+            partition.isr.len().max(unrecorded),
+            partition.min_insync_replicas,
+        )
+    }
+
+    /// Lets a leader without controllers count the followers that have caught up since its image. That only admits
+    /// records: their acknowledgement still waits until enough voters have them.
+    pub fn set_unrecorded_isr_size(&self, size: usize) {
+        self.unrecorded_isr_size.store(size, Ordering::Relaxed);
     }
 
     /// Whether enough replicas are in sync for acks=all.

@@ -1,12 +1,11 @@
 //! A follower returns to a leader that has purged the entries which it has missed, but still stores them.
 
-use std::sync::Arc;
-
 use chronik_broker_testing::wait::{until, wait_for};
-use chronik_types::cluster_image::Topic;
 use chronik_types::offset::Offset;
 
-use super::harness::{Cluster, all_in_sync, all_registered, create_topic, read_log, roll};
+use super::harness::{
+    Cluster, all_in_sync, all_registered, create_topic, keep_old_records, read_log, roll,
+};
 use crate::fake_controller::FakeController;
 
 const GROUP: u64 = 1;
@@ -17,12 +16,7 @@ const RETURNING: i32 = 1;
 async fn miss_purged_records(cluster: &mut Cluster, controller: &FakeController) -> Vec<String> {
     all_registered(controller).await;
     create_topic(controller, 1).await;
-    // The records have old timestamps.
-    controller.change(|image| {
-        let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
-        topic.configs.insert("retention.ms".into(), "-1".into());
-        image.put_topic(Arc::new(topic));
-    });
+    keep_old_records(controller);
     let wrote: Vec<String> = (0..130).map(|n| format!("{n:040}")).collect();
     for value in &wrote[..100] {
         cluster.produce(GROUP, value).await;

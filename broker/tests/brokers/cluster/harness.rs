@@ -324,6 +324,15 @@ pub async fn create_topic(controller: &FakeController, partition_count: usize) {
     all_in_sync(controller, "the new topic has leaders").await;
 }
 
+/// The records of these tests have old timestamps, so retention would delete them.
+pub fn keep_old_records(controller: &FakeController) {
+    controller.change(|image| {
+        let mut topic = image.topic_by_name("t").unwrap().as_ref().clone();
+        topic.configs.insert("retention.ms".into(), "-1".into());
+        image.put_topic(Arc::new(topic));
+    });
+}
+
 pub async fn all_in_sync(controller: &FakeController, what: &str) {
     let is_in_sync = |p: &Partition| p.leader.is_some() && p.isr.len() == 3;
     let are_in_sync = |image: &ClusterImage| partitions(image).iter().all(is_in_sync);

@@ -13,7 +13,8 @@ use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::offset::Offset;
 
 use super::harness::{
-    BROKERS, Cluster, all_in_sync, all_registered, create_topic, preferred_leaders, read_log,
+    BROKERS, Cluster, all_in_sync, all_registered, create_topic, keep_old_records,
+    preferred_leaders, read_log,
 };
 
 const GROUP: u64 = 1;
@@ -205,6 +206,7 @@ async fn an_incomplete_replica_with_an_old_image_waits_for_a_voter_that_only_the
     let (mut cluster, controller) = Cluster::on_faulty_disks().await;
     all_registered(&controller).await;
     controller.create_topic("t", 1, &[1, 2]);
+    keep_old_records(&controller);
     cluster.produce_at(&[1, 2], GROUP, "a").await;
     let addresses = BROKERS.map(|id| cluster.brokers[&id].rpc_address);
     // A clean stop saves the image.

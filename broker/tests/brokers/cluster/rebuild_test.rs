@@ -10,15 +10,14 @@ use chronik_broker_testing::cluster::LIMIT;
 use chronik_broker_testing::wait::{until, wait_for};
 use chronik_proto::v1;
 use chronik_storage::{RealDisk, Storage, StorageConfig};
-use chronik_types::cluster_image::Topic;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
 
 use super::client::values;
 use super::harness::{
-    BROKERS, Cluster, all_in_sync, all_registered, create_topic, others_lead, preferred_leaders,
-    read_log, roll,
+    BROKERS, Cluster, all_in_sync, all_registered, create_topic, keep_old_records, others_lead,
+    preferred_leaders, read_log, roll,
 };
 use crate::fake_controller::FakeController;
 
@@ -115,12 +114,7 @@ impl Cluster {
 async fn written(cluster: &Cluster, controller: &FakeController) -> Vec<String> {
     all_registered(controller).await;
     create_topic(controller, 1).await;
-    // The records have old timestamps.
-    controller.change(|image| {
-        let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
-        topic.configs.insert("retention.ms".into(), "-1".into());
-        image.put_topic(Arc::new(topic));
-    });
+    keep_old_records(controller);
     preferred_leaders(controller).await;
     let mut wrote = Vec::new();
     for _ in 0..3 {

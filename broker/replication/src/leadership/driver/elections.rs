@@ -35,7 +35,10 @@ impl Driver {
             info!(peer = broker.0, state = ?status.state, "peer link changed");
             let answers = status.is_answered() && !was.is_answered();
             let is_open = status.is_up() && !was.is_up();
-            if answers || is_open || (status.is_up() && was.incarnation != status.incarnation) {
+            if answers
+                || is_open
+                || (status.is_answered() && was.connect_count != status.connect_count)
+            {
                 came_up.push(*broker);
             }
         }
@@ -202,6 +205,13 @@ impl Driver {
                     self.summary.stepped_down(group.replica.log().name());
                 }
                 group.replica.engine().step_down();
+            }
+            ElectionAction::PassOn => {
+                let (replica, (_, mut voters)) = (group.replica.clone(), electorate(group));
+                voters.retain(|id| self.links.status(id.broker_id).is_answered());
+                let stop = group.stop_tasks.clone();
+                let passed = async move { pass_on(&replica, &voters).await };
+                (self.tasks).spawn(stop.run_until_cancelled_owned(passed).map(drop).boxed());
             }
         }
     }

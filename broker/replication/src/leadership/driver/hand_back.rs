@@ -126,7 +126,8 @@ impl Driver {
         let can_take_over = |successor: &ReplicaId| {
             let broker = successor.broker_id;
             let is_up = self.links.status(broker).is_up() && !self.fenced.contains(&broker);
-            let is_sound = !group.replica.is_rebuilding(broker);
+            // A replica counts as damaged for a while after its repair, and a full leader refuses all records.
+            let is_sound = is_full || !group.replica.is_rebuilding(broker);
             let failed = self.failed_hand_overs.not_before((id, *successor), now);
             let has_room = is_full || !self.links.status(broker).is_disk_full;
             is_up

@@ -7,7 +7,7 @@ use chronik_broker_raft::{Membership, Vote};
 use chronik_types::id::BrokerId;
 use uuid::Uuid;
 
-use super::ElectionAction::{CancelCampaign, StepDown};
+use super::ElectionAction::{CancelCampaign, PassOn, StepDown};
 use super::ElectionEvent::{CampaignEnded, Changed, Requested, Rival, Timer, Turn};
 use super::*;
 use crate::peers::LinkState::{Refused, Silent, Unreachable, Up};
@@ -173,6 +173,30 @@ fn a_leader_steps_down_only_after_a_whole_period_without_a_majority() {
         (40, Changed, None, Some(3_030)),
         (3_030, Timer, Some(StepDown), None),
     ]);
+}
+
+/// Regression: voter 2 refused the pre-votes of 3 and 4 for ever, because it still heard its leader's broker.
+#[test]
+fn a_leader_that_has_stepped_down_tells_the_voters_that_it_reaches() {
+    let mut scene = Scene::of(1);
+    scene.membership = membership(&[&[1, 2, 3, 4]]);
+    scene.links = links(&[(2, Up), (3, Silent), (4, Silent)]);
+    scene.check(&[
+        (0, Changed, None, Some(3_000)),
+        (3_000, Timer, Some(StepDown), None),
+    ]);
+    scene.vote(Vote::new(5, replica_on(1)));
+    scene.check(&[
+        (3_001, Changed, Some(PassOn), None),
+        (3_002, Changed, None, None),
+    ]);
+    scene.link(2, Silent).check(&[(4_000, Changed, None, None)]);
+    scene
+        .link(2, Up)
+        .check(&[(5_000, Changed, Some(PassOn), None)]);
+    scene.vote(Vote::new(6, replica_on(2)));
+    scene.link(2, Silent).check(&[(6_000, Changed, None, None)]);
+    scene.link(2, Up).check(&[(7_000, Changed, None, None)]);
 }
 
 #[test]

@@ -73,7 +73,10 @@ impl InboundPeer {
             Some(_) if is_survey => {
                 // A leader refills the replica that asks.
                 endpoint.contact(route.from);
-                Box::pin(endpoint.answer_survey().map(survey::response_to_wire))
+                // Thousands of responses that waited for their replicas would hold up the connection's pings.
+                let response = endpoint.answer_survey().now_or_never();
+                let starting = || peer_error(Code::Stopped, "the replica is starting");
+                ready(survey::response_to_wire(response.ok_or_else(starting)?))
             }
             Some(request) => self.pass_to_raft(route, &*endpoint, request),
         })
