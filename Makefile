@@ -8,7 +8,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
 .PHONY: test-buckets test-registry
 .PHONY: soak test-container test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
-.PHONY: test-portable test-crate cross site test-raft test-full-disks
+.PHONY: test-portable test-crate cross site test-raft test-full-disks test-seeds test-planted-faults
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -28,6 +28,12 @@ test-crate: ## the tests of one crate, with the dependencies that test has built
 test-raft: ## the partitions' Raft: planted faults, then the model check and the groups with openraft with larger bounds
 	python3 scripts/plant-raft-faults.py
 	CHRONIK_RAFT_LONG=1 cargo test --locked -p chronik-broker-raft -- --test-threads 2
+
+test-seeds: ## the simulation of a cluster with fresh seeds, for ten minutes or for ARGS=60
+	CHRONIK_SIMULATION_MINUTES=$(or $(ARGS),10) cargo test --release --locked -p chronik-broker --test simulation seeds_keep -- --nocapture
+
+test-planted-faults: ## faults that Chronik once had, and the seeds that the simulation needs for each; ARGS=survey plants fewer
+	python3 scripts/plant-cluster-faults.py $(ARGS)
 
 test-all: ## test, and what takes longer: Jaeger, images, Kafka, broken brokers, Streams and Connect, rolling restart, 10,000 partitions; ARGS="long|checker" runs the parts that match
 	scripts/test-all.sh '$(ARGS)'

@@ -56,7 +56,7 @@ part "make test" test_script scripts/test.sh
 part "portable form" test_script scripts/test-portable.sh
 part "buckets at Google and Azure" test_script scripts/test-buckets.sh
 # Without `it`, cargo would compile the broker again, because it shares fewer crates with build scripts then.
-CHRONIK_SIMULATION_SEEDS=4..100 part "more seeds of the simulation" cargo_tests \
+CHRONIK_SIMULATION_SEEDS=24..300 part "more seeds of the simulation" cargo_tests \
     linted 3600 test --test it --test simulation seeds_keep
 if is_chosen "$long" "$checker"; then
     stage "test tools" check scripts/install-test-tools.sh

@@ -1,211 +1,347 @@
-//! Starts and stops a simulated process, as `process.rs` and `reconcile.rs` do for a real broker. A broker keeps its
-//! replicas, also while they are not voters.
+//! Puts a simulated process together and stops it, as `process.rs` and `process/parts.rs` do for a real broker.
 //!
-//! Invariant: replicas are open before the first message of a peer is read. Leadership is handed over before anything
-//! else stops.
+//! Invariant: the replicas of the saved image are open before the first message of a peer is read. Leadership is handed
+//! over before anything else stops.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker::config::ReplicationSettings;
+use chronik_broker::config::{Config, ReplicationSettings};
+use chronik_broker_core::reconcile::{ReconcileOptions, Reconciler};
+use chronik_broker_core::reporter::{ReporterOptions, run_reporter};
+use chronik_broker_core::rpc::health::HealthService;
+use chronik_broker_core::rpc::segments::SegmentsService;
+use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
+use chronik_broker_core::upkeep::deletion::RetentionHold;
+use chronik_broker_core::upkeep::log_life::{
+    CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
+};
+use chronik_broker_core::upkeep::retention::SegmentExtent;
 use chronik_broker_replication::disk::folder::DataFolder;
 use chronik_broker_replication::disk::watch::DiskWatch;
 use chronik_broker_replication::leadership::{
-    DriverOptions, GroupEvent, ReplicaAssignment, SuccessorFinder, hand_over_all, run_driver,
+    DriverOptions, GroupEvent, SuccessorFinder, hand_over_all, run_driver,
 };
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::peers::{CampaignRequest, Peers, PeersOptions};
-use chronik_broker_replication::replica::{
-    PartitionState, Replica, ReplicaDependencies, ReplicaOptions,
-};
+use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
+use chronik_broker_replication::replica::{LogConfig, Replica, ReplicaDependencies};
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::throttle::Throttle;
 use chronik_broker_replication::timing::{CampaignTiming, RaftTiming};
-use chronik_client::ClusterView;
-use chronik_storage::Storage;
-use chronik_types::id::BrokerId;
-use parking_lot::Mutex;
+use chronik_broker_tier::settings::TierSettings;
+use chronik_broker_tier::{TierOptions, TierPeers, TieredStorage};
+use chronik_proto::v1;
+use chronik_storage::{Storage, ThreadPool};
+use chronik_tier::config::BucketConfig;
+use chronik_types::cluster_image::Broker;
+use chronik_types::id::RaftGroupId;
+use chronik_types::offset::Offset;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
-use crate::copies::{Sources, purge_every};
-use crate::network::Network;
-use crate::plan::{GroupPlan, Pools};
-use crate::requests::{self, Request, Response};
+use crate::copies::SegmentsCaller;
+use crate::session::ControllerSession;
+use crate::world::Cluster;
 
 /// How long an orderly stop may take to hand over leadership.
 const HAND_OVER_LIMIT: Duration = Duration::from_millis(2_500);
+/// These two are shorter than their defaults, so that short runs see the ISR change and logs shrink.
+const LAG_MAX: Duration = Duration::from_secs(2);
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// The reconciler finds no files here, and could write none. It has none to write without a restore of the controllers.
+const NO_FOLDER: &str = "/proc/self/no-data-folder";
 
-/// The first task of the process.
+/// The parts of a process. Create and run them in its runtime.
 pub struct Boot {
-    pub broker_id: BrokerId,
-    pub incarnation: Uuid,
-    pub storage: Storage,
-    pub folder: Arc<DataFolder>,
+    cluster: Arc<Cluster>,
+    session: ControllerSession,
+    settings: ReplicationSettings,
     pub replicas: Replicas,
-    pub network: Network,
-    pub view: watch::Receiver<ClusterView>,
-    pub groups: Vec<(GroupPlan, watch::Receiver<PartitionState>)>,
-    pub sources: Sources,
-    pub purge_every: Option<Duration>,
-    pub pools: Pools,
-    pub stagger_ms: u64,
-    pub rest_after: Option<Duration>,
-    pub requests: mpsc::UnboundedReceiver<Request>,
-    pub responses: Arc<Mutex<Vec<Response>>>,
-    pub stop: CancellationToken,
-    pub stopped: watch::Sender<bool>,
+    pub metrics: BrokerMetrics,
+    peers: Peers,
+    copies: CopiesInProgress,
+    /// Ends all workers.
+    end: CancellationToken,
+    nudges: Option<mpsc::Receiver<CampaignRequest>>,
 }
 
 impl Boot {
-    /// Opens the replicas, then serves peers and clients until the process is asked to stop.
-    pub async fn run(self) {
-        let settings = ReplicationSettings::default();
-        let end = CancellationToken::new();
-        let (peers, nudges) = self.peers(&settings, &end);
-        let (sources, replicas) = (self.sources.clone(), self.replicas.clone());
-        tokio::spawn(sources.serve(self.broker_id, replicas));
-        if let Some(interval) = self.purge_every {
-            tokio::spawn(purge_every(interval, self.replicas.clone()));
-        }
-        let plans = self.groups.iter().map(|(group, _)| group.clone()).collect();
-        let (events, groups) = mpsc::unbounded_channel();
-        let (led, _led) = mpsc::unbounded_channel();
-        let opener = Opener {
-            broker_id: self.broker_id,
-            storage: self.storage,
-            replicas: self.replicas.clone(),
-            peers: peers.clone(),
-            timing: RaftTiming {
-                idle_after: self.rest_after,
-                ..settings.raft_timing()
-            },
-            dependencies: ReplicaDependencies {
-                peer_disks: Some(peers.disks()),
-                ..ReplicaDependencies::default()
-            },
-            view: self.view.clone(),
-            events,
+    /// Starts the transport, and the copies that it asks for.
+    pub fn new(cluster: Arc<Cluster>, session: ControllerSession, folder: Arc<DataFolder>) -> Boot {
+        let (broker_id, storage) = (session.broker_id, session.storage.clone());
+        let (settings, end) = (ReplicationSettings::default(), CancellationToken::new());
+        let (replicas, metrics) = (Replicas::default(), BrokerMetrics::default());
+        let stuck_after = Duration::from_millis(settings.disk_stuck_ms);
+        let watch = DiskWatch::new(storage.clone(), stuck_after, Gauge::default());
+        let (behind, copy_requests) = mpsc::channel(16);
+        let options = PeersOptions {
+            link_bytes: cluster.plan.pools.link_bytes,
+            broker_id,
+            incarnation: session.incarnation,
+            timing: settings.link_timing(),
+            groups: Arc::new(replicas.downgrade()),
+            behind,
+            metrics: metrics.clone(),
+            fill_throttle: Throttle::of(None),
+            is_disk_stuck: watch.is_stuck(),
+            stop: end.clone(),
         };
-        let opens = self
-            .groups
-            .into_iter()
-            .map(|(group, state)| opener.open(group, state));
-        futures::future::join_all(opens).await;
-        tokio::spawn(follow_voters(plans, self.view.clone(), opener.events));
-        let draining = watch::Sender::new(false);
-        let metrics = BrokerMetrics::register(&mut Registry::default());
-        tokio::spawn(run_driver(DriverOptions {
-            broker_id: self.broker_id,
-            timing: CampaignTiming::new(Duration::from_millis(self.stagger_ms)),
-            step_down_after: settings.raft_timing().lease,
-            peers: peers.clone(),
-            replicas: self.replicas.clone(),
-            view: self.view.clone(),
-            groups,
-            nudges,
-            led,
-            metrics,
-            draining: draining.subscribe(),
+        let (peers, nudges) = Peers::with_connector(
+            options,
+            cluster.network.connector(broker_id),
+            folder.clone(),
+        );
+        tokio::spawn(watch.run(end.clone()));
+        tokio::spawn(watch_space(storage.clone(), folder));
+        let copies = CopiesInProgress::default();
+        tokio::spawn(run_catch_up(CatchUpOptions {
+            broker_id,
+            storage,
+            replicas: replicas.clone(),
+            view: session.view.subscribe(),
+            connector: Arc::new(SegmentsCaller {
+                servers: cluster.segment_servers.clone(),
+                network: cluster.network.clone(),
+                from: broker_id,
+                replicas: replicas.clone(),
+            }),
+            behind: copy_requests,
+            bytes_per_second: None,
+            parallel_max: 2,
+            background: ThreadPool::new("copy", 1, None).unwrap(),
+            copies: copies.clone(),
+            metrics: metrics.clone(),
             stop: end.clone(),
         }));
-        let mut listener = self.network.listen(self.broker_id);
-        let (replicas, responses) = (self.replicas.clone(), self.responses);
-        let memory_bytes = self.pools.produce_bytes;
-        let serve = requests::serve(replicas, memory_bytes, self.requests, responses);
-        tokio::spawn(serve);
-        loop {
-            tokio::select! {
-                biased;
-                () = self.stop.cancelled() => break,
-                called = listener.recv() => match called {
-                    Some(called) => called.serve(&peers),
-                    None => return,
-                },
-            }
+        let nudges = Some(nudges);
+        Boot {
+            cluster,
+            session,
+            settings,
+            replicas,
+            metrics,
+            peers,
+            copies,
+            end,
+            nudges,
         }
-        draining.send_replace(true);
-        let successors = SuccessorFinder {
-            links: peers.links(),
-            view: self.view,
+    }
+
+    pub fn health_service(&self) -> HealthService {
+        let storage = self.session.storage.clone();
+        let config = Config {
+            memory_budget_bytes: Some(1 << 30),
+            ..Config::default()
         };
-        hand_over(&self.replicas, &successors).await;
-        drop(listener);
-        end.cancel();
+        HealthService {
+            broker_id: self.session.broker_id,
+            incarnation: self.session.incarnation,
+            storage: storage.clone(),
+            replicas: self.replicas.clone(),
+            view: self.session.view.subscribe(),
+            links: self.peers.links(),
+            memory: config
+                .memory_pools()
+                .register(&mut Registry::default(), storage, None),
+            features: Vec::new(),
+        }
+    }
+
+    /// Opens the replicas, and serves peers until `stop` is cancelled. Returns when only the storage is left to close.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let (session, cluster) = (self.session.clone(), self.cluster.clone());
+        let (groups, group_events) = mpsc::unbounded_channel();
+        let mut reconciler = self.start_upkeep(groups);
+        let saved = session.view.borrow().clone();
+        reconciler.reconcile(&saved).await;
+        tokio::spawn(reconciler.run(session.view.subscribe()));
+        let draining = self.start_leadership(group_events);
+        let service = SegmentsService::new(self.replicas.clone(), self.metrics.clone());
+        tokio::spawn(
+            cluster
+                .segment_servers
+                .clone()
+                .serve(session.broker_id, service),
+        );
+        // The first start of a broker has nothing to act on.
+        let search_ms = if saved.image.revision > 0 {
+            cluster.plan.controller_search_ms
+        } else {
+            0
+        };
+        let search = || sleep(Duration::from_millis(search_ms));
+        let (keeper, follower) = (session.clone(), session.clone());
+        let heartbeats = tokio::spawn(search().then(|()| keeper.keep()));
+        tokio::spawn(search().then(|()| follower.follow_images()));
+        tokio::spawn(
+            session
+                .clone()
+                .save_images(Duration::from_millis(cluster.plan.image_save_ms)),
+        );
+        let (mut listener, peers) = (
+            cluster.network.listen(session.broker_id),
+            self.peers.clone(),
+        );
+        let server = tokio::spawn(async move {
+            while let Some(called) = listener.recv().await {
+                called.serve(&peers);
+            }
+        });
+        stop.cancelled().await;
+        draining.send_replace(true);
+        heartbeats.abort();
+        session.leave().await;
+        self.hand_over().await;
+        session.storage.leave_unfinished_copies();
+        server.abort();
+        self.end.cancel();
+        session.saved.set(session.image.load_full());
         for (_, replica) in self.replicas.all() {
             replica.shutdown().await;
         }
-        self.stopped.send_replace(true);
-        std::future::pending().await
     }
 
-    /// The transport, connected to all brokers that share a partition with this one.
-    fn peers(
-        &self,
-        settings: &ReplicationSettings,
-        end: &CancellationToken,
-    ) -> (Peers, mpsc::Receiver<CampaignRequest>) {
-        let stuck_after = Duration::from_millis(settings.disk_stuck_ms);
-        let watch = DiskWatch::new(self.storage.clone(), stuck_after, Gauge::default());
-        let is_disk_stuck = watch.is_stuck();
-        tokio::spawn(watch.run(end.clone()));
-        let folder = self.folder.clone();
-        tokio::spawn(watch_space(self.storage.clone(), folder.clone()));
-        let (behind, requests) = mpsc::channel(4);
-        let (storage, replicas) = (self.storage.clone(), self.replicas.clone());
-        tokio::spawn(self.sources.clone().catch_up(storage, replicas, requests));
-        let (peers, nudges) = Peers::with_connector(
-            PeersOptions {
-                link_bytes: self.pools.link_bytes,
-                broker_id: self.broker_id,
-                incarnation: self.incarnation,
-                timing: settings.link_timing(),
-                groups: Arc::new(self.replicas.downgrade()),
-                behind,
-                metrics: BrokerMetrics::default(),
-                fill_throttle: Throttle::of(None),
-                is_disk_stuck,
-                stop: end.clone(),
+    /// Starts retention, compaction and the tier. Returns the reconciler, whose replicas use them.
+    fn start_upkeep(&self, groups: mpsc::UnboundedSender<GroupEvent>) -> Reconciler {
+        let (session, plan) = (&self.session, &self.cluster.plan);
+        let (wanted, upkeep_wanted) = mpsc::unbounded_channel();
+        tokio::spawn(run_log_maintenance(LogMaintenanceOptions {
+            replicas: self.replicas.clone(),
+            image: session.image.clone(),
+            wanted: upkeep_wanted,
+            check_interval: UPKEEP_INTERVAL,
+            compaction_check_interval: UPKEEP_INTERVAL,
+            hold: Arc::new(NoHold),
+            compaction: CompactionLimits {
+                broker_id: session.broker_id,
+                bytes_per_second: None,
+                map_max_bytes: 1 << 20,
             },
-            self.network.connector(self.broker_id),
-            folder,
-        );
-        let addresses = self
-            .groups
-            .iter()
-            .flat_map(|(group, _)| &group.replicas)
-            .filter(|replica| replica.broker_id != self.broker_id)
-            .map(|replica| (replica.broker_id, replica.broker_id.0.to_string()))
+            background: ThreadPool::new("compaction", 1, None).unwrap(),
+            metrics: self.metrics.clone(),
+            stop: self.end.clone(),
+        }));
+        let tier = self.open_tier();
+        tier.clone().into_task(self.end.clone()).map(tokio::spawn);
+        let options = ReconcileOptions {
+            broker_id: session.broker_id,
+            incarnation: session.incarnation,
+            data_dir: PathBuf::from(NO_FOLDER),
+            storage: session.storage.clone(),
+            replicas: self.replicas.clone(),
+            peers: self.peers.clone(),
+            timing: RaftTiming {
+                idle_after: plan.rest_after,
+                ..self.settings.raft_timing()
+            },
+            rpc_address: session.broker_id.to_string(),
+            saved_image: session.saved.clone(),
+            traces: Default::default(),
+            acted_revision: Arc::default(),
+            groups,
+            dependencies: ReplicaDependencies {
+                peer_disks: Some(self.peers.disks()),
+                wanted: Some(wanted),
+                copy_from_bytes: plan.copy_from_bytes,
+                tier_reads: tier.reader(),
+                ..ReplicaDependencies::default()
+            },
+            missing: watch::Sender::new(0),
+            logs_kept: self.metrics.logs_kept.clone(),
+            forced_recoveries: self.metrics.forced_recoveries.clone(),
+            stop: self.end.clone(),
+        };
+        Reconciler::new(options).unwrap()
+    }
+
+    fn open_tier(&self) -> TieredStorage {
+        let (session, bucket) = (&self.session, self.cluster.bucket.clone());
+        let config = BucketConfig {
+            request_timeout_ms: 1_000,
+            orphan_age_ms: 60_000,
+            ..BucketConfig::default()
+        };
+        let connect = || {
+            let (server, level) = (bucket.server.clone(), session.storage.level().clone());
+            server.connect(&config, level, move |_, _: &str| bucket.fate())
+        };
+        let options = TierOptions {
+            broker_id: session.broker_id,
+            incarnation_id: session.incarnation,
+            bucket: self.cluster.plan.has_bucket().then(connect),
+            settings: TierSettings {
+                check_interval_ms: 200,
+                object_bytes: 16 << 10,
+                upload_after_ms: 500,
+                backup_after_ms: 2_000,
+                ..TierSettings::default()
+            },
+            retention_interval: UPKEEP_INTERVAL,
+            hold: Arc::new(NoHold),
+            cache_bytes: 16 << 20,
+            uploads_max: 2,
+            replicas: self.replicas.clone(),
+            image: session.image.clone(),
+            peers: Arc::new(NoTierPeers),
+            retention_runs: self.metrics.retention_runs.clone(),
+            metrics_series_max: 0,
+        };
+        TieredStorage::open(options, &mut Registry::default()).unwrap()
+    }
+
+    /// Starts the leadership driver and the reporter. Returns what tells the driver that the broker stops.
+    fn start_leadership(
+        &mut self,
+        groups: mpsc::UnboundedReceiver<GroupEvent>,
+    ) -> watch::Sender<bool> {
+        let (session, draining) = (&self.session, watch::Sender::new(false));
+        let (led_events, led) = mpsc::unbounded_channel();
+        tokio::spawn(run_driver(DriverOptions {
+            broker_id: session.broker_id,
+            timing: CampaignTiming::new(Duration::from_millis(self.cluster.plan.stagger_ms)),
+            step_down_after: self.settings.raft_timing().lease,
+            peers: self.peers.clone(),
+            replicas: self.replicas.clone(),
+            view: session.view.subscribe(),
+            groups,
+            nudges: self.nudges.take().unwrap(),
+            led: led_events,
+            metrics: self.metrics.clone(),
+            draining: draining.subscribe(),
+            stop: self.end.clone(),
+        }));
+        tokio::spawn(run_reporter(ReporterOptions {
+            broker_id: session.broker_id,
+            lag_max: LAG_MAX,
+            controllers: Arc::new(session.clone()),
+            view: session.view.subscribe(),
+            links: self.peers.links(),
+            led,
+            copies: self.copies.clone(),
+            metrics: self.metrics.clone(),
+            stop: self.end.clone(),
+        }));
+        draining
+    }
+
+    async fn hand_over(&self) {
+        let successors = SuccessorFinder {
+            links: self.peers.links(),
+            view: self.session.view.subscribe(),
+        };
+        let replicas = self.replicas.all().into_iter().map(|(_, replica)| replica);
+        let led = replicas.filter(|replica| replica.leadership().borrow().is_leader);
+        let led = led
+            .map(|replica| (replica.clone(), replica.isr()))
             .collect();
-        peers.set_addresses(&addresses);
-        (peers, nudges)
-    }
-}
-
-/// Passes each change of the wanted voters to the leadership driver.
-async fn follow_voters(
-    groups: Vec<GroupPlan>,
-    mut view: watch::Receiver<ClusterView>,
-    events: mpsc::UnboundedSender<GroupEvent>,
-) {
-    while view.changed().await.is_ok() {
-        for group in &groups {
-            let assigned = assigned(group, &view.borrow());
-            events.send(GroupEvent::Assigned(assigned)).ok();
-        }
-    }
-}
-
-fn assigned(group: &GroupPlan, view: &ClusterView) -> ReplicaAssignment {
-    let topic = view.image.topic(group.place.topic_id).unwrap();
-    let partition = topic.partition(group.place.partition).unwrap();
-    // No controller records the leader, which it would wait for during a move.
-    ReplicaAssignment {
-        moving: None,
-        ..ReplicaAssignment::new(topic.topic_id, partition)
+        hand_over_all(led, &successors, HAND_OVER_LIMIT).await;
     }
 }
 
@@ -217,46 +353,34 @@ async fn watch_space(storage: Storage, folder: Arc<DataFolder>) {
     }
 }
 
-async fn hand_over(replicas: &Replicas, successors: &SuccessorFinder) {
-    let led = |(_, replica): &(_, Arc<Replica>)| replica.leadership().borrow().is_leader;
-    let led = replicas.all().into_iter().filter(led);
-    let led = led.map(|(_, replica)| (replica, Vec::new())).collect();
-    hand_over_all(led, successors, HAND_OVER_LIMIT).await;
+/// No topic names a group for which retention waits.
+struct NoHold;
+
+impl RetentionHold for NoHold {
+    fn wants_check(&self, _: &Replica, _: u64) -> bool {
+        false
+    }
+
+    fn take_over(
+        &self,
+        _: &Arc<Replica>,
+        _: &LogConfig,
+        _: Vec<SegmentExtent>,
+        _: Option<Offset>,
+    ) -> bool {
+        false
+    }
 }
 
-struct Opener {
-    broker_id: BrokerId,
-    storage: Storage,
-    replicas: Replicas,
-    peers: Peers,
-    timing: RaftTiming,
-    /// Its pools and observed delays are shared by all replicas.
-    dependencies: ReplicaDependencies,
-    view: watch::Receiver<ClusterView>,
-    events: mpsc::UnboundedSender<GroupEvent>,
-}
+/// Brokers ask each other only when a topic's tier is turned off, which no run does.
+struct NoTierPeers;
 
-impl Opener {
-    async fn open(&self, group: GroupPlan, state: watch::Receiver<PartitionState>) {
-        let mut replicas = assigned(&group, &self.view.borrow()).replicas.into_iter();
-        let replica_id = replicas.find(|id| id.broker_id == self.broker_id).unwrap();
-        let log = self.storage.open_log(group.id).unwrap();
-        let is_new = log.last_entry_id().is_none();
-        let replica = Replica::open(ReplicaOptions {
-            replica_id,
-            log,
-            network: self.peers.network(group.id, replica_id),
-            timing: self.timing,
-            state,
-            dependencies: self.dependencies.clone(),
-        })
-        .unwrap();
-        if is_new && group.replicas.contains(&replica_id) {
-            let voters = group.replicas.iter().copied().collect();
-            replica.initialize(voters).await.unwrap();
-        }
-        self.replicas.insert(group.id, replica.clone());
-        let assigned = assigned(&group, &self.view.borrow());
-        self.events.send(GroupEvent::Opened(assigned, replica)).ok();
+impl TierPeers for NoTierPeers {
+    fn describe_replica<'a>(
+        &'a self,
+        _: &'a Broker,
+        _: RaftGroupId,
+    ) -> BoxFuture<'a, Option<v1::TierPartition>> {
+        Box::pin(async { None })
     }
 }

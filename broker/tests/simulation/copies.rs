@@ -1,153 +1,187 @@
-//! Copies a leader's log to a replica that is behind its purge point, in place of `upkeep/catch_up` and its gRPC calls.
-//! The description, the checks of the files and their installation are the real ones.
+//! Carries the calls of the service `Segments` between simulated brokers, in place of gRPC. The service and its callers
+//! are the real ones.
 //!
-//! Invariant: each process touches only its own replicas and disk, and a copy takes time, in which anything may happen.
+//! Invariant: a call runs in the process of the broker that serves it, and meets the faults of the network both ways.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use chronik_broker_raft::LogId;
-use chronik_broker_replication::peers::LogCopyRequest;
-use chronik_broker_replication::replica::Replica;
-use chronik_broker_replication::replica::copy::{CopyError, DescribedCopy, FetchedCopy};
-use chronik_broker_replication::replica::recovery::vote_term;
+use chronik_broker_core::rpc::segments::SegmentsService;
+use chronik_broker_core::upkeep::catch_up::{CopyChunkStream, RemoteSegments, SegmentsConnector};
 use chronik_broker_replication::replicas::Replicas;
-use chronik_storage::{LogManifest, SegmentFile, Storage};
+use chronik_client::rpc::InvalidAddress;
+use chronik_proto::v1;
+use chronik_proto::v1::segments_server::Segments;
+use chronik_storage::LogManifest;
 use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::offset::Offset;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tonic::{Request, Response, Status};
 
-use crate::trace::event;
+use crate::invariants::copies_fetch_what_is_missing::FetchedSegment;
+use crate::network::Network;
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-const TRANSFER_TIME: Duration = Duration::from_millis(150);
-const CHUNK_BYTES: usize = 64 << 10;
+type SegmentsCall = Box<dyn FnOnce(SegmentsService) -> BoxFuture<'static, ()> + Send>;
 
-type Asked = (RaftGroupId, oneshot::Sender<Files>);
-
-/// Where the process of each broker takes requests for copies. Clones share everything.
+/// Where the process of each broker takes calls. Clones share everything.
 #[derive(Clone, Default)]
-pub struct Sources(Arc<Mutex<Shared>>);
-
-#[derive(Default)]
-struct Shared {
-    by_broker: BTreeMap<BrokerId, mpsc::UnboundedSender<Asked>>,
-    installed_count: usize,
+pub struct SegmentServers {
+    by_broker: Arc<Mutex<BTreeMap<BrokerId, mpsc::UnboundedSender<SegmentsCall>>>>,
+    /// The segments that brokers have begun to fetch, until the run takes them.
+    pub fetched: Arc<Mutex<Vec<FetchedSegment>>>,
+    /// Likewise the copies that were described: by which broker, and at which offset they begin.
+    pub described: Arc<Mutex<Vec<(BrokerId, RaftGroupId, Offset)>>>,
 }
 
-struct Files {
-    last_log_id: LogId,
-    term: u64,
-    manifest: LogManifest,
-    state: Bytes,
-    /// With the segment, the file and the position of each.
-    chunks: Vec<(usize, SegmentFile, u64, Bytes)>,
-}
-
-impl Sources {
-    pub fn installed_count(&self) -> usize {
-        self.0.lock().installed_count
-    }
-
-    /// Provides copies for the life of the process.
-    pub async fn serve(self, broker: BrokerId, replicas: Replicas) {
-        let (sender, mut requests) = mpsc::unbounded_channel();
-        self.0.lock().by_broker.insert(broker, sender);
-        while let Some((group, reply)) = requests.recv().await {
-            let Some(replica) = replicas.get(group) else {
-                continue;
-            };
-            match read_files(&replica).await {
-                Ok(files) => drop(reply.send(files)),
-                Err(error) => event!("no copy of group {group} is provided: {error}"),
-            }
-        }
-    }
-
-    /// Fetches the copies that leaders ask for, one at a time. They ask again after a failure.
-    pub async fn catch_up(
-        self,
-        storage: Storage,
-        replicas: Replicas,
-        mut requests: mpsc::Receiver<LogCopyRequest>,
-    ) {
-        while let Some(behind) = requests.recv().await {
-            let Some(files) = self.fetch(&behind).await else {
-                continue;
-            };
-            let (group, last, term) = (behind.group, files.last_log_id, files.term);
-            let Some(replica) = replicas.get(group).filter(|own| own.needs_copy(&last)) else {
-                continue;
-            };
-            let installed = match write_files(&storage, group, files) {
-                Ok(fetched) => replica.install_copy(term, fetched).await,
-                Err(error) => Err(error),
-            };
-            event!("a copy of group {group} up to {last} ends with {installed:?}");
-            self.0.lock().installed_count += usize::from(matches!(installed, Ok(true)));
-        }
-    }
-
-    async fn fetch(&self, behind: &LogCopyRequest) -> Option<Files> {
-        let (reply, answer) = oneshot::channel();
-        let source = self.0.lock().by_broker[&behind.leader.broker_id].clone();
-        source.send((behind.group, reply)).ok()?;
-        let files = timeout(ANSWER_LIMIT, answer).await.ok()?.ok()?;
-        sleep(TRANSFER_TIME).await;
-        Some(files)
-    }
-}
-
-/// Purges all that each replica with new records has applied, so that a follower that misses entries needs a copy.
-pub async fn purge_every(interval: Duration, replicas: Replicas) {
-    let mut purged_at = BTreeMap::new();
-    loop {
-        sleep(interval).await;
-        for (group, replica) in replicas.all() {
-            let end = replica.high_watermark();
-            if purged_at.insert(group, end) != Some(end)
-                && let Err(error) = replica.purge(u64::MAX).await
-            {
-                event!("group {group} is not purged: {error}");
-            }
+impl SegmentServers {
+    /// Serves calls for the life of the process.
+    pub async fn serve(self, broker: BrokerId, service: SegmentsService) {
+        let (sender, mut calls) = mpsc::unbounded_channel();
+        self.by_broker.lock().insert(broker, sender);
+        while let Some(call) = calls.recv().await {
+            tokio::spawn(call(service.clone()));
         }
     }
 }
 
-async fn read_files(replica: &Replica) -> Result<Files, CopyError> {
-    let DescribedCopy { manifest, state } = replica.describe_copy(Vec::new()).await?;
-    let mut chunks = Vec::new();
-    for (segment, described) in manifest.segments.iter().enumerate() {
-        let source = replica.log().segment_source(&described.into())?;
-        for file in SegmentFile::BOTH {
-            for position in (0..described.file_bytes(file)).step_by(CHUNK_BYTES) {
-                let bytes = source.read_chunk(file, position, CHUNK_BYTES)?;
-                chunks.push((segment, file, position, bytes));
-            }
-        }
-    }
-    Ok(Files {
-        last_log_id: LogId::new(manifest.last_term, manifest.last_index),
-        term: vote_term(replica.log()),
-        manifest,
-        state,
-        chunks,
-    })
+/// The calls of one process to other brokers.
+#[derive(Clone)]
+pub struct SegmentsCaller {
+    pub servers: SegmentServers,
+    pub network: Network,
+    pub from: BrokerId,
+    pub replicas: Replicas,
 }
 
-fn write_files(
-    storage: &Storage,
-    group: RaftGroupId,
-    files: Files,
-) -> Result<FetchedCopy, CopyError> {
-    let segment_count = files.manifest.segments.len();
-    let installer = storage.install(group, files.manifest)?;
-    for (segment, file, position, bytes) in &files.chunks {
-        installer.write(*segment, *file, *position, bytes)?;
+impl SegmentsConnector for SegmentsCaller {
+    fn connect(&self, address: &str) -> Result<RemoteSegments, InvalidAddress> {
+        // A damaged log may have to be replaced as a whole.
+        let replicas = self.replicas.all().into_iter();
+        let replicas = replicas.filter(|(_, replica)| !replica.log().is_damaged());
+        let committed =
+            replicas.filter_map(|(group, replica)| Some((group, replica.log().committed()?)));
+        Ok(Arc::new(SegmentsChannel {
+            caller: self.clone(),
+            to: BrokerId(address.parse().unwrap()),
+            committed_indexes: committed.collect(),
+        }))
     }
-    (0..segment_count).try_for_each(|segment| installer.check_segment(segment))?;
-    FetchedCopy::new(installer, &files.state, files.last_log_id.index)
+}
+
+struct SegmentsChannel {
+    caller: SegmentsCaller,
+    to: BrokerId,
+    /// What the caller's replicas had when it connected.
+    committed_indexes: BTreeMap<RaftGroupId, u64>,
+}
+
+fn reset() -> Status {
+    Status::unavailable("the connection was reset")
+}
+
+impl SegmentsChannel {
+    async fn call<T: Send + 'static, F>(
+        &self,
+        serve: impl FnOnce(SegmentsService) -> F + Send + 'static,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>> + Send + 'static,
+    {
+        let SegmentsCaller {
+            servers,
+            network,
+            from,
+            ..
+        } = &self.caller;
+        network.call(*from, self.to).await?;
+        let (reply, response) = oneshot::channel();
+        let call = |service| {
+            serve(service)
+                .map(|result| drop(reply.send(result)))
+                .boxed()
+        };
+        let server = servers.by_broker.lock().get(&self.to).cloned();
+        server
+            .ok_or_else(reset)?
+            .send(Box::new(call))
+            .map_err(|_| reset())?;
+        let response = response.await;
+        network.travel(self.to, *from, 0).await;
+        response.map_err(|_| reset())?
+    }
+}
+
+#[tonic::async_trait]
+impl Segments for SegmentsChannel {
+    type ReadStream = CopyChunkStream;
+
+    async fn describe(
+        &self,
+        request: Request<v1::DescribeCopyRequest>,
+    ) -> Result<Response<v1::CopyDescription>, Status> {
+        let (group, described) = (
+            RaftGroupId(request.get_ref().raft_group_id),
+            self.caller.servers.described.clone(),
+        );
+        let is_repair = request.get_ref().rebuild.is_some();
+        let (response, source) = (
+            self.call(async |service| service.describe(request).await)
+                .await?,
+            self.to,
+        );
+        if !is_repair {
+            let start = LogManifest::decode(&response.get_ref().manifest)
+                .unwrap()
+                .log_start_offset;
+            described.lock().push((source, group, start));
+        }
+        Ok(response)
+    }
+
+    async fn read(
+        &self,
+        request: Request<v1::ReadCopyRequest>,
+    ) -> Result<Response<CopyChunkStream>, Status> {
+        let (wanted, from, to) = (*request.get_ref(), self.caller.from, self.to);
+        let group = RaftGroupId(wanted.raft_group_id);
+        self.caller.servers.fetched.lock().push(FetchedSegment {
+            group,
+            broker: from,
+            next_index: wanted.next_index,
+            committed_index: self.committed_indexes.get(&group).copied(),
+            is_repair: wanted.rebuild.is_some(),
+        });
+        // `None` is the end of the file. A channel that closes before it means that the source has died.
+        let (sender, chunks) = mpsc::channel(1);
+        self.call(async |service| {
+            let stream = service.read(request).await?.into_inner();
+            let mut stream = stream.map(Some).chain(futures::stream::iter([None]));
+            tokio::spawn(async move {
+                while let Some(chunk) = stream.next().await
+                    && sender.send(chunk).await.is_ok()
+                {}
+            });
+            Ok(())
+        })
+        .await?;
+        let state = (chunks, self.caller.network.clone());
+        let stream = futures::stream::unfold(state, move |(mut chunks, network)| async move {
+            let chunk = chunks.recv().await.unwrap_or_else(|| Some(Err(reset())))?;
+            let size_bytes = chunk.as_ref().map_or(0, |chunk| chunk.data.len());
+            network.travel(to, from, size_bytes).await;
+            Some((chunk, (chunks, network)))
+        });
+        Ok(Response::new(stream.boxed()))
+    }
+
+    async fn get_log_starts(
+        &self,
+        request: Request<v1::GetLogStartsRequest>,
+    ) -> Result<Response<v1::GetLogStartsResponse>, Status> {
+        self.call(async |service| service.get_log_starts(request).await)
+            .await
+    }
 }

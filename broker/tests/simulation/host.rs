@@ -1,5 +1,5 @@
-//! One simulated broker: a machine with a disk, and the process that may run on it, built from the real storage,
-//! replicas, transport and leadership driver.
+//! One simulated broker: a machine with a disk, and the process that may run on it, which `boot` builds from the real
+//! parts.
 //!
 //! Invariant: a process is connected to the outside only through its disk, its connections, its clock and the requests
 //! of clients.
@@ -9,16 +9,19 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use chronik_broker_core::rpc::health::HealthService;
 use chronik_broker_replication::disk::folder::DataFolder;
 use chronik_broker_replication::disk::peer_processes::PeerProcesses;
-use chronik_broker_replication::replica::PartitionState;
+use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replicas::Replicas;
-use chronik_client::ClusterView;
+use chronik_client::{ClusterView, SavedImage};
 use chronik_faulty_disk::{Fault, FaultyDisk, Operation};
 use chronik_storage::{Disk, Driver, Storage, StorageConfig};
-use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::RecordedLevel;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::incarnation::under_lock;
-use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -28,36 +31,14 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::boot::Boot;
-use crate::copies::Sources;
 use crate::disk::LyingDisk;
 use crate::network::Network;
 use crate::plan::{Plan, Sabotage};
 use crate::process::Process;
-use crate::requests::{Request, Response};
+use crate::requests::{self, Request, Response};
+use crate::session::ControllerSession;
 use crate::trace::event;
-
-/// Reserved disk space: more than a broker writes while it accepts no records.
-pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
-
-/// What all brokers share.
-pub struct Cluster {
-    pub plan: Plan,
-    pub network: Network,
-    pub sources: Sources,
-}
-
-impl Cluster {
-    pub fn new(plan: Plan, network: Network) -> Cluster {
-        let sources = Sources::default();
-        Cluster {
-            plan,
-            network,
-            sources,
-        }
-    }
-}
-
-pub type Hosts = BTreeMap<BrokerId, Host>;
+use crate::world::Cluster;
 
 /// A machine, and the process that runs on it.
 pub struct Host {
@@ -66,7 +47,7 @@ pub struct Host {
     pub running: Option<Running>,
     /// The process is paused until this time.
     pub frozen_until: u64,
-    /// The disk does not answer until this time.
+    /// The disk does not respond until this time.
     pub disk_stalls_until: u64,
     /// Maximum duration of an fsync.
     pub fsync_max_ms: u64,
@@ -80,13 +61,18 @@ pub struct Host {
     pub is_dying: bool,
     /// Last time at which `is_dying` was true.
     pub dying_at: Option<u64>,
-    /// An older state of the disk, which is about to replace it.
-    pub backup: Option<Backup>,
     /// The disk has been replaced by an older state of itself.
     pub has_gone_back: bool,
+    /// A bit of a segment has flipped on this disk.
+    pub has_flipped_bit: bool,
+    /// None: the disk has no limit.
+    pub capacity_bytes: Option<u64>,
+    /// Last time at which the process was paused.
+    pub frozen_at: Option<u64>,
     /// Stands for the inode of the data folder.
     disk_number: u64,
-    /// These two stand for files of the data folder that are outside the storage.
+    /// These three stand for files of the data folder that are outside the storage.
+    saved_image: SavedImage,
     processes: Vec<Uuid>,
     peer_processes: PeerProcesses,
     /// The next process finds that its disk may have lost writes.
@@ -98,6 +84,7 @@ pub struct Host {
 pub struct Backup {
     disk: FaultyDisk,
     processes: Vec<Uuid>,
+    image: Arc<ClusterImage>,
 }
 
 pub struct Running {
@@ -109,10 +96,8 @@ pub struct Running {
     pub replicas: Replicas,
     pub requests: mpsc::UnboundedSender<Request>,
     pub responses: Arc<Mutex<Vec<Response>>>,
-    pub view: watch::Sender<ClusterView>,
-    pub states: BTreeMap<RaftGroupId, watch::Sender<PartitionState>>,
-    /// The offset up to which the committed log of each replica was checked.
-    pub checked: BTreeMap<RaftGroupId, Offset>,
+    pub health: HealthService,
+    pub metrics: BrokerMetrics,
     wal_due_ms: Option<u64>,
     flusher_due_ms: Option<u64>,
     has_failed: watch::Receiver<bool>,
@@ -122,20 +107,23 @@ pub struct Running {
 }
 
 impl Host {
-    pub fn new(id: BrokerId, fsync_max_ms: u64) -> Host {
+    pub fn new(id: BrokerId, plan: &Plan) -> Host {
         Host {
             id,
             disk: FaultyDisk::new(),
             running: None,
             frozen_until: 0,
             disk_stalls_until: 0,
-            fsync_max_ms,
+            fsync_max_ms: plan.fsync_max_ms,
+            has_flipped_bit: false,
+            capacity_bytes: plan.disk_bytes,
+            frozen_at: None,
+            saved_image: SavedImage::default(),
             process_count: 0,
             cannot_read: false,
             unreadable_at: None,
             is_dying: false,
             dying_at: None,
-            backup: None,
             has_gone_back: false,
             disk_number: 0,
             processes: Vec::new(),
@@ -146,10 +134,12 @@ impl Host {
     }
 
     /// Starts a process. An error means that its disk is not in a valid state.
-    pub fn start(&mut self, cluster: &Cluster, view: ClusterView) -> Result<(), String> {
+    pub fn start(&mut self, cluster: &Arc<Cluster>) -> Result<(), String> {
         self.process_count += 1;
         self.is_dying = false;
         self.cannot_read = false;
+        self.disk.set_capacity(self.capacity_bytes);
+        let image = self.saved_image.get();
         let disk: Arc<dyn Disk> = match cluster.plan.sabotage {
             Sabotage::LyingDisks => Arc::new(LyingDisk(self.disk.clone())),
             _ => Arc::new(self.disk.clone()),
@@ -161,9 +151,9 @@ impl Host {
             // So that short runs have appends of both kinds.
             prewrite_from_bytes: 300,
             memory_max_bytes: cluster.plan.pools.log_bytes,
-            segment_bytes: cluster.plan.segment_bytes,
+            level: RecordedLevel::at(image.level()),
             open_files_max: 16,
-            reserve_bytes: Some(DISK_RESERVE_BYTES),
+            reserve_bytes: Some(cluster.plan.reserve_bytes),
             ..StorageConfig::default()
         };
         let process = Process::new();
@@ -191,40 +181,45 @@ impl Host {
             failure.send_replace(true);
         });
         let responses = Arc::new(Mutex::new(Vec::new()));
-        let replicas = Replicas::default();
-        let view = watch::Sender::new(view);
-        let stop = CancellationToken::new();
-        let (stopped, has_stopped) = watch::channel(false);
-        let mut boot = Boot {
-            stop: stop.clone(),
-            stopped,
+        if cluster.plan.sabotage == Sabotage::ForgetVotes {
+            for group in storage.group_ids() {
+                self.forget_vote(&storage, group);
+            }
+        }
+        let session = ControllerSession {
             broker_id: self.id,
             incarnation,
             storage: storage.clone(),
-            folder: folder.clone(),
-            replicas: replicas.clone(),
             network: cluster.network.clone(),
-            view: view.subscribe(),
-            groups: Vec::new(),
-            sources: cluster.sources.clone(),
-            purge_every: cluster.plan.purge_every,
-            pools: cluster.plan.pools,
-            stagger_ms: cluster.plan.stagger_ms,
-            rest_after: cluster.plan.rest_after,
-            requests: request_receiver,
-            responses: responses.clone(),
+            controller: cluster.controller.clone(),
+            image: Arc::new(ArcSwap::new(image.clone())),
+            view: watch::Sender::new(ClusterView {
+                image,
+                ..ClusterView::default()
+            }),
+            saved: self.saved_image.clone(),
+            current: Arc::default(),
         };
-        let mut states = BTreeMap::new();
-        for group in cluster.plan.groups_of(self.id) {
-            let state = watch::Sender::new(group.state());
-            boot.groups.push((group.clone(), state.subscribe()));
-            states.insert(group.id, state);
-            if cluster.plan.sabotage == Sabotage::ForgetVotes {
-                self.forget_vote(&storage, group.id);
-            }
-        }
-        process.spawn(boot.run());
-        let checked = states.keys().map(|group| (*group, Offset::ZERO)).collect();
+        let boot = process.enter(|| Boot::new(cluster.clone(), session, folder.clone()));
+        let (replicas, health, metrics) = (
+            boot.replicas.clone(),
+            boot.health_service(),
+            boot.metrics.clone(),
+        );
+        let memory_bytes = cluster.plan.pools.produce_bytes;
+        process.spawn(requests::serve(
+            replicas.clone(),
+            memory_bytes,
+            request_receiver,
+            responses.clone(),
+        ));
+        let stop = CancellationToken::new();
+        let (stopped, has_stopped) = watch::channel(false);
+        let running = boot.run(stop.clone());
+        process.spawn(async move {
+            running.await;
+            stopped.send_replace(true);
+        });
         self.running = Some(Running {
             process,
             driver,
@@ -233,9 +228,8 @@ impl Host {
             replicas,
             requests: request_sender,
             responses,
-            view,
-            states,
-            checked,
+            health,
+            metrics,
             wal_due_ms: None,
             flusher_due_ms: None,
             has_failed,
@@ -249,12 +243,14 @@ impl Host {
         Backup {
             disk: self.disk.copy(),
             processes: self.processes.clone(),
+            image: self.saved_image.get(),
         }
     }
 
     /// No process may run.
     pub fn go_back_to(&mut self, backup: Backup) {
         (self.disk, self.processes) = (backup.disk, backup.processes);
+        self.saved_image.set(backup.image);
         (self.is_incomplete, self.has_gone_back) = (true, true);
     }
 
@@ -263,7 +259,7 @@ impl Host {
         event!("broker {} gets an empty disk", self.id);
         self.disk = FaultyDisk::new();
         self.disk_number += 1;
-        (self.processes, self.peer_processes) = Default::default();
+        (self.processes, self.peer_processes, self.saved_image) = Default::default();
     }
 
     /// Restores the vote of the previous start, as if no later one had reached the disk.
@@ -293,6 +289,27 @@ impl Host {
         Some(path)
     }
 
+    /// Flips one bit of a segment that has a successor. Returns the segment's path.
+    pub fn flip_bit(&mut self, random: &mut StdRng) -> Option<PathBuf> {
+        let mut segments = self.disk.paths();
+        segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+        segments.sort();
+        let sealed = segments
+            .windows(2)
+            .filter(|pair| pair[0].parent() == pair[1].parent());
+        let path = sealed.choose(random)?[0].clone();
+        let mut bytes = self.disk.content(&path)?;
+        *bytes.iter_mut().choose(random)? ^= 1 << random.random_range(0..8);
+        self.disk.set_content(&path, bytes);
+        self.has_flipped_bit = true;
+        Some(path)
+    }
+
+    pub fn set_capacity(&mut self, bytes: Option<u64>) {
+        self.capacity_bytes = bytes;
+        self.disk.set_capacity(bytes);
+    }
+
     /// Lets the disk and the process run for one step.
     pub fn step(&mut self, now_ms: u64, random: &mut StdRng) {
         if self.cannot_read {
@@ -306,6 +323,7 @@ impl Host {
             return;
         };
         if now_ms < self.frozen_until {
+            self.frozen_at = Some(now_ms);
             return;
         }
         if !is_stalled {
@@ -344,7 +362,7 @@ impl Host {
         let closed = process.enter(|| driver.close());
         drop(process);
         let disk = self.disk.copy();
-        self.end_process();
+        self.end_process(network);
         self.disk = disk;
         closed.map_err(|error| format!("broker {} cannot close its storage: {error}", self.id))
     }
@@ -354,7 +372,7 @@ impl Host {
         event!("broker {} is killed", self.id);
         network.process_ends(self.id);
         let disk = self.disk.copy();
-        self.end_process();
+        self.end_process(network);
         self.disk = disk;
     }
 
@@ -363,10 +381,11 @@ impl Host {
         event!("broker {} loses its power", self.id);
         network.power_fails(self.id);
         self.disk = self.disk.crash(&mut || random.random_bool(kept));
-        self.end_process();
+        self.end_process(network);
     }
 
-    fn end_process(&mut self) {
+    fn end_process(&mut self, network: &Network) {
+        network.set_frozen(self.id, false);
         self.frozen_until = 0;
         self.disk_stalls_until = 0;
         self.running = None;
@@ -391,15 +410,10 @@ impl Running {
         if due <= now_ms {
             self.flusher_due_ms = None;
             let driver = &mut self.driver;
-            self.process.enter(|| driver.step_flusher());
+            self.process.enter(|| {
+                driver.step_timers();
+                driver.step_flusher();
+            });
         }
-    }
-}
-
-/// The id of a group's first replica on a broker. The controllers make sure that it is never used twice.
-pub fn replica_id(broker_id: BrokerId) -> ReplicaId {
-    ReplicaId {
-        broker_id,
-        incarnation: 1,
     }
 }

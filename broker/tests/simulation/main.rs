@@ -1,6 +1,6 @@
-//! Deterministic simulation of the replication code: whole brokers (storage, replicas, Raft, the streams between them,
-//! the leadership driver) in one thread, over simulated time, network and disks. The seed decides everything that goes
-//! wrong. CONTRIBUTING.md describes how to run many seeds.
+//! Deterministic simulation of a cluster: whole brokers, the controllers' state machine and decisions, and a bucket, in
+//! one thread, over simulated time, network and disks. The seed decides everything that goes wrong. CONTRIBUTING.md
+//! describes how to run many seeds.
 //!
 //! Invariant: a seed always gives the same run, so a failing seed is a test case.
 
@@ -11,26 +11,34 @@
 )]
 
 mod boot;
+mod bucket;
+mod clients;
+mod controller;
 mod copies;
-mod depths;
+mod coverage;
 mod disk;
+mod fault_kinds;
 mod faults;
 mod host;
 mod invariants;
 mod machine;
 mod network;
+mod observer;
 mod overload;
 mod plan;
 mod process;
 mod producer;
 mod reader;
+mod regressions;
 mod requests;
 mod rig;
 mod round_trips;
 mod run;
+mod session;
 mod trace;
 mod transactions;
 mod transit;
+mod world;
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -38,14 +46,14 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use machine::Simulated;
 use plan::Sabotage;
 use trace::LogLines;
 
 /// Seeds of `make test`. `make test-all` runs more.
-const SEEDS: Range<u64> = 0..4;
+const SEEDS: Range<u64> = 0..24;
 /// A test that needs a certain event tries these until one has it. Any change of timing gives each seed another run, so
 /// the event must be so common that some of them always do.
 const SEARCHED_SEEDS: Range<u64> = 0..100;
@@ -65,6 +73,8 @@ const FAULT_MS_MAX: &str = "CHRONIK_SIMULATION_FAULT_MS_MAX";
 const PRINT: &str = "CHRONIK_SIMULATION_PRINT";
 /// Seeds to run instead of `SEEDS`, as from..to.
 const RANGE: &str = "CHRONIK_SIMULATION_SEEDS";
+/// Runs fresh seeds instead, for this time.
+const MINUTES: &str = "CHRONIK_SIMULATION_MINUTES";
 
 /// Prefixes of the lines that report how a run ended.
 const PASSED: &str = "PASSED ";
@@ -156,11 +166,16 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn seeds_keep_every_promise() {
-    let seeds = seeds();
+    let minutes = std::env::var(MINUTES).ok();
+    let stop_at = minutes.map(|text| Instant::now() + Duration::from_mins(text.parse().unwrap()));
+    let seeds = stop_at.map_or_else(seeds, |_| rand::random::<u32>().into()..u64::MAX);
     let next = AtomicU64::new(seeds.start);
     let work = || {
         let mut failed = Vec::new();
         loop {
+            if stop_at.is_some_and(|at| at <= Instant::now()) {
+                return failed;
+            }
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if !seeds.contains(&seed) {
                 return failed;
@@ -180,7 +195,8 @@ fn seeds_keep_every_promise() {
         let results = workers.into_iter().map(|worker| worker.join().unwrap());
         results.flatten().collect()
     });
-    let count = failed.len();
+    let (count, seeds) = (failed.len(), seeds.start..next.into_inner().min(seeds.end));
+    println!("{count} of the seeds {seeds:?} failed");
     if let Some((seed, text)) = failed.into_iter().next() {
         panic!(
             "{text}\n{count} of the seeds {seeds:?} failed; this was {seed}. Again: {SEED}={seed} \
@@ -240,23 +256,11 @@ fn is_caught(sabotage: Sabotage, found: &[&str]) {
 }
 
 #[test]
-fn leaders_die_and_are_deposed_with_several_entries_in_flight() {
-    let mut missing = vec!["died: 0", "deposed: 0"];
+fn seeds_reach_the_rare_paths() {
+    let mut missing = coverage::EVENTS.to_vec();
     search(Sabotage::None, |result| {
         let summary = result.as_ref().unwrap();
-        assert!(summary.contains("died: ") && summary.contains("deposed: "));
-        missing.retain(|none| summary.contains(none));
-        missing.is_empty()
-    });
-}
-
-#[test]
-fn replicas_install_copies_and_voters_change() {
-    let mut missing = vec!["copies: 0,", "voter_changes: 0,"];
-    search(Sabotage::None, |result| {
-        let summary = result.as_ref().unwrap();
-        assert!(summary.contains("copies: ") && summary.contains("voter_changes: "));
-        missing.retain(|none| summary.contains(none));
+        missing.retain(|event| !summary.contains(&format!("{event:?}")));
         missing.is_empty()
     });
 }

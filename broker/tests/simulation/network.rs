@@ -9,6 +9,7 @@ mod ends;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use chronik_broker_replication::peers::{ConnectError, Connector};
 use chronik_proto::v1::PeerFrame;
@@ -19,6 +20,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -30,6 +32,7 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// Maximum delay before a lost packet is sent again.
 const RETRANSMIT_MAX_MS: u64 = 1_000;
 const SYN_RETRY_MS: u64 = 1_000;
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 
 type Received = Result<PeerFrame, Status>;
 
@@ -45,12 +48,16 @@ struct Inner {
     machines: BTreeMap<BrokerId, Machine>,
     /// Each cut is one-way, as (from, to).
     cuts: BTreeSet<(BrokerId, BrokerId)>,
+    /// The first broker's connections to the second are refused. Those of the second to the first still work.
+    refusals: BTreeSet<(BrokerId, BrokerId)>,
     /// Extra latency in milliseconds, by direction.
     slow: BTreeMap<(BrokerId, BrokerId), u64>,
     /// By direction. The others carry any number of bytes at once.
     rates: BTreeMap<(BrokerId, BrokerId), Rate>,
-    /// When a broker last sent a message other than a ping or its answer.
+    /// When a broker last sent a message other than a ping or its response.
     last_sent_ms: u64,
+    /// When a frame from the first broker last reached the process of the second.
+    last_heard_ms: BTreeMap<(BrokerId, BrokerId), u64>,
     calls: Vec<Call>,
     connections: BTreeMap<u64, Connection>,
     connection_count: u64,
@@ -123,9 +130,11 @@ impl Network {
             window_bytes: WINDOW_BYTES,
             machines: brokers.map(machine).collect(),
             cuts: BTreeSet::new(),
+            refusals: BTreeSet::new(),
             slow: BTreeMap::new(),
             rates: BTreeMap::new(),
             last_sent_ms: 0,
+            last_heard_ms: BTreeMap::new(),
             calls: Vec::new(),
             connections: BTreeMap::new(),
             connection_count: 0,
@@ -166,7 +175,7 @@ impl Network {
         }
     }
 
-    /// The machine is on again, and answers packets of connections that it has forgotten with a reset.
+    /// The machine is on again, and resets the connections that it has forgotten.
     pub fn power_returns(&self, broker: BrokerId) {
         let mut inner = self.lock();
         inner.machine(broker).is_on = true;
@@ -191,8 +200,51 @@ impl Network {
         self.lock().cuts.insert((from, to));
     }
 
+    /// Resets the connections that `from` has opened to `to`, and refuses new ones.
+    pub fn refuse(&self, from: BrokerId, to: BrokerId) {
+        let mut inner = self.lock();
+        inner.refusals.insert((from, to));
+        for id in inner.between(from, to) {
+            if inner.connections[&id].sides[0].broker == from {
+                inner.reset(id);
+            }
+        }
+    }
+
+    /// Ends a cut or a refusal.
     pub fn heal(&self, from: BrokerId, to: BrokerId) {
-        self.lock().cuts.remove(&(from, to));
+        let mut inner = self.lock();
+        inner.cuts.remove(&(from, to));
+        inner.refusals.remove(&(from, to));
+    }
+
+    /// Whether `from` can call `to`, if a process runs there.
+    pub fn is_open(&self, from: BrokerId, to: BrokerId) -> bool {
+        let inner = self.lock();
+        inner.delivers(from, to)
+            && inner.delivers(to, from)
+            && !inner.refusals.contains(&(from, to))
+    }
+
+    /// Takes as long as a message needs that is not one of Raft's, including the time for which its way is cut.
+    pub async fn travel(&self, from: BrokerId, to: BrokerId, size_bytes: usize) {
+        let time_ms = {
+            let mut inner = self.lock();
+            inner.carried_at_ms(from, to, size_bytes) - inner.now_ms + inner.latency_ms(from, to)
+        };
+        sleep(Duration::from_millis(time_ms)).await;
+        while !self.lock().delivers(from, to) {
+            sleep(RETRANSMIT_DELAY).await;
+        }
+    }
+
+    /// Like `travel`, for a request, which may be refused.
+    pub async fn call(&self, from: BrokerId, to: BrokerId) -> Result<(), Status> {
+        self.travel(from, to, 0).await;
+        match self.lock().refusals.contains(&(from, to)) {
+            true => Err(Status::unavailable("the connection was refused")),
+            false => Ok(()),
+        }
     }
 
     pub fn set_slow(&self, from: BrokerId, to: BrokerId, extra_ms: u64) {
@@ -215,15 +267,12 @@ impl Network {
         self.lock().last_sent_ms
     }
 
-    pub fn set_window(&self, bytes: usize) {
-        self.lock().window_bytes = bytes;
+    pub fn last_heard_ms(&self, from: BrokerId, to: BrokerId) -> Option<u64> {
+        self.lock().last_heard_ms.get(&(from, to)).copied()
     }
 
-    pub fn heal_all(&self) {
-        let mut inner = self.lock();
-        inner.cuts.clear();
-        inner.slow.clear();
-        inner.rates.clear();
+    pub fn set_window(&self, bytes: usize) {
+        self.lock().window_bytes = bytes;
     }
 
     /// Resets every connection between two brokers. Packets in flight are lost.
@@ -253,7 +302,7 @@ impl Network {
         let mut inner = self.lock();
         inner.now_ms = now_ms;
         let mut unused = Vec::new();
-        inner.answer_calls(self, &mut unused);
+        inner.accept_calls(self, &mut unused);
         let ids: Vec<u64> = inner.connections.keys().copied().collect();
         let mut wakers = Vec::new();
         for id in ids {
@@ -306,6 +355,21 @@ impl Inner {
         self.cuts.contains(&(from, to))
     }
 
+    fn delivers(&self, from: BrokerId, to: BrokerId) -> bool {
+        let machine = &self.machines[&to];
+        !self.is_cut(from, to) && machine.is_on && !machine.is_frozen
+    }
+
+    /// Takes a share of the link's rate. Returns when the link will have carried these bytes.
+    fn carried_at_ms(&mut self, from: BrokerId, to: BrokerId, size_bytes: usize) -> u64 {
+        let Some(rate) = self.rates.get_mut(&(from, to)) else {
+            return self.now_ms;
+        };
+        let begins_us = rate.free_at_us.max(self.now_ms * 1000);
+        rate.free_at_us = begins_us + size_bytes as u64 * 1000 / rate.bytes_per_ms;
+        rate.free_at_us / 1000
+    }
+
     fn latency_ms(&mut self, from: BrokerId, to: BrokerId) -> u64 {
         let slow = self.slow.get(&(from, to)).copied().unwrap_or(0);
         1 + slow + self.random.random_range(0..=self.latency_max_ms)
@@ -313,7 +377,7 @@ impl Inner {
 
     /// `unused` collects the ends that no process accepted. Dropping an end takes the lock, so the caller drops them
     /// after releasing it.
-    fn answer_calls(&mut self, network: &Network, unused: &mut Vec<End>) {
+    fn accept_calls(&mut self, network: &Network, unused: &mut Vec<End>) {
         for mut call in std::mem::take(&mut self.calls) {
             let (from, to) = (call.from, call.to);
             if call.reply.is_closed() {
@@ -324,13 +388,14 @@ impl Inner {
                 continue;
             }
             let is_lost = self.is_cut(from, to) || self.is_cut(to, from);
+            let is_refused = self.refusals.contains(&(from, to));
             let machine = self.machine(to);
             if is_lost || !machine.is_on || machine.is_frozen {
                 call.at_ms += SYN_RETRY_MS;
                 self.calls.push(call);
                 continue;
             }
-            let Some(listener) = machine.listener.clone() else {
+            let Some(listener) = machine.listener.clone().filter(|_| !is_refused) else {
                 call.reply.send(Err(ConnectError::Refused)).ok();
                 continue;
             };
@@ -392,12 +457,10 @@ impl Inner {
             connection.sides[1 - side].broker,
             connection.sides[side].broker,
         );
-        let mut sent_ms = self.now_ms;
-        if let (Some(rate), Packet::Frame(bytes)) = (self.rates.get_mut(&(from, to)), &packet) {
-            let begins_us = rate.free_at_us.max(self.now_ms * 1000);
-            rate.free_at_us = begins_us + bytes.len() as u64 * 1000 / rate.bytes_per_ms;
-            sent_ms = rate.free_at_us / 1000;
-        }
+        let sent_ms = match &packet {
+            Packet::Frame(bytes) => self.carried_at_ms(from, to, bytes.len()),
+            Packet::Reset => self.now_ms,
+        };
         let at_ms = sent_ms + self.latency_ms(from, to);
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -420,7 +483,9 @@ impl Inner {
     }
 
     fn deliver(&mut self, id: u64, side: usize, wakers: &mut Vec<Waker>) {
-        let Some(connection) = self.connections.get(&id) else {
+        let connection = self.connections.get(&id);
+        let Some(connection) = connection.filter(|one| !one.sides[side].travelling.is_empty())
+        else {
             return;
         };
         let (from, to) = (
@@ -430,19 +495,20 @@ impl Inner {
         let is_cut = self.is_cut(from, to);
         let machine = &self.machines[&to];
         let (is_on, is_frozen, now) = (machine.is_on, machine.is_frozen, self.now_ms);
-        let retransmit = self.random.random_range(1..=RETRANSMIT_MAX_MS);
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
         let side = &mut connection.sides[side];
         if is_cut {
-            side.is_held_up |= !side.travelling.is_empty();
+            side.is_held_up = true;
             return;
         }
         if std::mem::take(&mut side.is_held_up)
             && let Some(first) = side.travelling.front_mut()
         {
-            first.0 = first.0.max(now + retransmit);
+            first.0 = first
+                .0
+                .max(now + self.random.random_range(1..=RETRANSMIT_MAX_MS));
         }
         if !is_on || side.is_forgotten {
             side.travelling.clear();
@@ -459,6 +525,7 @@ impl Inner {
                     let frame = PeerFrame::decode(&bytes[..]).unwrap();
                     if let Some(inbound) = &side.inbound {
                         inbound.send(Ok(frame)).ok();
+                        self.last_heard_ms.insert((from, to), now);
                     }
                 }
                 Packet::Reset => {

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::Acks;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
-use crate::host::{DISK_RESERVE_BYTES, replica_id};
-use crate::plan::{GroupPlan, Plan, Pools};
+use crate::plan::{GroupPlan, LARGE_RESERVE_BYTES, Plan, Pools};
 use crate::producer::{encode, record};
 use crate::requests::{Answer, Ask, Request};
 use crate::rig::Rig;
@@ -32,15 +31,12 @@ struct Overload {
 impl Overload {
     /// Starts a partition for each list of brokers, and waits until the first of them leads it.
     fn start(assignments: impl Iterator<Item = Vec<BrokerId>>) -> Overload {
-        let groups = (1..).zip(assignments).map(|(id, brokers)| {
-            let replicas = brokers.into_iter().map(replica_id).collect();
-            GroupPlan::new(id, replicas, 1, 4 << 20)
-        });
+        let groups = (1..)
+            .zip(assignments)
+            .map(|(id, brokers)| GroupPlan::new(id, brokers, 1, 4 << 20));
         let rig = Rig::start(1, |plan| Plan {
             brokers: BROKERS.to_vec(),
             groups: groups.collect(),
-            rest_after: None,
-            purge_every: None,
             fsync_max_ms: 1,
             wal_file_size_bytes: 4 << 20,
             pools: Pools::beside_log(LOG_BYTES),
@@ -54,7 +50,7 @@ impl Overload {
             peak_bytes: 0,
         };
         while !overload.groups().all(|group| {
-            let first = overload.plan_of(group).replicas[0].broker_id;
+            let first = overload.rig.world.cluster.plan.group(group).brokers[0];
             overload.rig.leads(first, group)
         }) {
             overload.step();
@@ -69,11 +65,7 @@ impl Overload {
     }
 
     fn groups(&self) -> impl Iterator<Item = RaftGroupId> + use<> {
-        (1..=self.rig.cluster.plan.groups.len() as u64).map(RaftGroupId)
-    }
-
-    fn plan_of(&self, group: RaftGroupId) -> &GroupPlan {
-        &self.rig.cluster.plan.groups[group.0 as usize - 1]
+        (1..=self.rig.world.cluster.plan.groups.len() as u64).map(RaftGroupId)
     }
 
     /// Sends a batch to each of these partitions that has a leader and no unanswered request.
@@ -111,12 +103,12 @@ impl Overload {
 
     /// Each of these partitions has to commit the batch in time.
     fn assert_writable(&mut self, groups: impl Iterator<Item = RaftGroupId>, batch: &Bytes) {
-        let (began_ms, mut missing) = (self.rig.now_ms, BTreeSet::from_iter(groups));
+        let (began_ms, mut missing) = (self.rig.world.now_ms, BTreeSet::from_iter(groups));
         // The answers to earlier requests prove nothing.
         let mut earlier: BTreeSet<RaftGroupId> = self.open.values().copied().collect();
         self.acked.clear();
         while !missing.is_empty() {
-            let waited_ms = self.rig.now_ms - began_ms;
+            let waited_ms = self.rig.world.now_ms - began_ms;
             assert!(waited_ms < RECOVERY_LIMIT_MS, "{missing:?} take no write");
             self.offer(missing.iter().copied(), batch, Acks::All);
             self.step();
@@ -129,7 +121,14 @@ impl Overload {
 
     /// The logs hold their pool, and beyond it what the leaders of three brokers may have uncommitted.
     fn assert_bounded(&self, batch: &Bytes) {
-        let uncommitted_max = self.rig.cluster.plan.pools.produce_bytes.max(batch.len());
+        let uncommitted_max = self
+            .rig
+            .world
+            .cluster
+            .plan
+            .pools
+            .produce_bytes
+            .max(batch.len());
         let (peak_bytes, bound) = (self.peak_bytes, LOG_BYTES + 3 * uncommitted_max);
         println!("the logs held {peak_bytes} of {bound} bytes");
         assert!(peak_bytes <= bound, "{peak_bytes} of {bound} bytes");
@@ -138,7 +137,11 @@ impl Overload {
     fn limit_links(&self, bytes_per_ms: Option<u64>) {
         for from in BROKERS {
             for to in BROKERS {
-                self.rig.cluster.network.set_rate(from, to, bytes_per_ms);
+                self.rig
+                    .world
+                    .cluster
+                    .network
+                    .set_rate(from, to, bytes_per_ms);
             }
         }
     }
@@ -165,7 +168,14 @@ fn acks_1_over_slow_links_uses_the_links_and_drains_afterwards() {
     overload.limit_links(Some(BYTES_PER_MS));
     overload.load(&batch, Acks::Leader, LOAD_MS);
     let committed = overload.groups().map(|group| {
-        let ends = BROKERS.map(|id| overload.rig.replica(id, group).unwrap().high_watermark());
+        let ends = BROKERS.map(|id| {
+            overload
+                .rig
+                .world
+                .replica(id, group)
+                .unwrap()
+                .high_watermark()
+        });
         ends.into_iter().max().unwrap().0 as u64
     });
     let committed_bytes = committed.sum::<u64>() * batch.len() as u64;
@@ -184,8 +194,8 @@ fn partitions_without_a_majority_hold_bounded_memory_and_let_others_go_on() {
     let [leader, full, other] = BROKERS;
     let stalled = std::iter::repeat_n(vec![leader, full], STALLED);
     let mut overload = Overload::start(stalled.chain([vec![leader, other]]));
-    let disk = overload.rig.hosts[&full].disk.clone();
-    disk.set_capacity(Some(disk.used_bytes() + DISK_RESERVE_BYTES / 4));
+    let disk = overload.rig.world.hosts[&full].disk.clone();
+    disk.set_capacity(Some(disk.used_bytes() + LARGE_RESERVE_BYTES / 4));
     let batch = batch_of(70 * KIB);
     overload.load(&batch, Acks::Leader, 12_000);
     overload.assert_writable(overload.groups().skip(STALLED), &batch);

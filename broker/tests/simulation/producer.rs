@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use chronik_broker_replication::replica::{Acks, AppendError, Appended};
 use chronik_storage::producer_state::ProducerError;
-use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::id::{BrokerId, ProducerId, RaftGroupId};
 use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
 use chronik_types::varint::put_varint;
 use rand::Rng;
@@ -27,6 +27,10 @@ pub const ANSWER_LIMIT_MS: u64 = 3_000;
 
 /// How often an idempotent producer repeats a batch that is in flight, in each millisecond.
 const REPEATS: f64 = 0.002;
+
+/// In a compacted topic, this share of the records has a key of its own. The others share a few.
+const UNIQUE_KEYS: f64 = 0.1;
+const COMMON_KEYS: u64 = 4;
 
 /// Length of a quiet period.
 const QUIET_MS: u64 = 1_500;
@@ -84,6 +88,8 @@ pub struct Producer {
     pace_ms: u64,
     pub has_quiet_times: bool,
     sent_acks: Acks,
+    /// Each batch has one record with a key, for a compacted topic.
+    has_keys: bool,
 }
 
 impl Producer {
@@ -94,7 +100,6 @@ impl Producer {
         plan: &Plan,
         random: &mut StdRng,
     ) -> Producer {
-        let brokers: Vec<BrokerId> = group.replicas.iter().map(|r| r.broker_id).collect();
         let sent_acks = match (kind, plan.sabotage) {
             (Kind::Plain(acks), _) if acks != Acks::All => acks,
             (_, Sabotage::AckBeforeCommit) => Acks::Leader,
@@ -104,8 +109,8 @@ impl Producer {
             client,
             group: group.id,
             kind,
-            target: brokers[0],
-            brokers,
+            target: group.brokers[0],
+            brokers: plan.brokers.clone(),
             batches: VecDeque::new(),
             in_flight_max: random.random_range(1..=5),
             next_sequence: 0,
@@ -121,7 +126,12 @@ impl Producer {
             pace_ms: plan.pace_ms,
             has_quiet_times: plan.has_quiet_times,
             sent_acks,
+            has_keys: group.is_compacted(),
         }
+    }
+
+    pub fn acks(&self) -> Acks {
+        self.sent_acks
     }
 
     /// Whether the outcome of every batch is settled.
@@ -258,18 +268,28 @@ impl Producer {
 
     fn make_batch(&mut self, random: &mut StdRng) -> Batch {
         self.batch_count += 1;
-        let count = random.random_range(1..=self.records_max);
+        let count = if self.has_keys {
+            1
+        } else {
+            random.random_range(1..=self.records_max)
+        };
         let size = match random.random_bool(self.large_share) {
             true => random.random_range(TINY_LOG_BYTES / 4..TINY_LOG_BYTES * 2) as usize / count,
             false => random.random_range(1..=self.record_bytes_max),
         };
         // The same value in each record is enough to distinguish batches.
         let mut value = format!("{} {} ", self.client, self.batch_count).into_bytes();
-        value.resize(value.len() + size, b'x');
-        let body: Vec<u8> = (0..count).flat_map(|at| record(at, &value)).collect();
+        // A key that never comes again stays for ever, so its record is small.
+        let is_only_use = self.has_keys && random.random_bool(UNIQUE_KEYS);
+        value.resize(value.len() + if is_only_use { 0 } else { size }, b'x');
+        let body: Vec<u8> = match (self.has_keys, is_only_use) {
+            (false, _) => (0..count).flat_map(|at| record(at, &value)).collect(),
+            (true, true) => keyed_record(0, Some(random.random()), &value),
+            (true, false) => keyed_record(0, Some(random.random_range(0..COMMON_KEYS)), &value),
+        };
         let numbers = match self.kind {
             Kind::Idempotent => Some(Numbers {
-                producer_id: self.client as i64,
+                producer_id: producer_id(self.client).0,
                 epoch: 0,
                 sequence: self.next_sequence,
             }),
@@ -295,6 +315,11 @@ impl Kind {
     }
 }
 
+/// As the controllers give it out. A retry with another id fails once compaction has removed its batch.
+pub fn producer_id(client: usize) -> ProducerId {
+    ProducerId(ProducerId::LOWEST_UNIQUE.0 + client as i64)
+}
+
 /// Whether clients do not use the partition now, if the plan has quiet times.
 pub fn is_quiet(now_ms: u64, group: RaftGroupId) -> bool {
     (now_ms / QUIET_MS + group.0).is_multiple_of(3)
@@ -316,9 +341,14 @@ fn check_error(error: &AppendError) -> Result<(), String> {
 
 /// A record without a key, with the offset delta `at`.
 pub fn record(at: usize, value: &[u8]) -> Vec<u8> {
+    keyed_record(at, None, value)
+}
+
+pub fn keyed_record(at: usize, key: Option<u64>, value: &[u8]) -> Vec<u8> {
     let mut record = vec![0, 0];
     put_varint(&mut record, at as i64);
-    put_varint(&mut record, -1);
+    put_varint(&mut record, key.map_or(-1, |_| 8));
+    record.extend(key.iter().flat_map(|key| key.to_be_bytes()));
     put_varint(&mut record, value.len() as i64);
     record.extend_from_slice(value);
     record.push(0);

@@ -9,11 +9,11 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::host::Host;
 use crate::invariants::{Stored, stored};
-use crate::plan::GroupPlan;
+use crate::plan::{GroupPlan, Plan};
 use crate::requests::Ask;
 use crate::transit::Transit;
+use crate::world::World;
 
 const ANSWER_LIMIT_MS: u64 = 2_000;
 /// How often it reads earlier records again, which may no longer be in any broker's memory.
@@ -59,13 +59,12 @@ pub struct Got {
 }
 
 impl Reader {
-    pub fn new(client: usize, group: &GroupPlan, reads: Reads) -> Reader {
-        let brokers: Vec<BrokerId> = group.replicas.iter().map(|r| r.broker_id).collect();
+    pub fn new(client: usize, group: &GroupPlan, plan: &Plan, reads: Reads) -> Reader {
         Reader {
             client,
             group: group.id,
-            target: brokers[0],
-            brokers,
+            target: group.brokers[0],
+            brokers: plan.brokers.clone(),
             next: Offset::ZERO,
             last_epoch: LeaderEpoch(-1),
             asked: None,
@@ -103,22 +102,27 @@ impl Reader {
         });
     }
 
-    /// The broker that gets the current request, or the next one.
-    pub fn target(&self) -> BrokerId {
-        self.target
+    /// After a seek, a consumer knows no epoch.
+    fn skip_to(&mut self, offset: Offset) {
+        if offset > self.next {
+            (self.next, self.last_epoch) = (offset, LeaderEpoch(-1));
+        }
     }
 
+    pub fn waits_for(&self, request: u64) -> bool {
+        self.asked
+            .as_ref()
+            .is_some_and(|asked| asked.request == request)
+    }
+
+    /// Handles the response that it waits for.
     pub fn answered(
         &mut self,
-        now_ms: u64,
-        request: u64,
         result: Result<ReadResult, ReadError>,
-        host: &Host,
-        random: &mut StdRng,
+        world: &mut World,
     ) -> Result<Option<Got>, String> {
-        let Some(asked) = self.asked.take_if(|asked| asked.request == request) else {
-            return Ok(None);
-        };
+        let asked = self.asked.take().unwrap();
+        let (now_ms, host, random) = (world.now_ms, &world.hosts[&self.target], &mut world.random);
         let result = match result {
             Ok(result) => result,
             Err(error) => {
@@ -126,10 +130,37 @@ impl Reader {
                 let is_recent = |at: Option<u64>| at.is_some_and(|at| at + 1_000 > now_ms);
                 let hint = match &error {
                     ReadError::NotLeader { leader } => leader.map(|hint| hint.broker_id),
-                    // The replica is behind another one from which this reader has read.
-                    ReadError::OffsetOutOfRange { .. } => None,
+                    // Retention has passed this reader, or the replica is behind one from which it has read.
+                    ReadError::OffsetOutOfRange {
+                        log_start_offset, ..
+                    } => {
+                        self.skip_to(*log_start_offset);
+                        None
+                    }
+                    ReadError::Tier(_) => {
+                        // An operator would delete what the bucket has lost.
+                        let has_lost = world
+                            .cluster
+                            .bucket
+                            .faults
+                            .lock()
+                            .lost_at_ms
+                            .contains_key(&self.group);
+                        let replica = host
+                            .running
+                            .as_ref()
+                            .and_then(|running| running.replicas.get(self.group));
+                        if let Some(replica) = replica.filter(|_| has_lost) {
+                            self.skip_to(replica.local_start_offset());
+                        }
+                        None
+                    }
                     // Only a broker that cannot read its disk may return this error.
-                    ReadError::Corrupt(_) if is_recent(host.unreadable_at) => None,
+                    ReadError::Corrupt(_)
+                        if is_recent(host.unreadable_at) || host.has_flipped_bit =>
+                    {
+                        None
+                    }
                     // Its disk has lost its power, and the process is about to notice.
                     ReadError::Storage(_) if is_recent(host.dying_at) => None,
                     _ => return Err(format!("a reader got an unexpected error: {error}")),

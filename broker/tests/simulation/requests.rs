@@ -176,7 +176,11 @@ async fn fetch(
         .filter(|located| located.next_offset() <= end);
     tokio::task::yield_now().await;
     let runs = located.and_then(|located| located.read());
-    replica.end_read(&request, as_follower, begun, runs).await
+    let result = replica.end_read(&request, as_follower, begun, runs).await?;
+    match result.is_cold {
+        true => replica.read_cold(request, result).await,
+        false => Ok(result),
+    }
 }
 
 fn read_request(offset: Offset, isolation: Isolation) -> ReadRequest {

@@ -7,8 +7,6 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::{Acks, AppendError};
 use chronik_types::id::{BrokerId, RaftGroupId};
 
-use crate::faults::Faults;
-use crate::host::replica_id;
 use crate::plan::{GroupPlan, Plan, Pools};
 use crate::producer::{Numbers, encode, record};
 use crate::requests::{Answer, Ask, Request};
@@ -32,12 +30,9 @@ struct Sites {
 impl Sites {
     fn start() -> Sites {
         let brokers = [1, 2, 3].map(BrokerId);
-        let replicas = brokers.map(replica_id).to_vec();
         let rig = Rig::start(ROUND_TRIP_MS / 2, |plan| Plan {
             brokers: brokers.to_vec(),
-            groups: vec![GroupPlan::new(GROUP.0, replicas, 2, 4 << 20)],
-            rest_after: None,
-            purge_every: None,
+            groups: vec![GroupPlan::new(GROUP.0, brokers.to_vec(), 2, 4 << 20)],
             fsync_max_ms: FSYNC_MAX_MS,
             wal_file_size_bytes: 4 << 20,
             pools: Pools::beside_log(64 << 20),
@@ -59,21 +54,10 @@ impl Sites {
         sites
     }
 
-    fn wish(&self, leader: BrokerId) {
-        let mut wishes = Faults::new().wishes;
-        wishes.revision = self.rig.now_ms + 2;
-        wishes.leaders.insert(GROUP, leader);
-        for running in self.rig.hosts.values().flat_map(|host| &host.running) {
-            running
-                .view
-                .send_replace(self.rig.cluster.plan.view(&wishes));
-        }
-    }
-
     fn send(&mut self, batch: Bytes, acks: Acks) {
         let (id, ask) = (self.sent_count, Ask::Produce(batch, acks, None));
         self.sent_count += 1;
-        self.open.insert(id, self.rig.now_ms);
+        self.open.insert(id, self.rig.world.now_ms);
         let group = GROUP;
         self.rig.send(self.target, Request { id, group, ask });
     }
@@ -95,7 +79,7 @@ impl Sites {
             match response.answer {
                 Answer::Produced(Ok(appended)) => {
                     assert_eq!(appended.base_offset.0, response.id as i64);
-                    self.waits_ms.push(self.rig.now_ms - sent_ms);
+                    self.waits_ms.push(self.rig.world.now_ms - sent_ms);
                 }
                 Answer::Produced(Err(error)) => self.errors.push(error),
                 Answer::Read(_) => unreachable!("nothing is read"),
@@ -124,6 +108,7 @@ fn acks_all_takes_one_round_trip_and_acks_1_none_while_batches_share_entries() {
     let (all_ms, leader_ms) = (sites.steady(Acks::All, 5), sites.steady(Acks::Leader, 5));
     let entries = sites
         .rig
+        .world
         .replica(sites.target, GROUP)
         .unwrap()
         .log_indexes()
@@ -158,7 +143,8 @@ fn a_hand_over_under_load_loses_nothing_and_leaves_no_outcome_open() {
     let mut sites = Sites::start();
     let (before, successor) = (sites.sent_count as usize, BrokerId(2));
     (0..ROUND_TRIP_MS).for_each(|_| sites.trickle(Acks::Leader));
-    sites.wish(successor);
+    let order = [2, 1, 3].map(BrokerId).to_vec();
+    (sites.rig.world.cluster.controller.lock()).reassign(GROUP, Some(order));
     while !sites.rig.leads(successor, GROUP) {
         sites.trickle(Acks::Leader);
     }
@@ -173,6 +159,7 @@ fn a_hand_over_under_load_loses_nothing_and_leaves_no_outcome_open() {
     assert_eq!(sites.errors.iter().find(|error| !is_refusal(error)), None);
     let end = sites
         .rig
+        .world
         .replica(successor, GROUP)
         .unwrap()
         .high_watermark();
@@ -183,7 +170,7 @@ fn a_hand_over_under_load_loses_nothing_and_leaves_no_outcome_open() {
 fn a_leader_that_is_cut_off_stops_acknowledging_after_a_second() {
     let mut sites = Sites::start();
     for other in [2, 3].map(BrokerId) {
-        sites.rig.cluster.network.cut(sites.target, other);
+        sites.rig.world.cluster.network.cut(sites.target, other);
     }
     (0..1_500).for_each(|_| sites.trickle(Acks::Leader));
     let acked = sites.waits_ms.len();

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
+use chronik_types::id::BrokerId;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Lines that are kept for the report of a failure.
@@ -16,7 +17,7 @@ const KEPT_MAX: usize = 400;
 struct Trace {
     now_ms: u64,
     /// The broker that is running now.
-    actor: String,
+    actor: Option<BrokerId>,
     kept: VecDeque<String>,
     count: u64,
     hash: DefaultHasher,
@@ -45,13 +46,18 @@ pub fn set_time(now_ms: u64) {
     TRACE.with_borrow_mut(|trace| trace.now_ms = now_ms);
 }
 
-pub fn set_actor(actor: String) {
+pub fn set_actor(actor: Option<BrokerId>) {
     TRACE.with_borrow_mut(|trace| trace.actor = actor);
 }
 
 pub fn note(line: &str) {
     TRACE.with_borrow_mut(|trace| {
-        let line = format!("{:>6} {:<8} {}", trace.now_ms, trace.actor, line);
+        let actor = trace.actor.map(|id| format!("broker {id}"));
+        let line = format!(
+            "{:>6} {:<8} {line}",
+            trace.now_ms,
+            actor.unwrap_or_default()
+        );
         line.hash(&mut trace.hash);
         trace.count += 1;
         if trace.prints {

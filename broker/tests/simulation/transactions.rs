@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::{Acks, AppendError, Appended};
 use chronik_storage::producer_state::{Confirmation, Marker, ProducerError};
 use chronik_types::epoch::ProducerEpoch;
-use chronik_types::id::{BrokerId, ProducerId, RaftGroupId};
+use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -17,7 +17,7 @@ use rand::seq::IndexedRandom;
 use crate::invariants::BatchKey;
 use crate::invariants::transactions_are_whole::TransactionsAreWhole;
 use crate::plan::{GroupPlan, Plan};
-use crate::producer::{ANSWER_LIMIT_MS, Numbers, encode, is_quiet, record};
+use crate::producer::{ANSWER_LIMIT_MS, Numbers, encode, is_quiet, producer_id, record};
 use crate::requests::Ask;
 use crate::trace::event;
 use crate::transit::Transit;
@@ -67,12 +67,11 @@ pub struct Transactions {
 
 impl Transactions {
     pub fn new(client: usize, group: &GroupPlan, plan: &Plan, random: &mut StdRng) -> Transactions {
-        let brokers: Vec<BrokerId> = group.replicas.iter().map(|r| r.broker_id).collect();
         let mut new = Transactions {
             client,
             group: group.id,
-            target: brokers[0],
-            brokers,
+            target: group.brokers[0],
+            brokers: plan.brokers.clone(),
             version: random.random_range(1..=2),
             epoch: 0,
             next_sequence: 0,
@@ -161,7 +160,7 @@ impl Transactions {
     fn marker(&self, is_commit: bool) -> Marker {
         let epoch = self.epoch + i16::from(self.version == 2);
         Marker {
-            producer_id: ProducerId(self.client as i64),
+            producer_id: producer_id(self.client),
             producer_epoch: ProducerEpoch(epoch),
             coordinator_epoch: 1,
             is_commit,
@@ -173,7 +172,7 @@ impl Transactions {
     fn decide(&mut self, is_commit: bool, whole: &mut TransactionsAreWhole) {
         self.is_commit = Some(is_commit);
         self.batch = None;
-        whole.decided(ProducerId(self.client as i64), self.number, is_commit);
+        whole.decided(producer_id(self.client), self.number, is_commit);
     }
 
     /// Aborts the transaction although the outcome of a batch is unknown.
@@ -189,7 +188,7 @@ impl Transactions {
             .flat_map(|at| record(at, value.as_bytes()))
             .collect();
         let numbers = Numbers {
-            producer_id: self.client as i64,
+            producer_id: producer_id(self.client).0,
             epoch: self.epoch,
             sequence: self.next_sequence,
         };

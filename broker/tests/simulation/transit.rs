@@ -7,8 +7,8 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::host::Hosts;
 use crate::requests::{Answer, Ask, Request, Response};
+use crate::world::Hosts;
 
 /// Requests and responses in flight, by arrival time and by the order in which they were sent.
 #[derive(Default)]

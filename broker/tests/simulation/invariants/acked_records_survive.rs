@@ -43,9 +43,7 @@ impl AckedRecordsSurvive {
     /// Compares the acknowledged batches with the whole log at the end.
     pub fn finish(&self, committed: &ReplicasAgree) -> Result<(), String> {
         for ((group, offset), key) in &self.acked {
-            let log = committed.log(*group);
-            let at = log.partition_point(|batch| batch.next_offset <= *offset);
-            let found = log.get(at);
+            let found = committed.log_from(*group, *offset).first();
             if found.is_none_or(|batch| batch.key != *key || batch.base_offset != *offset) {
                 return Err(format!(
                     "an acknowledged batch is lost: group {group} offset {offset}: there is {found:?}"
@@ -53,6 +51,18 @@ impl AckedRecordsSurvive {
             }
         }
         Ok(())
+    }
+
+    /// The offset of the group's last acknowledged batch.
+    pub fn last(&self, group: RaftGroupId) -> Option<Offset> {
+        let mut acked = self
+            .acked
+            .range((group, Offset::ZERO)..(group, Offset(i64::MAX)));
+        acked.next_back().map(|((_, offset), _)| *offset)
+    }
+
+    pub fn forget(&mut self, group: RaftGroupId) {
+        self.acked.retain(|(other, _), _| *other != group);
     }
 
     pub fn count(&self) -> usize {

@@ -1,10 +1,11 @@
 //! Invariant: below their high watermarks, all replicas of a partition have the same bytes, at all times and after
-//! every restart. Offsets have no gaps, and leader epochs never decrease.
+//! every restart. Leader epochs never decrease. A batch is missing only if a later one has its key.
 
 use std::collections::BTreeMap;
 
-use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::HEADER_SIZE;
 
 use super::Stored;
 
@@ -12,56 +13,102 @@ use super::Stored;
 #[derive(Default)]
 pub struct ReplicasAgree {
     logs: BTreeMap<RaftGroupId, Vec<Stored>>,
+    /// The offset of the last batch with each key.
+    latest: BTreeMap<(RaftGroupId, u64), Offset>,
 }
 
 impl ReplicasAgree {
-    /// Checks the batches that a replica has below its high watermark. Returns the new ones.
+    /// Checks the batches that a replica has from `from` on, below its high watermark. Returns the new ones.
     pub fn committed(
         &mut self,
         group: RaftGroupId,
-        broker: BrokerId,
+        from: Offset,
         batches: &[Stored],
     ) -> Result<Vec<Stored>, String> {
-        let log = self.logs.entry(group).or_default();
-        let mut new = Vec::new();
-        for batch in batches {
-            let end = log.last().map_or(Offset::ZERO, |last| last.next_offset);
-            if batch.base_offset < end {
-                let at = log.partition_point(|other| other.next_offset <= batch.base_offset);
-                if log[at] != *batch {
-                    return Err(format!(
-                        "replicas differ: group {group}: broker {broker} has {batch:?} where \
-                         another one committed {:?}",
-                        log[at]
-                    ));
-                }
-                continue;
-            }
-            if batch.base_offset != end {
+        let (end, log) = (self.end(group), self.logs.entry(group).or_default());
+        let new = Vec::from_iter(
+            batches
+                .iter()
+                .copied()
+                .skip_while(|batch| batch.base_offset < end),
+        );
+        for batch in &new {
+            let (offset, last) = (batch.base_offset, log.last());
+            let due = last.map_or(Offset::ZERO, |last| last.next_offset);
+            if offset != due {
                 return Err(format!(
-                    "a gap in the log: group {group}: broker {broker} has a committed batch at {} \
-                     where {end} is due",
-                    batch.base_offset
+                    "a gap in the log: group {group} has a batch at {offset} where {due} is due"
                 ));
             }
-            if log
-                .last()
-                .is_some_and(|l| l.leader_epoch > batch.leader_epoch)
-            {
+            if last.is_some_and(|last| last.leader_epoch > batch.leader_epoch) {
                 return Err(format!(
-                    "the leader epoch goes down: group {group}: broker {broker} has {batch:?} \
-                     after {:?}",
-                    log.last()
+                    "the leader epoch goes down: group {group} has {batch:?} after {last:?}"
                 ));
             }
             log.push(*batch);
-            new.push(*batch);
+            self.latest
+                .extend(batch.record_key.map(|key| ((group, key), offset)));
         }
+        let compared = self.compare(group, from, batches);
+        compared.map_err(|why| format!("replicas differ: {why}"))?;
         Ok(new)
     }
 
-    pub fn log(&self, group: RaftGroupId) -> &[Stored] {
+    /// Compares the result of a read from `from` on with the log, which must reach as far.
+    pub fn compare(
+        &self,
+        group: RaftGroupId,
+        from: Offset,
+        batches: &[Stored],
+    ) -> Result<(), String> {
+        let end = batches.last().map_or(from, |last| last.next_offset);
+        // Compaction leaves the last batch of a producer without its records.
+        let mut read = batches
+            .iter()
+            .filter(|batch| batch.header.size_bytes() > HEADER_SIZE)
+            .peekable();
+        for expected in self
+            .log_from(group, from)
+            .iter()
+            .take_while(|batch| batch.base_offset < end)
+        {
+            match read.next_if(|batch| batch.base_offset <= expected.base_offset) {
+                Some(batch) if batch == expected => {}
+                None if self.is_replaced(group, expected) => {}
+                found => {
+                    return Err(format!(
+                        "group {group} has {found:?} where {expected:?} was committed"
+                    ));
+                }
+            }
+        }
+        match read.next() {
+            Some(batch) => Err(format!("group {group} has {batch:?} out of order")),
+            None => Ok(()),
+        }
+    }
+
+    /// The size of the batches that no later one has replaced.
+    pub fn live_bytes(&self, group: RaftGroupId) -> u64 {
+        let live = self
+            .log(group)
+            .iter()
+            .filter(|batch| !self.is_replaced(group, batch));
+        live.map(|batch| batch.header.size_bytes() as u64).sum()
+    }
+
+    fn is_replaced(&self, group: RaftGroupId, batch: &Stored) -> bool {
+        (batch.record_key).is_some_and(|key| self.latest[&(group, key)] > batch.base_offset)
+    }
+
+    fn log(&self, group: RaftGroupId) -> &[Stored] {
         self.logs.get(&group).map_or(&[], |log| log)
+    }
+
+    /// From the batch with this offset on.
+    pub fn log_from(&self, group: RaftGroupId, from: Offset) -> &[Stored] {
+        let log = self.log(group);
+        &log[log.partition_point(|batch| batch.next_offset <= from)..]
     }
 
     /// End of what any replica has committed.

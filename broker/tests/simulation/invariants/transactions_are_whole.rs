@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_storage::AbortedTransaction;
-use chronik_types::id::ProducerId;
+use chronik_types::id::{ProducerId, RaftGroupId};
 
 use super::{BatchKey, Stored};
 
@@ -19,6 +19,7 @@ pub struct TransactionsAreWhole {
 /// The transactions of one producer in the log.
 #[derive(Default)]
 struct InLog {
+    group: Option<RaftGroupId>,
     open: Option<u32>,
     /// The first one that may still get batches.
     next: u32,
@@ -34,12 +35,13 @@ impl TransactionsAreWhole {
     }
 
     /// Checks a newly committed batch or marker.
-    pub fn committed(&mut self, batch: &Stored) -> Result<(), String> {
+    pub fn committed(&mut self, group: RaftGroupId, batch: &Stored) -> Result<(), String> {
         if !batch.header.is_transactional() {
             return Ok(());
         }
         let producer = batch.header.producer_id;
         let log = self.logs.entry(producer).or_default();
+        log.group = Some(group);
         if let Some(is_commit) = batch.commits {
             let Some(number) = log.open.take() else {
                 return Ok(());
@@ -88,6 +90,10 @@ impl TransactionsAreWhole {
             }
         }
         Ok(())
+    }
+
+    pub fn forget(&mut self, group: RaftGroupId) {
+        self.logs.retain(|_, log| log.group != Some(group));
     }
 
     /// Checks at the end that no transaction is left open.

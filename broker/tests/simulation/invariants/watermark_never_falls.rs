@@ -11,7 +11,7 @@ use super::Stored;
 
 #[derive(Default)]
 pub struct WatermarkNeverFalls {
-    /// By group, broker and the number of its process.
+    /// By group, broker and the number under which the replica was opened.
     highest: BTreeMap<(RaftGroupId, BrokerId, u64), ReadLimits>,
 }
 
@@ -20,10 +20,10 @@ impl WatermarkNeverFalls {
         &mut self,
         group: RaftGroupId,
         broker: BrokerId,
-        process: u64,
+        opening: u64,
         ends: ReadLimits,
     ) -> Result<(), String> {
-        let highest = self.highest.entry((group, broker, process)).or_insert(ends);
+        let highest = self.highest.entry((group, broker, opening)).or_insert(ends);
         let falls = ends.high_watermark < highest.high_watermark
             || ends.last_stable_offset < highest.last_stable_offset;
         if falls || ends.last_stable_offset > ends.high_watermark {

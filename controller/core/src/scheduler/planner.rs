@@ -57,7 +57,10 @@ impl PlacementPlanner {
         if !partitions.is_empty() {
             commands.push(Command::ActivateReassignments { partitions });
         }
-        let is_settled = |id: &BrokerId| self.settling.is_settled(*id, self.leader_balance_delay, now);
+        let is_settled = |id: &BrokerId| {
+            self.settling
+                .is_settled(*id, self.leader_balance_delay, now)
+        };
         let settled = BTreeSet::from_iter(image.brokers.keys().copied().filter(is_settled));
         let mut leaders = wanted_leaders(image, &unsettled, |id| settled.contains(&id));
         leaders.truncate(LEADERS_MAX);
@@ -65,7 +68,10 @@ impl PlacementPlanner {
             tracing::info!(partitions = leaders.len(), "requesting leader changes");
             commands.push(Command::SetWantedLeaders { leaders });
         }
-        PlacementPass { commands, unsettled }
+        PlacementPass {
+            commands,
+            unsettled,
+        }
     }
 
     /// When the same image may lead to other commands.

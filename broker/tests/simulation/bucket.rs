@@ -1,0 +1,87 @@
+//! The bucket of a run, and its faults.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_tier::bucket::memory::{MemoryBucket, RequestFate};
+use chronik_tier::layout::{self, Place};
+use chronik_tier::manifest::Owner;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{PartitionIndex, RaftGroupId};
+use parking_lot::Mutex;
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+
+use crate::plan::topic_of;
+use crate::trace::event;
+
+/// Clones share everything.
+#[derive(Clone, Default)]
+pub struct SimulatedBucket {
+    pub server: MemoryBucket,
+    pub faults: Arc<Mutex<BucketFaults>>,
+}
+
+#[derive(Default)]
+pub struct BucketFaults {
+    /// The share of requests that are lost, and likewise of responses.
+    pub lost_share: f64,
+    pub extra_delay_max_ms: u64,
+    pub healed_at_ms: Option<u64>,
+    /// When each partition last lost objects.
+    pub lost_at_ms: BTreeMap<RaftGroupId, u64>,
+}
+
+impl BucketFaults {
+    pub fn is_disturbed(&self) -> bool {
+        self.lost_share > 0.0 || self.extra_delay_max_ms > 0
+    }
+}
+
+impl SimulatedBucket {
+    /// With the object by which the controllers claim the bucket.
+    pub fn of_cluster(image: &ClusterImage) -> SimulatedBucket {
+        let bucket = SimulatedBucket::default();
+        let key = layout::heartbeat_key(&Owner::of(image).folder());
+        bucket.server.put(&key, bytes::Bytes::new());
+        bucket
+    }
+
+    /// Decides what happens to one request.
+    pub fn fate(&self) -> RequestFate {
+        let faults = self.faults.lock();
+        let delay = || Duration::from_millis(rand::random_range(1..=5 + faults.extra_delay_max_ms));
+        RequestFate {
+            request_delay: delay(),
+            response_delay: delay(),
+            is_request_lost: rand::random_bool(faults.lost_share),
+            is_response_lost: rand::random_bool(faults.lost_share),
+        }
+    }
+
+    /// Removes one object of a partition, or all of them.
+    pub fn lose_objects(&self, group: RaftGroupId, now_ms: u64, random: &mut StdRng) {
+        let keys = self.server.keys(&location_of(group).prefix());
+        let count = if random.random() { 1 } else { keys.len() };
+        for key in keys.choose_multiple(random, count) {
+            event!("the bucket loses {key}");
+            self.server.remove(key);
+            self.faults.lock().lost_at_ms.insert(group, now_ms);
+        }
+    }
+
+    pub fn heal(&self, now_ms: u64) {
+        let mut faults = self.faults.lock();
+        faults.healed_at_ms = Some(now_ms);
+        (faults.lost_share, faults.extra_delay_max_ms) = (0.0, 0);
+    }
+}
+
+pub fn location_of(group: RaftGroupId) -> Place {
+    Place {
+        topic_id: topic_of(group),
+        partition: PartitionIndex(0),
+    }
+}

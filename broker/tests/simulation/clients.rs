@@ -1,0 +1,192 @@
+//! The producers and consumers of a run, and what they were told.
+
+use chronik_broker_replication::replica::{Acks, AppendError, Appended, ReadError, ReadResult};
+use chronik_types::id::RaftGroupId;
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use crate::invariants::Invariants;
+use crate::plan::{Plan, Sabotage};
+use crate::producer::{Kind, Outcome, Producer};
+use crate::reader::{Reader, Reads};
+use crate::requests::Answer;
+use crate::transactions::Transactions;
+use crate::transit::Transit;
+use crate::world::World;
+
+pub struct Clients {
+    transit: Transit,
+    producers: Vec<Producer>,
+    transactions: Vec<Transactions>,
+    pub readers: Vec<Reader>,
+}
+
+impl Clients {
+    pub fn new(plan: &Plan, random: &mut StdRng) -> Clients {
+        let (mut producers, mut transactions, mut readers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut client = 0;
+        let mut next_client = || {
+            client += 1;
+            client
+        };
+        for group in &plan.groups {
+            for kind in [
+                Kind::Idempotent,
+                Kind::Plain(Acks::All),
+                Kind::Plain(Acks::Leader),
+            ] {
+                for _ in 0..random.random_range(1..=2) {
+                    producers.push(Producer::new(next_client(), group, kind, plan, random));
+                }
+            }
+            for reads in [Reads::FromLeader, Reads::FromAnyReplica] {
+                readers.push(Reader::new(next_client(), group, plan, reads));
+            }
+            // Sabotaged runs are about other promises. The checks know only of compaction that removes whole batches.
+            if plan.sabotage == Sabotage::None && !group.is_compacted() {
+                for _ in 0..2 {
+                    transactions.push(Transactions::new(next_client(), group, plan, random));
+                }
+                readers.push(Reader::new(next_client(), group, plan, Reads::Committed));
+            }
+        }
+        let transit = Transit::new(plan.latency_max_ms);
+        Clients {
+            transit,
+            producers,
+            transactions,
+            readers,
+        }
+    }
+
+    /// Ends the clients of a topic that was deleted.
+    pub fn remove(&mut self, group: RaftGroupId) {
+        self.producers.retain(|one| one.group != group);
+        self.transactions.retain(|one| one.group != group);
+        self.readers.retain(|one| one.group != group);
+    }
+
+    /// Lets the producers write without quiet times, and forgets their successes.
+    pub fn write_steadily(&mut self) {
+        for one in &mut self.producers {
+            (one.is_stopped, one.has_succeeded, one.has_quiet_times) = (false, false, false);
+        }
+        for one in &mut self.transactions {
+            (one.is_stopped, one.has_succeeded, one.has_quiet_times) = (false, false, false);
+        }
+    }
+
+    /// The producers only finish what they have begun.
+    pub fn stop_writing(&mut self) {
+        self.producers
+            .iter_mut()
+            .for_each(|one| one.is_stopped = true);
+        self.transactions
+            .iter_mut()
+            .for_each(|one| one.is_stopped = true);
+    }
+
+    /// The producers that have had no success since `write_steadily`, among those that `must_succeed`.
+    pub fn failing(&self, must_succeed: impl Fn(RaftGroupId, Acks) -> bool) -> Vec<String> {
+        let producers = self.producers.iter().filter(|one| !one.has_succeeded);
+        let transactions = self.transactions.iter().filter(|one| !one.has_succeeded);
+        (producers.map(|one| (one.client, one.group, one.acks())))
+            .chain(transactions.map(|one| (one.client, one.group, Acks::All)))
+            .filter(|(_, group, acks)| must_succeed(*group, *acks))
+            .map(|(client, group, _)| format!("client {client} cannot write to group {group}"))
+            .collect()
+    }
+
+    /// The producers that wait for an outcome.
+    pub fn busy(&self) -> Vec<String> {
+        let producers = self.producers.iter().filter(|one| !one.is_idle());
+        let transactions = self.transactions.iter().filter(|one| !one.is_idle());
+        (producers.map(|one| (one.client, one.group)))
+            .chain(transactions.map(|one| (one.client, one.group)))
+            .map(|(client, group)| format!("client {client} of group {group} waits"))
+            .collect()
+    }
+
+    pub fn step(&mut self, world: &mut World, invariants: &mut Invariants) -> Result<(), String> {
+        let now_ms = world.now_ms;
+        self.transit
+            .step(now_ms, &mut world.hosts, &mut world.random);
+        for (request, response) in self.transit.arrived() {
+            match response {
+                Answer::Produced(result) => self.produced(request, result, world, invariants)?,
+                Answer::Read(result) => self.read(request, result, world, invariants)?,
+            }
+        }
+        let (transit, random) = (&mut self.transit, &mut world.random);
+        for producer in &mut self.producers {
+            producer.step(now_ms, transit, random, &mut invariants.order);
+        }
+        for one in &mut self.transactions {
+            one.step(now_ms, transit, random, &mut invariants.transactions);
+        }
+        for reader in &mut self.readers {
+            reader.step(now_ms, transit, random);
+        }
+        Ok(())
+    }
+
+    fn produced(
+        &mut self,
+        request: u64,
+        result: Result<Appended, AppendError>,
+        world: &mut World,
+        invariants: &mut Invariants,
+    ) -> Result<(), String> {
+        for producer in &mut self.producers {
+            let group = producer.group;
+            match producer.answered(request, result.clone(), &mut world.random)? {
+                Some(Outcome::Acked(appended, key)) => {
+                    invariants.acked.acked(group, appended.base_offset, key)?
+                }
+                Some(Outcome::OnLeader(appended, key)) => {
+                    invariants.order.placed(key, appended.base_offset)?
+                }
+                Some(Outcome::Refused(key, error)) => {
+                    invariants.refused.refused(group, key, error.to_string())?
+                }
+                None => {}
+            }
+        }
+        for one in &mut self.transactions {
+            let (random, whole) = (&mut world.random, &mut invariants.transactions);
+            if let Some((appended, key)) =
+                one.answered(world.now_ms, request, result.clone(), random, whole)?
+            {
+                invariants
+                    .acked
+                    .acked(one.group, appended.base_offset, key)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        request: u64,
+        result: Result<ReadResult, ReadError>,
+        world: &mut World,
+        invariants: &mut Invariants,
+    ) -> Result<(), String> {
+        let Some(reader) = self
+            .readers
+            .iter_mut()
+            .find(|reader| reader.waits_for(request))
+        else {
+            return Ok(());
+        };
+        if let Some(got) = reader.answered(result, world)? {
+            let (group, batches) = (reader.group, &got.batches);
+            invariants.watermarks.served(group, batches, got.end)?;
+            invariants.reads.read(group, got.from, batches);
+            if let Some(aborted) = &got.aborted {
+                invariants.transactions.read(batches, aborted)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! Faults that stay while the cluster has to show that it works with them.
+//!
+//! Invariant: they strike one broker, its links and the controllers. All other brokers run, and reach each other.
+
+use chronik_types::id::BrokerId;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+
+use super::{Faults, random_broker};
+use crate::controller::CONTROLLER;
+use crate::fault_kinds::ControllerFault;
+use crate::trace::event;
+use crate::world::World;
+
+/// Only `Faults::heal` ends such a fault.
+const FOR_EVER: u64 = u64::MAX;
+
+#[derive(Debug, Clone, Copy)]
+pub struct LastingFaults {
+    pub faulty_broker: BrokerId,
+    /// It runs, and all its links work.
+    pub is_connected: bool,
+    pub has_slow_disk: bool,
+}
+
+impl Faults {
+    /// Ends all faults, but an outage of the controllers may go on, so that outdated images stay so.
+    pub fn heal_brokers(&mut self, world: &mut World) -> Result<(), String> {
+        let was_down = !world.cluster.controller.lock().is_up();
+        self.heal(world)?;
+        if world.random.random_bool(if was_down { 0.8 } else { 0.3 }) {
+            self.strike_controller(ControllerFault::Outage, FOR_EVER, world);
+        }
+        Ok(())
+    }
+
+    pub fn begin_lasting(&mut self, world: &mut World) -> LastingFaults {
+        let cluster = world.cluster.clone();
+        let group = cluster.plan.groups.choose(&mut world.random).unwrap().id;
+        let leader = world.leader(group).filter(|_| world.random.random());
+        let id = leader.map_or_else(
+            || random_broker(world),
+            |leader| leader.replica_id().broker_id,
+        );
+        event!("the faults of broker {id} last");
+        let kind = world.random.random_range(0..10);
+        match kind {
+            0 => self.crash(id, FOR_EVER, world),
+            1 | 2 => self.fill_disk(id, FOR_EVER, world),
+            3..=5 => self.slow_disk(id, FOR_EVER, world),
+            _ => {}
+        }
+        let has_link_faults = kind >= 3;
+        for &other in cluster.plan.brokers.iter().chain(&[CONTROLLER]) {
+            for (from, to) in [(id, other), (other, id)] {
+                match world.random.random_range(0..6) {
+                    _ if from == to || !has_link_faults => {}
+                    0 => self.cut(from, to, FOR_EVER, world),
+                    1 | 2 => self.refuse(from, to, FOR_EVER, world),
+                    _ => {}
+                }
+            }
+        }
+        LastingFaults {
+            faulty_broker: id,
+            is_connected: matches!(kind, 1 | 2),
+            has_slow_disk: matches!(kind, 3..=5),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Faults of the brokers' processes and disks.
+
+use chronik_types::cluster_image::Partition;
+use chronik_types::id::BrokerId;
+use rand::Rng;
+
+use super::{Faults, random_broker};
+use crate::fault_kinds::MachineFault;
+use crate::plan::pick;
+use crate::trace::event;
+use crate::world::World;
+
+impl Faults {
+    pub(super) fn strike_machine(
+        &mut self,
+        fault: MachineFault,
+        until_ms: u64,
+        world: &mut World,
+    ) -> Result<(), String> {
+        if fault == MachineFault::PowerFailureThatMarksLogs && may_have_empty_log(world) {
+            return Ok(());
+        }
+        let (id, cluster) = (random_broker(world), world.cluster.clone());
+        let (host, random) = (world.hosts.get_mut(&id).unwrap(), &mut world.random);
+        let running = host.running.as_ref().filter(|_| !host.is_dying);
+        match (fault, running) {
+            (MachineFault::Crash, Some(_)) => self.crash(id, until_ms, world),
+            (MachineFault::CrashInDiskOperation, Some(_)) => {
+                let calls = random.random_range(0..12);
+                event!("broker {id} dies after {calls} more disk operations");
+                host.disk.fail_power_after(calls);
+                host.is_dying = true;
+                self.dying.insert(id, until_ms);
+            }
+            (MachineFault::PowerFailureOfAll, _) => self.cut_all_power(world),
+            (MachineFault::PowerFailureThatMarksLogs, _) => {
+                event!("a power failure marks all logs as incomplete");
+                self.cut_all_power(world);
+                world
+                    .hosts
+                    .values_mut()
+                    .for_each(|host| host.is_incomplete = true);
+            }
+            (MachineFault::OrderlyStop, Some(running)) => {
+                event!("broker {id} is asked to stop");
+                running.stop.cancel();
+            }
+            (MachineFault::Pause, Some(_)) => {
+                event!("broker {id} is paused until {until_ms}");
+                host.frozen_until = until_ms;
+                cluster.network.set_frozen(id, true);
+            }
+            (MachineFault::SlowDisk, _) => self.slow_disk(id, until_ms, world),
+            (MachineFault::StalledDisk, _) => {
+                event!("the disk of broker {id} stalls until {until_ms}");
+                host.disk_stalls_until = until_ms;
+            }
+            (MachineFault::FullDisk, _) => self.fill_disk(id, until_ms, world),
+            (MachineFault::UnreadableSegment, Some(_)) => {
+                self.make_unreadable(id, until_ms, world)?
+            }
+            (
+                MachineFault::FlippedBit
+                | MachineFault::DamagedWal
+                | MachineFault::OldDisk
+                | MachineFault::LostDisk,
+                _,
+            ) => {
+                if let Some(weak) = cluster.plan.weak_broker {
+                    self.lose_data(fault, weak, until_ms, world);
+                }
+            }
+            (_, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Ends the process by a signal or a power failure, and starts another one later.
+    pub(super) fn crash(&mut self, id: BrokerId, until_ms: u64, world: &mut World) {
+        match world.random.random() {
+            true => cut_power(id, world),
+            false => kill(id, world),
+        }
+        self.later(until_ms, move |world| world.start(id));
+    }
+
+    pub(super) fn slow_disk(&mut self, id: BrokerId, until_ms: u64, world: &mut World) {
+        let (slow_ms, usual_ms) = (
+            world.random.random_range(50..600),
+            world.cluster.plan.fsync_max_ms,
+        );
+        world.host(id).fsync_max_ms = slow_ms;
+        let fault = format!("the disk of broker {id} takes {slow_ms} ms");
+        self.lasts(until_ms, fault, move |world| {
+            world.host(id).fsync_max_ms = usual_ms
+        });
+    }
+
+    /// Something else takes the disk's room, and half of the reserve or a little more. The broker takes no records.
+    pub(super) fn fill_disk(&mut self, id: BrokerId, until_ms: u64, world: &mut World) {
+        let (reserve_bytes, usual) = (
+            world.cluster.plan.reserve_bytes,
+            world.cluster.plan.disk_bytes,
+        );
+        let free_bytes = reserve_bytes / pick(&[2, 3], &mut world.random);
+        let host = world.host(id);
+        host.set_capacity(Some(host.disk.used_bytes() + free_bytes));
+        let fault = format!("the disk of broker {id} is full");
+        self.lasts(until_ms, fault, move |world| {
+            world.host(id).set_capacity(usual)
+        });
+    }
+
+    fn make_unreadable(
+        &mut self,
+        id: BrokerId,
+        until_ms: u64,
+        world: &mut World,
+    ) -> Result<(), String> {
+        // A new process has no records in memory.
+        kill(id, world);
+        world.start(id)?;
+        let host = world.hosts.get_mut(&id).unwrap();
+        if let Some(path) = host.make_unreadable(&mut world.random) {
+            event!("broker {id} cannot read {path}");
+            self.later(until_ms, move |world| {
+                if !world.hosts[&id].cannot_read {
+                    return Ok(());
+                }
+                kill(id, world);
+                world.start(id)
+            });
+        }
+        Ok(())
+    }
+
+    fn lose_data(&mut self, fault: MachineFault, id: BrokerId, until_ms: u64, world: &mut World) {
+        let host = world.hosts.get_mut(&id).unwrap();
+        match fault {
+            MachineFault::FlippedBit => {
+                if let Some(path) = host.flip_bit(&mut world.random) {
+                    event!("a bit flips in {} of broker {id}", path.display());
+                }
+            }
+            MachineFault::DamagedWal => {
+                event!("broker {id} will find the end of its WAL damaged");
+                host.is_incomplete = true;
+                self.crash(id, until_ms, world);
+            }
+            MachineFault::OldDisk => {
+                event!("the disk of broker {id} is copied");
+                let backup = host.back_up();
+                self.later(until_ms, move |world| {
+                    kill(id, world);
+                    event!("broker {id} gets the copy of its disk back");
+                    world.host(id).go_back_to(backup);
+                    world.start(id)
+                });
+            }
+            _ if !std::mem::replace(&mut self.has_lost_disk, true) => {
+                kill(id, world);
+                world.host(id).replace_disk();
+                self.later(until_ms, move |world| world.start(id));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn cut_all_power(&mut self, world: &mut World) {
+        for id in world.cluster.plan.brokers.clone() {
+            if world.hosts[&id].running.is_some() {
+                cut_power(id, world);
+            }
+            let at_ms = world.now_ms + world.random.random_range(50..1_000);
+            self.later(at_ms, move |world| world.start(id));
+        }
+    }
+
+    /// Ends the processes that have stopped in order, and the dying ones whose storage has failed or whose time is up.
+    pub(super) fn end_processes(&mut self, world: &mut World) -> Result<(), String> {
+        let cluster = world.cluster.clone();
+        for &id in &cluster.plan.brokers {
+            let (now_ms, host) = (world.now_ms, &world.hosts[&id]);
+            let is_due = self
+                .dying
+                .get(&id)
+                .is_some_and(|at_ms| *at_ms <= now_ms || host.has_failed());
+            let dies = is_due && host.is_dying && host.running.is_some();
+            if is_due {
+                self.dying.remove(&id);
+            }
+            if dies {
+                let until_ms = now_ms + world.random.random_range(50..4_000);
+                self.crash(id, until_ms, world);
+            } else if host.has_stopped() && !host.is_dying {
+                world.host(id).stop(&cluster.network)?;
+                let at_ms = now_ms + world.random.random_range(50..4_000);
+                self.later(at_ms, move |world| world.start(id));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn kill(id: BrokerId, world: &mut World) {
+    world
+        .hosts
+        .get_mut(&id)
+        .unwrap()
+        .kill(&world.cluster.network);
+}
+
+fn cut_power(id: BrokerId, world: &mut World) {
+    let kept = pick(&[0.0, 0.5, 1.0], &mut world.random);
+    let host = world.hosts.get_mut(&id).unwrap();
+    host.lose_power(&world.cluster.network, &mut world.random, kept);
+}
+
+/// Beside incomplete logs, an empty one looks like a lost one, and their partition would need an operator.
+fn may_have_empty_log(world: &World) -> bool {
+    let has_entries = |broker, group| {
+        let replica = world.replica(broker, group);
+        replica.is_some_and(|replica| replica.log().durable_index().is_some())
+    };
+    let lacks_entries =
+        |one: &Partition| one.brokers().any(|id| !has_entries(id, one.raft_group_id));
+    world.image().partitions().any(lacks_entries)
+}

@@ -1,0 +1,148 @@
+//! Invariant: while faults last, every partition with a healthy majority takes writes, with or without controllers. Its
+//! elections cease, and a leader that was replaced stops serving.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_broker_replication::replica::{Acks, RaftMembers, Replica};
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+
+use crate::clients::Clients;
+use crate::faults::LastingFaults;
+use crate::world::World;
+
+const CHECK_INTERVAL_MS: u64 = 100;
+/// Elections have ceased once there was none for this long.
+const CALM_MS: u64 = 5_000;
+/// Enough for the failover, the end of a move and the return of a preferred leader, each tried twice.
+const ELECTIONS_MAX: usize = 6;
+/// Longer than a leader takes to notice that it reaches no majority, and to step down.
+const REPLACED_MAX_MS: u64 = 6_000;
+
+pub struct LifeDespiteFaults {
+    lasting: LastingFaults,
+    groups: BTreeMap<RaftGroupId, ElectionHistory>,
+    /// Since when each replica has served as the leader although a later one does.
+    replaced: BTreeMap<(RaftGroupId, BrokerId), u64>,
+}
+
+struct ElectionHistory {
+    count_before: usize,
+    count: usize,
+    last_at_ms: u64,
+}
+
+impl LifeDespiteFaults {
+    pub fn new(lasting: LastingFaults) -> LifeDespiteFaults {
+        LifeDespiteFaults {
+            lasting,
+            groups: BTreeMap::new(),
+            replaced: BTreeMap::new(),
+        }
+    }
+
+    /// `elections` are the counts of the whole run.
+    pub fn check(
+        &mut self,
+        world: &World,
+        elections: &BTreeMap<RaftGroupId, usize>,
+    ) -> Result<(), String> {
+        let now_ms = world.now_ms;
+        if !now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
+            return Ok(());
+        }
+        let was_replaced = std::mem::take(&mut self.replaced);
+        for group in world
+            .image()
+            .partitions()
+            .map(|partition| partition.raft_group_id)
+        {
+            let count = elections.get(&group).copied().unwrap_or(0);
+            let history = self.groups.entry(group).or_insert(ElectionHistory {
+                count_before: count,
+                count,
+                last_at_ms: now_ms,
+            });
+            if std::mem::replace(&mut history.count, count) < count {
+                history.last_at_ms = now_ms;
+            }
+            if count - history.count_before > ELECTIONS_MAX
+                && healthy_voters(world, group, self.lasting).is_some()
+            {
+                return Err(format!(
+                    "elections do not cease: group {group} had more than {ELECTIONS_MAX} with lasting faults"
+                ));
+            }
+            let Some(leader) = world.leader(group) else {
+                continue;
+            };
+            let serving = world
+                .replicas(group)
+                .filter(|replica| replica.leadership().borrow().ready);
+            for replaced in serving.filter(|replica| replica.vote().term < leader.vote().term) {
+                let broker = replaced.replica_id().broker_id;
+                let since_ms = was_replaced
+                    .get(&(group, broker))
+                    .copied()
+                    .unwrap_or(now_ms);
+                if now_ms - since_ms > REPLACED_MAX_MS {
+                    return Err(format!(
+                        "a replaced leader still serves: group {group} on broker {broker}"
+                    ));
+                }
+                self.replaced.insert((group, broker), since_ms);
+            }
+        }
+        Ok(())
+    }
+
+    /// The producers that cannot write yet, and the partitions whose elections have not ceased.
+    pub fn missing(&self, world: &World, clients: &Clients) -> Vec<String> {
+        let mut missing = clients.failing(|group, acks| {
+            let least = world.cluster.plan.group(group).min_insync_replicas;
+            let healthy = healthy_voters(world, group, self.lasting);
+            // A slow disk is no reason for an election, and may take longer than a client waits.
+            let is_slow = |leader: Arc<Replica>| {
+                self.lasting.has_slow_disk
+                    && leader.replica_id().broker_id == self.lasting.faulty_broker
+            };
+            !world.leader(group).is_some_and(is_slow)
+                && healthy.is_some_and(|healthy| acks != Acks::All || least <= healthy.len())
+        });
+        for (group, history) in &self.groups {
+            let is_calm = world.now_ms >= history.last_at_ms + CALM_MS;
+            if !is_calm && healthy_voters(world, *group, self.lasting).is_some() {
+                missing.push(format!("elections do not cease in group {group}"));
+            }
+        }
+        missing
+    }
+}
+
+/// The voters that run without a fault, if they are a majority of the newest membership among them. A replica does not
+/// run if its broker has started with an image from before its assignment, and no controller is there.
+pub fn healthy_voters(
+    world: &World,
+    group: RaftGroupId,
+    lasting: LastingFaults,
+) -> Option<BTreeSet<ReplicaId>> {
+    let replicas = world
+        .replicas(group)
+        .filter(|replica| replica.replica_id().broker_id != lasting.faulty_broker);
+    let replicas = Vec::from_iter(replicas);
+    let newest = replicas
+        .iter()
+        .max_by_key(|replica| replica.log().last_entry_id())?;
+    let members = RaftMembers::of(newest)?;
+    let whole = replicas
+        .iter()
+        .filter(|replica| !replica.log().is_incomplete() && !replica.log().is_damaged());
+    let healthy =
+        &BTreeSet::from_iter(whole.map(|replica| replica.replica_id())) & &members.all_voters();
+    // An only replica may be a clone after a reboot, so it waits for its broker's registration.
+    if members.all_voters().len() == 1 && !world.cluster.controller.lock().is_up() {
+        return None;
+    }
+    let is_majority = |voters: &BTreeSet<ReplicaId>| (voters & &healthy).len() > voters.len() / 2;
+    members.voters.iter().all(is_majority).then_some(healthy)
+}

@@ -1,0 +1,121 @@
+//! Invariant: once the writes have stopped, retention and compaction shrink every log to its limit, within a bounded
+//! time. They wait for no broker that is full or out of reach. In the end, a broker has only the logs assigned to it.
+
+use std::collections::BTreeSet;
+
+use chronik_broker_replication::replica::Replica;
+use chronik_storage::SegmentState;
+use chronik_types::offset::Offset;
+
+use super::life_despite_faults::healthy_voters;
+use super::replicas_agree::ReplicasAgree;
+use crate::faults::LastingFaults;
+use crate::plan::CleanupPolicy;
+use crate::world::World;
+
+/// Compaction leaves the last batch of each producer without its records.
+const EMPTY_BATCHES_BYTES: u64 = 1 << 10;
+
+/// What has not shrunk yet.
+pub fn missing(
+    world: &World,
+    committed: &ReplicasAgree,
+    lasting: Option<LastingFaults>,
+) -> Vec<String> {
+    let (image, mut missing) = (world.image(), Vec::new());
+    for partition in image.partitions() {
+        let group = partition.raft_group_id;
+        let mut replicas = Vec::from_iter(
+            partition
+                .brokers()
+                .filter_map(|broker| world.replica(broker, group)),
+        );
+        if let Some(lasting) = lasting {
+            let Some(healthy) = healthy_voters(world, group, lasting) else {
+                continue;
+            };
+            let is_faulty =
+                |replica: &Replica| replica.replica_id().broker_id == lasting.faulty_broker;
+            let is_led_by_faulty = world.leader(group).is_some_and(|leader| is_faulty(&leader));
+            // A follower learns the log start from its leader, so it has to reach that.
+            replicas.retain(|replica| match is_faulty(replica) {
+                true => {
+                    lasting.is_connected
+                        && !replica.log().is_incomplete()
+                        && partition.reassignment.is_none()
+                }
+                false => {
+                    healthy.contains(&replica.replica_id())
+                        && (lasting.is_connected || !is_led_by_faulty)
+                }
+            });
+        }
+        let (cleanup, leader) = (world.cluster.plan.group(group).cleanup, world.leader(group));
+        let Some(leader) = leader else {
+            missing.push(format!("group {group} has no leader"));
+            continue;
+        };
+        if matches!(cleanup, CleanupPolicy::Retention { bytes } if exceeds_retention(&leader, bytes))
+        {
+            missing.push(format!(
+                "the leader of group {group} keeps {} bytes",
+                leader.log().size_bytes()
+            ));
+        }
+        for replica in replicas {
+            let broker = replica.replica_id().broker_id;
+            if has_segment_below(&replica, leader.log_start_offset()) {
+                missing.push(format!(
+                    "group {group}: broker {broker} keeps segments below the log start"
+                ));
+            }
+            // After it has served a repair, a replica waits for longer than a run lasts.
+            let must_compact = cleanup == CleanupPolicy::Compaction
+                && lasting.is_none()
+                && !replica.serves_rebuild_of_compacted();
+            if must_compact
+                && replica.log().size_bytes() > committed.live_bytes(group) + EMPTY_BATCHES_BYTES
+            {
+                missing.push(format!("group {group}: broker {broker} does not compact"));
+            }
+        }
+    }
+    for host in world.hosts.values().filter(|_| lasting.is_none()) {
+        let assigned = image
+            .partitions()
+            .filter(|partition| partition.replica_on(host.id).is_some());
+        let assigned = BTreeSet::from_iter(assigned.map(|partition| partition.raft_group_id));
+        let logs = host
+            .running
+            .iter()
+            .flat_map(|running| running.storage.group_ids());
+        let left = logs.filter(|group| !assigned.contains(group));
+        missing
+            .extend(left.map(|group| format!("broker {} keeps the log of group {group}", host.id)));
+    }
+    missing
+}
+
+/// Whether the log has enough without its first segment.
+fn exceeds_retention(leader: &Replica, retention_bytes: u64) -> bool {
+    let mut segments = leader.log().segments();
+    segments.retain(|segment| segment.next_offset > leader.log_start_offset());
+    segments
+        .iter()
+        .skip(1)
+        .map(|segment| segment.size_bytes)
+        .sum::<u64>()
+        > retention_bytes
+}
+
+/// A follower that lags can only delete what it has committed, and keeps the segment that it appends to.
+fn has_segment_below(replica: &Replica, log_start: Offset) -> bool {
+    let (segments, end) = (
+        replica.log().segments(),
+        log_start.min(replica.high_watermark()),
+    );
+    let mut sealed = segments
+        .iter()
+        .filter(|segment| segment.state == SegmentState::Sealed);
+    sealed.any(|segment| segment.size_bytes > 0 && segment.next_offset < end)
+}
