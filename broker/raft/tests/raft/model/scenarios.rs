@@ -88,10 +88,11 @@ fn an_entry_of_an_earlier_term_reaches_a_majority() {
     world.entries_max = 1;
     world.run(&[Propose(0), StepDown(0)], &[]);
     world.elect(2, 1);
-    world.run(&[StepDown(2)], &[]);
+    // A lost campaign gives replica 2 the same term as replica 0. A pre-vote for that would make too many states.
+    world.run(&[StepDown(2), Campaign(2, Forced)], &[]);
     world.elect(0, 1);
     world.explore(Scenario {
-        events: &[Campaign(2, Above(3))],
+        events: &[Campaign(2, Forced)],
         long_events: &[Crash(1), Campaign(1, PreVote)],
         sights: &[CommitOfEarlierTerm, Truncation, TwoLeaders],
         ..Scenario::default()
