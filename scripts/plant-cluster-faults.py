@@ -186,6 +186,17 @@ FAULTS = [
         ),
     ),
     Fault(
+        "retention deletes a segment too many",
+        "records were deleted unasked",
+        (
+            Edit(
+                CORE + "upkeep/retention.rs",
+                "by_time.max(self.beyond_size(segments))",
+                "(CORRECT + usize::from(PLANTED && self.bytes >= 0)).min(segments.len())",
+            ),
+        ),
+    ),
+    Fault(
         "a copy suspends retention on its source",
         "logs stay too large",
         (
@@ -233,8 +244,8 @@ def build() -> str:
 def search(program: str, fault: Fault) -> str | None:
     """Says how many seeds it took to show the fault, and with which error."""
 
-    def error_of(seed: int) -> str:
-        environment = os.environ | {SWITCH: fault.name, "CHRONIK_SIMULATION_SEED": str(seed)}
+    def error_of(seed: int, planted: str = fault.name) -> str:
+        environment = os.environ | {SWITCH: planted, "CHRONIK_SIMULATION_SEED": str(seed)}
         command = [program, "--exact", "one_seed_keeps_every_promise", "--nocapture"]
         run = subprocess.run(command, env=environment, capture_output=True, encoding="utf-8", check=False)
         error = re.search(r"^FAILED seed \d+: (.*)", run.stderr, re.MULTILINE)
@@ -242,7 +253,8 @@ def search(program: str, fault: Fault) -> str | None:
 
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         for seed, error in enumerate(pool.map(error_of, range(SEEDS_MAX))):
-            if re.search(fault.symptom, error):
+            # The same seed has to pass without the fault.
+            if re.search(fault.symptom, error) and not error_of(seed, planted=""):
                 pool.shutdown(cancel_futures=True)
                 return f"found with {seed + 1} seeds: {error[:100]}"
     return None

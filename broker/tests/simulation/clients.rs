@@ -97,6 +97,11 @@ impl Clients {
             .collect()
     }
 
+    /// Whether any producer of the group has had a success since `write_steadily`.
+    pub fn has_written_to(&self, group: RaftGroupId) -> bool {
+        (self.producers.iter()).any(|one| one.group == group && one.has_succeeded)
+    }
+
     /// The producers that wait for an outcome.
     pub fn busy(&self) -> Vec<String> {
         let producers = self.producers.iter().filter(|one| !one.is_idle());

@@ -70,7 +70,7 @@ pub struct Host {
     /// Last time at which the process was paused.
     pub frozen_at: Option<u64>,
     /// Stands for the inode of the data folder.
-    disk_number: u64,
+    pub disk_number: u64,
     /// These three stand for files of the data folder that are outside the storage.
     saved_image: SavedImage,
     processes: Vec<Uuid>,

@@ -123,7 +123,7 @@ impl Observer {
             replica.log().committed(),
         );
         // Only a copy brings entries that are purged already.
-        let is_replaced =
+        let is_copy =
             replica.log().first_index() > observed.ends.0.map_or(0, |(index, _)| index + 1);
         if std::mem::replace(&mut observed.ends, ends) != ends {
             let (last, durable, committed) = ends;
@@ -150,7 +150,7 @@ impl Observer {
         let local_start = replica.local_start_offset();
         if local_start > observed.local_start {
             let dropped = observed.local_start..local_start.min(observed.checked);
-            if !is_replaced {
+            if !is_copy {
                 last_copies_stay::check(world, host, replica, dropped)?;
             }
             observed.local_start = local_start;

@@ -170,7 +170,7 @@ pub struct Plan {
     pub fault_interval_ms: u64,
     /// The share of faults that last several times as long as usual.
     pub long_fault_share: f64,
-    /// Some faults stay after that, until the cluster has shown that it works with them.
+    /// After that, one broker gets faults that last until the cluster has shown that it works with them.
     pub has_lasting_faults: bool,
     pub latency_max_ms: u64,
     pub fsync_max_ms: u64,

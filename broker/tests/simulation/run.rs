@@ -1,5 +1,5 @@
-//! One run, in phases. A cluster and its clients go through the faults of a seed. Some faults may then stay, and the
-//! rest of the cluster has to work with them. Everything is healed, and has to become healthy and quiet. At last all
+//! One run, in phases. A cluster and its clients go through the faults of a seed. One broker may then get lasting
+//! faults, with which the cluster has to work. Everything is healed, and has to become healthy and quiet. At last all
 //! machines lose their power, and the logs are compared with what clients were promised.
 
 use std::collections::BTreeSet;
@@ -95,7 +95,7 @@ impl Run {
     /// With faults that stay, each partition with a healthy majority takes writes, its elections cease, and retention
     /// goes on.
     fn endure(&mut self) -> Result<(), String> {
-        self.faults.heal_brokers(&mut self.world)?;
+        self.faults.heal_except_controllers(&mut self.world)?;
         // Without writes, nothing shows a leader that it was replaced.
         let is_idle = self.world.random.random_bool(0.4);
         if is_idle {

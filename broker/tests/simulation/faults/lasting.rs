@@ -9,11 +9,30 @@ use rand::seq::IndexedRandom;
 use super::{Faults, random_broker};
 use crate::controller::CONTROLLER;
 use crate::fault_kinds::ControllerFault;
+use crate::plan::pick;
 use crate::trace::event;
 use crate::world::World;
 
 /// Only `Faults::heal` ends such a fault.
 const FOR_EVER: u64 = u64::MAX;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BrokerCondition {
+    Down,
+    Full,
+    /// As a follower, it lags.
+    SlowWithBadLinks,
+    BadLinks,
+}
+
+/// One that is listed twice is twice as likely.
+const CONDITIONS: [BrokerCondition; 5] = [
+    BrokerCondition::Down,
+    BrokerCondition::Full,
+    BrokerCondition::SlowWithBadLinks,
+    BrokerCondition::SlowWithBadLinks,
+    BrokerCondition::BadLinks,
+];
 
 #[derive(Debug, Clone, Copy)]
 pub struct LastingFaults {
@@ -25,7 +44,7 @@ pub struct LastingFaults {
 
 impl Faults {
     /// Ends all faults, but an outage of the controllers may go on, so that outdated images stay so.
-    pub fn heal_brokers(&mut self, world: &mut World) -> Result<(), String> {
+    pub fn heal_except_controllers(&mut self, world: &mut World) -> Result<(), String> {
         let was_down = !world.cluster.controller.lock().is_up();
         self.heal(world)?;
         if world.random.random_bool(if was_down { 0.8 } else { 0.3 }) {
@@ -43,14 +62,14 @@ impl Faults {
             |leader| leader.replica_id().broker_id,
         );
         event!("the faults of broker {id} last");
-        let kind = world.random.random_range(0..10);
-        match kind {
-            0 => self.crash(id, FOR_EVER, world),
-            1 | 2 => self.fill_disk(id, FOR_EVER, world),
-            3..=5 => self.slow_disk(id, FOR_EVER, world),
-            _ => {}
+        let condition = pick(&CONDITIONS, &mut world.random);
+        match condition {
+            BrokerCondition::Down => self.crash(id, FOR_EVER, world),
+            BrokerCondition::Full => self.fill_disk(id, FOR_EVER, world),
+            BrokerCondition::SlowWithBadLinks => self.slow_disk(id, FOR_EVER, world),
+            BrokerCondition::BadLinks => {}
         }
-        let has_link_faults = kind >= 3;
+        let has_link_faults = !matches!(condition, BrokerCondition::Down | BrokerCondition::Full);
         for &other in cluster.plan.brokers.iter().chain(&[CONTROLLER]) {
             for (from, to) in [(id, other), (other, id)] {
                 match world.random.random_range(0..6) {
@@ -63,8 +82,8 @@ impl Faults {
         }
         LastingFaults {
             faulty_broker: id,
-            is_connected: matches!(kind, 1 | 2),
-            has_slow_disk: matches!(kind, 3..=5),
+            is_connected: condition == BrokerCondition::Full,
+            has_slow_disk: condition == BrokerCondition::SlowWithBadLinks,
         }
     }
 }

@@ -157,7 +157,7 @@ impl Faults {
                     world.start(id)
                 });
             }
-            _ if !std::mem::replace(&mut self.has_lost_disk, true) => {
+            MachineFault::LostDisk if !std::mem::replace(&mut self.has_lost_disk, true) => {
                 kill(id, world);
                 world.host(id).replace_disk();
                 self.later(until_ms, move |world| world.start(id));

@@ -1,5 +1,5 @@
-//! Invariant: while health reports no problem, a majority of each partition's replicas has every acknowledged record.
-//! If it stays so, every assigned replica votes.
+//! Invariant: while health reports no problem, a majority of each partition's replicas reaches the last acknowledged
+//! offset. If it stays so, every assigned replica votes.
 
 use std::collections::BTreeSet;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use chronik_broker_replication::replica::{Acks, RaftMembers, Replica};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::incarnation::have_same_lock;
 
 use crate::clients::Clients;
 use crate::faults::LastingFaults;
@@ -13,7 +14,7 @@ use crate::world::World;
 
 const CHECK_INTERVAL_MS: u64 = 100;
 /// Elections have ceased once there was none for this long.
-const CALM_MS: u64 = 5_000;
+const CALM_MS: u64 = 10_000;
 /// Enough for the failover, the end of a move and the return of a preferred leader, each tried twice.
 const ELECTIONS_MAX: usize = 6;
 /// Longer than a leader takes to notice that it reaches no majority, and to step down.
@@ -101,12 +102,12 @@ impl LifeDespiteFaults {
         let mut missing = clients.failing(|group, acks| {
             let least = world.cluster.plan.group(group).min_insync_replicas;
             let healthy = healthy_voters(world, group, self.lasting);
-            // A slow disk is no reason for an election, and may take longer than a client waits.
+            // A slow disk is no reason for an election, and some clients may give up before it is done.
             let is_slow = |leader: Arc<Replica>| {
                 self.lasting.has_slow_disk
                     && leader.replica_id().broker_id == self.lasting.faulty_broker
             };
-            !world.leader(group).is_some_and(is_slow)
+            !(world.leader(group).is_some_and(is_slow) && clients.has_written_to(group))
                 && healthy.is_some_and(|healthy| acks != Acks::All || least <= healthy.len())
         });
         for (group, history) in &self.groups {
@@ -140,7 +141,13 @@ pub fn healthy_voters(
     let healthy =
         &BTreeSet::from_iter(whole.map(|replica| replica.replica_id())) & &members.all_voters();
     // An only replica may be a clone after a reboot, so it waits for its broker's registration.
-    if members.all_voters().len() == 1 && !world.cluster.controller.lock().is_up() {
+    let broker = newest.replica_id().broker_id;
+    let process = world.hosts[&broker].running.as_ref()?.health.incarnation;
+    let registered = world.image().brokers.get(&broker)?.incarnation_id;
+    if members.all_voters().len() == 1
+        && have_same_lock(process, registered) != Some(true)
+        && !world.cluster.controller.lock().is_up()
+    {
         return None;
     }
     let is_majority = |voters: &BTreeSet<ReplicaId>| (voters & &healthy).len() > voters.len() / 2;

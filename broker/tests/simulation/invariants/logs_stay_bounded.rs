@@ -69,6 +69,22 @@ pub fn missing(
                     "group {group}: broker {broker} keeps segments below the log start"
                 ));
             }
+            let has_lost_objects = world
+                .cluster
+                .bucket
+                .faults
+                .lock()
+                .lost_at_ms
+                .contains_key(&group);
+            if let CleanupPolicy::Tier { local_bytes } = cleanup
+                && lasting.is_none()
+                && !has_lost_objects
+                && exceeds_retention(&replica, local_bytes)
+            {
+                missing.push(format!(
+                    "group {group}: broker {broker} keeps uploaded records"
+                ));
+            }
             // After it has served a repair, a replica waits for longer than a run lasts.
             let must_compact = cleanup == CleanupPolicy::Compaction
                 && lasting.is_none()
@@ -97,9 +113,9 @@ pub fn missing(
 }
 
 /// Whether the log has enough without its first segment.
-fn exceeds_retention(leader: &Replica, retention_bytes: u64) -> bool {
-    let mut segments = leader.log().segments();
-    segments.retain(|segment| segment.next_offset > leader.log_start_offset());
+fn exceeds_retention(replica: &Replica, retention_bytes: u64) -> bool {
+    let mut segments = replica.log().segments();
+    segments.retain(|segment| segment.next_offset > replica.local_start_offset());
     segments
         .iter()
         .skip(1)

@@ -30,7 +30,7 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{self, BatchHeader, HEADER_SIZE};
 
-/// Those that remember what they have seen.
+/// The invariants that remember what they have seen.
 #[derive(Default)]
 pub struct Invariants {
     pub acked: acked_records_survive::AckedRecordsSurvive,
@@ -134,6 +134,7 @@ pub fn stored(bytes: &[u8]) -> Result<Vec<Stored>, String> {
 fn record_key(batch: &[u8]) -> Option<u64> {
     let record = &batch[HEADER_SIZE..];
     let length_bytes = record.iter().position(|byte| byte & 0x80 == 0)? + 1;
+    // The attributes and two deltas are 0, and the key's length of 8 is encoded as 16.
     let key = record[length_bytes..].strip_prefix(&[0, 0, 0, 16])?;
     Some(u64::from_be_bytes(*key.first_chunk()?))
 }

@@ -20,7 +20,7 @@ pub fn check(world: &World) -> Result<(), String> {
         let voters = BTreeSet::from_iter(members.all_voters().iter().map(|voter| voter.broker_id));
         let is_unassigned = |broker: &BrokerId| partition.replica_on(*broker).is_none();
         // A replica whose disk was lost is removed, and its successor is added.
-        let may_be_refilled = |broker| world.cluster.plan.weak_broker == Some(broker);
+        let may_be_refilled = |broker| world.hosts[&broker].disk_number > 0;
         let is_left_out = |broker| !voters.contains(&broker) && !may_be_refilled(broker);
         if voters.iter().any(is_unassigned)
             || (partition.reassignment.is_none() && partition.brokers().any(is_left_out))
