@@ -21,11 +21,11 @@ use tokio::time::{Instant, timeout};
 
 /// How long a replica's first records wait for its manifest. Producers must not depend on the bucket, so the records
 /// are then accepted. If their offsets are in the bucket already, the leader finds that before any record is dropped.
-const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
+const SHORT_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads for waiting records at the same time.
 const FIRST_READS_MAX: usize = 64;
 /// How long a copy of a log waits for the check of the objects. It includes the records that were not checked by then.
-const COPY_CHECK_MAX: Duration = Duration::from_secs(3);
+const COPY_CHECK_MAX: Duration = Duration::from_secs(30);
 /// After a failure of the bucket, no manifest is read for this long.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
 
@@ -34,7 +34,7 @@ pub struct ManifestReader {
     bucket: Bucket,
     image: Arc<ArcSwap<ClusterImage>>,
     first_reads: Semaphore,
-    failed_at: Mutex<Option<Instant>>,
+    failure: Mutex<Option<(Instant, TierError)>>,
 }
 
 impl ManifestReader {
@@ -43,7 +43,7 @@ impl ManifestReader {
             bucket,
             image,
             first_reads: Semaphore::new(FIRST_READS_MAX),
-            failed_at: Mutex::default(),
+            failure: Mutex::default(),
         }
     }
 
@@ -63,40 +63,42 @@ impl ManifestReader {
             || self.backs_up(replica)
     }
 
-    /// Brings the replica's view up to date, and returns the manifest or why it is lost. `None`: the bucket fails.
-    pub async fn read(&self, replica: &Replica) -> Option<Result<Manifest, TierError>> {
-        let failed_at = *self.failed_at.lock();
-        if failed_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_FAILURE) {
+    /// Brings the replica's view up to date, and returns the manifest. A missing one is an error.
+    pub async fn read(&self, replica: &Replica) -> Result<Manifest, TierError> {
+        let failure = self.failure.lock().clone();
+        if let Some((_, error)) = failure.filter(|(at, _)| at.elapsed() < PAUSE_AFTER_FAILURE) {
             replica.stop_waiting_for_manifest();
-            return None;
+            return Err(error);
         }
-        match self.read_existing(replica).await {
-            Err(error) if error.is_of_bucket() => {
-                self.note_failure(replica);
-                None
+        let found = self.read_now(replica).await.inspect_err(|error| {
+            if error.is_of_bucket() {
+                self.note_failure(replica, error.clone());
             }
-            found => Some(found),
-        }
+        })?;
+        let missing = || TierError::Missing(bucket_place(replica.log_config().place).manifest());
+        found.map(|(manifest, _)| manifest).ok_or_else(missing)
     }
 
-    /// Like `read_now`, but a missing manifest is an error.
-    pub async fn read_existing(&self, replica: &Replica) -> Result<Manifest, TierError> {
-        let missing = || TierError::Missing(bucket_place(replica.log_config().place).manifest());
-        let found = self.read_now(replica).await?;
-        found.map(|(manifest, _)| manifest).ok_or_else(missing)
+    /// Like `read`, for a caller that must not depend on the bucket.
+    async fn read_in_time(&self, replica: &Replica) -> Option<Manifest> {
+        let read = timeout(SHORT_READ_TIMEOUT, self.read(replica)).await;
+        let late = || TierError::unavailable("a manifest did not arrive in time".to_owned());
+        read.inspect_err(|_| self.note_failure(replica, late()))
+            .ok()?
+            .ok()
     }
 
     /// How far the bucket has these offsets of the replica's log.
     pub async fn present_end(&self, replica: &Replica, offsets: Range<Offset>) -> Offset {
         let stop_at = Instant::now() + COPY_CHECK_MAX * 2 / 3;
         let check = async {
-            let manifest = listing(replica, self.read(replica).await?.ok()?, offsets.start).ok()?;
+            let manifest =
+                listing(replica, self.read_in_time(replica).await?, offsets.start).ok()?;
             let listed = offsets.start.0..offsets.end.0.min(manifest.end_offset);
             let place = bucket_place(replica.log_config().place);
             Some(presence::check(&self.bucket, place, &manifest, listed, stop_at).await)
         };
         let checked = timeout(COPY_CHECK_MAX, check).await;
-        let checked = checked.inspect_err(|_| self.note_failure(replica));
         (checked.ok().flatten()).map_or(offsets.start, |checked| Offset(checked.end_offset))
     }
 
@@ -122,12 +124,8 @@ impl ManifestReader {
 
     pub async fn read_first(&self, replica: &Replica) {
         let _turn = self.first_reads.acquire().await;
-        if replica.is_manifest_unread()
-            && timeout(FIRST_READ_TIMEOUT, self.read(replica))
-                .await
-                .is_err()
-        {
-            self.note_failure(replica);
+        if replica.is_manifest_unread() {
+            self.read_in_time(replica).await;
         }
     }
 
@@ -143,8 +141,8 @@ impl ManifestReader {
         });
     }
 
-    fn note_failure(&self, replica: &Replica) {
-        *self.failed_at.lock() = Some(Instant::now());
+    fn note_failure(&self, replica: &Replica, error: TierError) {
+        *self.failure.lock() = Some((Instant::now(), error));
         replica.stop_waiting_for_manifest();
     }
 }

@@ -15,7 +15,7 @@ use crate::writer::read_page;
 use crate::{Bucket, TierError};
 
 /// Segments that are checked at the same time.
-const PARALLEL_MAX: usize = 8;
+const PARALLEL_MAX: usize = 16;
 
 /// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]

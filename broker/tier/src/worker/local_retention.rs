@@ -60,7 +60,7 @@ fn expired(replica: &Replica) -> Range<Offset> {
 
 async fn check_and_trim(tier: &Tier, replica: &Replica) {
     let began = Instant::now();
-    let found = tier.reads.manifests.read_existing(replica).await;
+    let found = tier.reads.manifests.read(replica).await;
     let wanted = expired(replica);
     if wanted.is_empty() {
         return;
@@ -162,7 +162,8 @@ impl FailedChecks {
     fn note(&self, replica: &Replica, cause: TierError, offsets: Option<Range<i64>>) {
         let mut all = self.0.lock();
         let before = all.remove(&replica.group_id());
-        if before.as_ref().is_some_and(|before| !before.is_repeated) {
+        // An outage would cause a warning for every partition.
+        if before.as_ref().is_some_and(|before| !before.is_repeated) && !cause.is_of_bucket() {
             let partition = replica.log().name();
             warn!(%partition, error = %cause, "records stay on the disk, because the bucket may lack them");
         }

@@ -245,7 +245,8 @@ impl Tier {
                 replica.needs_manifest(interval * FOLLOW_CHECKS) && manifests.uses_bucket(replica)
             });
             for_each_replica(due, |replica| async move {
-                manifests.read(&replica).await;
+                // The replica has learned the result.
+                manifests.read(&replica).await.ok();
             })
             .await;
             sleep(interval).await;

@@ -1,8 +1,8 @@
 //! Hands partitions over to the leaders that the controllers request, and away from a full disk.
 //!
-//! Invariant: a hand-over starts only to a replica that is connected, caught up and undamaged, and never from a disk
-//! with room to a full one. A failed one costs the partition a moment without a leader, so retries to the same replica
-//! use a growing backoff, and the other hand-overs to its broker pause.
+//! Invariant: a hand-over starts only to a replica that is connected and caught up, and never from a disk with room to
+//! a full one. A failed one costs the partition a moment without a leader, so retries to the same replica use a growing
+//! backoff, and the other hand-overs to its broker pause.
 
 use std::time::Duration;
 
@@ -116,6 +116,7 @@ impl Driver {
         if is_full {
             successors.extend(self.successors_with_room(image, partition));
         }
+        successors.sort_by_key(|broker| group.replica.is_rebuilding(*broker));
         let successors: Vec<ReplicaId> = successors
             .into_iter()
             .filter_map(|broker| voters.iter().find(|id| id.broker_id == broker).copied())

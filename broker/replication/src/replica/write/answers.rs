@@ -59,36 +59,33 @@ pub async fn answer_duplicate(replica: Arc<Replica>, mut queued: Queued, base_of
 pub fn answer_committed(replica: &Arc<Replica>, in_flight: Arc<InFlight>) {
     let (_, required) = replica.in_sync();
     if required <= replica.committed_count() {
-        finish(replica, &in_flight);
+        finish(&in_flight, is_in_sync(replica));
         return;
     }
     // More replicas are required than Raft needs. A task waits for them while the sequencer continues.
     let replica = replica.clone();
     tokio::spawn(async move {
         let deadline = in_flight.last_deadline();
-        match wait_until_replicated(&replica, in_flight.index(), deadline).await {
-            Ok(()) => finish(&replica, &in_flight),
-            Err(error) => in_flight.answer_error(&error),
-        }
+        let replicated = wait_until_replicated(&replica, in_flight.index(), deadline).await;
+        finish(&in_flight, replicated.and_then(|()| is_in_sync(&replica)));
     });
 }
 
-/// Waits until as many voters as acks=all requires have the entry, or the ISR becomes too small for that.
+/// Waits until as many voters as acks=all requires have the entry. Fails if the ISR becomes too small for that.
 async fn wait_until_replicated(
     replica: &Replica,
     index: Option<u64>,
     deadline: Instant,
 ) -> Result<(), AppendError> {
-    let is_over = || {
-        let (in_sync, required) = replica.in_sync();
-        let replicated = index.is_some_and(|index| replica.replicated_count(index) >= required);
-        replicated || in_sync < required
-    };
     let mut partition = replica.partition.clone();
     loop {
         let stepped = replica.engine.next_step();
-        if is_over() {
+        let (in_sync, required) = replica.in_sync();
+        if index.is_some_and(|index| replica.replicated_count(index) >= required) {
             return Ok(());
+        }
+        if in_sync < required {
+            return Err(AppendError::NotEnoughReplicasAfterAppend { in_sync, required });
         }
         let changed = async {
             tokio::select! {
@@ -114,8 +111,9 @@ fn is_in_sync(replica: &Replica) -> Result<(), AppendError> {
     }
 }
 
-fn finish(replica: &Replica, in_flight: &InFlight) {
-    match is_in_sync(replica) {
+/// The entry is committed, so only acks=all can fail.
+fn finish(in_flight: &InFlight, outcome: Result<(), AppendError>) {
+    match outcome {
         Ok(()) => in_flight.answer_appended(|_| true),
         Err(error) => {
             in_flight.answer_appended(|acks| acks != Acks::All);
