@@ -107,6 +107,8 @@ pub struct Election {
 #[derive(Debug, Clone, Copy)]
 struct Resignation {
     term: u64,
+    /// Some brokers responded, but not for their replicas. The links then say nothing about a majority.
+    had_absent_voters: bool,
     /// Identifies the connections over which the voters were last told.
     told_over: u64,
 }
@@ -285,8 +287,11 @@ impl Election {
         match (self.standing, self.campaign) {
             (Standing::CutOff(at), _) if at <= seen.now => {
                 self.standing = Standing::Leading;
-                let term = seen.view.vote.term;
-                self.resignation = Some(Resignation { term, told_over: 0 });
+                self.resignation = Some(Resignation {
+                    term: seen.view.vote.term,
+                    had_absent_voters: !seen.view.absent.is_empty(),
+                    told_over: 0,
+                });
                 Some(ElectionAction::StepDown)
             }
             (Standing::Leaderless(vacancy), Campaign::Due(at)) if at <= seen.now => {
@@ -302,7 +307,7 @@ impl Election {
         let (view, links) = (&seen.view, seen.world.links);
         self.resignation.take_if(|it| it.term != view.vote.term);
         let resignation = self.resignation.as_mut()?;
-        if view.is_leader || reaches_majority(view, links) {
+        if view.is_leader || (reaches_majority(view, links) && !resignation.had_absent_voters) {
             return None;
         }
         let others = view.candidates.iter().filter(|id| **id != view.me);

@@ -142,10 +142,16 @@ pub fn healthy_voters(
         &BTreeSet::from_iter(whole.map(|replica| replica.replica_id())) & &members.all_voters();
     // An only replica may be a clone after a reboot, so it waits for its broker's registration.
     let broker = newest.replica_id().broker_id;
-    let process = world.hosts[&broker].running.as_ref()?.health.incarnation;
-    let registered = world.image().brokers.get(&broker)?.incarnation_id;
+    let health = &world.hosts[&broker].running.as_ref()?.health;
+    let registered = health
+        .view
+        .borrow()
+        .image
+        .brokers
+        .get(&broker)?
+        .incarnation_id;
     if members.all_voters().len() == 1
-        && have_same_lock(process, registered) != Some(true)
+        && have_same_lock(health.incarnation, registered) != Some(true)
         && !world.cluster.controller.lock().is_up()
     {
         return None;

@@ -297,3 +297,19 @@ fn a_leader_does_not_count_absent_followers() {
     scene.check(&[(0, Changed, None, None)]);
     (scene.link(3, Silent)).check(&[(0, Changed, None, Some(3_000))]);
 }
+
+/// Regression: once it no longer led, it counted the absent voter again, and told nobody.
+#[test]
+fn a_leader_that_lacks_a_majority_because_of_an_absent_voter_tells_the_others() {
+    let mut scene = Scene::of(1);
+    scene.membership = membership(&[&[1, 2, 3, 4, 5]]);
+    scene.links = links(&[(2, Up), (3, Up), (4, Silent), (5, Silent)]);
+    scene.absent = vec![replica_on(3)];
+    scene.check(&[
+        (0, Changed, None, Some(3_000)),
+        (3_000, Timer, Some(StepDown), None),
+    ]);
+    (scene.absent, scene.may_campaign) = (Vec::new(), false);
+    scene.vote(Vote::new(5, replica_on(1)));
+    scene.check(&[(3_001, Changed, Some(PassOn), None)]);
+}
