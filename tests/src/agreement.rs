@@ -142,6 +142,7 @@ fn stored_part(mut view: Value) -> Value {
         ("controllers", "is_up"),
         ("gateways", "broker_addresses"),
         ("gateways", "rest_url"),
+        ("partitions", "catch_ups"),
     ] {
         for item in view
             .get_mut(list)

@@ -135,7 +135,8 @@ fn a_replica_that_returns_while_the_controllers_are_down_counts_for_min_insync_r
     let rest = cluster.rest();
     rest.create_topic("strict", 1, 3, json!({"min.insync.replicas": "3"}));
     rest.wait_until_healthy("strict", DEADLINE);
-    cluster.kill_9("broker-3");
+    // An orderly stop saves the image, without which the broker could not open its replica again.
+    cluster.stop_service("broker-3");
     let once = words("-partitions 1 -records 1 -retries 0 -idempotent=false");
     wait_for("the leader to know the smaller ISR", DEADLINE, || {
         let error = produce(&cluster, "strict", &once, DEADLINE).first_error;
@@ -164,18 +165,26 @@ fn a_leader_is_found_while_the_controllers_lack_a_majority() {
     rest.create_topic("single", 1, 1, json!({}));
     rest.wait_until_healthy("single", DEADLINE);
     Kcat::of(&cluster, "single", DEADLINE).write("", "first\n");
-    cluster.kill_9("broker-1");
-    wait_for("the partition to lose its leader", DEADLINE, || {
-        let partition = rest.partition("single", 0)?;
-        holds(partition.leader.is_none(), format!("{partition:?}"))
-    });
+    cluster.stop_service("broker-1");
+    let kcat = Kcat::of(&cluster, "single", DEADLINE);
+    let wait_for_leader = |wanted: i64| {
+        wait_for(
+            &format!("metadata to show leader {wanted}"),
+            DEADLINE,
+            || {
+                let partition = kcat.metadata()?["topics"][0]["partitions"][0].clone();
+                holds(partition["leader"] == wanted, partition)
+            },
+        );
+    };
+    wait_for_leader(-1);
     let leader = rest.controller_leader(DEADLINE);
     let followers = (1..=3).filter(|id| *id != leader);
     let followers = Vec::from_iter(followers.map(|id| format!("controller-{id}")));
     followers.iter().for_each(|name| cluster.kill_9(name));
     cluster.start_service("broker-1");
-    let read = Kcat::of(&cluster, "single", DEADLINE).read("-o beginning");
-    assert_eq!(read, "first\n");
+    wait_for_leader(1);
+    assert_eq!(kcat.read("-o beginning"), "first\n");
     followers
         .iter()
         .for_each(|name| cluster.start_service(name));
