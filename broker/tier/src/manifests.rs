@@ -70,11 +70,16 @@ impl ManifestReader {
             replica.stop_waiting_for_manifest();
             return Err(error);
         }
-        let found = self.read_now(replica).await.inspect_err(|error| {
+        self.read_existing(replica).await.inspect_err(|error| {
             if error.is_of_bucket() {
                 self.note_failure(replica, error.clone());
             }
-        })?;
+        })
+    }
+
+    /// Like `read`, but also while another manifest keeps failing. The caller has to pause after its own failures.
+    pub async fn read_existing(&self, replica: &Replica) -> Result<Manifest, TierError> {
+        let found = self.read_now(replica).await?;
         let missing = || TierError::Missing(bucket_place(replica.log_config().place).manifest());
         found.map(|(manifest, _)| manifest).ok_or_else(missing)
     }

@@ -60,7 +60,7 @@ fn expired(replica: &Replica) -> Range<Offset> {
 
 async fn check_and_trim(tier: &Tier, replica: &Replica) {
     let began = Instant::now();
-    let found = tier.reads.manifests.read(replica).await;
+    let found = tier.reads.manifests.read_existing(replica).await;
     let wanted = expired(replica);
     if wanted.is_empty() {
         return;

@@ -514,9 +514,9 @@ async fn for_each_replica<F: Future<Output = ()>>(
     mut due: Vec<(RaftGroupId, Arc<Replica>)>,
     work: impl Fn(Arc<Replica>) -> F,
 ) {
-    // A failure ends the round, so a manifest that always fails must not always come first.
+    // A failure may end the round, so a manifest that always fails must not always come first.
     due.shuffle(&mut rand::rng());
-    // The first read goes alone, so a bucket that fails gets only that one.
+    // The first read goes alone, so that its failure can spare the bucket the others.
     if let Some((_, first)) = due.pop() {
         work(first).await;
     }
