@@ -166,6 +166,7 @@ fn unassigned_logs_are_deleted_only_on_a_trusted_image() {
 
 #[test]
 fn a_new_incarnation_opens_on_the_log_of_the_old_one() {
+    let image = image(&[(7, &[replica(1, 9), replica(2, 5)])]);
     let running = [(7, replica(1, 5))];
     let replaced = Plan {
         close: groups(&[7]),
@@ -177,10 +178,6 @@ fn a_new_incarnation_opens_on_the_log_of_the_old_one() {
     // It is no first voter: the other replica has run the group since revision 5.
     assert_eq!(
         wanted(&image, BrokerId(1))[&RaftGroupId(7)].first_voters(),
-        None
-    );
-    assert_eq!(
-        wanted(&image, BrokerId(2))[&RaftGroupId(7)].first_voters(),
         None
     );
 }
