@@ -260,7 +260,7 @@ proptest! {
                 disk = disk.copy();
                 drop(installer);
                 storage = open(&disk);
-                earlier = storage.take_unfinished_copy(group(1)).unwrap();
+                earlier = storage.open_log(group(1)).unwrap().take_unfinished_copy();
             } else {
                 earlier = Some(installer);
             }
