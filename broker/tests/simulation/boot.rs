@@ -296,7 +296,7 @@ impl Boot {
         TieredStorage::open(options, &mut Registry::default()).unwrap()
     }
 
-    /// Starts the leadership driver and the reporter. Returns what tells the driver that the broker stops.
+    /// Starts the leadership driver and the reporter. Returns the sender that signals a shutdown to the driver.
     fn start_leadership(
         &mut self,
         groups: mpsc::UnboundedReceiver<GroupEvent>,

@@ -1,4 +1,4 @@
-//! The producers and consumers of a run, and what they were told.
+//! The producers and consumers of a run, whose responses go to the invariants.
 
 use chronik_broker_replication::replica::{Acks, AppendError, Appended, ReadError, ReadResult};
 use chronik_types::id::RaftGroupId;

@@ -19,8 +19,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-/// How long a replica's first records wait for its manifest. Producers must not depend on the bucket, so the records
-/// are then accepted. If their offsets are in the bucket already, the leader finds that before any record is dropped.
+/// How long a copy, or a replica's first records, wait for the manifest. Producers must not depend on the bucket, so
+/// the records are then accepted. If their offsets are in the bucket already, the leader finds that before any record
+/// is dropped.
 const SHORT_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads for waiting records at the same time.
 const FIRST_READS_MAX: usize = 64;

@@ -302,7 +302,7 @@ impl Election {
     }
 
     /// The voters that this replica still reaches take it for their leader, and refuse the pre-votes of all others.
-    /// They are told again after each new connection, until the term ends.
+    /// It asks them to take over again after each new connection, until the term ends.
     fn announce_resignation(&mut self, seen: &Observation<'_>) -> Option<ElectionAction> {
         let (view, links) = (&seen.view, seen.world.links);
         self.resignation.take_if(|it| it.term != view.vote.term);

@@ -32,7 +32,7 @@ pub struct LeaderContacts(Mutex<Contacts>);
 #[derive(Default)]
 struct Contacts {
     leaders: HashMap<RaftGroupId, LeaderContact>,
-    /// The terms that each broker has yet to be told.
+    /// The terms that still have to be sent to each broker.
     later_terms: BTreeMap<BrokerId, BTreeMap<RaftGroupId, u64>>,
 }
 

@@ -48,7 +48,7 @@ pub fn assert_command(before: IdCounters, state: &State, change: &ImageChange, o
     }
 }
 
-/// Whether the outcome tells the caller that nothing has changed.
+/// Whether the outcome means that the command has changed nothing.
 fn is_refusal(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Done

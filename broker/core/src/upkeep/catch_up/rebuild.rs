@@ -69,8 +69,8 @@ async fn purge_damage(replica: &Replica) {
     replica.ask_upkeep();
 }
 
-/// Lets Raft give up the entries that a peer has compacted, so that its segments can take their place. The own
-/// compaction would do that, but it waits for the repair.
+/// Lets Raft give up the entries that a peer has compacted, so that its segments can take their place. This
+/// replica's compaction would do that, but it waits for the repair.
 async fn purge_compacted(replica: &Replica, peer: &Description) {
     let Some(last) = peer.manifest.segments.iter().rfind(|it| it.is_compacted) else {
         return;

@@ -298,7 +298,7 @@ fn a_leader_does_not_count_absent_followers() {
     (scene.link(3, Silent)).check(&[(0, Changed, None, Some(3_000))]);
 }
 
-/// Regression: once it no longer led, it counted the absent voter again, and told nobody.
+/// Regression: after it had stepped down, it counted the absent voter again, and asked no voter to take over.
 #[test]
 fn a_leader_that_lacks_a_majority_because_of_an_absent_voter_tells_the_others() {
     let mut scene = Scene::of(1);
