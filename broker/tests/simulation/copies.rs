@@ -109,7 +109,7 @@ impl SegmentsChannel {
             .send(Box::new(call))
             .map_err(|_| reset())?;
         let response = response.await;
-        network.travel(self.to, *from, 0).await;
+        network.travel(self.to, *from, 0).await?;
         response.map_err(|_| reset())?
     }
 }
@@ -127,18 +127,19 @@ impl Segments for SegmentsChannel {
             self.caller.servers.described.clone(),
         );
         let is_repair = request.get_ref().rebuild.is_some();
-        let (response, source) = (
-            self.call(async |service| service.describe(request).await)
-                .await?,
-            self.to,
-        );
-        if !is_repair {
-            let start = LogManifest::decode(&response.get_ref().manifest)
-                .unwrap()
-                .log_start_offset;
-            described.lock().push((source, group, start));
-        }
-        Ok(response)
+        let source = self.to;
+        self.call(async move |service| {
+            let response = service.describe(request).await?;
+            // Noted at the source, because the bucket may lose objects while the response travels.
+            if !is_repair {
+                let manifest = LogManifest::decode(&response.get_ref().manifest).unwrap();
+                described
+                    .lock()
+                    .push((source, group, manifest.log_start_offset));
+            }
+            Ok(response)
+        })
+        .await
     }
 
     async fn read(
@@ -171,8 +172,8 @@ impl Segments for SegmentsChannel {
         let stream = futures::stream::unfold(state, move |(mut chunks, network)| async move {
             let chunk = chunks.recv().await.unwrap_or_else(|| Some(Err(reset())))?;
             let size_bytes = chunk.as_ref().map_or(0, |chunk| chunk.data.len());
-            network.travel(to, from, size_bytes).await;
-            Some((chunk, (chunks, network)))
+            let arrived = network.travel(to, from, size_bytes).await;
+            Some((arrived.and(chunk), (chunks, network)))
         });
         Ok(Response::new(stream.boxed()))
     }

@@ -77,10 +77,56 @@ pub enum BucketFault {
     LostObjects,
 }
 
+/// A part of the system whose faults meet often in a run. They are still drawn at random, beside all others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Focus {
+    None,
+    /// Moves that a broker with a weak disk may miss.
+    OldImages,
+    /// Copies of a tiered log whose bucket loses objects.
+    Tier,
+    /// Damage in a compacted log, whose repair may be held up.
+    Repairs,
+}
+
+impl Focus {
+    pub fn select(sabotage: Sabotage, random: &mut StdRng) -> Focus {
+        match random.random_range(0..6) {
+            _ if sabotage != Sabotage::None => Focus::None,
+            0 => Focus::OldImages,
+            1 => Focus::Tier,
+            2 => Focus::Repairs,
+            _ => Focus::None,
+        }
+    }
+
+    fn includes(self, kind: FaultKind) -> bool {
+        use FaultKind::{Bucket, Controller, Link, Machine, Operator};
+        match self {
+            Focus::None => false,
+            Focus::OldImages => matches!(
+                kind,
+                Operator(OperatorAction::Move)
+                    | Machine(MachineFault::DamagedWal)
+                    | Controller(ControllerFault::LateImages)
+            ),
+            Focus::Tier => matches!(
+                kind,
+                Operator(OperatorAction::Move) | Bucket(BucketFault::LostObjects)
+            ),
+            Focus::Repairs => matches!(
+                kind,
+                Machine(MachineFault::FlippedBit | MachineFault::UnreadableSegment)
+                    | Link(LinkFault::Refusal | LinkFault::Isolation)
+            ),
+        }
+    }
+}
+
 impl FaultKind {
     /// A run has only some kinds, so that those few meet each other often. With all kinds at once, most faults would
     /// only keep the others from having an effect.
-    pub fn select(sabotage: Sabotage, random: &mut StdRng) -> Vec<FaultKind> {
+    pub fn select(sabotage: Sabotage, focus: Focus, random: &mut StdRng) -> Vec<FaultKind> {
         use {
             BucketFault as B, ControllerFault as C, LinkFault as L, MachineFault as M,
             OperatorAction as O,
@@ -156,9 +202,13 @@ impl FaultKind {
         );
         let count = random.random_range(4..=all.len() * 2 / 3);
         let selected = Vec::from_iter(all.choose_multiple(random, count).copied());
-        let weighted = selected.into_iter();
-        weighted
-            .flat_map(|kind| repeat_n(kind, random.random_range(1..=3)))
-            .collect()
+        let mut kinds = Vec::new();
+        for kind in selected {
+            kinds.extend(repeat_n(kind, random.random_range(1..=3)));
+        }
+        // Two thirds of the faults are then in the focus.
+        all.retain(|kind| focus.includes(*kind));
+        kinds.extend(all.iter().cycle().take(2 * kinds.len()));
+        kinds
     }
 }

@@ -289,9 +289,15 @@ impl Host {
         Some(path)
     }
 
-    /// Flips one bit of a segment that has a successor. Returns the segment's path.
-    pub fn flip_bit(&mut self, random: &mut StdRng) -> Option<PathBuf> {
+    /// Flips one bit of a segment that has a successor, in a group that is not `spared`. Returns the segment's path.
+    pub fn flip_bit(&mut self, spared: &[RaftGroupId], random: &mut StdRng) -> Option<PathBuf> {
         let mut segments = self.disk.paths();
+        for group in spared {
+            segments.retain(|path| {
+                path.parent()
+                    .is_some_and(|dir| !dir.ends_with(group.to_string()))
+            });
+        }
         segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
         segments.sort();
         let sealed = segments

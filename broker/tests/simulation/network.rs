@@ -13,22 +13,26 @@ use std::time::Duration;
 
 use chronik_broker_replication::peers::{ConnectError, Connector};
 use chronik_proto::v1::PeerFrame;
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 pub use ends::End;
 use ends::{Caller, HangUp, Port};
 
+use crate::invariants::surveys_hear_every_voter::surveyed_groups;
+
 /// Bytes in flight in one direction before the sender has to wait.
 const WINDOW_BYTES: usize = 1 << 20;
+/// The interval and the timeout of the real keep-alive, together.
+const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(5);
 /// Maximum delay before a lost packet is sent again.
 const RETRANSMIT_MAX_MS: u64 = 1_000;
 const SYN_RETRY_MS: u64 = 1_000;
@@ -58,6 +62,8 @@ struct Inner {
     last_sent_ms: u64,
     /// When a frame from the first broker last reached the process of the second.
     last_heard_ms: BTreeMap<(BrokerId, BrokerId), u64>,
+    /// When a group's survey from the first broker last reached the process of the second.
+    last_surveyed_ms: BTreeMap<(RaftGroupId, BrokerId, BrokerId), u64>,
     calls: Vec<Call>,
     connections: BTreeMap<u64, Connection>,
     connection_count: u64,
@@ -135,6 +141,7 @@ impl Network {
             rates: BTreeMap::new(),
             last_sent_ms: 0,
             last_heard_ms: BTreeMap::new(),
+            last_surveyed_ms: BTreeMap::new(),
             calls: Vec::new(),
             connections: BTreeMap::new(),
             connection_count: 0,
@@ -226,21 +233,31 @@ impl Network {
             && !inner.refusals.contains(&(from, to))
     }
 
-    /// Takes as long as a message needs that is not one of Raft's, including the time for which its way is cut.
-    pub async fn travel(&self, from: BrokerId, to: BrokerId, size_bytes: usize) {
+    /// Takes as long as a message needs that is not one of Raft's, including the time for which its way is cut. After a
+    /// longer cut, gRPC's keep-alive ends the connection.
+    pub async fn travel(
+        &self,
+        from: BrokerId,
+        to: BrokerId,
+        size_bytes: usize,
+    ) -> Result<(), Status> {
         let time_ms = {
             let mut inner = self.lock();
             inner.carried_at_ms(from, to, size_bytes) - inner.now_ms + inner.latency_ms(from, to)
         };
         sleep(Duration::from_millis(time_ms)).await;
-        while !self.lock().delivers(from, to) {
-            sleep(RETRANSMIT_DELAY).await;
-        }
+        let delivered = async {
+            while !self.lock().delivers(from, to) {
+                sleep(RETRANSMIT_DELAY).await;
+            }
+        };
+        let delivered = timeout(KEEP_ALIVE_LIMIT, delivered).await;
+        delivered.map_err(|_| Status::unavailable("the keep-alive has timed out"))
     }
 
     /// Like `travel`, for a request, which may be refused.
     pub async fn call(&self, from: BrokerId, to: BrokerId) -> Result<(), Status> {
-        self.travel(from, to, 0).await;
+        self.travel(from, to, 0).await?;
         match self.lock().refusals.contains(&(from, to)) {
             true => Err(Status::unavailable("the connection was refused")),
             false => Ok(()),
@@ -269,6 +286,18 @@ impl Network {
 
     pub fn last_heard_ms(&self, from: BrokerId, to: BrokerId) -> Option<u64> {
         self.lock().last_heard_ms.get(&(from, to)).copied()
+    }
+
+    pub fn last_surveyed_ms(
+        &self,
+        group: RaftGroupId,
+        from: BrokerId,
+        to: BrokerId,
+    ) -> Option<u64> {
+        self.lock()
+            .last_surveyed_ms
+            .get(&(group, from, to))
+            .copied()
     }
 
     pub fn set_window(&self, bytes: usize) {
@@ -524,6 +553,9 @@ impl Inner {
                     wakers.extend(side.writer.take());
                     let frame = PeerFrame::decode(&bytes[..]).unwrap();
                     if let Some(inbound) = &side.inbound {
+                        for group in surveyed_groups(&frame) {
+                            self.last_surveyed_ms.insert((group, from, to), now);
+                        }
                         inbound.send(Ok(frame)).ok();
                         self.last_heard_ms.insert((from, to), now);
                     }

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use uuid::Uuid;
 
-use crate::fault_kinds::FaultKind;
+use crate::fault_kinds::{FaultKind, Focus};
 
 pub const TINY_LOG_BYTES: u64 = 48 << 10;
 /// More than a broker writes while it accepts no records.
@@ -22,6 +22,9 @@ const ROOM_BYTES: u64 = 4 << 20;
 const ROOM_SECONDS: u64 = 8;
 /// The most producers of one partition.
 const PRODUCERS_MAX: u64 = 6;
+/// Limits of the load. A heavier run takes as long as dozens of others, and has no more faults.
+const PACE_MS_PER_GROUP: u64 = 10;
+const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
 
 /// What is broken on purpose, to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,13 +210,14 @@ impl Plan {
         let brokers: Vec<BrokerId> = (1..=broker_count).map(BrokerId).collect();
         let weak_broker = Some(pick(&brokers, random)).filter(|_| broker_count > 1);
         let log_bytes = pick(&[TINY_LOG_BYTES, TINY_LOG_BYTES, 1 << 20, 64 << 20], random);
+        let focus = Focus::select(sabotage, random);
         let mut plan = Plan {
             sabotage,
             level: ClusterLevel(ClusterLevel::TOP.0 - pick(&[0, 0, 0, 1], random)),
             brokers,
             weak_broker,
             groups: Vec::new(),
-            fault_kinds: FaultKind::select(sabotage, random),
+            fault_kinds: FaultKind::select(sabotage, focus, random),
             fault_ms: random.random_range(4_000..20_000),
             fault_interval_ms: pick(&[300, 800, 1_500, 3_000], random),
             long_fault_share: pick(&[0.0, 0.1, 0.4], random),
@@ -243,6 +247,22 @@ impl Plan {
         };
         for id in 1..=random.random_range(1..=4) {
             plan.groups.push(plan.random_group(id, random));
+        }
+        let focused = match focus {
+            Focus::Tier => Some(CleanupPolicy::Tier {
+                local_bytes: 256 << 10,
+            }),
+            Focus::Repairs => Some(CleanupPolicy::Compaction),
+            Focus::None | Focus::OldImages => None,
+        };
+        if let Some(cleanup) = focused {
+            (plan.groups[0].cleanup, plan.groups[0].segment_bytes) = (cleanup, 8 << 10);
+        }
+        plan.pace_ms = plan
+            .pace_ms
+            .max(PACE_MS_PER_GROUP * plan.groups.len() as u64);
+        while plan.bytes_per_second() > BYTES_PER_SECOND_MAX {
+            plan.pace_ms *= 2;
         }
         if let [_, .., last] = &mut plan.groups[..] {
             last.created_at_ms = pick(&[0, 0, plan.fault_ms / 2], random);

@@ -32,9 +32,8 @@ fn start(cleanup: CleanupPolicy, level: ClusterLevel) -> Rig {
     rig
 }
 
-/// Writes each key twice, and waits until these brokers have compacted all of that.
-fn write_and_compact(rig: &mut Rig, keys: std::ops::Range<u64>, compacting: &[BrokerId]) {
-    for key in keys.clone().chain(keys) {
+fn write(rig: &mut Rig, keys: impl Iterator<Item = u64>) {
+    for key in keys {
         let batch = encode(&keyed_record(0, Some(key), &[b'x'; 500]), 1, 0, None);
         let (group, ask) = (GROUP, Ask::Produce(batch.into(), Acks::All, None));
         rig.send(
@@ -48,6 +47,11 @@ fn write_and_compact(rig: &mut Rig, keys: std::ops::Range<u64>, compacting: &[Br
         let response = std::iter::repeat_with(|| rig.step().pop()).find_map(|it| it);
         assert!(matches!(response.unwrap().answer, Answer::Produced(Ok(_))));
     }
+}
+
+/// Writes each key twice, and waits until these brokers have compacted all of that.
+fn write_and_compact(rig: &mut Rig, keys: std::ops::Range<u64>, compacting: &[BrokerId]) {
+    write(rig, keys.clone().chain(keys));
     let end = rig.world.replica(LEADER, GROUP).unwrap().high_watermark();
     for &broker in compacting {
         let log = rig.world.replica(broker, GROUP).unwrap().log().clone();
@@ -107,4 +111,31 @@ fn a_full_leader_hands_over_to_a_replica_that_was_just_repaired() {
     host.set_capacity(Some(host.disk.used_bytes() + LARGE_RESERVE_BYTES / 2));
     rig.step_until(|rig| followers.iter().any(|id| rig.leads(*id, GROUP)));
     assert!(followers.iter().all(|id| leader.is_rebuilding(*id)));
+}
+
+/// The partition has no majority until the copy is done.
+#[test]
+fn a_copy_goes_on_without_a_source_that_has_vanished() {
+    let cleanup = CleanupPolicy::Retention { bytes: 32 << 10 };
+    let mut rig = start(cleanup, ClusterLevel::TOP);
+    let (vanishing, returning) = (BROKERS[1], BROKERS[2]);
+    let network = rig.world.cluster.network.clone();
+    write(&mut rig, 0..10);
+    rig.world.host(returning).kill(&network);
+    write(&mut rig, 10..200);
+    let log = rig.world.replica(LEADER, GROUP).unwrap().log().clone();
+    rig.step_until(|_| log.first_index() > 100);
+
+    for other in [LEADER, returning] {
+        network.cut(vanishing, other);
+        network.cut(other, vanishing);
+    }
+    let began_ms = rig.world.now_ms;
+    rig.world.start(returning).unwrap();
+    rig.step_until(|rig| {
+        let replica = rig.world.replica(returning, GROUP);
+        replica.is_some_and(|replica| replica.log().log_end_offset() == log.log_end_offset())
+    });
+    let took_ms = rig.world.now_ms - began_ms;
+    assert!(took_ms < 10_000, "the copy took {took_ms} ms");
 }

@@ -103,7 +103,7 @@ impl ControllerSession {
                 .copied();
             sleep(Duration::from_millis(delay_ms.unwrap_or(0))).await;
             let sent = self.network.travel(CONTROLLER, self.broker_id, 0);
-            if timeout(CALL_TIMEOUT, sent).await.is_err() {
+            if !matches!(timeout(CALL_TIMEOUT, sent).await, Ok(Ok(()))) {
                 return;
             }
             self.storage.level().raise(image.level());
@@ -164,7 +164,7 @@ impl ControllerSession {
                 let mut controller = self.controller.lock();
                 controller.is_up().then(|| request(&mut controller))
             };
-            self.network.travel(CONTROLLER, self.broker_id, 0).await;
+            self.network.travel(CONTROLLER, self.broker_id, 0).await?;
             response.ok_or_else(|| Status::unavailable("no controller leads"))
         };
         let result = timeout(CALL_TIMEOUT, round_trip).await;

@@ -20,17 +20,18 @@ const FOR_EVER: u64 = u64::MAX;
 enum BrokerCondition {
     Down,
     Full,
-    /// As a follower, it lags.
+    /// As a follower, it confirms entries late.
     SlowWithBadLinks,
+    /// As a follower, it gets entries late, so that its log is too short to win an election.
+    DistantWithBadLinks,
     BadLinks,
 }
 
-/// One that is listed twice is twice as likely.
 const CONDITIONS: [BrokerCondition; 5] = [
     BrokerCondition::Down,
     BrokerCondition::Full,
     BrokerCondition::SlowWithBadLinks,
-    BrokerCondition::SlowWithBadLinks,
+    BrokerCondition::DistantWithBadLinks,
     BrokerCondition::BadLinks,
 ];
 
@@ -39,7 +40,7 @@ pub struct LastingFaults {
     pub faulty_broker: BrokerId,
     /// It runs, and all its links work.
     pub is_connected: bool,
-    pub has_slow_disk: bool,
+    pub is_slow: bool,
 }
 
 impl Faults {
@@ -67,6 +68,12 @@ impl Faults {
             BrokerCondition::Down => self.crash(id, FOR_EVER, world),
             BrokerCondition::Full => self.fill_disk(id, FOR_EVER, world),
             BrokerCondition::SlowWithBadLinks => self.slow_disk(id, FOR_EVER, world),
+            BrokerCondition::DistantWithBadLinks => {
+                let extra_ms = world.random.random_range(50..200);
+                for &other in cluster.plan.brokers.iter().filter(|other| **other != id) {
+                    self.delay(other, id, extra_ms, FOR_EVER, world);
+                }
+            }
             BrokerCondition::BadLinks => {}
         }
         let has_link_faults = !matches!(condition, BrokerCondition::Down | BrokerCondition::Full);
@@ -83,7 +90,10 @@ impl Faults {
         LastingFaults {
             faulty_broker: id,
             is_connected: condition == BrokerCondition::Full,
-            has_slow_disk: condition == BrokerCondition::SlowWithBadLinks,
+            is_slow: matches!(
+                condition,
+                BrokerCondition::SlowWithBadLinks | BrokerCondition::DistantWithBadLinks
+            ),
         }
     }
 }

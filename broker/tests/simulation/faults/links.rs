@@ -59,13 +59,24 @@ impl Faults {
             }
             LinkFault::Latency => {
                 let extra_ms = world.random.random_range(20..600);
-                network.set_slow(one, other, extra_ms);
-                let fault = format!("{extra_ms} ms of extra latency from {one} to {other}");
-                self.lasts(until_ms, fault, move |world| {
-                    world.cluster.network.set_slow(one, other, 0)
-                });
+                self.delay(one, other, extra_ms, until_ms, world);
             }
         }
+    }
+
+    pub(super) fn delay(
+        &mut self,
+        from: BrokerId,
+        to: BrokerId,
+        extra_ms: u64,
+        until_ms: u64,
+        world: &World,
+    ) {
+        world.cluster.network.set_slow(from, to, extra_ms);
+        let fault = format!("{extra_ms} ms of extra latency from {from} to {to}");
+        self.lasts(until_ms, fault, move |world| {
+            world.cluster.network.set_slow(from, to, 0)
+        });
     }
 
     pub(super) fn cut(&mut self, from: BrokerId, to: BrokerId, until_ms: u64, world: &World) {

@@ -5,7 +5,7 @@ use chronik_types::id::BrokerId;
 use rand::Rng;
 
 use super::{Faults, random_broker};
-use crate::fault_kinds::MachineFault;
+use crate::fault_kinds::{BucketFault, FaultKind, MachineFault};
 use crate::plan::pick;
 use crate::trace::event;
 use crate::world::World;
@@ -138,7 +138,17 @@ impl Faults {
         let host = world.hosts.get_mut(&id).unwrap();
         match fault {
             MachineFault::FlippedBit => {
-                if let Some(path) = host.flip_bit(&mut world.random) {
+                // The other replicas may have dropped their copies before the bucket loses its own.
+                let plan = &world.cluster.plan;
+                let loses_objects = plan
+                    .fault_kinds
+                    .contains(&FaultKind::Bucket(BucketFault::LostObjects));
+                let spared = plan
+                    .groups
+                    .iter()
+                    .filter(|group| loses_objects && group.is_tiered());
+                let spared = Vec::from_iter(spared.map(|group| group.id));
+                if let Some(path) = host.flip_bit(&spared, &mut world.random) {
                     event!("a bit flips in {} of broker {id}", path.display());
                 }
             }

@@ -102,10 +102,9 @@ impl LifeDespiteFaults {
         let mut missing = clients.failing(|group, acks| {
             let least = world.cluster.plan.group(group).min_insync_replicas;
             let healthy = healthy_voters(world, group, self.lasting);
-            // A slow disk is no reason for an election, and some clients may give up before it is done.
+            // A slow disk or link is no reason for an election, and some clients may give up before it is done.
             let is_slow = |leader: Arc<Replica>| {
-                self.lasting.has_slow_disk
-                    && leader.replica_id().broker_id == self.lasting.faulty_broker
+                self.lasting.is_slow && leader.replica_id().broker_id == self.lasting.faulty_broker
             };
             !(world.leader(group).is_some_and(is_slow) && clients.has_written_to(group))
                 && healthy.is_some_and(|healthy| acks != Acks::All || least <= healthy.len())
@@ -141,7 +140,7 @@ pub fn healthy_voters(
     let healthy =
         &BTreeSet::from_iter(whole.map(|replica| replica.replica_id())) & &members.all_voters();
     // An only replica may be a clone after a reboot, so it waits for its broker's registration.
-    let broker = newest.replica_id().broker_id;
+    let broker = healthy.first()?.broker_id;
     let health = &world.hosts[&broker].running.as_ref()?.health;
     let registered = health
         .view
