@@ -31,7 +31,7 @@ pub(super) enum Next {
     CatchUp,
     /// Nothing can change before another broker is reachable.
     Blocked,
-    /// The members are the goal's voters and the leader.
+    /// The members are the goal's voters, and those that stay until the leader has handed over.
     Done,
 }
 
@@ -72,7 +72,15 @@ impl Goal {
 
     /// Whether nothing can change before another broker is reachable.
     pub fn is_blocked(&self, members: &RaftMembers, links: &LinkTable) -> bool {
-        self.next(members, &self.reached(links), &Replicas::new()) == Next::Blocked
+        let reached = self.reached(links);
+        match self.next(members, &reached, &Replicas::new()) {
+            Next::Blocked => true,
+            // Only the hand-over is left.
+            Next::Done => {
+                !(self.voters.iter()).any(|id| *id == self.leader || reached.contains(id))
+            }
+            Next::Change(_) | Next::CatchUp => false,
+        }
     }
 
     /// The assigned replicas whose brokers are reachable.
@@ -83,7 +91,7 @@ impl Goal {
 
     /// `whole` are the followers that have confirmed the log up to its recent end.
     pub(super) fn next(&self, members: &RaftMembers, reached: &Replicas, whole: &Replicas) -> Next {
-        let (last, voting) = (self.last_voters(), members.all_voters());
+        let (last, voting) = (self.last_voters(members, reached), members.all_voters());
         if members.have_voters(&last) {
             return match &members.nodes - &last {
                 strays if strays.is_empty() => Next::Done,
@@ -110,8 +118,14 @@ impl Goal {
     }
 
     /// The voters at the end of this leader's part of the change.
-    fn last_voters(&self) -> Replicas {
-        self.voters.iter().copied().chain([self.leader]).collect()
+    fn last_voters(&self, members: &RaftMembers, reached: &Replicas) -> Replicas {
+        let mut last = Replicas::from_iter(self.voters.iter().copied().chain([self.leader]));
+        // This leader and a single successor would survive the loss of neither, so a third voter stays with them.
+        if self.voters.len() == 1 && last.len() == 2 {
+            let others = &(&members.all_voters() & &self.assigned) - &last;
+            last.extend(others.intersection(reached).next().or(others.first()));
+        }
+        last
     }
 
     fn change_of_voters(
@@ -121,7 +135,7 @@ impl Goal {
         whole: &Replicas,
     ) -> Option<Change> {
         let ready = &(reached & whole);
-        let (last, voting) = (self.last_voters(), members.all_voters());
+        let (last, voting) = (self.last_voters(members, reached), members.all_voters());
         // A replica that votes already need not be reachable. A leader that is no voter was elected with an uncommitted
         // change that removes it.
         let has_log = |new: &ReplicaId| *new == self.leader || ready.contains(new);

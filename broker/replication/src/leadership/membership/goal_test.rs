@@ -135,6 +135,14 @@ fn a_leader_that_moves_away_stays_until_the_end() {
 }
 
 #[test]
+fn a_move_to_one_replica_keeps_three_voters_until_the_hand_over() {
+    Group::moving("123", "1", "23", "").check(["13", ""], Next::Done, ["123", ""]);
+    Group::moving("123", "4", "123", "").check(["134", ""], Next::Done, ["124", ""]);
+    Group::moving("123", "4", "123", "").check(["34", ""], Next::Done, ["234", ""]);
+    Group::moving("123", "2", "13", "").check(["13", ""], Next::Done, ["2", ""]);
+}
+
+#[test]
 fn no_step_puts_a_majority_into_one_rack() {
     let mut group = Group::moving("123", "456", "123", "xyzxyz");
     // Only the leader is in the same rack.
