@@ -22,6 +22,7 @@ mod start;
 mod writes;
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -99,6 +100,8 @@ struct Inner {
     has_failed: bool,
     restarts: Backoff,
     failed_at: Option<Instant>,
+    /// The log's first damaged file at that time.
+    damaged_file: Option<PathBuf>,
     /// The last survey of an incomplete log. It outlasts a Raft, since another replica may be unreachable by then.
     survey: Option<Survey>,
 }
@@ -140,6 +143,7 @@ impl Engine {
                     has_failed: false,
                     restarts: Backoff::new(RESTART_MIN, RESTART_MAX),
                     failed_at: None,
+                    damaged_file: None,
                     survey: None,
                 }),
                 stepped: Notify::new(),
@@ -413,10 +417,14 @@ impl Engine {
 
     /// If the replica led, the driver asks the others to take over (`leadership::campaign::pass_on`).
     fn fail(&self, inner: &mut Inner, error: &io::Error) {
-        // Raft has run for long enough that earlier failures no longer count.
-        if inner
-            .failed_at
-            .is_some_and(|at| at.elapsed() > RESTART_MAX * 3)
+        // Earlier failures no longer count if Raft has run for long, or if their damage has been repaired.
+        let damaged_file = self.log.damage().map(|damage| damage.file);
+        let is_other_damage = std::mem::replace(&mut inner.damaged_file, damaged_file)
+            .is_some_and(|before| Some(before) != inner.damaged_file);
+        if is_other_damage
+            || inner
+                .failed_at
+                .is_some_and(|at| at.elapsed() > RESTART_MAX * 3)
         {
             inner.restarts.reset();
         }
