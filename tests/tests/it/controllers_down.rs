@@ -153,6 +153,46 @@ fn a_replica_that_returns_while_the_controllers_are_down_counts_for_min_insync_r
     cluster.stop();
 }
 
+/// The leading controller still responds to heartbeats, but can record no leader.
+#[test]
+fn a_leader_is_found_while_the_controllers_lack_a_majority() {
+    let options = Options {
+        controllers: 3,
+        ..Options::smallest()
+    };
+    let mut cluster = Cluster::start_with("no-majority", options);
+    let rest = cluster.rest();
+    rest.create_topic("single", 1, 1, json!({}));
+    rest.wait_until_healthy("single", DEADLINE);
+    Kcat::of(&cluster, "single", DEADLINE).write("", "first\n");
+    cluster.stop_service("broker-1");
+    let kcat = Kcat::of(&cluster, "single", DEADLINE);
+    let wait_for_leader = |wanted: i64| {
+        wait_for(
+            &format!("metadata to show leader {wanted}"),
+            DEADLINE,
+            || {
+                let partition = kcat.metadata()?["topics"][0]["partitions"][0].clone();
+                holds(partition["leader"] == wanted, partition)
+            },
+        );
+    };
+    wait_for_leader(-1);
+    let leader = rest.controller_leader(DEADLINE);
+    let followers = (1..=3).filter(|id| *id != leader);
+    let followers = Vec::from_iter(followers.map(|id| format!("controller-{id}")));
+    followers.iter().for_each(|name| cluster.kill_9(name));
+    cluster.start_service("broker-1");
+    wait_for_leader(1);
+    assert_eq!(kcat.read("-o beginning"), "first\n");
+    followers
+        .iter()
+        .for_each(|name| cluster.start_service(name));
+    rest.wait_until_healthy("single", DEADLINE);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
 /// If each record waited for the creation of the other topic, the deadline would pass.
 #[test]
 fn a_new_producer_with_a_missing_topic_does_not_wait_for_the_controllers() {

@@ -329,6 +329,8 @@ pub fn describe_partition(
             .collect(),
     });
     if leader.is_none() {
+        // The image may also name a leader that is fenced, and that is back by now.
+        services.router.search_leader(partition);
         answer.error_code = ErrorCode::LeaderNotAvailable.code();
     }
     answer
