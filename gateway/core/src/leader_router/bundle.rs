@@ -115,7 +115,8 @@ impl<T: Traffic> StreamBundle<T> {
             Slot::Pending => return None,
             slot @ Slot::Closed => *slot = Slot::Pending,
         }
-        let (own_shard, broker_shard) = grid.ends(cell);
+        let (own_shard, broker_shard) =
+            grid.ends(cell, self.peer.broker_id.unsigned_abs() as usize);
         let keep = self.clone().keep(cell, stream_key.is_bulk, broker_shard);
         self.peer.shards.spawn(
             own_shard,

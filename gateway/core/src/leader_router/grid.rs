@@ -38,10 +38,11 @@ impl Grid {
         column % self.columns * self.rows + gateway_shard % self.rows
     }
 
-    /// The shards of the gateway and of the broker that serve a cell.
-    pub fn ends(self, cell: usize) -> (usize, usize) {
+    /// The shards of the gateway and of the broker that serve a cell. If the gateway has more shards than cells, the
+    /// grid of the next broker is on the next ones.
+    pub fn ends(self, cell: usize, broker_number: usize) -> (usize, usize) {
         (
-            cell % self.gateway_shards,
+            (broker_number * self.cell_count() + cell) % self.gateway_shards,
             cell / self.rows * self.broker_shards / self.columns,
         )
     }
@@ -60,7 +61,7 @@ mod tests {
             for group in 0..100 {
                 let client = group as usize % gateway;
                 assert_eq!(
-                    grid.ends(grid.cell(client, grid.column_of(group))),
+                    grid.ends(grid.cell(client, grid.column_of(group)), 5),
                     (client, shard_of(group, broker))
                 );
             }
@@ -68,12 +69,20 @@ mod tests {
     }
 
     #[test]
+    fn the_streams_to_several_brokers_use_all_shards_of_a_large_gateway() {
+        let grid = Grid::new(64, 16);
+        let cells = (1..=4).flat_map(|broker| (0..16).map(move |cell| grid.ends(cell, broker).0));
+        assert_eq!(cells.collect::<HashSet<_>>().len(), 64);
+    }
+
+    #[test]
     fn many_shards_share_a_bounded_number_of_streams() {
         for (gateway, broker) in [(8, 8), (5, 6), (64, 1), (3, 40), (1024, 1024)] {
             let grid = Grid::new(gateway, broker);
             assert!(grid.cell_count() <= 16);
-            let (own, other): (HashSet<_>, HashSet<_>) =
-                (0..grid.cell_count()).map(|cell| grid.ends(cell)).unzip();
+            let (own, other): (HashSet<_>, HashSet<_>) = (0..grid.cell_count())
+                .map(|cell| grid.ends(cell, 5))
+                .unzip();
             assert_eq!((own.len(), other.len()), (gateway.min(16), broker.min(16)));
         }
     }

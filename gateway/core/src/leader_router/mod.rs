@@ -13,6 +13,7 @@ mod leader_response;
 mod link;
 mod route_changes;
 mod stream;
+mod unary_channels;
 mod window;
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
-use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole, TracedChannel};
+use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, TracedChannel};
 use chronik_proto::pieces::Joiner;
 use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
 use chronik_proto::v1::data_client::DataClient;
@@ -53,6 +54,7 @@ use broker_clock::BrokerClock;
 use link::{Link, Peer};
 use route_changes::RouteChanges;
 use stream::{Requests, Traffic};
+use unary_channels::UnaryChannels;
 
 /// Most fetches under way to one broker, which accepts as many. Each may be the long poll of an idle consumer, so this
 /// is above the number of clients that a gateway accepts by default.
@@ -131,9 +133,7 @@ pub struct BrokerLink {
     pub produce: Link<ProduceTraffic>,
     pub fetch: Link<FetchTraffic>,
     pub clock: BrokerClock,
-    /// For calls that no stream carries. It is a connection of its own, so that they
-    /// do not wait behind megabytes of records.
-    unary: Channel,
+    unary: UnaryChannels,
     address: String,
     incarnation_id: Uuid,
     _stop: DropGuard,
@@ -141,19 +141,19 @@ pub struct BrokerLink {
 
 impl BrokerLink {
     pub fn data(&self) -> DataClient<TracedChannel> {
-        rpc::data(self.unary.clone())
+        rpc::data(self.unary.get())
     }
 
     pub fn assigned_groups(&self) -> AssignedGroupsClient<TracedChannel> {
-        rpc::assigned_groups(self.unary.clone())
+        rpc::assigned_groups(self.unary.get())
     }
 
     pub fn groups(&self) -> GroupsClient<TracedChannel> {
-        rpc::groups(self.unary.clone())
+        rpc::groups(self.unary.get())
     }
 
     pub fn transactions(&self) -> TransactionsClient<TracedChannel> {
-        rpc::transactions(self.unary.clone())
+        rpc::transactions(self.unary.get())
     }
 
     pub fn is_usable(&self) -> bool {
@@ -166,7 +166,7 @@ impl BrokerLink {
         router: &LeaderRouter,
     ) -> Result<BrokerLink, InvalidAddress> {
         let stop = CancellationToken::new();
-        let unary = rpc::channel(&broker.rpc_address, ServiceRole::Broker, &cluster)?;
+        let unary = UnaryChannels::new(broker, &cluster, &router.shards)?;
         let peer = Arc::new(Peer {
             broker_id: broker.broker_id.0,
             address: broker.rpc_address.clone(),
