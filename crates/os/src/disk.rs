@@ -84,6 +84,10 @@ pub trait DiskFile: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
     /// Starts writing these bytes to the disk, without waiting. Errors show in `sync_data`.
     fn start_write_back(&self, _bytes: Range<u64>) {}
+    /// Waits for a write-back that has begun. That makes nothing durable. `sync_data` may not repeat an error of this.
+    fn wait_for_write_back(&self, _bytes: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
     /// Whether all of these bytes are in the page cache.
     fn is_cached(&self, _bytes: Range<u64>) -> bool {
         true

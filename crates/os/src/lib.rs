@@ -65,6 +65,8 @@ two_forms! {
     fn read_ahead_at_least(file: &File, bytes: Range<u64>);
     /// Starts writing these bytes to the disk, without waiting. Errors show in the next sync.
     fn start_write_back(file: &File, bytes: Range<u64>);
+    /// Waits until the device has these bytes, if their write-back has begun. A sync may not repeat an error of this.
+    fn wait_for_write_back(file: &File, bytes: Range<u64>) -> io::Result<()>;
     /// Drops these bytes from the page cache, as far as they are on the disk.
     fn evict(file: &File, bytes: Range<u64>);
     /// Reserves space without changing the file's size. Does nothing where that is not possible.

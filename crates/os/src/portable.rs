@@ -70,6 +70,10 @@ pub fn read_ahead_at_least(file: &File, bytes: Range<u64>) {
 
 pub fn start_write_back(_file: &File, _bytes: Range<u64>) {}
 
+pub fn wait_for_write_back(_file: &File, _bytes: Range<u64>) -> io::Result<()> {
+    Ok(())
+}
+
 pub fn evict(_file: &File, _bytes: Range<u64>) {}
 
 pub fn allocate(_file: &File, _size: u64) -> io::Result<()> {

@@ -25,7 +25,6 @@ use crate::flusher::{Flusher, LogWriter, QuietWatch, Spacing, finish_deletions, 
 use crate::folders::Folders;
 use crate::manifest::LogManifest;
 use crate::memory::{Memory, size_of};
-use crate::pace::Priority;
 use crate::partition_log::core::{Core, Evictable, Logs};
 use crate::partition_log::remover::RemovalQueue;
 use crate::partition_log::signals::Signals;
@@ -41,8 +40,6 @@ use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
 use crate::wal::{Prewriter, Record, WalFiles, WalProgress, WalQueue};
 
-/// How many logs of a group of prewrites are written and synced at once.
-const PREWRITE_THREADS_MAX: usize = 16;
 /// How many logs are flushed at once. A flush only copies to the page cache, so each also needs a core.
 const FLUSH_THREADS_MAX: usize = 4;
 /// A checkpoint's fsyncs wait for the disk, and this many at once take little longer than one.
@@ -87,7 +84,7 @@ impl Storage {
         let core = owner.core.clone();
         owner.start("remover", move || core.run_remover())?;
         let (prewriter, queue) = (owner.core.prewriter.clone(), owner.core.wal.clone());
-        owner.start("prewrite", move || prewriter.run(queue))?;
+        owner.start("prewrite", move || prewriter.run(&queue))?;
         owner.start("wal", move || writer.run())?;
         owner.start("flusher", move || flusher.run())?;
         Ok(Storage {
@@ -96,7 +93,8 @@ impl Storage {
     }
 
     /// Like `open`, but without threads: the returned driver does their work step by step, for
-    /// simulations. Nothing becomes durable without it. Use the driver's `close`; that of `Storage` would block forever.
+    /// simulations. Nothing becomes durable without it. Use the driver's `close`; that of `Storage` would block
+    /// forever.
     #[cfg(feature = "testing")]
     pub fn open_driven(
         config: StorageConfig,
@@ -321,7 +319,7 @@ impl Owner {
         let guard: LockGuard = Box::new((wal_folder, guard));
         let budget = Arc::new(Budget::new(disk.clone()));
         let files = OpenFiles::new(
-            Arc::new(BudgetedDisk(budget.clone())),
+            BudgetedDisk::background(budget.clone()),
             partitions.clone(),
             config.open_files_max,
             config.unsynced_files_max,
@@ -336,28 +334,16 @@ impl Owner {
 
         let first_generation = recovered.first_generation();
         let poison = Arc::new(Poison::default());
-        let pool = |name, threads_max, priority| match is_driven {
+        let pool = |name, threads_max| match is_driven {
             true => Ok(ThreadPool::without_threads()),
-            false => {
-                ThreadPool::new(name, threads_max, priority).map_err(|e| cannot_start(name, e))
-            }
+            false => ThreadPool::new(name, threads_max, None).map_err(|e| cannot_start(name, e)),
         };
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let flush_threads = pool("flush-worker", cores.min(FLUSH_THREADS_MAX), None)?;
-        let sync_threads = pool("sync-worker", SYNC_THREADS_MAX, None)?;
-        let prewrite_threads = pool(
-            "prewrite-worker",
-            PREWRITE_THREADS_MAX,
-            Some(Priority::First),
-        )?;
+        let flush_threads = pool("flush-worker", cores.min(FLUSH_THREADS_MAX))?;
+        let sync_threads = pool("sync-worker", SYNC_THREADS_MAX)?;
         let (buffers, entries_max_bytes) = DirectBuffers::take_from(config.memory_max_bytes);
-        let prewriter = Prewriter::new(
-            disk.clone(),
-            partitions,
-            poison.clone(),
-            prewrite_threads,
-            buffers,
-        );
+        let urgent_disk = BudgetedDisk::urgent(budget.clone());
+        let prewriter = Prewriter::new(urgent_disk.clone(), partitions, poison.clone(), buffers);
         let core = Arc::new(Core {
             storage_id,
             removals: RemovalQueue::default(),
@@ -411,9 +397,17 @@ impl Owner {
             WalHooks {
                 on_growth: when_wal_grows(&core, &wal_files, config.wal_files_max),
                 on_synced: when_wal_is_synced(core.clone(), first_frame),
-                on_written: when_wal_is_written(core.clone(), wal_files.clone(), budget.clone()),
+                on_written: when_wal_is_written(
+                    core.clone(),
+                    wal_files.clone(),
+                    budget.clone(),
+                    config.wal_dir.is_some(),
+                ),
             },
         );
+        if !is_driven && !core.space.of_wal().space().is_full {
+            wal_files.prepare_first_file();
+        }
         writer.open_first()?;
         for (group, id) in recovered.remains.superseded {
             logs[&group].remove_later([id]);
@@ -430,7 +424,7 @@ impl Owner {
             core: core.clone(),
             logs: logs.clone(),
             wal_files,
-            disk,
+            disk: urgent_disk,
             dir: config.dir.clone(),
             spacing: Spacing::new(&config),
             flush_threads,
@@ -552,21 +546,32 @@ fn when_wal_is_synced(core: Arc<Core>, first_frame: u64) -> Box<dyn Fn(u64) + Se
     })
 }
 
-fn when_wal_is_written(core: Arc<Core>, files: Arc<WalFiles>, budget: Arc<Budget>) -> WalObserver {
+fn when_wal_is_written(
+    core: Arc<Core>,
+    files: Arc<WalFiles>,
+    budget: Arc<Budget>,
+    has_own_disk: bool,
+) -> WalObserver {
     Box::new(move |size_bytes, took| {
         core.counters.wal_written(size_bytes, took);
         // A simulation has no real time, and must not sleep.
         if core.is_driven {
             return;
         }
+        if !has_own_disk {
+            core.prewriter.cost.synced(took);
+        }
         let commit = Commit {
             size_bytes,
             took,
+            latency: core.prewriter.cost.latency(),
+            has_own_disk,
             prewritten_bytes: core.prewriter.written_bytes(),
             is_backed_up: core.memory.pinned() > core.memory.max_bytes / 8 * 7
                 || files.is_backed_up(),
         };
         budget.committed(Instant::now(), commit);
+        core.wal.set_window(budget.window_bytes() as usize);
     })
 }
 

@@ -119,10 +119,6 @@ impl ThreadPool {
         }
     }
 
-    pub(crate) fn threads_max(&self) -> usize {
-        self.threads_max
-    }
-
     /// Returns `None` if the work panicked.
     pub async fn run<R: Send + 'static>(
         &self,

@@ -63,13 +63,28 @@ pub fn read_ahead_at_least(file: &File, bytes: Range<u64>) {
 }
 
 pub fn start_write_back(file: &File, bytes: Range<u64>) {
+    // Without a flag that waits, the call leaves errors of the write-back for the next fsync to report.
+    let _ = sync_range(file, bytes, libc::SYNC_FILE_RANGE_WRITE);
+}
+
+pub fn wait_for_write_back(file: &File, bytes: Range<u64>) -> io::Result<()> {
+    match sync_range(file, bytes.clone(), libc::SYNC_FILE_RANGE_WAIT_BEFORE) {
+        // Without flags, the call does nothing. If even that fails, a sandbox lacks or forbids it.
+        Err(_) if sync_range(file, bytes, 0).is_err() => Ok(()),
+        waited => waited,
+    }
+}
+
+fn sync_range(file: &File, bytes: Range<u64>, flags: libc::c_uint) -> io::Result<()> {
     let (Ok(from), Ok(length)) = (bytes.start.try_into(), (bytes.end - bytes.start).try_into())
     else {
-        return;
+        return Ok(());
     };
-    // SAFETY: the file is open, and the call touches no memory of ours. Without a flag that waits, it leaves errors of
-    // the write-back for the next fsync to report.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, libc::SYNC_FILE_RANGE_WRITE) };
+    // SAFETY: the file is open, and the call touches no memory of ours.
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 pub fn evict(file: &File, bytes: Range<u64>) {

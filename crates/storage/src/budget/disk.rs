@@ -1,8 +1,8 @@
-//! A disk whose files pass the budget. Under a limit, their bytes go to and from the device in small, evenly spaced
-//! pieces, so that a commit finds at most a few of them in the device's queue.
+//! A disk whose files pass the budget. Their bytes go to the device in pieces, and under a limit they also come from it
+//! in small, evenly spaced ones. So a commit finds at most a few of them in the device's queue.
 //!
-//! Invariant: pieces are only hints to the page cache. The read or fsync that follows is the same as without a limit,
-//! and reports the errors.
+//! Invariant: pieces are only hints to the page cache. The read or fsync that follows is the same as without them, and
+//! reports the errors.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -11,68 +11,119 @@ use std::sync::Arc;
 
 use super::Budget;
 use super::dirty::Dirty;
-use crate::disk::{Disk, DiskFile, DiskSpace, LockGuard, Readers};
+use crate::disk::{DirectWriter, Disk, DiskFile, DiskSpace, LockGuard, Readers};
 
 /// A read up to this size, as of an index entry, pays afterwards. Asking the page cache would cost more than the read.
 const SMALL_READ_BYTES: u64 = 4 << 10;
 /// More input than this during a read is the kernel's own read-ahead.
 const KERNEL_READ_AHEAD_BYTES: u64 = 64 << 10;
 
-pub struct BudgetedDisk(pub Arc<Budget>);
+pub struct BudgetedDisk {
+    budget: Arc<Budget>,
+    is_urgent: bool,
+}
 
 struct BudgetedFile {
     file: Arc<dyn DiskFile>,
     budget: Arc<Budget>,
     dirty: Arc<Dirty>,
+    is_urgent: bool,
+}
+
+struct BudgetedDirectWriter {
+    writer: Box<dyn DirectWriter>,
+    budget: Arc<Budget>,
+}
+
+impl BudgetedDisk {
+    pub fn background(budget: Arc<Budget>) -> Arc<dyn Disk> {
+        let is_urgent = false;
+        Arc::new(BudgetedDisk { budget, is_urgent })
+    }
+
+    /// For writes that appends wait for. They pass the window, but not the rate.
+    pub fn urgent(budget: Arc<Budget>) -> Arc<dyn Disk> {
+        let is_urgent = true;
+        Arc::new(BudgetedDisk { budget, is_urgent })
+    }
 }
 
 impl Disk for BudgetedDisk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(BudgetedFile {
-            file: self.0.disk.open(path, create)?,
-            budget: self.0.clone(),
-            dirty: self.0.dirty.of(path),
+            file: self.budget.disk.open(path, create)?,
+            budget: self.budget.clone(),
+            dirty: self.budget.dirty.of(path),
+            is_urgent: self.is_urgent,
+        }))
+    }
+
+    fn open_direct(&self, path: &Path, size_bytes: u64) -> Option<Box<dyn DirectWriter>> {
+        // Direct pieces would wait for each other, while those of the page cache overlap.
+        if self
+            .budget
+            .window
+            .piece_bytes()
+            .is_some_and(|piece| size_bytes > piece)
+        {
+            return None;
+        }
+        Some(Box::new(BudgetedDirectWriter {
+            writer: self.budget.disk.open_direct(path, size_bytes)?,
+            budget: self.budget.clone(),
         }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.disk.rename(from, to)
+        self.budget.disk.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.0.disk.remove_file(path)
+        self.budget.disk.remove_file(path)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.disk.remove_dir(path)
+        self.budget.disk.remove_dir(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.disk.create_dir_all(path)
+        self.budget.disk.create_dir_all(path)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.0.disk.list(dir)
+        self.budget.disk.list(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.disk.sync_dir(dir)
+        self.budget.disk.sync_dir(dir)
     }
 
     fn file_size(&self, path: &Path) -> io::Result<Option<u64>> {
-        self.0.disk.file_size(path)
+        self.budget.disk.file_size(path)
     }
 
     fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
-        self.0.disk.space(dir)
+        self.budget.disk.space(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
-        self.0.disk.lock(path)
+        self.budget.disk.lock(path)
     }
 
     fn input_bytes(&self, readers: Readers) -> u64 {
-        self.0.disk.input_bytes(readers)
+        self.budget.disk.input_bytes(readers)
+    }
+}
+
+impl DirectWriter for BudgetedDirectWriter {
+    fn block_bytes(&self) -> usize {
+        self.writer.block_bytes()
+    }
+
+    fn write_blocks_at(&self, blocks: &[u8], position: u64) -> io::Result<()> {
+        let _permit = self.budget.window.enter(blocks.len() as u64, true);
+        self.budget.window.count(blocks.len() as u64);
+        self.writer.write_blocks_at(blocks, position)
     }
 }
 
@@ -137,11 +188,24 @@ impl BudgetedFile {
 
     /// Passes the written bytes below `end` through the budget.
     fn write_back(&self, end: u64) {
-        let due = self.dirty.take_below(end);
-        for piece in due.into_iter().flat_map(|range| self.pieces(range)) {
-            self.budget.wait_to_write(piece.end - piece.start);
-            if self.budget.piece_bytes().is_some() {
-                self.file.start_write_back(piece);
+        let (budget, window) = (&self.budget, &self.budget.window);
+        let size = || {
+            let of_rate = (!self.is_urgent).then(|| budget.piece_bytes()).flatten();
+            of_rate
+                .into_iter()
+                .chain(window.piece_bytes())
+                .min()
+                .unwrap_or(u64::MAX)
+        };
+        // One at a time, or an fsync of another thread would send all the rest at once.
+        while let Some((piece, is_recent)) = self.dirty.take_piece(end, size()) {
+            let size_bytes = piece.end - piece.start;
+            if !self.is_urgent {
+                budget.wait_to_write(size_bytes);
+            }
+            window.write_back(&self.file, &self.dirty, piece, self.is_urgent);
+            if is_recent {
+                window.count(size_bytes);
             }
         }
     }
@@ -191,12 +255,18 @@ impl DiskFile for BudgetedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.write_back(u64::MAX);
-        self.file.sync_data()
+        self.file.sync_data()?;
+        self.dirty.check()
     }
 
     fn start_write_back(&self, bytes: Range<u64>) {
         self.write_back(bytes.end);
-        self.file.start_write_back(bytes);
+    }
+
+    fn wait_for_write_back(&self, bytes: Range<u64>) -> io::Result<()> {
+        self.dirty
+            .keep_failure(|| self.file.wait_for_write_back(bytes));
+        self.dirty.check()
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -223,6 +293,7 @@ mod tests {
     use crate::budget::Commit;
 
     const KIB: u64 = 1 << 10;
+    const BAD_POSITION: u64 = 1 << 30;
 
     /// Records its hints, in KiB. Its first 128 KiB are in the page cache.
     #[derive(Default)]
@@ -258,6 +329,13 @@ mod tests {
         fn start_write_back(&self, bytes: Range<u64>) {
             self.add("write", bytes);
         }
+        fn wait_for_write_back(&self, bytes: Range<u64>) -> io::Result<()> {
+            self.add("wait", bytes.clone());
+            match bytes.contains(&BAD_POSITION) {
+                true => Err(io::Error::other("a bad block")),
+                false => Ok(()),
+            }
+        }
         fn sync_data(&self) -> io::Result<()> {
             Ok(())
         }
@@ -269,19 +347,79 @@ mod tests {
         }
     }
 
-    fn hints_of(budget: &Arc<Budget>) -> String {
+    fn new_budget() -> Arc<Budget> {
+        let budget = Arc::new(Budget::new(Arc::new(FaultyDisk::new())));
+        budget
+            .window
+            .committed(Instant::now(), &commit(Duration::ZERO));
+        budget
+    }
+
+    fn commit(took: Duration) -> Commit {
+        Commit {
+            size_bytes: 0,
+            took,
+            // So long that the window keeps its first size.
+            latency: Duration::from_secs(3_600),
+            has_own_disk: false,
+            prewritten_bytes: 0,
+            is_backed_up: true,
+        }
+    }
+
+    fn open(budget: &Arc<Budget>, name: &str) -> (BudgetedFile, Arc<Hints>) {
         let hints = Arc::new(Hints::default());
         let file = BudgetedFile {
             file: hints.clone(),
             budget: budget.clone(),
-            dirty: budget.dirty.of(Path::new("a")),
+            dirty: budget.dirty.of(Path::new(name)),
+            is_urgent: false,
         };
+        (file, hints)
+    }
+
+    fn write(file: &BudgetedFile, position: u64, size_bytes: usize) {
+        file.write_at(&[IoSlice::new(&vec![0; size_bytes])], position)
+            .unwrap();
+    }
+
+    #[test]
+    fn write_back_keeps_to_the_window_in_bytes_and_in_requests() {
+        let (file, hints) = open(&new_budget(), "a");
+        write(&file, 0, 600 << 10);
+        file.sync_data().unwrap();
+        assert_eq!(
+            hints.0.lock().join(", "),
+            "write 0..128, write 128..256, write 256..384, wait 0..128, write 384..512, wait 128..256, write 512..600"
+        );
+
+        let (file, hints) = open(&new_budget(), "a");
+        (0..20).for_each(|at| write(&file, at * 8 * KIB, 1));
+        file.sync_data().unwrap();
+        let first_wait = hints.0.lock().iter().position(|it| it.starts_with("wait"));
+        assert_eq!(first_wait, Some(9));
+    }
+
+    #[test]
+    fn a_failure_that_the_window_has_seen_fails_each_fsync_of_that_file() {
+        let budget = new_budget();
+        let ((bad, _), (good, _)) = (open(&budget, "bad"), open(&budget, "good"));
+        write(&bad, BAD_POSITION, 1);
+        bad.start_write_back(0..u64::MAX);
+        write(&good, 0, 2 << 20);
+        good.sync_data().unwrap();
+        for file in [&bad, &open(&budget, "bad").0] {
+            assert_eq!(file.sync_data().unwrap_err().to_string(), "a bad block");
+        }
+    }
+
+    fn hints_of(budget: &Arc<Budget>) -> String {
+        let (file, hints) = open(budget, "a");
         file.read_exact_at(128 << 10, 0).unwrap();
         file.read_uncached_at(200 << 10, 0).unwrap();
         file.read_ahead(256 * KIB..384 * KIB);
         for position in [0, 50 * KIB, 512 * KIB] {
-            file.write_at(&[IoSlice::new(&[0; 50 << 10])], position)
-                .unwrap();
+            write(&file, position, 50 << 10);
         }
         file.sync_data().unwrap();
         file.sync_data().unwrap();
@@ -289,17 +427,18 @@ mod tests {
     }
 
     #[test]
-    fn only_under_a_limit_cold_reads_and_write_back_go_in_pieces() {
-        let budget = Arc::new(Budget::new(Arc::new(FaultyDisk::new())));
-        assert_eq!(hints_of(&budget), "read at least 256..384");
+    fn only_under_a_limit_cold_reads_and_write_back_go_in_small_pieces() {
+        let budget = new_budget();
+        assert_eq!(
+            hints_of(&budget),
+            "read at least 256..384, write 0..100, write 512..562"
+        );
         // A late commit beside much write-back. It ends in the future, so that the limit outlasts the test.
         budget.wait_to_write(50 << 20);
         let took = Duration::from_secs(7200);
         let commit = Commit {
             size_bytes: 1 << 20,
-            took,
-            prewritten_bytes: 0,
-            is_backed_up: true,
+            ..commit(took)
         };
         budget.committed(Instant::now() + took / 2, commit);
         // Brings the next turn back to the present.

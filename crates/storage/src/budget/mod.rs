@@ -1,11 +1,14 @@
 //! The disk budget, which puts commits first. All other work on segment files passes it: reads that miss the page
-//! cache, read-ahead and write-back, whether for consumers, copies, uploads, compaction or the scrub.
+//! cache, read-ahead and write-back, whether for consumers, copies, uploads, compaction or the scrub. It has a rate,
+//! which applies only while commits are late, and a window for writes, which applies if the WAL shares the disk.
 //!
 //! Invariant: the budget only delays work, in the order of arrival. It never changes what is read, written or durable.
 
 mod dirty;
 mod disk;
 mod rate;
+mod window;
+mod window_size;
 
 pub use disk::BudgetedDisk;
 
@@ -17,6 +20,7 @@ use parking_lot::Mutex;
 
 use self::dirty::DirtyFiles;
 use self::rate::{Rate, Totals};
+use self::window::WriteWindow;
 use crate::disk::{Disk, Readers};
 
 /// Committed records may be deleted before they are written back, so their claim on the budget is bounded.
@@ -26,6 +30,7 @@ const OWED_MAX_BYTES: u64 = 2 << 30;
 pub struct Budget {
     disk: Arc<dyn Disk>,
     dirty: DirtyFiles,
+    window: WriteWindow,
     /// Saves the lock while there is no limit.
     may_be_limited: AtomicBool,
     state: Mutex<State>,
@@ -45,6 +50,10 @@ struct State {
 pub struct Commit {
     pub size_bytes: u64,
     pub took: Duration,
+    /// What an fsync takes while the disk is idle.
+    pub latency: Duration,
+    /// The WAL is not on the disk of the segments.
+    pub has_own_disk: bool,
     /// Since the storage was opened.
     pub prewritten_bytes: u64,
     /// Appends will soon wait for write-back. Holding that back would not help commits.
@@ -71,6 +80,7 @@ impl Budget {
         Budget {
             disk,
             dirty: DirtyFiles::default(),
+            window: WriteWindow::new(),
             may_be_limited: AtomicBool::new(false),
             state: Mutex::new(State {
                 rate: Rate::new(Instant::now(), totals),
@@ -84,6 +94,7 @@ impl Budget {
     }
 
     pub fn committed(&self, now: Instant, commit: Commit) {
+        self.window.committed(now, &commit);
         let state = &mut *self.state.lock();
         state.wal_bytes += commit.size_bytes;
         state.owed_bytes = (state.owed_bytes + commit.size_bytes).min(OWED_MAX_BYTES);
@@ -97,6 +108,11 @@ impl Budget {
             .committed(now, commit.size_bytes, commit.took, totals);
         let is_limited = state.rate.bytes_per_second(now).is_some();
         self.may_be_limited.store(is_limited, Ordering::Relaxed);
+    }
+
+    /// What the disk writes in a few times its latency.
+    pub fn window_bytes(&self) -> u64 {
+        self.window.size_bytes()
     }
 
     pub fn stats(&self) -> BudgetStats {

@@ -163,6 +163,10 @@ impl DiskFile for RealFile {
         chronik_os::start_write_back(&self.0, bytes);
     }
 
+    fn wait_for_write_back(&self, bytes: Range<u64>) -> io::Result<()> {
+        chronik_os::wait_for_write_back(&self.0, bytes)
+    }
+
     fn is_cached(&self, bytes: Range<u64>) -> bool {
         chronik_os::is_cached(&self.0, bytes)
     }

@@ -28,6 +28,8 @@ use crate::wal::{Record, WalFile, Written};
 /// than syncing files of its own. So an idle partition has no files.
 pub(super) const RELOCATE_BELOW_BYTES: usize = 64 << 10;
 const RELOCATE_BELOW_BYTES_AT_CLOSE: usize = 4 << 10;
+/// Logs are relocated in batches, because the appends of a relocated log wait for all of its batch.
+const RELOCATE_BATCH_BYTES_MIN: usize = 512 << 10;
 /// Files that are not removed in this time are left to the next start.
 const REMOVALS_WAIT_AT_CLOSE: Duration = Duration::from_secs(2);
 
@@ -94,10 +96,27 @@ impl Flusher {
         // Relocate only after all flushes have succeeded: a relocated log immediately counts as one that
         // needs no old file. Until its copy is durable, only the WAL can fail, which ends the process.
         self.spacing.relocated_bytes = 0;
-        let mut relocated = Vec::new();
-        for (_, log) in old {
-            self.relocate(log, first_kept.sequence, &mut relocated);
+        // The busiest logs go first, before they grow again.
+        let (mut logs, mut batch_bytes) =
+            (old.into_iter().rev().peekable(), RELOCATE_BATCH_BYTES_MIN);
+        while logs.peek().is_some() {
+            let (before, used_before) = (self.spacing.relocated_bytes, self.wal_files.used_bytes());
+            let mut relocated = Vec::new();
+            while let Some((_, log)) =
+                logs.next_if(|_| self.spacing.relocated_bytes < before + batch_bytes)
+            {
+                self.relocate(log, first_kept.sequence, &mut relocated);
+            }
+            self.wait_until_relocated(relocated)?;
+            // A busy WAL takes long for each batch, so the next one gets as many bytes as appends have got.
+            let used_bytes = (self.wal_files.used_bytes() - used_before) as usize;
+            let own_bytes = self.spacing.relocated_bytes - before;
+            batch_bytes = used_bytes.max(own_bytes + RELOCATE_BATCH_BYTES_MIN) - own_bytes;
         }
+        self.renew_deletions_before(first_kept.first_record)
+    }
+
+    fn wait_until_relocated(&self, relocated: Vec<Relocated>) -> Result<(), StorageError> {
         for Relocated { log, answers } in relocated {
             let written: Vec<Written> = answers
                 .into_iter()
@@ -108,7 +127,7 @@ impl Flusher {
                     .relocated(first.record_number, first.file_sequence);
             }
         }
-        self.renew_deletions_before(first_kept.first_record)
+        Ok(())
     }
 
     /// Appends all entries of a log that are in no segment to the WAL again, so that earlier WAL

@@ -14,9 +14,16 @@ use crate::partition_log::state::LogState;
 use crate::segment::{FileKind, SegmentId, dir_of};
 use crate::thread_pool::ThreadPool;
 
+/// The files of a batch are written back together, so that their fsyncs share one commit of the file system's journal.
+const BATCH_FILES_MAX: usize = 16;
+/// Enough to keep all threads busy.
+const BATCHES_MIN: usize = 32;
+
+type LogFile = (Arc<Log>, SegmentId, FileKind);
+
 #[derive(Default)]
 pub struct DirtyFiles {
-    files: Vec<(Arc<Log>, SegmentId, FileKind)>,
+    files: Vec<LogFile>,
     dirs: Vec<PathBuf>,
 }
 
@@ -35,9 +42,9 @@ impl DirtyFiles {
     }
 
     pub fn sync(&self, core: &Arc<Core>, threads: &ThreadPool) -> Result<(), StorageError> {
-        threads.try_for_each(self.files.clone(), |(log, id, kind)| {
-            sync_file(&log, id, kind)
-        })?;
+        let count = (self.files.len() / BATCHES_MIN).clamp(1, BATCH_FILES_MAX);
+        let batches = self.files.chunks(count).map(<[_]>::to_vec);
+        threads.try_for_each(batches.collect(), |batch| sync_files(&batch))?;
         let shared = core.clone();
         threads.try_for_each(self.dirs.clone(), move |dir| sync_dir(&shared, &dir))?;
         if !self.dirs.is_empty() {
@@ -55,20 +62,32 @@ fn sync_dir(core: &Core, dir: &Path) -> Result<(), StorageError> {
         .map_err(|e| StorageError::io(CANNOT_SYNC, dir, e))
 }
 
-fn sync_file(log: &Log, id: SegmentId, kind: FileKind) -> Result<(), StorageError> {
-    let files = &log.core.files;
-    let failed = |e| StorageError::io(CANNOT_SYNC, &files.path(log.group, id, kind), e);
-    let file = match files.open(log.group, id, kind, false) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            found_missing(log, id, kind);
-            return Ok(());
-        }
-        file => file.map_err(failed)?,
+fn sync_files(batch: &[LogFile]) -> Result<(), StorageError> {
+    let failed = |(log, id, kind): &LogFile, error| {
+        StorageError::io(
+            CANNOT_SYNC,
+            &log.core.files.path(log.group, *id, *kind),
+            error,
+        )
     };
-    // Not afterwards: a flush during the fsync has to keep the file open for the next one.
-    files.synced(log.group, id, kind);
-    Counters::add(&log.core.counters.checkpoint_syncs, 1);
-    file.sync_data().map_err(failed)
+    let mut opened = Vec::new();
+    for one @ (log, id, kind) in batch {
+        match log.core.files.open(log.group, *id, *kind, false) {
+            Err(error) if error.kind() == ErrorKind::NotFound => found_missing(log, *id, *kind),
+            Err(error) => return Err(failed(one, error)),
+            Ok(file) => {
+                file.start_write_back(0..u64::MAX);
+                opened.push((one, file));
+            }
+        }
+    }
+    for (one @ (log, id, kind), file) in opened {
+        // Not afterwards: a flush during the fsync has to keep the file open for the next one.
+        log.core.files.synced(log.group, *id, *kind);
+        Counters::add(&log.core.counters.checkpoint_syncs, 1);
+        file.sync_data().map_err(|error| failed(one, error))?;
+    }
+    Ok(())
 }
 
 /// This log is damaged, the others are not. Lookups work without an index.

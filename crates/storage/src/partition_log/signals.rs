@@ -122,11 +122,12 @@ impl Pending {
         if std::mem::take(&mut self.store_marks) {
             return Some(Work::StoreMarks);
         }
-        if let Some(log) = self.to_flush.pop_front() {
-            return Some(Work::Flush(log));
-        }
+        // On a busy disk, flushes may never end.
         if std::mem::take(&mut self.prepare_spare) {
             return Some(Work::PrepareSpare);
+        }
+        if let Some(log) = self.to_flush.pop_front() {
+            return Some(Work::Flush(log));
         }
         self.close.take_if(|_| may_change).map(Work::Close)
     }

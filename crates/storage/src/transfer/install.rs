@@ -50,7 +50,7 @@ pub struct Installer {
     /// A batch that was checked belongs to a transaction.
     has_transactions: AtomicBool,
     /// `None` for a copy that an earlier process left: it counts until its description is removed.
-    _beside: Option<UnfinishedFiles>,
+    beside: Option<UnfinishedFiles>,
 }
 
 /// One segment that is being received.
@@ -138,7 +138,7 @@ impl Installer {
             is_described: false,
             is_committed: false,
             has_transactions: AtomicBool::new(false),
-            _beside: beside,
+            beside,
         }
     }
 
@@ -423,6 +423,15 @@ impl Installer {
             group: self.log.group,
             segment,
         };
+        // An earlier process may have got the only report of a failed write-back. The page cache would hide that.
+        for kind in [FileKind::Log, FileKind::Sidecar]
+            .into_iter()
+            .filter(|_| self.beside.is_none())
+        {
+            if let Ok(file) = files.open(self.log.group, segment.id(), kind, false) {
+                file.evict(0..i64::MAX as u64);
+            }
+        }
         let mut indexer = Indexer::default();
         let mut wrong_term = None;
         let mut visit = |slot: &Slot, header: &BatchHeader, position: u64, batch: &Bytes| {

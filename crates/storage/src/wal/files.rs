@@ -1,7 +1,8 @@
-//! The files of the WAL: those in use, and spares for reuse.
+//! The files of the WAL: those in use, and spares for reuse. `spare_pace` decides how new spares are written.
 //!
-//! Invariant: all blocks of a spare were written before, so an fdatasync of it never has to write
-//! to the file system's journal. The exception is the first use of a file that stretches the WAL (`flusher::spacing`).
+//! Invariant: all blocks of a spare were written before, so an fdatasync of it never has to write to the file system's
+//! journal. The exception is a file that was only allocated, because no spare was ready under load or because the WAL
+//! is stretched (`flusher::spacing`). Each of its blocks needs the journal at its first write.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -11,15 +12,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
+use super::spare_pace::{FileUse, SPARE_PIECE_BYTES, SparePace};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{CANNOT_SYNC, StorageError};
 
-/// Size of a file that was not prepared ahead. It is small, so that a new broker starts at once.
+/// Size of the first spare, and of a file that was not prepared. It is small, so that a new broker starts at once.
 const UNPREPARED_FILE_MAX_BYTES: u64 = 4 << 20;
 /// A stretched WAL keeps more: as many as it has just used.
 const SPARES_MAX: usize = 4;
-/// A spare is written in pieces of this size. Commits wait for one piece at most.
-const SPARE_PIECE_BYTES: u64 = 256 << 10;
 /// Name of the spare that is being written.
 pub const PREPARING: &str = "preparing";
 static ZEROES: [u8; SPARE_PIECE_BYTES as usize] = [0; SPARE_PIECE_BYTES as usize];
@@ -46,20 +46,34 @@ pub struct WalFiles {
     backed_up_from: AtomicUsize,
 }
 
-#[derive(Default)]
 struct Inner {
     live: VecDeque<WalFile>,
-    spares: Vec<PathBuf>,
+    /// With their sizes, the largest last.
+    spares: Vec<(u64, PathBuf)>,
     spares_made: u64,
     is_stretched: bool,
-    /// How much of the next spare should be written by now. None: it failed, so wait for the next file.
-    spare_due: Option<u64>,
+    pace: SparePace,
 }
 
 impl Inner {
     /// For a stretched WAL, gigabytes of zeroes would cost more than the journal does during one use.
     fn wants_spare(&self) -> bool {
-        self.spares.is_empty() && !self.is_stretched
+        let has_spare = self
+            .spares
+            .last()
+            .is_some_and(|(size, _)| *size >= self.pace.size_bytes);
+        !has_spare && !self.is_stretched
+    }
+
+    fn add_spare(&mut self, size_bytes: u64, path: PathBuf) {
+        let at = self.spares.partition_point(|(size, _)| *size <= size_bytes);
+        self.spares.insert(at, (size_bytes, path));
+    }
+
+    /// Takes the smallest spares, as far as there are too many.
+    fn take_surplus(&mut self, spares_max: usize) -> Vec<PathBuf> {
+        let count = self.spares.len().saturating_sub(spares_max);
+        self.spares.drain(..count).map(|(_, path)| path).collect()
     }
 }
 
@@ -69,7 +83,16 @@ impl WalFiles {
             disk,
             dir,
             file_size_bytes,
-            inner: Mutex::default(),
+            inner: Mutex::new(Inner {
+                live: VecDeque::new(),
+                spares: Vec::new(),
+                spares_made: 0,
+                is_stretched: false,
+                pace: SparePace::new(
+                    file_size_bytes.min(UNPREPARED_FILE_MAX_BYTES),
+                    file_size_bytes,
+                ),
+            }),
             preparing: Mutex::default(),
             confirmed_frames: AtomicU64::new(0),
             confirmed_records: AtomicU64::new(0),
@@ -111,8 +134,7 @@ impl WalFiles {
     pub fn end_stretch(&self, remove: impl Fn(PathBuf)) {
         let mut inner = self.inner.lock();
         inner.is_stretched = false;
-        let kept = inner.spares.len().min(SPARES_MAX);
-        let surplus = inner.spares.split_off(kept);
+        let surplus = inner.take_surplus(SPARES_MAX);
         drop(inner);
         surplus.into_iter().for_each(remove);
     }
@@ -163,16 +185,11 @@ impl WalFiles {
         self.inner.lock().wants_spare()
     }
 
-    /// Reports how much of the current file is used. A spare grows twice as fast, so that it is ready in time and yet
-    /// never comes as a burst. Returns whether another piece of it is due.
-    pub fn pace_spare(&self, used_bytes: u64) -> bool {
-        let due = (2 * used_bytes + 1).next_multiple_of(SPARE_PIECE_BYTES);
+    /// Reports a frame, and the prewrites that it refers to. Returns whether another piece of a spare is due.
+    pub fn pace_spare(&self, file: FileUse, frame_bytes: u64, prewritten_bytes: u64) -> bool {
         let mut inner = self.inner.lock();
-        let is_due = inner.wants_spare() && inner.spare_due.is_some_and(|before| before < due);
-        if is_due {
-            inner.spare_due = Some(due);
-        }
-        is_due
+        inner.pace.follow(file);
+        inner.wants_spare() && inner.pace.earn(file, frame_bytes, prewritten_bytes)
     }
 
     /// Creates the next file of the log, large enough for a frame of `frame_size`, and returns it
@@ -198,11 +215,7 @@ impl WalFiles {
             .map_err(|e| StorageError::io(CANNOT_SYNC, &self.dir, e))?;
         let mut inner = self.inner.lock();
         inner.live.push_back(file);
-        // A file that was not prepared is small, so its successor is needed at once.
-        inner.spare_due = Some(match opened.1 < self.file_size_bytes {
-            true => self.file_size_bytes,
-            false => SPARE_PIECE_BYTES,
-        });
+        inner.pace.resume();
         Ok(opened)
     }
 
@@ -218,6 +231,25 @@ impl WalFiles {
         Ok((file, capacity))
     }
 
+    /// The size of a file that is only allocated, if the disk has room.
+    fn allocated_size_bytes(&self) -> u64 {
+        let inner = self.inner.lock();
+        match inner.is_stretched {
+            true => self.file_size_bytes,
+            false => inner.pace.size_bytes,
+        }
+    }
+
+    /// Removes the spare that is being written, because the WAL needs its room now.
+    pub fn give_up_spare(&self) {
+        if let Some(mut preparing) = self.preparing.try_lock()
+            && preparing.take().is_some()
+        {
+            self.inner.lock().pace.suspend();
+            let _ = self.disk.remove_file(&self.dir.join(PREPARING));
+        }
+    }
+
     fn open_file(&self, path: &Path, frame_size: u64) -> io::Result<(Arc<dyn DiskFile>, u64)> {
         let spare = if frame_size <= self.file_size_bytes {
             self.inner.lock().spares.pop()
@@ -225,30 +257,26 @@ impl WalFiles {
             None
         };
         let file = match spare {
-            Some(spare) => {
+            Some((size_bytes, spare)) => {
                 if let Err(error) = self.disk.rename(&spare, path) {
-                    self.inner.lock().spares.push(spare);
+                    self.inner.lock().add_spare(size_bytes, spare);
                     return Err(error);
                 }
                 self.disk.open_for_appends(path, false)?
             }
             None => {
-                if self.inner.lock().is_stretched {
+                let size_bytes = self.allocated_size_bytes();
+                if size_bytes > self.unprepared_size_bytes() || self.inner.lock().is_stretched {
                     let file = self.disk.open(path, true)?;
                     // Without room for all of it, the file is a small one.
-                    let allocated = file.allocate(self.file_size_bytes);
-                    file.set_size(allocated.map_or(0, |()| self.file_size_bytes))?;
+                    let allocated = file.allocate(size_bytes);
+                    file.set_size(allocated.map_or(0, |()| size_bytes))?;
                 }
                 self.disk.open_for_appends(path, true)?
             }
         };
         let size = file.size()?;
-        let capacity = if size >= self.file_size_bytes {
-            size
-        } else {
-            self.unprepared_size_bytes()
-        };
-        let capacity = capacity.max(frame_size);
+        let capacity = size.max(self.unprepared_size_bytes()).max(frame_size);
         if size < capacity {
             // Reserve the space now: a frame must never fill the disk halfway.
             file.allocate(capacity)?;
@@ -275,8 +303,7 @@ impl WalFiles {
             } else {
                 SPARES_MAX
             };
-            let kept = inner.spares.len().min(spares_max);
-            (spares_max, inner.spares.split_off(kept))
+            (spares_max, inner.take_surplus(spares_max))
         };
         surplus.into_iter().for_each(&remove);
         let first = || self.inner.lock().live.front().copied();
@@ -292,24 +319,33 @@ impl WalFiles {
                     Err(_) => self.remove_now(&path)?,
                 }
             }
-            self.inner.lock().live.pop_front();
+            let mut inner = self.inner.lock();
+            inner.live.pop_front();
+            let replaced = inner.take_surplus(spares_max);
+            drop(inner);
+            replaced.into_iter().for_each(&remove);
         }
         self.disk
             .sync_dir(&self.dir)
             .map_err(|e| StorageError::io(CANNOT_SYNC, &self.dir, e))
     }
 
-    /// Turns an unused file into a spare. Returns false if it has another size, or there are enough.
+    /// Turns an unused file into a spare. Returns false if it is too small or too large, or there are enough of its
+    /// size.
     fn keep_as_spare(&self, path: &Path, spares_max: usize) -> Result<bool, StorageError> {
         let failed = |e| StorageError::io("cannot recycle", path, e);
         let size = self.disk.open(path, false).and_then(|file| file.size());
         let size = size.map_err(failed)?;
-        if size != self.file_size_bytes || self.inner.lock().spares.len() >= spares_max {
+        let inner = self.inner.lock();
+        let fits = (self.unprepared_size_bytes()..=self.file_size_bytes).contains(&size);
+        let larger = inner.spares.iter().filter(|(other, _)| *other >= size);
+        if !fits || larger.count() >= spares_max {
             return Ok(false);
         }
+        drop(inner);
         let target = self.next_spare_path();
         self.disk.rename(path, &target).map_err(failed)?;
-        self.inner.lock().spares.push(target);
+        self.inner.lock().add_spare(size, target);
         Ok(true)
     }
 
@@ -334,7 +370,17 @@ impl WalFiles {
                 self.remove_now(path)?;
             }
         }
-        Ok(())
+        let surplus = self.inner.lock().take_surplus(SPARES_MAX);
+        surplus.iter().try_for_each(|path| self.remove_now(path))
+    }
+
+    /// Writes a whole spare if there is none. Otherwise each commit to the first file would take several writes.
+    pub fn prepare_first_file(&self) {
+        if self.wants_spare() {
+            self.inner.lock().pace.earn_all();
+            // The flusher reports the failure of the next spare.
+            let _ = self.prepare_spare();
+        }
     }
 
     /// Writes what is due of a new spare. A failure costs only speed, and no disk space: the file gets its final name
@@ -343,16 +389,18 @@ impl WalFiles {
         let temporary = self.dir.join(PREPARING);
         let prepared = self.write_spare(&temporary);
         if prepared.is_err() {
-            self.inner.lock().spare_due = None;
+            self.inner.lock().pace.suspend();
             let _ = self.disk.remove_file(&temporary);
         }
         prepared
     }
 
     fn write_spare(&self, temporary: &Path) -> io::Result<()> {
-        let Some(due) = self.inner.lock().spare_due else {
+        let inner = self.inner.lock();
+        let (Some(due), size_bytes) = (inner.pace.due_bytes(), inner.pace.size_bytes) else {
             return Ok(());
         };
+        drop(inner);
         let mut preparing = self.preparing.lock();
         let (file, mut position) = match preparing.take() {
             Some(begun) => begun,
@@ -361,20 +409,22 @@ impl WalFiles {
                 (self.disk.open_for_appends(temporary, false)?, 0)
             }
         };
-        while position < due.min(self.file_size_bytes) {
-            let size = (self.file_size_bytes - position).min(SPARE_PIECE_BYTES);
+        while position < due.min(size_bytes) {
+            let size = (size_bytes - position).min(SPARE_PIECE_BYTES);
             file.write_at(&[IoSlice::new(&ZEROES[..size as usize])], position)?;
             position += size;
         }
-        if position < self.file_size_bytes {
+        if position < size_bytes {
             *preparing = Some((file, position));
             return Ok(());
         }
-        file.set_size(self.file_size_bytes)?;
+        file.set_size(position)?;
         file.sync_data()?;
         let spare = self.next_spare_path();
         self.disk.rename(temporary, &spare)?;
-        self.inner.lock().spares.push(spare);
+        let mut inner = self.inner.lock();
+        inner.add_spare(position, spare);
+        inner.pace.begin_next();
         Ok(())
     }
 }

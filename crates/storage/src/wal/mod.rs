@@ -8,6 +8,7 @@
 //! Invariant: at most one frame is not fsynced at any time, the last one. So the first invalid
 //! frame is either the torn end of the log or, if a valid frame follows it or `wal-end` counts it, corruption.
 
+mod commit_lane;
 mod end;
 pub mod files;
 pub mod folder;
@@ -18,7 +19,9 @@ pub mod prewrite;
 pub mod queue;
 pub mod record;
 pub mod recovery;
+mod spare_pace;
 mod sync_cost;
+mod sync_gate;
 pub mod writer;
 
 pub use end::WalEnd;

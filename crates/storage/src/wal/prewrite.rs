@@ -1,5 +1,5 @@
-//! The prewrite thread: writes large appends straight to their place in the active segment, so that the WAL only has to
-//! refer to them. `partition_log::prewrite` decides which appends these are.
+//! The prewrite threads: each writes a log's large appends straight to their place in the active segment, so that the
+//! WAL only has to refer to them. `partition_log::prewrite` decides which appends these are.
 //!
 //! Invariant: the batches and the name of their file are fsynced before the frame that refers to them is written. So a
 //! valid frame never refers to bytes that did not reach the disk.
@@ -9,25 +9,27 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{self, Scope};
 use std::time::Instant;
 
 use chronik_types::id::RaftGroupId;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::lanes::WalLane;
 use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
 use super::sync_cost::SyncCost;
+use super::sync_gate::SyncGate;
 use crate::disk::{DirectBuffers, Disk, DiskFile};
 use crate::entry::LogEntry;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::pace::{Priority, set_priority};
 use crate::poison::Poison;
 use crate::segment::{FileKind, SegmentId, dir_of, file_name};
-use crate::thread_pool::ThreadPool;
 
-/// Records for one thread, each with its place in the group.
-type Part = Vec<(usize, Item)>;
+/// How many logs are written and synced at once.
+const THREADS_MAX: usize = 16;
+
 type NamedFile = (PathBuf, Arc<dyn DiskFile>);
 
 /// An append whose batches go to `segment`, from `position` on.
@@ -71,13 +73,21 @@ pub struct Prewriter {
     partitions: PathBuf,
     poison: Arc<Poison>,
     /// Held from an fsync until its failure has poisoned the storage.
-    syncing: Mutex<()>,
-    threads: ThreadPool,
+    syncing: RwLock<()>,
+    threads: Mutex<ThreadCounts>,
+    gate: SyncGate,
     buffers: DirectBuffers,
-    /// A driven storage never probes it, so it stays the same there.
+    /// A driven storage never probes it, so the threshold stays the same there.
     pub cost: SyncCost,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
+}
+
+#[derive(Default)]
+struct ThreadCounts {
+    /// Besides the first.
+    added: usize,
+    busy: usize,
 }
 
 impl Prewriter {
@@ -85,15 +95,15 @@ impl Prewriter {
         disk: Arc<dyn Disk>,
         partitions: PathBuf,
         poison: Arc<Poison>,
-        threads: ThreadPool,
         buffers: DirectBuffers,
     ) -> Self {
         Prewriter {
             disk,
             partitions,
             poison,
-            syncing: Mutex::default(),
-            threads,
+            syncing: RwLock::default(),
+            threads: Mutex::default(),
+            gate: SyncGate::default(),
             buffers,
             cost: SyncCost::default(),
             syncs: AtomicU64::new(0),
@@ -110,52 +120,61 @@ impl Prewriter {
         self.syncs.load(Ordering::Relaxed)
     }
 
-    /// Runs until the queue is finished.
-    pub fn run(self: &Arc<Self>, queue: Arc<WalQueue>) {
+    /// Runs until the queue is finished. Further threads start when all are busy, and end with this one.
+    pub fn run(&self, queue: &Arc<WalQueue>) {
+        thread::scope(|scope| self.work(queue, scope));
+    }
+
+    fn work<'scope>(&'scope self, queue: &'scope Arc<WalQueue>, scope: &'scope Scope<'scope, '_>) {
         let _abandon = Abandon(queue.clone());
         // Like the WAL thread, it mostly waits for the disk, and appends wait for it.
         set_priority(Priority::First);
         loop {
-            let group = queue.take_group(WalLane::Prewrite);
-            if group.is_empty() {
+            let items = queue.take_group(WalLane::Prewrite);
+            if items.is_empty() {
                 return;
             }
-            self.pass_on(group, &queue);
+            let mut threads = self.threads.lock();
+            threads.busy += 1;
+            if threads.busy > threads.added && threads.busy < THREADS_MAX {
+                let builder = thread::Builder::new().name("prewrite".to_owned());
+                // If the system refuses a thread, the others take its work.
+                let spawned = builder.spawn_scoped(scope, || self.work(queue, scope));
+                threads.added += usize::from(spawned.is_ok());
+            }
+            drop(threads);
+            self.pass_on(items, queue);
+            self.threads.lock().busy -= 1;
         }
     }
 
-    /// One round of `run` without waiting.
+    /// One round of `run` for each log that waits, without threads.
     #[cfg(feature = "testing")]
-    pub fn step(self: &Arc<Self>, queue: &WalQueue) {
-        self.pass_on(queue.try_take_group(WalLane::Prewrite), queue);
+    pub fn step(&self, queue: &WalQueue) {
+        let take = || Some(queue.try_take_group(WalLane::Prewrite)).filter(|it| !it.is_empty());
+        for items in Vec::from_iter(std::iter::from_fn(take)) {
+            self.pass_on(items, queue);
+        }
     }
 
     /// After a failure, the storage is poisoned: the WAL thread then writes no reference, and reports the error.
-    fn pass_on(self: &Arc<Self>, group: Vec<Item>, queue: &WalQueue) {
-        let (this, parts) = (self.clone(), split(group, self.threads.threads_max()));
-        let syncing = self.syncing.lock();
-        let parts = self.threads.map(parts.len(), parts, move |mut part| {
-            if this.poison.check().is_ok()
-                && let Err(error) = this.write(&mut part)
-            {
-                this.poison.set(&error.to_string());
-            }
-            part
-        });
+    fn pass_on(&self, mut items: Vec<Item>, queue: &WalQueue) {
+        let syncing = self.syncing.read();
+        if self.poison.check().is_ok()
+            && let Err(error) = self.write(&mut items)
+        {
+            self.poison.set(&error.to_string());
+        }
         drop(syncing);
-        let mut done: Part = parts.into_iter().flatten().collect();
-        done.sort_unstable_by_key(|(place, _)| *place);
-        queue.prewrite_ended(done.into_iter().map(|(_, item)| item).collect());
+        queue.prewrite_ended(items);
     }
 
     /// Makes prewrites durable, and replaces their records by references. An item that cannot be prewritten keeps its
     /// whole record, and loses its `prewrite`.
-    fn write(&self, part: &mut Part) -> Result<(), StorageError> {
+    fn write(&self, all: &mut [Item]) -> Result<(), StorageError> {
         let (mut files, mut dirs) = (Vec::new(), BTreeSet::<PathBuf>::new());
-        let mut bytes = 0;
-        let items = part.iter_mut().map(|(_, item)| item);
-        let mut items: Vec<&mut Item> = items.filter(|item| item.prewrite.is_some()).collect();
-        items.sort_by_key(|item| item.prewrite.as_ref().map(|prewrite| prewrite.group));
+        let (mut bytes, began, pending) = (0, Instant::now(), self.gate.begin());
+        let mut items = Vec::from_iter(all.iter_mut().filter(|item| item.prewrite.is_some()));
         let shares_write = |one: &&mut Item, next: &&mut Item| {
             let both = one.prewrite.as_ref().zip(next.prewrite.as_ref());
             both.is_some_and(|(one, next)| one.shares_write_with(next))
@@ -178,8 +197,15 @@ impl Prewriter {
             }
         }
         if !files.is_empty() {
+            for (path, file) in &files {
+                let waited = file.wait_for_write_back(0..file.size().unwrap_or(0));
+                waited.map_err(|e| StorageError::io(CANNOT_SYNC, path, e))?;
+            }
+            pending.wait_to_sync(bytes);
             self.sync(&files)?;
-            self.evict_unread(part, &files);
+            // The fsync alone may only have met the end of another one.
+            self.cost.synced(began.elapsed());
+            self.evict_unread(all, &files);
         }
         for dir in dirs.iter().rev() {
             self.disk
@@ -191,8 +217,8 @@ impl Prewriter {
     }
 
     /// Drops the pages that could not be written directly. Call this after the fsync.
-    fn evict_unread(&self, part: &Part, files: &[NamedFile]) {
-        let prewrites = part.iter().filter_map(|(_, item)| item.prewrite.as_ref());
+    fn evict_unread(&self, items: &[Item], files: &[NamedFile]) {
+        let prewrites = items.iter().filter_map(|item| item.prewrite.as_ref());
         for prewrite in prewrites.filter(|one| !one.stays_cached()) {
             let name = file_name(prewrite.segment, FileKind::Log);
             let path = dir_of(&self.partitions, prewrite.group).join(name);
@@ -205,12 +231,10 @@ impl Prewriter {
     }
 
     fn sync(&self, files: &[NamedFile]) -> Result<(), StorageError> {
-        let began = Instant::now();
         for (path, file) in files {
             file.sync_data()
                 .map_err(|e| StorageError::io(CANNOT_SYNC, path, e))?;
         }
-        self.cost.synced(began.elapsed());
         self.syncs.fetch_add(files.len() as u64, Ordering::Relaxed);
         Ok(())
     }
@@ -266,26 +290,7 @@ impl Prewriter {
     /// Call this after an fsync of segments. A failed write-back that a prewrite has seen is not reported to a handle
     /// that was opened later.
     pub fn check(&self) -> Result<(), StorageError> {
-        let _syncing = self.syncing.lock();
+        let _syncing = self.syncing.write();
         self.poison.check()
     }
-}
-
-/// All prewrites of a log go to one part, so that they share an fsync. Other records need no work.
-fn split(group: Vec<Item>, parts_max: usize) -> Vec<Part> {
-    let (mut logs, mut parts) = (Vec::new(), Vec::new());
-    for (place, item) in group.into_iter().enumerate() {
-        let at = item.prewrite.as_ref().map_or(0, |prewrite| {
-            if !logs.contains(&prewrite.group) {
-                logs.push(prewrite.group);
-            }
-            logs.iter()
-                .take_while(|log| **log != prewrite.group)
-                .count()
-                % parts_max
-        });
-        parts.resize_with(parts.len().max(at + 1), Part::new);
-        parts[at].push((place, item));
-    }
-    parts
 }

@@ -4,10 +4,12 @@
 //! Raft's own records always fit: each Raft group has few of them in flight, and they are small. Only a purge record
 //! may be large, because it contains the replica's state, which is in memory anyway.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::cluster_level::RecordedLevel;
+use chronik_types::id::RaftGroupId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::lanes::{Lanes, WalLane};
@@ -72,8 +74,9 @@ struct State {
     bytes: usize,
     /// Records that the WAL thread has not taken yet, plus reservations.
     records: usize,
-    /// By lane, the number of the write that is in progress.
-    writing: [Option<u64>; 2],
+    /// The number of the group commit that is in progress, and of each log's prewrite.
+    committing: Option<u64>,
+    prewriting: HashMap<RaftGroupId, u64>,
     next_write: u64,
     waits_for_room: bool,
     /// How many `WriteBatch`es exist.
@@ -195,25 +198,30 @@ impl WalQueue {
         self.wake(idle);
     }
 
-    /// Passes the records that the prewrite thread took on to the WAL thread.
-    pub fn prewrite_ended(&self, group: Vec<Item>) {
-        for item in &group {
+    /// Passes the records that a prewrite thread took on to the WAL thread.
+    pub fn prewrite_ended(&self, items: Vec<Item>) {
+        for item in &items {
             item.record.check(self.level.get());
         }
-        let mut state = self.state.lock();
-        state.writing[WalLane::Prewrite as usize] = None;
+        let (mut state, group) = (self.state.lock(), items[0].record.group());
+        state.prewriting.remove(&group);
         if state.is_abandoned {
             return;
         }
-        state.bytes += size_bytes(&group);
-        state.lanes.prewritten(group);
+        state.bytes += size_bytes(&items);
+        state.lanes.prewritten(group, items);
         drop(state);
         self.wake(Some(WalLane::Commit));
     }
 
     /// The last group commit has ended, successfully or not.
     pub fn commit_ended(&self) {
-        self.state.lock().writing[WalLane::Commit as usize] = None;
+        self.state.lock().committing = None;
+    }
+
+    /// Frames and prewrites follow the size of the disk's write window.
+    pub fn set_window(&self, size_bytes: usize) {
+        self.state.lock().lanes.window_bytes = size_bytes;
     }
 
     pub fn set_waits_for_room(&self, waits: bool) {
@@ -222,7 +230,12 @@ impl WalQueue {
 
     pub fn progress(&self) -> WalProgress {
         let state = self.state.lock();
-        let oldest = state.writing.into_iter().flatten().min();
+        let oldest = state
+            .prewriting
+            .values()
+            .copied()
+            .chain(state.committing)
+            .min();
         WalProgress {
             oldest_write: oldest.unwrap_or(state.next_write),
             has_work: !state.waits_for_room && (oldest.is_some() || !state.lanes.is_empty()),
@@ -276,7 +289,13 @@ impl WalQueue {
             }
             self.work[lane as usize].wait(&mut state);
         }
-        state.take(lane)
+        let group = state.take(lane);
+        if state.is_finished && state.records == 0 {
+            self.wake_all();
+        } else if lane == WalLane::Prewrite && state.lanes.has_work(lane) {
+            self.wake(Some(lane));
+        }
+        group
     }
 
     /// Like `take_group`, but returns nothing instead of waiting.
@@ -315,8 +334,13 @@ impl State {
             "the WAL's queue counts {} bytes for no records",
             self.bytes
         );
-        if !group.is_empty() {
-            let earlier = self.writing[lane as usize].replace(self.next_write);
+        if let Some(first) = group.first() {
+            let earlier = match lane {
+                WalLane::Commit => self.committing.replace(self.next_write),
+                WalLane::Prewrite => self
+                    .prewriting
+                    .insert(first.record.group(), self.next_write),
+            };
             assert_eq!(
                 earlier, None,
                 "two writes at once in lane {lane:?} could reorder records"
@@ -369,7 +393,6 @@ impl Drop for Reservation<'_> {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::id::RaftGroupId;
     use chronik_types::offset::Offset;
 
     use super::*;
@@ -430,11 +453,45 @@ mod tests {
         push(&queue, 1, false);
         assert_eq!(
             commit(&queue),
-            [(1, false), (3, false), (3, false), (1, false)]
+            [(1, false), (1, false), (3, false), (3, false)]
         );
         assert!(queue.is_empty());
         let state = queue.state.lock();
         assert_eq!((state.bytes, state.records), (0, 0));
+    }
+
+    #[test]
+    fn the_prewrites_of_different_logs_do_not_wait_for_each_other() {
+        let queue = WalQueue::new(Arc::default(), RecordedLevel::default());
+        push(&queue, 1, true);
+        let slow = queue.try_take_group(WalLane::Prewrite);
+        push(&queue, 1, true);
+        push(&queue, 2, true);
+        queue.prewrite_ended(queue.try_take_group(WalLane::Prewrite));
+        assert_eq!(commit(&queue), [(2, true)]);
+        assert!(queue.try_take_group(WalLane::Prewrite).is_empty());
+        queue.prewrite_ended(slow);
+        queue.prewrite_ended(queue.try_take_group(WalLane::Prewrite));
+        assert_eq!(commit(&queue), [(1, true), (1, true)]);
+    }
+
+    #[test]
+    fn a_small_record_overtakes_the_bulk_of_other_logs_and_shares_its_frame_with_little() {
+        let queue = WalQueue::new(Arc::default(), RecordedLevel::default());
+        let push_bytes = |group, size_bytes| {
+            let record = Record::segments(RaftGroupId(group), &vec![0; size_bytes].into());
+            queue.reserve(0).unwrap().push(record, Box::new(drop));
+        };
+        queue
+            .level
+            .raise(chronik_types::cluster_level::ClusterLevel::TOP);
+        (1..=5).for_each(|group| push_bytes(group, 500_000));
+        push_bytes(3, 10);
+        push_bytes(6, 10);
+        let next_frame = || Vec::from_iter(commit(&queue).into_iter().map(|it| it.0));
+        assert_eq!(next_frame(), [6, 1, 2]);
+        assert_eq!(next_frame(), [3, 4]);
+        assert_eq!(next_frame(), [5, 3]);
     }
 
     #[test]

@@ -51,15 +51,20 @@ impl SyncCost {
         self.synced(took);
     }
 
-    /// Reports an fsync of any size.
+    /// Reports a write of any size with its fsync.
     pub fn synced(&self, took: Duration) {
         let mut seen = self.seen.lock();
         seen.shortest[0] = seen.shortest[0].min(took);
-        if seen.probes >= PROBES_MIN {
-            let shortest = seen.shortest[0].min(seen.shortest[1]);
+        let shortest = seen.shortest[0].min(seen.shortest[1]);
+        // One quick fsync shows a fast disk, but a few slow ones do not show a slow one.
+        if seen.probes >= PROBES_MIN || shortest < Duration::from_micros(USUAL_MICROS) {
             self.micros
                 .store(shortest.as_micros() as u64, Ordering::Relaxed);
         }
+    }
+
+    pub fn latency(&self) -> Duration {
+        Duration::from_micros(self.micros.load(Ordering::Relaxed).min(SLOW_MICROS))
     }
 
     /// Raises a size that is worth a usual fsync to one that is worth an fsync of this disk.

@@ -14,6 +14,7 @@ use super::frame::{FrameHeader, HEADER_SIZE};
 use super::lanes::WalLane;
 use super::prewrite::Prewrite;
 use super::queue::{Abandon, Item, WalQueue, Written};
+use super::spare_pace::FileUse;
 use crate::counters::WalObserver;
 use crate::disk::DiskFile;
 use crate::error::StorageError;
@@ -56,10 +57,7 @@ pub struct WalWriter {
 struct OpenFile {
     file: Arc<dyn DiskFile>,
     sequence: u64,
-    position: u64,
-    /// Includes the prewritten bytes that its frames refer to, so that recovery reads no more than without them.
-    used: u64,
-    capacity: u64,
+    usage: FileUse,
 }
 
 impl WalWriter {
@@ -95,9 +93,11 @@ impl WalWriter {
                 self.open = Some(OpenFile {
                     file,
                     sequence,
-                    position,
-                    used: position,
-                    capacity,
+                    usage: FileUse {
+                        position,
+                        capacity,
+                        used_bytes: position,
+                    },
                 });
                 (self.hooks.on_growth)();
                 Ok(())
@@ -125,9 +125,10 @@ impl WalWriter {
         }
     }
 
-    /// One round of `run` and one of the prewrite thread, without waiting. Returns false if there was nothing to write.
+    /// One round of `run` and one of the prewrite threads, without waiting. Returns false if there was nothing to
+    /// write.
     #[cfg(feature = "testing")]
-    pub fn step(&mut self, prewriter: &Arc<super::Prewriter>) -> bool {
+    pub fn step(&mut self, prewriter: &super::Prewriter) -> bool {
         // Taken first, so that these records overtake the prewrites, as they do with threads.
         let mut group = self.queue.try_take_group(WalLane::Commit);
         prewriter.step(&self.queue);
@@ -171,10 +172,15 @@ impl WalWriter {
         let body_size: usize = group.iter().map(|item| item.record.size_bytes()).sum();
         let frame_size = (HEADER_SIZE + body_size) as u64;
         let wants_new_file = group.first().is_some_and(|item| item.in_new_file);
+        let fits = |open: &OpenFile| {
+            open.usage.position + frame_size <= open.usage.capacity
+                && open.usage.used_bytes + frame_size
+                    <= open.usage.capacity.max(self.files.file_size_bytes())
+        };
         match &self.open {
-            Some(open) if !wants_new_file && open.used + frame_size <= open.capacity => {}
-            Some(open) if wants_new_file && open.position == 0 => {}
-            Some(open) if open.used + frame_size <= open.capacity => {
+            Some(open) if !wants_new_file && fits(open) => {}
+            Some(open) if wants_new_file && open.usage.position == 0 => {}
+            Some(open) if fits(open) => {
                 match self.open_next(frame_size) {
                     // A new file would only shorten the next start.
                     Err(error) if error.is_out_of_room() => {}
@@ -210,7 +216,7 @@ impl WalWriter {
         );
         let began = Instant::now();
         open.file
-            .write_at(&slices, open.position)
+            .write_at(&slices, open.usage.position)
             .and_then(|()| open.file.sync_data())
             .map_err(|e| {
                 StorageError::io("cannot write", &path_of(self.files.dir(), open.sequence), e)
@@ -221,10 +227,10 @@ impl WalWriter {
             record_number: self.next.next_record,
             is_prewritten: false,
         };
-        open.position += frame_size;
-        open.used += frame_size + prewritten;
+        open.usage.position += frame_size;
+        open.usage.used_bytes += frame_size + prewritten;
         self.files.add_used(frame_size + prewritten);
-        let is_spare_due = self.files.pace_spare(open.used);
+        let is_spare_due = self.files.pace_spare(open.usage, frame_size, prewritten);
         self.next.next_frame += 1;
         self.next.next_record += group.len() as u64;
         (self.hooks.on_synced)(self.next.next_frame);
@@ -243,6 +249,7 @@ impl WalWriter {
         let opened = loop {
             match self.open_next(frame_size) {
                 Err(error) if error.is_out_of_room() && self.waits_for_room => {
+                    self.files.give_up_spare();
                     if !std::mem::replace(&mut has_waited, true) {
                         tracing::error!(%error, "the WAL waits for room on the disk");
                         self.queue.set_waits_for_room(true);
@@ -271,9 +278,11 @@ impl WalWriter {
         self.open = Some(OpenFile {
             file,
             sequence: next.sequence,
-            position: 0,
-            used: 0,
-            capacity,
+            usage: FileUse {
+                position: 0,
+                capacity,
+                used_bytes: 0,
+            },
         });
         (self.hooks.on_growth)();
         Ok(())

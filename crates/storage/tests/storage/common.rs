@@ -475,3 +475,10 @@ impl Random {
         self.0
     }
 }
+
+/// Where the WAL's frame at `start` ends. The file is longer, because it was written in advance.
+pub fn frame_end(file: &[u8], start: usize) -> usize {
+    let body_bytes = u32::from_le_bytes(file[start + 32..start + 36].try_into().unwrap());
+    assert!(body_bytes > 0, "no frame starts at {start}");
+    start + 40 + body_bytes as usize
+}

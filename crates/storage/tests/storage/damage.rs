@@ -27,7 +27,10 @@ fn three_frames() -> (FaultyDisk, Vec<LogEntry>, Vec<usize>) {
     let mut ends = Vec::new();
     for entry in &entries {
         append(&log, vec![entry.clone()]).unwrap();
-        ends.push(disk.content(&in_dir(FIRST_WAL)).unwrap().len());
+        ends.push(frame_end(
+            &disk.content(&in_dir(FIRST_WAL)).unwrap(),
+            *ends.last().unwrap_or(&0),
+        ));
     }
     drop((storage, log));
     (disk.crash(&mut || false), entries, ends)

@@ -183,13 +183,39 @@ fn a_spare_wal_file_grows_with_the_use_of_the_current_one() {
     let mut used = 0;
     while paths_with(&disk, "wal/spare-").is_empty() {
         assert!(used <= FILE_BYTES / 2, "no spare after {used} bytes");
-        append_in_memory(&log, 50_000);
-        used += 50_000;
+        append_in_memory(&log, 20_000);
+        used += 20_000;
         while driver.step_wal() || driver.step_flusher() {}
         let written = disk.content(&in_dir("wal/preparing")).unwrap_or_default();
         assert!(written.len() <= 2 * used + 300_000, "{}", written.len());
     }
     assert!(used > FILE_BYTES / 4, "a whole spare after {used} bytes");
+}
+
+#[test]
+fn wal_files_grow_with_small_commits_and_survive_a_crash() {
+    let disk = FaultyDisk::new();
+    let config = || StorageConfig {
+        wal_file_size_bytes: 32 << 20,
+        memory_max_bytes: 1 << 30,
+        ..small_config()
+    };
+    let (storage, mut driver) = Storage::open_driven(config(), Arc::new(disk.clone())).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    while storage.stats().wal_files < 2 {
+        append_in_memory(&log, 30_000);
+        while driver.step_wal() || driver.step_flusher() {}
+    }
+    let second = disk
+        .content(&in_dir("wal/00000000000000000002.wal"))
+        .unwrap();
+    assert_eq!(second.len(), 16 << 20);
+    let (recovered, _driver) =
+        Storage::open_driven(config(), Arc::new(disk.crash(&mut || false))).unwrap();
+    assert_eq!(
+        entries(&recovered.open_log(group(1)).unwrap()),
+        entries(&log)
+    );
 }
 
 /// No append comes that would start the next checkpoint.

@@ -151,7 +151,7 @@ fn a_stretched_wal_survives_a_power_failure_in_each_of_its_files() {
 }
 
 #[test]
-fn the_files_of_a_group_are_synced_at_once_and_one_failure_confirms_none() {
+fn the_files_of_several_logs_are_synced_at_once_and_only_synced_ones_are_confirmed() {
     for fails in [false, true] {
         let disk = FaultyDisk::new();
         let storage = open_with(&disk, |config| {
@@ -179,29 +179,20 @@ fn the_files_of_a_group_are_synced_at_once_and_one_failure_confirms_none() {
             storage,
             log: logs[0].clone(),
         };
-        // The others queue up behind the first log.
-        stalled
-            .disk
-            .stall_syncs(Some("/1/00000000000000000000.log"));
-        let first = start(&logs[0]);
-        eventually("the first hangs", || stalled.disk.stalled_syncs() > 0);
-        let others: Vec<_> = logs[1..].iter().map(start).collect();
         stalled.disk.stall_syncs(Some("partitions/2"));
-        answer(&first).unwrap();
+        let others: Vec<_> = logs[1..].iter().map(start).collect();
         eventually("all others hang", || stalled.disk.stalled_syncs() >= 5);
+        answer(&start(&logs[0])).unwrap();
         if fails {
             inject(&stalled.disk, Operation::Sync, "/21/", 0, ErrorKind::Other);
         }
         stalled.disk.stall_syncs(None);
-        assert!(
-            others
-                .iter()
-                .all(|durable| answer(durable).is_err() == fails)
-        );
+        let has_failed = Vec::from_iter(others.iter().map(|durable| answer(durable).is_err()));
+        assert_eq!((has_failed[1], has_failed.contains(&true)), (fails, fails));
         let found = open(&stalled.disk.crash_copy());
-        for log in &logs[1..] {
+        for (log, has_failed) in logs[1..].iter().zip(has_failed) {
             let count = entries(&found.open_log(log.group_id()).unwrap()).len() as u64;
-            assert_eq!(count, next_index(log) - u64::from(fails));
+            assert_eq!(count, next_index(log) - u64::from(has_failed));
         }
     }
 }

@@ -1,0 +1,191 @@
+//! The write window: bounds the writes to segments that are in the disk's queue, in bytes and in requests, so that a
+//! commit finds few of them ahead.
+//!
+//! Invariant: writers enter in the order of their arrival. One that waits holds no room, and waits only for the disk.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, FairMutex, Mutex, MutexGuard};
+
+use super::Commit;
+use super::dirty::Dirty;
+use super::window_size::WindowSize;
+use crate::disk::DiskFile;
+
+/// A write counts at least as this part of the window. A volume's cap on requests allows about so many in its time.
+const REQUESTS_MAX: u64 = 9;
+/// The window has room for several writes, so that the disk is busy while the next one begins.
+const PIECES: u64 = 3;
+const PIECE_STEP_BYTES: u64 = 64 << 10;
+
+pub struct WriteWindow {
+    /// Held by the writer that enters next.
+    turn: FairMutex<()>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    size: WindowSize,
+    /// `None` until the first commit, and so during recovery.
+    latency: Option<Duration>,
+    /// Only commits on the same disk need the window.
+    is_enforced: bool,
+    /// While write-back is far behind, the size of the last commit. The window then has room for as many bytes more.
+    commit_bytes: u64,
+    used_bytes: u64,
+    /// Oldest first, which is about the order in which they end.
+    writes: VecDeque<Write>,
+    write_count: u64,
+}
+
+struct Write {
+    number: u64,
+    room_bytes: u64,
+    /// Without one, the write ends with its permit.
+    write_back: Option<WriteBack>,
+}
+
+/// The writer that needs its room finds out whether it has ended.
+struct WriteBack {
+    /// Must not keep a removed file's blocks.
+    file: Weak<dyn DiskFile>,
+    dirty: Arc<Dirty>,
+    bytes: Range<u64>,
+}
+
+/// Room for one write, until this is dropped.
+pub struct WritePermit<'a> {
+    window: &'a WriteWindow,
+    number: u64,
+    /// Keeps the room after that.
+    write_back: Option<WriteBack>,
+}
+
+impl WriteWindow {
+    pub fn new() -> WriteWindow {
+        WriteWindow {
+            turn: FairMutex::default(),
+            state: Mutex::new(State {
+                size: WindowSize::new(Instant::now()),
+                latency: None,
+                is_enforced: false,
+                commit_bytes: 0,
+                used_bytes: 0,
+                writes: VecDeque::new(),
+                write_count: 0,
+            }),
+            changed: Condvar::new(),
+        }
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.state.lock().size.bytes
+    }
+
+    /// The largest write, if there is a limit.
+    pub fn piece_bytes(&self) -> Option<u64> {
+        let state = self.state.lock();
+        (state.is_enforced).then(|| state.size.bytes / PIECES / PIECE_STEP_BYTES * PIECE_STEP_BYTES)
+    }
+
+    pub fn committed(&self, now: Instant, commit: &Commit) {
+        let mut state = self.state.lock();
+        (state.latency, state.is_enforced) = (Some(commit.latency), !commit.has_own_disk);
+        state.commit_bytes = if commit.is_backed_up {
+            commit.size_bytes
+        } else {
+            0
+        };
+        state.size.count(commit.size_bytes);
+        state.size.update(now, commit.latency);
+    }
+
+    /// Reports bytes that certainly go to the disk now, and so show its rate.
+    pub fn count(&self, size_bytes: u64) {
+        let mut state = self.state.lock();
+        if let Some(latency) = state.latency {
+            state.size.count(size_bytes);
+            state.size.update(Instant::now(), latency);
+        }
+    }
+
+    /// Waits until the window has room.
+    pub fn enter(&self, size_bytes: u64, is_urgent: bool) -> WritePermit<'_> {
+        let _turn = self.turn.lock();
+        let mut state = self.state.lock();
+        let room_bytes = size_bytes.max(state.size.bytes / REQUESTS_MAX);
+        while !state.has_room(room_bytes, is_urgent) {
+            let Some(oldest) = state.writes.pop_front_if(|it| it.write_back.is_some()) else {
+                self.changed.wait(&mut state);
+                continue;
+            };
+            MutexGuard::unlocked(&mut state, || oldest.write_back.map(WriteBack::wait));
+            state.used_bytes -= oldest.room_bytes;
+        }
+        state.used_bytes += room_bytes;
+        state.write_count += 1;
+        let number = state.write_count;
+        state.writes.push_back(Write {
+            number,
+            room_bytes,
+            write_back: None,
+        });
+        WritePermit {
+            window: self,
+            number,
+            write_back: None,
+        }
+    }
+
+    /// Waits for room, and starts the write-back of one piece.
+    pub fn write_back(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        dirty: &Arc<Dirty>,
+        bytes: Range<u64>,
+        is_urgent: bool,
+    ) {
+        let mut permit = self.enter(bytes.end - bytes.start, is_urgent);
+        file.start_write_back(bytes.clone());
+        permit.write_back = self.state.lock().is_enforced.then(|| WriteBack {
+            file: Arc::downgrade(file),
+            dirty: dirty.clone(),
+            bytes,
+        });
+    }
+}
+
+impl State {
+    fn has_room(&self, room_bytes: u64, is_urgent: bool) -> bool {
+        // Prewrites pause for each commit of the journal, and then need more in the queue to keep the disk busy.
+        let size_bytes = self.size.bytes * if is_urgent { 2 } else { 1 };
+        let fits = self.used_bytes + room_bytes <= size_bytes + self.commit_bytes;
+        fits || self.used_bytes == 0 || !self.is_enforced
+    }
+}
+
+impl WriteBack {
+    fn wait(self) {
+        if let Some(file) = self.file.upgrade() {
+            self.dirty
+                .keep_failure(|| file.wait_for_write_back(self.bytes));
+        }
+    }
+}
+
+impl Drop for WritePermit<'_> {
+    fn drop(&mut self) {
+        let state = &mut *self.window.state.lock();
+        let at = state.writes.partition_point(|it| it.number < self.number);
+        state.writes[at].write_back = self.write_back.take();
+        if state.writes[at].write_back.is_none() {
+            state.used_bytes -= state.writes[at].room_bytes;
+            state.writes.remove(at);
+        }
+        self.window.changed.notify_one();
+    }
+}
