@@ -14,7 +14,8 @@ settings! {
         upload_after_ms: u64 = 3_600_000;
         /// The same for compacted topics, if it is shorter. Other records are of little use without schemas and state.
         backup_after_ms: u64 = 60_000;
-        /// Uploads at the same time. Each needs up to 40 MiB of memory. Not set: 1 to 4, by `memory-budget-bytes`.
+        /// Uploads at the same time. Each needs up to 40 MiB of memory, and a busy partition uses those that are idle
+        /// for more of its parts. Not set: 1 to 16, by `memory-budget-bytes`.
         uploads_max: Option<usize> = None, at_least 1;
         /// Limit for all uploads together, in bytes per second; 0: no limit.
         upload_bytes_per_second: u64 = 0;

@@ -16,6 +16,7 @@ mod transfer;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, OnceCell};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::attempts::{delay_after, transfer_time, unless_stalled};
@@ -40,6 +41,8 @@ use crate::{TierError, manifest};
 
 /// Most keys in one request for deletion (S3's limit).
 pub(crate) const DELETED_MAX: usize = 1_000;
+/// Ten parts that share the link of such a part still keep their time limit.
+const QUICK_PART: Duration = Duration::from_secs(2);
 
 pub type Result<T> = std::result::Result<T, TierError>;
 
@@ -72,6 +75,7 @@ struct Shared {
     checksum: OnceCell<UploadChecksum>,
     /// Known after the trial of conditions.
     etag_form: OnceCell<EtagForm>,
+    was_last_part_quick: AtomicBool,
     /// Without one, as in a simulation, tasks run on the caller's runtime.
     runtime: Option<Runtime>,
 }
@@ -215,6 +219,7 @@ impl Bucket {
             level,
             checksum: OnceCell::new(),
             etag_form: OnceCell::new(),
+            was_last_part_quick: AtomicBool::new(false),
             runtime,
         }))
     }
@@ -334,7 +339,18 @@ impl Bucket {
 
     pub async fn put_part(&self, upload: &Multipart, number: i32, bytes: Bytes) -> Result<Part> {
         let checksum = self.checksum().await?;
-        self.put_part_with(upload, number, bytes, checksum).await
+        let began = Instant::now();
+        let part = self.put_part_with(upload, number, bytes, checksum).await;
+        let is_quick = part.is_ok() && began.elapsed() < QUICK_PART;
+        self.0
+            .was_last_part_quick
+            .store(is_quick, Ordering::Relaxed);
+        part
+    }
+
+    /// Otherwise, more parts at once would share a slow link, and exceed their time limits together.
+    pub(crate) fn was_last_part_quick(&self) -> bool {
+        self.0.was_last_part_quick.load(Ordering::Relaxed)
     }
 
     pub async fn complete(

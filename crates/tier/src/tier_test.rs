@@ -1,12 +1,15 @@
 //! Tests of writers and readers over a folder. `tests/tests/it/tier` has those with a real S3 server.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_fuzz::{Counted, Random, Subject, check};
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::record_batch::{BatchHeader, HEADER_SIZE, crc32c};
 use futures::FutureExt;
 
+use crate::bucket::memory::{MemoryBucket, RequestFate, RequestKind};
 use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
 use crate::manifest::{Chunk, Manifest, Segment, encode};
 use crate::object::PART_BYTES;
@@ -47,6 +50,7 @@ fn offsets(batches: &[Bytes]) -> Vec<i64> {
 /// A segment of chunks with two batches each.
 async fn upload(writer: &Writer, chunk_count: i64, batch_bytes: usize) -> Segment {
     let mut upload = writer.upload();
+    upload.allow_more_parts(1);
     for _ in 0..chunk_count {
         let at = upload.end_offset();
         let batches = vec![batch(at, batch_bytes, 0), batch(at + 1, batch_bytes, 0)];
@@ -291,6 +295,36 @@ async fn a_large_segment_goes_in_parts_and_readers_share_bounded_downloads() {
     let small = Reader::new(scene.bucket.clone(), 10 << 20);
     futures::future::join_all((0..5).map(|n| scene.read_all(&small, 4 * n, 20))).await;
     assert!(small.cached_bytes() <= 10 << 20);
+}
+
+#[tokio::test]
+async fn further_parts_are_sent_before_the_first_is_confirmed() {
+    let (server, mut scene) = (MemoryBucket::default(), Scene::new());
+    let (puts, mut put_count) = tokio::sync::watch::channel(0);
+    let fate_of = move |kind, key: &str| {
+        let is_counted = kind == RequestKind::Put && key.ends_with(SEGMENT);
+        puts.send_modify(|count| *count += usize::from(is_counted));
+        // The first of them begins the upload.
+        let is_part = is_counted && *puts.borrow() > 1;
+        RequestFate {
+            response_delay: Duration::from_secs(if is_part { 3_600 } else { 0 }),
+            ..RequestFate::default()
+        }
+    };
+    let level = RecordedLevel::at(ClusterLevel::TOP);
+    scene.bucket = server.connect(&BucketConfig::default(), level, fate_of);
+    let mut upload = scene.writer().await.upload();
+    upload.allow_more_parts(2);
+    for at in 0..4 {
+        upload.add(Batches {
+            batches: vec![batch(at, PART_BYTES - HEADER_SIZE, 0)],
+            end_offset: at + 1,
+            max_timestamp: at * 10,
+            aborted: Vec::new(),
+        });
+        upload.send().await.unwrap();
+    }
+    put_count.wait_for(|count| *count == 1 + 3).await.unwrap();
 }
 
 #[tokio::test]

@@ -14,6 +14,9 @@ use chronik_types::record_batch::BatchHeader;
 use super::Tier;
 use super::pass::PassError;
 
+/// So many parts fit into the memory of an upload.
+const PARTS_PER_TURN: usize = 2;
+
 /// Uploads one segment and adds it to the writer, whose manifest the caller has to write. `until` is at most the last
 /// stable offset. Returns whether there was anything to upload.
 pub async fn next(
@@ -23,6 +26,7 @@ pub async fn next(
     until: Offset,
 ) -> Result<bool, PassError> {
     let mut upload = writer.upload();
+    let mut borrowed_turns = Vec::new();
     let step = Step::child("tier.write_segment");
     step.number("base_offset", upload.end_offset());
     while upload.end_offset() < until.0 && upload.size_bytes() < tier.settings.object_bytes {
@@ -39,6 +43,13 @@ pub async fn next(
         let size_bytes = upload.size_bytes() - before;
         if size_bytes == 0 {
             break;
+        }
+        // One connection is slower than a disk, so a busy partition also takes the turns that no other one needs.
+        if upload.wants_more_parts()
+            && let Ok(turn) = tier.uploads.try_acquire()
+        {
+            borrowed_turns.push(turn);
+            upload.allow_more_parts(PARTS_PER_TURN);
         }
         upload.send().await?;
         tier.throttle.passed(size_bytes as usize).await;

@@ -166,7 +166,7 @@ impl Server for Folder {
         self.run(&key.clone(), move |root| begin(root, key))
     }
 
-    /// Parts come in order, and all but the last have one size, as some S3 servers demand too.
+    /// All parts but the last have one size, as some S3 servers demand too.
     fn put_part(
         &self,
         upload: Multipart,

@@ -2,15 +2,18 @@
 //!
 //! Invariant: nothing reads these objects until a manifest names them.
 
-use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+
+use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Writer;
-use crate::Bucket;
 use crate::bucket::{Multipart, Part, Result};
 use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
 use crate::manifest::{Chunk, Segment};
 use crate::object::PART_BYTES;
+use crate::{Bucket, TierError};
 
 /// Consecutive batches, of about `CHUNK_BYTES`. All their transactions have ended.
 pub struct Batches {
@@ -21,14 +24,21 @@ pub struct Batches {
     pub aborted: Vec<(i64, i64)>,
 }
 
-/// A segment that is being uploaded. It holds at most a part and a chunk in memory.
+/// A segment that is being uploaded. Besides the parts under way, it holds at most a part and a chunk in memory.
 pub struct Upload {
     bucket: Bucket,
     place: Place,
     segment: Segment,
     chunks: Vec<Chunk>,
-    unsent: BytesMut,
+    /// Parts that are full, and have bytes after them.
+    full: VecDeque<Bytes>,
+    /// The last part. Its capacity is at most that of a part.
+    filling: Vec<u8>,
+    /// With the parts that the server has confirmed.
     multipart: Option<(Multipart, Vec<Part>)>,
+    /// The parts after those, in order.
+    under_way: VecDeque<AbortOnDropHandle<Result<Part>>>,
+    under_way_max: usize,
 }
 
 impl Writer {
@@ -48,8 +58,11 @@ impl Writer {
             place,
             segment,
             chunks: Vec::new(),
-            unsent: BytesMut::new(),
+            full: VecDeque::new(),
+            filling: Vec::new(),
             multipart: None,
+            under_way: VecDeque::new(),
+            under_way_max: 1,
         }
     }
 }
@@ -67,14 +80,9 @@ impl Upload {
     pub fn add(&mut self, batches: Batches) {
         let (before, end) = (self.segment.end_offset, batches.end_offset);
         assert!(before < end, "a chunk from {before} to {end}");
-        let from = self.unsent.len();
-        self.unsent
-            .reserve(batches.batches.iter().map(Bytes::len).sum());
-        batches
-            .batches
-            .iter()
-            .for_each(|batch| self.unsent.extend_from_slice(batch));
-        let bytes = &self.unsent[from..];
+        let bytes = &batches.batches.concat();
+        drop(batches.batches);
+        self.fill_parts(bytes);
         self.chunks.push(Chunk {
             end_offset: batches.end_offset,
             position: self.segment.size_bytes,
@@ -88,10 +96,39 @@ impl Upload {
         self.segment.max_timestamp = self.segment.max_timestamp.max(batches.max_timestamp);
     }
 
-    /// Sends the parts that are full.
+    fn fill_parts(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            if self.filling.len() == PART_BYTES {
+                self.full
+                    .push_back(std::mem::take(&mut self.filling).into());
+            }
+            let (filled, is_large) = (self.filling.len(), !self.chunks.is_empty());
+            let (now, later) = bytes.split_at(bytes.len().min(PART_BYTES - filled));
+            self.filling.reserve_exact(if is_large {
+                PART_BYTES - filled
+            } else {
+                now.len()
+            });
+            self.filling.extend_from_slice(now);
+            bytes = later;
+        }
+    }
+
+    /// Whether `send` would wait for the parts under way, on a link that is fast enough for more of them.
+    pub fn wants_more_parts(&self) -> bool {
+        let is_busy =
+            self.under_way.len() >= self.under_way_max && !self.under_way[0].is_finished();
+        !self.full.is_empty() && is_busy && self.bucket.was_last_part_quick()
+    }
+
+    pub fn allow_more_parts(&mut self, count: usize) {
+        self.under_way_max += count;
+    }
+
+    /// Begins to send the parts that are full.
     pub async fn send(&mut self) -> Result<()> {
-        while self.unsent.len() > PART_BYTES {
-            self.send_part(PART_BYTES).await?;
+        while let Some(part) = self.full.pop_front() {
+            self.send_part(part).await?;
         }
         Ok(())
     }
@@ -99,8 +136,11 @@ impl Upload {
     /// Makes the objects of a segment with at least one chunk.
     pub async fn finish(&mut self, now_ms: i64) -> Result<Segment> {
         assert!(!self.chunks.is_empty(), "{:?}", self.segment);
+        self.send().await?;
+        let last = Bytes::from(std::mem::take(&mut self.filling));
         if self.multipart.is_some() {
-            self.send_part(self.unsent.len()).await?;
+            self.send_part(last.clone()).await?;
+            self.wait_for_parts(0).await?;
         }
         match &self.multipart {
             Some((upload, parts)) => {
@@ -110,10 +150,7 @@ impl Upload {
             }
             None => {
                 self.bucket
-                    .put(
-                        &self.place.key(&self.segment.name, SEGMENT),
-                        self.unsent.split().freeze(),
-                    )
+                    .put(&self.place.key(&self.segment.name, SEGMENT), last)
                     .await?
             }
         }
@@ -138,7 +175,8 @@ impl Upload {
         })
     }
 
-    async fn send_part(&mut self, size: usize) -> Result<()> {
+    async fn send_part(&mut self, bytes: Bytes) -> Result<()> {
+        self.wait_for_parts(self.under_way_max - 1).await?;
         let (upload, parts) = match &mut self.multipart {
             Some(begun) => begun,
             none => none.insert((
@@ -148,18 +186,32 @@ impl Upload {
                 Vec::new(),
             )),
         };
-        let bytes = self.unsent.split_to(size).freeze();
-        parts.push(
-            self.bucket
-                .put_part(upload, parts.len() as i32 + 1, bytes)
-                .await?,
-        );
+        let (bucket, upload) = (self.bucket.clone(), upload.clone());
+        let number = (parts.len() + self.under_way.len() + 1) as i32;
+        let sent = self
+            .bucket
+            .spawn(async move { bucket.put_part(&upload, number, bytes).await });
+        self.under_way.push_back(AbortOnDropHandle::new(sent));
+        Ok(())
+    }
+
+    async fn wait_for_parts(&mut self, left_max: usize) -> Result<()> {
+        while self.under_way.len() > left_max
+            && let Some((sent, (_, parts))) =
+                self.under_way.pop_front().zip(self.multipart.as_mut())
+        {
+            parts.push(
+                sent.await
+                    .map_err(|error| TierError::unavailable(error.to_string()))??,
+            );
+        }
         Ok(())
     }
 }
 
 impl Drop for Upload {
     fn drop(&mut self) {
+        self.under_way.clear();
         if let Some((upload, _)) = self.multipart.take() {
             let bucket = self.bucket.clone();
             // If this fails, `clean` aborts it later.
