@@ -166,7 +166,7 @@ settings! {
         /// container's limit, or of the machine's memory.
         memory_budget_bytes: Option<usize> = None;
         /// Number of shards: threads that each run a part of the replicas and their connections. 0: one per core,
-        /// within the container's CPU limit. The storage has threads of its own.
+        /// within the container's CPU limit, and at most 16. The storage has threads of its own.
         worker_threads: usize = 0, at_most 1024;
     }
     tables {

@@ -5,6 +5,7 @@
 
 mod parts;
 mod settings;
+mod storage;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -127,7 +128,7 @@ async fn start_parts(config: Config, environment: BrokerEnvironment) -> anyhow::
     let reloads = tls.clone().reload_until(stop_rpc.clone());
     tasks.spawn(named("TLS reload", Box::pin(reloads)));
     // 3. Open the storage, load the saved image, create the transport.
-    let (shards, threads) = Shards::start(config.worker_threads).context("cannot start threads")?;
+    let (shards, threads) = Shards::start(config.shard_count()).context("cannot start threads")?;
     let file_systems = FileSystems::check(&config.data_dir, config.wal_dir.as_deref());
     let session = SessionThread::start(&shards).context("cannot start threads")?;
     let mut parts = Parts::open(&config, rpc_address, environment, tls, &shards, &session).await?;

@@ -9,6 +9,7 @@ use chronik_broker_replication::memory::produce::ProduceMemory;
 use chronik_broker_replication::memory::producers::ProducerMemory;
 use chronik_service::memory::{MIB, Pool, Waits};
 use chronik_service::process::ServiceConfig;
+use chronik_service::shards::{SHARD_CONNECTIONS_MAX, thread_count};
 
 use super::Config;
 
@@ -16,6 +17,14 @@ use super::Config;
 pub const UPLOAD_BYTES: usize = 40 * MIB;
 
 impl Config {
+    /// More shards than connections would only add wake-ups, so that needs the setting.
+    pub fn shard_count(&self) -> usize {
+        match self.worker_threads {
+            0 => thread_count(0).min(SHARD_CONNECTIONS_MAX),
+            count => count,
+        }
+    }
+
     /// Creates the pools of one broker.
     pub fn memory_pools(&self) -> MemoryPools {
         let budget = self.memory_budget();
@@ -40,7 +49,7 @@ impl Config {
             uploads_max: self
                 .tier
                 .uploads_max
-                .unwrap_or((budget.part(16) / UPLOAD_BYTES).clamp(1, 4)),
+                .unwrap_or((budget.part(16) / UPLOAD_BYTES).clamp(1, 16)),
             replicas: Pool::new(budget.part(4)),
         }
     }

@@ -1,7 +1,9 @@
-//! Creates the components of the broker from its config and starts its workers.
+//! Creates the components of the broker from its config.
 //!
-//! Invariant: `open` starts nothing but the storage. `spawn_workers` starts each worker as a named task. Components
-//! reach each other only through the handles and channels that they are given here.
+//! Invariant: `open` starts nothing but the storage. Components reach each other only through the handles and channels
+//! that they are given here.
+
+mod workers;
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -17,29 +19,23 @@ use chronik_broker_core::gauges::ReplicaGauges;
 use chronik_broker_core::observer::ClusterObserver;
 use chronik_broker_core::readiness::Readiness;
 use chronik_broker_core::reconcile::{ReconcileOptions, Reconciler};
-use chronik_broker_core::reporter::{ReporterOptions, run_reporter};
 use chronik_broker_core::rpc::health::HealthService;
 use chronik_broker_core::rpc::holdings::HoldingsService;
 use chronik_broker_core::rpc::routes::{ControlServices, control_routes};
 use chronik_broker_core::share::{SharePartitions, ShareService};
-use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
-use chronik_broker_core::upkeep::log_life::{
-    COMPACTIONS_MAX, CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
-};
+use chronik_broker_core::upkeep::log_life::COMPACTIONS_MAX;
 use chronik_broker_dead_letters::{DeadLetterMetrics, DeadLetterProducer};
 use chronik_broker_mirror::{MirrorOptions, Mirrors};
-use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::disk::file_system::FileSystems;
 use chronik_broker_replication::disk::folder_watch::FolderWatch;
 use chronik_broker_replication::disk::watch::DiskWatch;
-use chronik_broker_replication::leadership::{DriverOptions, GroupEvent, run_driver};
+use chronik_broker_replication::leadership::GroupEvent;
 use chronik_broker_replication::memory::MemoryPools;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::peers::{
     CampaignRequest, GrpcConnector, LogCopyRequest, Peers, PeersOptions,
 };
 use chronik_broker_replication::replica::ReplicaDependencies;
-use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
 use chronik_broker_replication::replica::raft::shard::ShardLoops;
 use chronik_broker_replication::replicas::Replicas;
 use chronik_broker_replication::rpc::data::DataService;
@@ -54,12 +50,11 @@ use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::runtime::CoordinatorResources;
 use chronik_coordinator::transactions::Transactions;
 use chronik_coordinator::transactions::markers::GrpcTransport;
-use chronik_os::open_files_limit;
 use chronik_service::http::Health;
 use chronik_service::memory::Meter;
 use chronik_service::shards::Shards;
 use chronik_service::tls::ProcessTls;
-use chronik_storage::{Disk, Priority, Storage, StorageConfig, ThreadPool};
+use chronik_storage::{Priority, Storage, ThreadPool};
 use chronik_tier::bucket::{Bucket, Requests};
 use chronik_types::broker_config::LEADER_THROTTLED_RATE;
 use chronik_types::cluster_image::ClusterImage;
@@ -68,11 +63,10 @@ use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::named;
+use super::storage::open_storage;
 use crate::config::Config;
 use crate::process::BrokerEnvironment;
 
@@ -113,17 +107,6 @@ pub(super) struct Parts {
     tier: TieredStorage,
     mirrors: Mirrors,
     pub(super) transactions: Arc<Transactions>,
-}
-
-/// The parts that stay reachable while the broker runs.
-pub(super) struct Handles {
-    pub(super) storage: Storage,
-    pub(super) replicas: Replicas,
-    pub(super) client: ControllerClient,
-    pub(super) peers: Peers,
-    pub(super) groups: Arc<ConsumerGroups>,
-    pub(super) transactions: Arc<Transactions>,
-    pub(super) stop: CancellationToken,
 }
 
 impl Parts {
@@ -458,105 +441,6 @@ impl Parts {
             metrics: self.metrics.clone(),
         }
     }
-
-    /// Starts the workers: the watches, catch-up, log upkeep, tier, leadership driver, reporter and reconciler.
-    pub(super) fn spawn_workers(
-        self,
-        config: &Config,
-        draining: &watch::Sender<bool>,
-        tasks: &mut JoinSet<anyhow::Result<&'static str>>,
-    ) -> Handles {
-        let settings = &config.replication;
-        let (led_events, led) = mpsc::unbounded_channel();
-        let folder_watch = self
-            .folder_watch
-            .run(self.metrics.clone(), self.stop.clone());
-        tasks.spawn(named("folder watch", folder_watch));
-        let driver = DriverOptions {
-            broker_id: self.broker_id,
-            timing: settings.campaign_timing(),
-            step_down_after: settings.raft_timing().lease,
-            peers: self.peers.clone(),
-            replicas: self.replicas.clone(),
-            view: self.client.view(),
-            groups: self.group_events,
-            nudges: self.nudges,
-            led: led_events,
-            metrics: self.metrics.clone(),
-            draining: draining.subscribe(),
-            stop: self.stop.clone(),
-        };
-        let copies = CopiesInProgress::default();
-        let reporter = ReporterOptions {
-            broker_id: self.broker_id,
-            lag_max: Duration::from_millis(settings.replica_lag_time_max_ms),
-            controllers: Arc::new(self.client.clone()),
-            view: self.client.view(),
-            links: self.peers.links(),
-            led,
-            copies: copies.clone(),
-            metrics: self.metrics.clone(),
-            stop: self.stop.clone(),
-        };
-        let catch_up = CatchUpOptions {
-            broker_id: self.broker_id,
-            storage: self.storage.clone(),
-            replicas: self.replicas.clone(),
-            view: self.client.view(),
-            connector: Arc::new(self.client.cluster()),
-            behind: self.behind,
-            bytes_per_second: NonZeroU64::new(config.log.copy_bytes_per_second),
-            parallel_max: config.log.copies_max,
-            background: self.copying,
-            copies,
-            metrics: self.metrics.clone(),
-            stop: self.stop.clone(),
-        };
-        let log_life = LogMaintenanceOptions {
-            replicas: self.replicas.clone(),
-            image: self.image.clone(),
-            wanted: self.upkeep_wanted,
-            check_interval: Duration::from_millis(config.log.retention_check_interval_ms),
-            compaction_check_interval: Duration::from_millis(
-                config.log.compaction_check_interval_ms,
-            ),
-            hold: self.holds.clone(),
-            compaction: CompactionLimits {
-                broker_id: self.broker_id,
-                bytes_per_second: NonZeroU64::new(config.log.compaction_bytes_per_second),
-                map_max_bytes: self.memory.compaction_bytes,
-            },
-            background: self.compacting,
-            metrics: self.metrics,
-            stop: self.stop.clone(),
-        };
-        if let Some(watch) = self.disk_watch {
-            tasks.spawn(named("disk watch", watch.run(self.stop.clone())));
-        }
-        tasks.spawn(named("catch-up", run_catch_up(catch_up)));
-        tasks.spawn(named("log life", run_log_maintenance(log_life)));
-        let holds = self.holds.into_task(self.stop.clone());
-        tasks.spawn(named("retention holds", holds));
-        if let Some(tier) = self.tier.into_task(self.stop.clone()) {
-            tasks.spawn(named("tier", tier));
-        }
-        let mirrors = self
-            .mirrors
-            .into_task(self.client.view(), self.stop.clone());
-        tasks.spawn(named("mirrors", mirrors));
-        tasks.spawn(named("leadership", run_driver(driver)));
-        tasks.spawn(named("reporter", run_reporter(reporter)));
-        tasks.spawn(named("reconcile", self.reconciler.run(self.client.view())));
-        Handles {
-            storage: self.storage,
-            replicas: self.replicas,
-            client: self.client,
-            peers: self.peers,
-            groups: self.groups,
-            transactions: self.transactions,
-            stop: self.stop,
-        }
-    }
 }
 
 /// `None` if `replication.disk-stuck-ms` is 0.
@@ -568,41 +452,4 @@ fn disk_watch(config: &Config, storage: &Storage, metrics: &BrokerMetrics) -> Op
         stuck_after,
         metrics.disk_stuck.clone(),
     ))
-}
-
-/// How many segment files may be open: at most half of the process's limit. A quarter is for files that wait for their
-/// fsync, and the rest for connections and the WAL.
-fn open_files_max(limit: u64) -> usize {
-    let half = usize::try_from(limit / 2).unwrap_or(usize::MAX);
-    half.min(StorageConfig::default().open_files_max)
-}
-
-async fn open_storage(
-    config: &Config,
-    memory: &MemoryPools,
-    disk: Arc<dyn Disk>,
-) -> anyhow::Result<Storage> {
-    let folder = config.data_dir.clone();
-    let storage = StorageConfig {
-        dir: folder.join("storage"),
-        wal_dir: config.wal_dir.clone(),
-        wal_file_size_bytes: config.storage.wal_file_size_bytes,
-        checkpoint_interval_max_bytes: config.storage.checkpoint_interval_max_bytes,
-        prewrite_from_bytes: config.storage.prewrite_from_bytes,
-        memory_max_bytes: memory.log_bytes,
-        reserve_bytes: config.storage.reserve_bytes,
-        scrub_bytes_per_second: config.storage.scrub_bytes_per_second,
-        scrub_interval: Duration::from_millis(config.storage.scrub_interval_ms),
-        open_files_max: open_files_max(open_files_limit()),
-        unsynced_files_max: usize::try_from(open_files_limit() / 4).unwrap_or(usize::MAX),
-        ..StorageConfig::default()
-    };
-    let opened = blocking::spawn(move || {
-        std::fs::create_dir_all(&storage.dir)
-            .with_context(|| format!("cannot create {}; check data-dir", storage.dir.display()))?;
-        // Recovery would take the formats of a later release for damage.
-        storage.level.raise(chronik_client::level_of_data(&folder)?);
-        Storage::open(storage, disk).context("cannot open the storage")
-    });
-    opened.await?
 }

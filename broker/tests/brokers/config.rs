@@ -98,7 +98,7 @@ fn mebibytes(budget_mib: usize, change: fn(&mut Config)) -> [usize; 5] {
 #[test]
 fn shares_follow_the_budget_up_to_a_limit_and_settings_override_them() {
     assert_eq!(mebibytes(192, |_| {}), [32, 8, 8, 16, 40]);
-    assert_eq!(mebibytes(1 << 20, |_| {}), [256, 128, 128, 256, 160]);
+    assert_eq!(mebibytes(1 << 20, |_| {}), [256, 128, 128, 256, 640]);
     let set = mebibytes(192, |config| {
         config.storage.memory_max_bytes = Some(1000 * MIB);
         config.log.compaction_map_max_bytes = Some(MIB);
