@@ -12,11 +12,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from capped_disk import Volume, capped_disk
 from machine import MEMORY_GIB
 from relay import DIRECT, Link, Relay
 
@@ -81,6 +82,11 @@ class Setup:
     parent: Path | None = None
     # If set, all connections to brokers pass a relay, and those from other brokers get this link.
     between_brokers: Link | None = None
+    # If set, each broker has its data on such a volume, in memory.
+    volume: Volume | None = None
+    volume_bytes: int = 4 << 30
+    # Whether each of Chronik's brokers has a second one for its WAL.
+    has_wal_volumes: bool = False
 
     def java(self, *options: str) -> list[str]:
         """The start of a command line that runs a class of Apache Kafka."""
@@ -109,12 +115,19 @@ class Cluster:
         # As `chronik dev --json` lists them.
         self.processes: list[dict[str, Any]] = []
         self.relay: Relay | None = None
+        # A folder on each disk of the brokers.
+        self.disks = [folder]
+        self.mounts = ExitStack()
         # From the launch of its services until clients could connect.
         self.start_seconds = 0.0
 
     def start(self, connections: int) -> None:
         """Returns when clients can connect, up to so many of them."""
         self.connections = connections
+        self.disks = [self.folder]
+        if volume := self.setup.volume:
+            disks = (capped_disk(volume, self.setup.volume_bytes, folder=one) for one in self.volume_folders())
+            self.disks = [self.mounts.enter_context(disk) for disk in disks]
         self.prepare_folder()
         launched = time.monotonic()
         self.start_processes()
@@ -122,6 +135,9 @@ class Cluster:
         self.shape_as_set_up()
         name = type(self).__name__.lower()
         print(f"{name} is up after {self.start_seconds:.1f} s, with {self.memory_mib():.0f} MiB", file=sys.stderr)
+
+    def volume_folders(self) -> list[Path]:
+        raise NotImplementedError
 
     def prepare_folder(self) -> None:
         """Does what an operator does once, before the first start."""
@@ -237,6 +253,10 @@ class Cluster:
         return sum(int(line.split()[1]) for line in lines if line.startswith(label))
 
     def stop(self) -> None:
+        with self.mounts:
+            self.stop_processes()
+
+    def stop_processes(self) -> None:
         for child in self.children:
             child.send_signal(signal.SIGTERM)
         deadline = time.monotonic() + 30
@@ -268,6 +288,9 @@ class Kafka(Cluster):
     CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
     has_jvm = True
 
+    def volume_folders(self) -> list[Path]:
+        return [self.folder / f"kafka-{node + 1}" for node in range(self.setup.kafka_nodes)]
+
     def prepare_folder(self) -> None:
         # Apache Kafka has no limit for connections by default.
         nodes = self.setup.kafka_nodes
@@ -288,6 +311,8 @@ class Kafka(Cluster):
                 "inter.broker.listener.name=PLAINTEXT",
                 "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL",
                 f"log.dirs={self.folder}/kafka-{node}",
+                # Chronik's controllers are not on the brokers' volumes either.
+                f"metadata.log.dir={self.folder}/metadata-{node}",
                 "default.replication.factor=3",
                 "offsets.topic.replication.factor=3",
                 "min.insync.replicas=2",
@@ -338,10 +363,19 @@ class Kafka(Cluster):
 class Chronik(Cluster):
     """`chronik dev`: three controllers, three brokers and one gateway."""
 
+    def volume_folders(self) -> list[Path]:
+        brokers = range(1, self.setup.chronik_brokers + 1)
+        return [folder for broker in brokers for folder in self.volumes_of(f"broker-{broker}").values()]
+
+    def volumes_of(self, name: str) -> dict[str, Path]:
+        """The folders of a broker's volumes, by the variable that sets each."""
+        kinds = ["DATA", "WAL"] if self.setup.has_wal_volumes else ["DATA"] if self.setup.volume else []
+        return {f"CHRONIK_BROKER_{kind}_DIR": self.folder / f"{name}-{kind.lower()}" for kind in kinds}
+
     def start_processes(self) -> None:
         program = (self.setup.chronik_folder / "chronik").absolute()
         flags = ["--kafka-port", "0", "--rest-port", "0", "--brokers", str(self.setup.chronik_brokers)]
-        if self.setup.between_brokers is not None or self.setup.broker_prefix:
+        if self.setup.between_brokers is not None or self.setup.broker_prefix or self.setup.volume:
             flags += ["--program-dir", self.write_wrappers(program)]
         environment = {**os.environ, **self.setup.chronik_environment}
         with (self.folder / "dev.log").open("w") as log:
@@ -412,6 +446,7 @@ class Chronik(Cluster):
         for at, advertised in enumerate(self.advertise(ports[:count], ports[count:])):
             name, folder = f"broker-{at + 1}", str(self.folder)
             command = [word.replace("{name}", name).replace("{folder}", folder) for word in self.setup.broker_prefix]
+            command += ["env", *(f"{variable}={path}" for variable, path in self.volumes_of(name).items())]
             command += [str(program), "broker"]
             if self.relay:
                 command += [f"--rpc-listen=127.0.0.1:{ports[at]}", f"--rpc-advertised=127.0.0.1:{advertised}"]

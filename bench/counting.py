@@ -12,6 +12,7 @@ from threading import Event
 from typing import NamedTuple
 
 import driver
+from capped_disk import Volume
 from clusters import RAM_DISK, Cluster, Setup, running
 from relay import Link as Link
 
@@ -52,6 +53,9 @@ def chronik(
     broker: Mapping[str, object] | None = None,
     gateway: Mapping[str, object] | None = None,
     broker_prefix: Sequence[str] = (),
+    volume: Volume | None = None,
+    volume_bytes: int = Setup.volume_bytes,
+    has_wal_volumes: bool = False,
 ) -> AbstractContextManager[Cluster]:
     """A cluster with one controller. `broker` and `gateway` are settings, such as {"telemetry.log-filter": "warn"}."""
     setup = Setup(
@@ -61,6 +65,9 @@ def chronik(
         broker_prefix=broker_prefix,
         parent=RAM_DISK if in_ram else parent,
         between_brokers=Link() if relayed else None,
+        volume=volume,
+        volume_bytes=volume_bytes,
+        has_wal_volumes=has_wal_volumes,
     )
     return running("chronik", setup)
 

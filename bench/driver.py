@@ -31,11 +31,12 @@ class Used(NamedTuple):
     idle: float
     disk_busy: float
     written_bytes: float
+    disk_requests: float
 
     @classmethod
     def so_far(cls, cluster: Cluster, client_pid: int) -> "Used":
         of_cluster = cluster.cpu_seconds(), cluster.compiler_seconds()
-        of_machine = machine.idle_seconds(), *machine.disk_use(cluster.folder)
+        of_machine = machine.idle_seconds(), *machine.disk_use(cluster.disks)
         return cls(time.monotonic(), *of_cluster, cpu_seconds([client_pid]), *of_machine)
 
     def since(self, before: "Used") -> "Used":
@@ -95,6 +96,7 @@ def run_with_events(
     figures["cores_busy_percent"] = max(0, 100 - figures["idle_percent"])
     figures["client_percent"] = during.percent(during.client / machine.CORES)
     figures["disk_written_mb"] = during.written_bytes / 1e6
+    figures["disk_requests_per_second"] = during.disk_requests / during.elapsed / len(cluster.disks)
     figures["disk_busy_percent"] = during.percent(during.disk_busy)
     figures["cluster_memory_mib"] = cluster.memory_mib()
     return Run(figures, load.returncode == 0)

@@ -17,15 +17,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import driver
-from capped_disk import capped_disk, is_available
+from capped_disk import Volume, capped_disk, is_available
 from clusters import BIN, ROOT, Chronik, Setup, running
 from counting import Count, administer, proc_io, rounded, variables
 from report import table, table_line
 from scripted import PAUSE, TOPIC, Pace, ScriptedPartition, scripted_partition
 
 PREVIOUS_RELEASE = "66078562"
-CAP_MB_PER_SECOND = 125
 FULL_PERCENT = 80
+VOLUME = Volume(requests_per_second=float("inf"))
 BROKERS = (1, 2, 3)
 PACE = Pace(size=50_000, rate=400)
 SEGMENT_BYTES = 32_000_000
@@ -120,7 +120,7 @@ def full_cluster(program_folder: Path, args: argparse.Namespace) -> Iterator[Ful
     with ExitStack() as undo:
         links = Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="chronik-full-")))
         size_bytes = int(args.disk_gib * 1024) << 20
-        disks = [undo.enter_context(capped_disk(CAP_MB_PER_SECOND, size_bytes, in_memory=False)) for _ in BROKERS]
+        disks = [undo.enter_context(capped_disk(VOLUME, size_bytes, in_memory=False)) for _ in BROKERS]
         for broker, disk in zip(BROKERS, disks, strict=True):
             (links / f"broker-{broker}").symlink_to(disk)
         install(program_folder, links)

@@ -4,17 +4,19 @@ import errno
 import mmap
 import os
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, TemporaryFile
 from typing import NamedTuple
 
 CORES = os.cpu_count() or 1
 MEMORY_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 MEMORY_GIB = MEMORY_BYTES / 2**30
 REPLICAS = 3
-SECTORS_WRITTEN_FIELD, BUSY_MS_FIELD, SECTOR_BYTES = 6, 9, 512
+READS_FIELD, WRITES_FIELD, SECTORS_WRITTEN_FIELD, BUSY_MS_FIELD, SECTOR_BYTES = 0, 4, 6, 9, 512
 WRITE_BYTES, WRITE_SECONDS = 2 << 20, 0.5
 FSYNCS = 100
 # A disk is steady once no fsync has stalled for this long.
@@ -27,16 +29,17 @@ class DiskUse(NamedTuple):
 
     busy_seconds: float
     written_bytes: float
+    requests: float
 
 
-def disk_use(folder: Path) -> DiskUse:
-    """Always 0 on a file system without a single device."""
-    device = folder.stat().st_dev
-    stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-    if not stat.exists():
-        return DiskUse(0, 0)
-    fields = stat.read_text().split()
-    return DiskUse(int(fields[BUSY_MS_FIELD]) / 1e3, int(fields[SECTORS_WRITTEN_FIELD]) * SECTOR_BYTES)
+def disk_use(folders: Sequence[Path]) -> DiskUse:
+    """The sums over the folders' disks, and their average busy time. A file system without a single device has 0."""
+    total = [0] * (BUSY_MS_FIELD + 1)
+    for device in (folder.stat().st_dev for folder in folders):
+        if (stat := Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")).exists():
+            total = [before + int(field) for before, field in zip(total, stat.read_text().split(), strict=False)]
+    busy_seconds = total[BUSY_MS_FIELD] / 1e3 / len(folders)
+    return DiskUse(busy_seconds, total[SECTORS_WRITTEN_FIELD] * SECTOR_BYTES, total[READS_FIELD] + total[WRITES_FIELD])
 
 
 def idle_seconds() -> float:
@@ -58,16 +61,16 @@ def timed_fsync(file: int) -> float:
     return time.monotonic() - began
 
 
-def fsync_ms(folder: Path) -> float:
+def fsync_ms(folders: Sequence[Path]) -> float:
     """The median time to overwrite one page and sync it."""
-    with (folder / "probe").open("wb", buffering=0) as probe:
+    with TemporaryFile(dir=folders[0], buffering=0) as probe:
         return 1e3 * median(timed_fsync(probe.fileno()) for _ in range(FSYNCS))
 
 
 def wait_for_steady_disk(folder: Path, seconds_max: float) -> bool:
     """An idle disk may still stall. Some virtual machines stop it while they return freed memory to their host."""
     began = last_stall = time.monotonic()
-    with (folder / "probe").open("wb", buffering=0) as probe:
+    with TemporaryFile(dir=folder, buffering=0) as probe:
         while time.monotonic() < last_stall + STEADY_SECONDS:
             if time.monotonic() > began + max(seconds_max, STEADY_SECONDS):
                 return False
@@ -77,7 +80,7 @@ def wait_for_steady_disk(folder: Path, seconds_max: float) -> bool:
     return True
 
 
-def replica_mb_per_second(folder: Path) -> float:
+def replica_mb_per_second(folders: Sequence[Path]) -> float:
     """The rate at which each of three writers can append to a file and sync it. A topic can be faster."""
 
     def append(path: Path) -> int:
@@ -89,11 +92,12 @@ def replica_mb_per_second(folder: Path) -> float:
         return written
 
     # Direct I/O needs memory that begins at a page.
-    with mmap.mmap(-1, WRITE_BYTES) as block, TemporaryDirectory(dir=folder) as probes:
+    with mmap.mmap(-1, WRITE_BYTES) as block, ExitStack() as undo:
+        probes = [undo.enter_context(TemporaryDirectory(dir=folders[at % len(folders)])) for at in range(REPLICAS)]
         block.write(os.urandom(WRITE_BYTES))
         began = time.monotonic()
         with ThreadPoolExecutor(REPLICAS) as writers:
-            total = sum(writers.map(append, (Path(probes, str(number)) for number in range(REPLICAS))))
+            total = sum(writers.map(append, (Path(probe, "probe") for probe in probes)))
         return total / REPLICAS / 1e6 / (time.monotonic() - began)
 
 

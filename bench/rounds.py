@@ -259,7 +259,7 @@ def probe(row: Row, side: Trials) -> Figures:
     if not row.probe or not side.cluster.is_local:
         return {}
     side.settle()
-    return {row.probe: PROBES[row.probe](side.cluster.folder)}
+    return {row.probe: PROBES[row.probe](side.cluster.disks)}
 
 
 def leave(side: Trials) -> None:

@@ -8,12 +8,13 @@ from dataclasses import replace
 from functools import partial
 
 import latencies
+from capped_disk import Volume
 from clusters import RAM_DISK, Given, Setup, running
 from counting import Figures
 from relay import Link
 from report import DISK_RATE, FSYNC, LESS, MORE, Measure
 from rounds import Row, Stage
-from trials import Trials
+from trials import JAVA_BATCHES, Trials
 
 ACCESS = ("ca_file", "user", "password_file")
 # The members of 1,000 groups, and a process's other files.
@@ -31,6 +32,8 @@ def setup_of(args: Namespace) -> Setup:
         keep=args.keep,
         parent=RAM_DISK if args.ram_disk else None,
         between_brokers=Link(args.round_trip_ms) if args.round_trip_ms else None,
+        volume=Volume(args.cloud) if args.cloud else None,
+        has_wal_volumes=args.wal_volumes,
     )
 
 
@@ -107,6 +110,7 @@ SUSTAINED = [
     Measure("bulk, sustained: MB/s", "mb_per_second", MORE, ("write_factor", "disk bytes per byte and replica")),
     Measure("bulk, sustained: CPU ms per MB", "cpu_ms_per_mb", LESS),
 ]
+JAVA = [SUSTAINED[0]._replace(title="Java's batches, sustained: MB/s")]
 READ = Measure("cached reads: MB/s", "read_mb_per_second", MORE, ("read_factor", "disk bytes per byte"))
 WIDE = [
     # Not in the plot: a cluster that cannot take this rate has a latency that only grows with the load's length.
@@ -136,6 +140,15 @@ ROWS = {
     "read-cache": Row(PAIR, Trials.read_from_cache, 60, [READ], "local files, to load them into the page cache"),
     "100-partitions": bulk("100 partitions", partial(Trials.bulk, partitions=100), 75),
     "sustained": Row(PAIR, Trials.sustained_bulk, 95, SUSTAINED, probe=DISK_RATE, is_long=True),
+    "java-batches": Row(
+        PAIR,
+        lambda side: side.sustained_bulk(100, **JAVA_BATCHES),
+        120,
+        JAVA,
+        probe=DISK_RATE,
+        is_long=True,
+        is_default=False,
+    ),
     "1000-partitions": bulk("1,000 partitions", partial(Trials.bulk, partitions=1_000, keep=True), 120)._replace(
         disturbs=True
     ),

@@ -29,6 +29,7 @@ import driver
 import mirror
 import rows
 import security
+from capped_disk import is_available
 from clusters import BIN, RAM_DISK, ROOT, SYSTEMS, Setup
 from counting import rounded
 from full_disks import roll_on_full_disks
@@ -45,9 +46,13 @@ GRACE = 0.25
 WAL_FACTOR = 1.3
 OUTPUT = ROOT / "target" / "bench"
 FORMER_NAMES = {"throughput": "bulk", "latency": "single"}
+# The volumes are in memory.
+CLOUD_GIB = 20
+CLOUD_ROWS = ["32-producers", "transactions", "single", "latency-100", "beside-bulk", "sustained", "java-batches"]
 # Flags that change the defaults of others.
 PRESETS: dict[str, dict[str, object]] = {
     "against": {"rows": ["32-producers", "single", "bulk"], "scale": 0.3},
+    "cloud": {"rows": CLOUD_ROWS, "round_trip_ms": 1},
     "brief": {"rounds": 2, "scale": 0.5, "warm_up_seconds": 170},
     "long": {"rounds": 5, "scale": 2},
     "quick": {"scale": 0.5, "attempts": 1, "warm_up_seconds": 0},
@@ -97,7 +102,7 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     add("--kafka-heap", default=heap, help="of each broker; default: %(default)s")
     add("--output", type=Path, default=OUTPUT, help="folder of the report")
     parser.set_defaults(partitions_max=sys.maxsize, first=None, second=None, against=None, ram_disk=False)
-    parser.set_defaults(kafka_libs=Setup.kafka_libs, systems=list(SYSTEMS))
+    parser.set_defaults(kafka_libs=Setup.kafka_libs, systems=list(SYSTEMS), cloud=None, wal_volumes=False)
     if not suite:
         add_cluster_flags(parser)
     for name, defaults in PRESETS.items():
@@ -113,6 +118,14 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     args.alone = not (suite or args.first or args.against)
     if not 0 <= args.max_jit <= JIT_PERCENT_MAX:
         parser.error(f"--max-jit must be from 0 to {JIT_PERCENT_MAX}")
+    if args.cloud is not None and not (args.cloud > 0 and is_available() and not args.ram_disk):
+        parser.error("--cloud needs a latency above 0, root, FUSE and loop devices, and excludes --ram-disk")
+    if args.cloud and (args.scale > 1 or args.keep or CLOUD_GIB * (2 if args.against else 1) > MEMORY_GIB):
+        parser.error(
+            f"--cloud needs {CLOUD_GIB} GiB of memory for each cluster, and excludes --keep and --scale above 1"
+        )
+    if args.wal_volumes and not args.cloud:
+        parser.error("--wal-volumes needs --cloud")
     if args.first or args.second:
         if not (args.first and args.second) or args.first_name == args.second_name:
             parser.error("--first and --second need each other, and different names")
@@ -132,6 +145,9 @@ def add_cluster_flags(parser: argparse.ArgumentParser) -> None:
     add("--kafka-fsync", action="store_true", help="Kafka fsyncs before each ack in all rows, as Chronik does")
     add("--ram-disk", action="store_true", help=f"both keep their data in {RAM_DISK}")
     add("--round-trip-ms", type=float, default=0.0, help="added between the brokers of both, by a relay")
+    cloud = "each broker has a volume with this latency, 125 MB/s and 3,000 requests/s, and is 1 ms from the others"
+    add("--cloud", type=float, nargs="?", const=1.0, metavar="MS", help=f"{cloud}; default: 1; needs root")
+    add("--wal-volumes", action="store_true", help="with --cloud, each of Chronik's WALs has a volume of its own")
     add("--keep", action="store_true", help="keep data and logs")
     add = parser.add_argument_group("two clusters of any kind that already run").add_argument
     for which in ("first", "second"):
@@ -144,7 +160,8 @@ def add_cluster_flags(parser: argparse.ArgumentParser) -> None:
 
 def variations(args: argparse.Namespace) -> list[str]:
     """The flags that make local clusters differ from the usual ones."""
-    flags = {name: vars(args).get(name) for name in ("kafka_setting", "kafka_fsync", "ram_disk", "round_trip_ms")}
+    names = ("kafka_setting", "kafka_fsync", "ram_disk", "cloud", "wal_volumes", "round_trip_ms")
+    flags = {name: vars(args).get(name) for name in names}
     found = [f"--{name.replace('_', '-')} {value}".removesuffix(" True") for name, value in flags.items() if value]
     return found if set(args.systems) == set(SYSTEMS) else [*found, f"--systems {args.systems[0]}"]
 
@@ -186,7 +203,7 @@ def method(args: argparse.Namespace) -> list[str]:
 
 def check_disk(args: argparse.Namespace) -> None:
     folder = RAM_DISK if args.ram_disk else tempfile.gettempdir()
-    sustained = WAL_FACTOR * REPLICAS * sustained_bytes() if "sustained" in args.rows else 0
+    sustained = WAL_FACTOR * REPLICAS * sustained_bytes() if {"sustained", "java-batches"} & set(args.rows) else 0
     if (free := shutil.disk_usage(folder).free) < (needed := max(DISK_BYTES, sustained) * args.scale):
         raise SystemExit(
             f"these loads need {needed / 1e9:.1f} GB, and {folder} has {free / 1e9:.1f} GB free: "
@@ -203,9 +220,9 @@ def compare(suite: str, words: list[str]) -> bool:
     if not args.seconds:
         args.seconds = max(BRIEF_SECONDS if args.brief else SECONDS, planned + STOP_SECONDS)
         args.grace_seconds = GRACE * args.seconds
-    name = suite or ("given" if args.first else "against" if args.against else "report")
+    name = suite or ("given" if args.first else "against" if args.against else "cloud" if args.cloud else "report")
     report = Report(args.output / name, method(args), args.max_jit)
-    if not args.first:
+    if not (args.first or args.cloud):
         check_disk(args)
     report.begin(args.merge, {name: row.measures for name, row in known.items()})
     driver.build()

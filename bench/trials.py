@@ -6,12 +6,13 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import wait
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from statistics import harmonic_mean
 
 import machine
+from capped_disk import little_unwritten
 from clusters import Cluster
 from counting import Figures, load, load_with_events, opened, started
 from records import Load, scale
@@ -23,6 +24,10 @@ BULK_BYTES_MAX = 1.5e9
 KEPT_BYTES_MAX = 1e9
 DISK_BYTES = 15e9
 SLOWEST_BYTES_PER_SECOND = 10e6
+# What the page cache may keep unwritten for each volume in a sustained load.
+UNWRITTEN_BYTES_MAX = 128 << 20
+# Java's `batch.size` and `buffer.memory`. Without keys, it fills one batch before it turns to the next partition.
+JAVA_BATCHES = {"batch_bytes": 16_384, "in_a_row": 15, "in_flight": 30_000}
 BESIDE_RATE = 40_000
 SINGLE_RATE = 1_000
 SINGLE_SECONDS = 6
@@ -94,14 +99,18 @@ class Trials:
             self.settle()
             return self.write(topic, shape, duration=f"{seconds * self.factor:f}s")
 
-    def sustained_bulk(self) -> Figures:
+    def sustained_bulk(self, partitions: int = 12, **batching: object) -> Figures:
         """Above a factor of 0.5, the replicas get more than the page cache may keep unwritten, so Kafka waits too."""
-        size_bytes = sustained_bytes() if self.cluster.is_local else BULK_BYTES_MAX
-        shape = scale(Load(round(size_bytes / 1024)), self.factor)
-        with self.topic(shape.partitions) as topic:
+        volumes = self.cluster.disks if self.cluster.setup.volume else []
+        size_bytes = sustained_bytes() if self.cluster.is_local and not volumes else BULK_BYTES_MAX
+        shape = scale(Load(round(size_bytes / 1024), partitions=self.at_most(partitions)), self.factor)
+        with self.topic(shape.partitions) as topic, ExitStack() as limits:
             self.settle()
+            # Chronik acknowledges only what is on the disk.
+            for volume in volumes if self.cluster.has_jvm else []:
+                limits.enter_context(little_unwritten(volume, UNWRITTEN_BYTES_MAX))
             timeout = f"{TIMEOUT_SECONDS + size_bytes * self.factor / SLOWEST_BYTES_PER_SECOND:f}s"
-            figures = self.write(topic, shape, timeout=timeout)
+            figures = self.write(topic, shape, timeout=timeout, **batching)
         if written_mb := figures.get("disk_written_mb"):
             figures["write_factor"] = written_mb / figures["mb"] / machine.REPLICAS
         return figures
@@ -290,15 +299,15 @@ class Trials:
         if self.is_warming_up or not self.cluster.is_local:
             return
         os.sync()
-        folder = self.cluster.folder
+        disks = self.cluster.disks
         deadline = time.monotonic() + QUIET_SECONDS_MAX * self.factor
         while time.monotonic() < deadline:
-            idle, disk = machine.idle_seconds(), machine.disk_use(folder).busy_seconds
+            idle, disk = machine.idle_seconds(), machine.disk_use(disks).busy_seconds
             time.sleep(LOOK_SECONDS)
-            busy = LOOK_SECONDS - (machine.idle_seconds() - idle), machine.disk_use(folder).busy_seconds - disk
+            busy = LOOK_SECONDS - (machine.idle_seconds() - idle), machine.disk_use(disks).busy_seconds - disk
             if max(busy) < QUIET_SHARE * LOOK_SECONDS:
                 break
-        if steady and self.factor >= 1 and not machine.wait_for_steady_disk(folder, STEADY_SECONDS_MAX):
+        if steady and self.factor >= 1 and not machine.wait_for_steady_disk(disks[0], STEADY_SECONDS_MAX):
             print("warning: the idle disk keeps stalling, which adds to the latencies", file=sys.stderr)
 
 

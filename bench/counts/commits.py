@@ -4,10 +4,10 @@ import sys
 from collections.abc import Iterator
 from statistics import harmonic_mean
 
-from capped_disk import capped_disk, is_available
+from capped_disk import Volume, capped_disk, is_available
 from counting import Count, chronik, evict, load, metric, started
 
-CAP_MB_PER_SECOND = 125
+VOLUME = Volume()
 OLD = {"records": 60_000, "size": 10_000}
 # Few of the old records stay in the broker's memory.
 SETTINGS = {"storage.memory-max-bytes": 32 << 20}
@@ -20,7 +20,7 @@ def measure() -> Iterator[Count]:
     if not is_available():
         print("left out: the capped disk needs root, FUSE and loop devices", file=sys.stderr)
         return
-    with capped_disk(CAP_MB_PER_SECOND) as disk, chronik(brokers=1, parent=disk, broker=SETTINGS) as cluster:
+    with capped_disk(VOLUME) as disk, chronik(brokers=1, parent=disk, broker=SETTINGS) as cluster:
         load(cluster, "create", "old", partitions=12, replicas=1)
         load(cluster, "create", "new", partitions=1, replicas=1)
         load(cluster, "records", "old", partitions=12, read=False, **OLD)
@@ -37,5 +37,6 @@ def measure() -> Iterator[Count]:
         yield Count("p99 beside the consumer, ms", beside["ack_p99_ms"])
         yield Count("longest commit beside the consumer, ms", beside["ack_max_ms"])
         yield Count("factor between the two p99", beside["ack_p99_ms"] / alone, at_most=3)
-        yield Count("the consumer's percent of the cap", 100 * harmonic_mean(reads) / CAP_MB_PER_SECOND, at_least=70)
+        share = harmonic_mean(reads) / VOLUME.mb_per_second
+        yield Count("the consumer's percent of the cap", 100 * share, at_least=70)
         yield Count("cuts of the budget", metric(cluster, "broker", "chronik_broker_disk_budget_cuts_total"))
