@@ -3,31 +3,39 @@
 //! Invariant: a request that changes something is sent to the next controller only if the previous one certainly did
 //! not process it. An address that a cluster has named gets requests only once it has shown that cluster's id.
 
+mod error;
+mod url;
+
 use std::collections::HashSet;
-use std::fmt;
-use std::net::IpAddr;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chronik_rest_types::{Cluster, Identity, Problem};
+use chronik_rest_types::{Cluster, Identity};
 use chronik_security::secret::Secret;
 use reqwest::redirect::Policy;
-use reqwest::{ClientBuilder, Method, Response, StatusCode, Url};
+use reqwest::{ClientBuilder, Method, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::error::{
+    AttemptStage, REGISTRY_ROLE, has_problem_detail, nothing_was_sent, outcome_unknown,
+    plain_text_reason, refusal_error, root_cause, stage_of_error,
+};
+pub use self::error::{FailedAttempt, RestError};
+pub(crate) use self::error::{error_reason, has_status};
+pub(crate) use self::url::{
+    base_url, is_loopback, path_segment, strip_url_credentials, with_query,
+};
 use crate::discovery::RestUrlResolver;
 use crate::token::TokenSource;
 
 pub(crate) const WHOAMI: &str = "/v1/whoami";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The role of a schema registry outside the cluster.
-const REGISTRY_ROLE: &str = "registry";
 
 pub(crate) struct RestClient {
     http: reqwest::Client,
@@ -74,133 +82,6 @@ impl<T: DeserializeOwned> RestResponse<T> {
     pub fn from_document(document: Value) -> Result<Self, RestError> {
         let body = T::deserialize(&document).map_err(RestError::Unreadable)?;
         Ok(Self { body, document })
-    }
-}
-
-/// A controller that did not process a request, and why.
-#[derive(Debug)]
-pub struct FailedAttempt {
-    url: String,
-    cause: String,
-    stage: AttemptStage,
-}
-
-/// How far an attempt got.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum AttemptStage {
-    NotConnected,
-    /// The port is open, but TLS failed, or only one side uses it.
-    PortOpen,
-    OtherCluster,
-    ServerBusy,
-}
-
-/// Why a request failed, or has an unknown outcome.
-#[derive(Debug)]
-pub enum RestError {
-    /// A controller responded with an error: a problem document (RFC 9457) or anything else.
-    Refused {
-        status: StatusCode,
-        reason: String,
-        advice: &'static str,
-    },
-    /// The request succeeded, but the response does not fit its type.
-    Unreadable(serde_json::Error),
-    /// No controller processed the request, so nothing was changed.
-    NotProcessed {
-        role: &'static str,
-        attempts: Vec<FailedAttempt>,
-    },
-    /// The request was sent, but no response came.
-    OutcomeUnknown { url: String, cause: String },
-}
-
-impl fmt::Display for RestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused {
-                status,
-                reason,
-                advice,
-            } => write!(f, "{reason} ({}){advice}", status.as_u16()),
-            Self::Unreadable(error) => write!(
-                f,
-                "the request was accepted, but the answer cannot be read ({error}); is this a Chronik controller?"
-            ),
-            Self::NotProcessed { role, attempts } => {
-                write!(f, "no {role} processed the request:")?;
-                for FailedAttempt { url, cause, .. } in attempts {
-                    write!(f, " {url}: {cause};")?;
-                }
-                f.write_str(match attempts.iter().map(|attempt| attempt.stage).max() {
-                    Some(AttemptStage::ServerBusy) => " try again later",
-                    Some(AttemptStage::OtherCluster) => {
-                        " correct the gateway's advertised-rest, or give its address with --rest-url"
-                    }
-                    _ if *role == REGISTRY_ROLE => {
-                        " see --from (http:// or https://) and --from-ca-file"
-                    }
-                    Some(AttemptStage::PortOpen) => {
-                        " see --rest-url (http:// or https://), --ca-file and --profile"
-                    }
-                    _ => " is the cluster up? set its address with --rest-url or CHRONIK_REST_URL",
-                })
-            }
-            Self::OutcomeUnknown { url, cause } => write!(
-                f,
-                "{url} got the request but did not answer ({cause}); the change may or may not have \
-                 been made: check before you try again"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for RestError {}
-
-impl RestError {
-    /// Whether a server was reached, but could not take the request now.
-    pub(crate) fn is_busy(&self) -> bool {
-        matches!(self, Self::NotProcessed { attempts, .. }
-            if attempts.iter().any(|attempt| attempt.stage == AttemptStage::ServerBusy))
-    }
-
-    /// Whether the same read may succeed later.
-    pub(crate) fn is_transient(&self) -> bool {
-        match self {
-            Self::NotProcessed { .. } | Self::OutcomeUnknown { .. } => true,
-            Self::Refused { status, .. } => status.is_server_error(),
-            Self::Unreadable(_) => false,
-        }
-    }
-}
-
-/// What the user can do next, if the reason in the response does not say it.
-fn advice(path: &str, status: StatusCode) -> &'static str {
-    let explains_conflicts = [
-        "/v1/recovery/",
-        "/v1/cluster/upgrade",
-        "/v1/controllers/",
-        "/v1/users",
-        "/v1/group-roles",
-        "/v1/acls",
-        "/v1/quotas",
-        "/v1/mirror",
-    ]
-    .iter()
-    .any(|start| path.starts_with(start));
-    match status {
-        StatusCode::UNAUTHORIZED => {
-            "; the login comes from --profile, --login, CHRONIK_USER or a token"
-        }
-        StatusCode::NOT_FOUND if !path.contains("/records/") => {
-            "; the list command shows what exists"
-        }
-        StatusCode::CONFLICT if !explains_conflicts => {
-            "; the describe command shows the current state"
-        }
-        StatusCode::GATEWAY_TIMEOUT => "; check whether it was done before you try again",
-        StatusCode::TOO_MANY_REQUESTS => "; try again later, or request less at once",
-        _ => "",
     }
 }
 
@@ -330,7 +211,7 @@ impl RestClient {
 
     /// Whether the cluster is addressed on this machine.
     pub fn is_cluster_local(&self) -> bool {
-        self.urls.iter().any(|url| crate::rest::is_loopback(url))
+        self.urls.iter().any(|url| is_loopback(url))
     }
 
     /// Like `get`, without a type.
@@ -548,22 +429,6 @@ fn client_builder(
         .timeout(timeout))
 }
 
-fn stage_of_error(error: &reqwest::Error) -> AttemptStage {
-    let has_no_response = nothing_was_sent(error) || error.is_timeout();
-    if has_no_response && chronik_tls::explain_tls_error(error).is_none() {
-        AttemptStage::NotConnected
-    } else {
-        AttemptStage::PortOpen
-    }
-}
-
-fn outcome_unknown(base: &str, error: &reqwest::Error) -> RestError {
-    RestError::OutcomeUnknown {
-        url: strip_url_credentials(base),
-        cause: root_cause(error),
-    }
-}
-
 fn parse_response(
     base: &str,
     path: &str,
@@ -592,125 +457,10 @@ fn parse_response(
     serde_json::from_slice(bytes).map_err(|_| foreign("without JSON".to_owned()))
 }
 
-fn refusal_error(path: &str, status: StatusCode, bytes: &[u8]) -> RestError {
-    let reason = error_reason(status, bytes);
-    RestError::Refused {
-        status,
-        reason,
-        advice: advice(path, status),
-    }
-}
-
-/// Whether the body is a problem document with a detail, as each of Chronik's errors is.
-fn has_problem_detail(bytes: &[u8]) -> bool {
-    serde_json::from_slice::<Problem>(bytes).is_ok_and(|problem| !problem.detail.is_empty())
-}
-
-pub(crate) fn error_reason(status: StatusCode, bytes: &[u8]) -> String {
-    let problem = serde_json::from_slice::<Problem>(bytes).ok();
-    problem
-        .and_then(|problem| {
-            [problem.detail, problem.title]
-                .into_iter()
-                .find(|text| !text.is_empty())
-        })
-        .or_else(|| plain_text_reason(bytes))
-        .unwrap_or_else(|| {
-            status
-                .canonical_reason()
-                .unwrap_or("no reason given")
-                .to_lowercase()
-        })
-}
-
-/// A port that requires TLS says so in one line of text, as do many proxies.
-fn plain_text_reason(bytes: &[u8]) -> Option<String> {
-    let text = str::from_utf8(bytes).ok()?.trim();
-    let is_line = (1..200).contains(&text.len()) && !text.contains(['\n', '<', '{']);
-    is_line.then(|| text.to_owned())
-}
-
-fn nothing_was_sent(error: &reqwest::Error) -> bool {
-    error.is_connect() || error.is_builder()
-}
-
-/// The innermost cause. All outer levels of a reqwest error only repeat the URL.
-fn root_cause(error: &reqwest::Error) -> String {
-    if error.is_timeout() {
-        return "no answer within the timeout".to_owned();
-    }
-    if let Some(why) = chronik_tls::explain_tls_error(error) {
-        return why;
-    }
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
-}
-
-/// Accepts `host:port` as `scheme://host:port`, and ignores a slash at the end.
-pub(crate) fn base_url(url: &str, scheme: &str) -> String {
-    let url = url.trim().trim_end_matches('/');
-    if url.contains("://") {
-        url.to_owned()
-    } else {
-        format!("{scheme}://{url}")
-    }
-}
-
-/// A URL as messages show it. A user name and password in it are sent, but never printed.
-pub(crate) fn strip_url_credentials(url: &str) -> String {
-    match (url.split_once("://"), url.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, address))) => format!("{scheme}://{address}"),
-        _ => url.to_owned(),
-    }
-}
-
 pub(crate) fn to_json(value: &impl Serialize) -> Value {
     serde_json::to_value(value).expect("the API's types are plain data")
-}
-
-/// Appends the parameters of `query` that are set.
-pub(crate) fn with_query(path: &str, query: &impl Serialize) -> String {
-    let mut url = path.to_owned();
-    for (name, value) in to_json(query).as_object().into_iter().flatten() {
-        let value = match value {
-            Value::Null => continue,
-            Value::String(text) => path_segment(text),
-            other => other.to_string(),
-        };
-        let separator = if url.contains('?') { '&' } else { '?' };
-        url += &format!("{separator}{name}={value}");
-    }
-    url
-}
-
-pub(crate) fn has_status<T>(outcome: &Result<T, RestError>, expected: StatusCode) -> bool {
-    matches!(outcome, Err(RestError::Refused { status, .. }) if *status == expected)
-}
-
-/// Escapes `text` for use as one segment of a URL path.
-pub(crate) fn path_segment(text: &str) -> String {
-    let mut segment = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' => {
-                segment.push(char::from(byte));
-            }
-            _ => segment.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    segment
 }
 
 #[cfg(test)]
 #[path = "rest_test.rs"]
 mod tests;
-
-pub(crate) fn is_loopback(url: &str) -> bool {
-    let url = Url::parse(url).ok();
-    let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost" || address.is_ok_and(|address| address.to_canonical().is_loopback())
-}

@@ -1,4 +1,4 @@
-//! Tests of `rest`, against servers that answer one canned response per connection.
+//! Tests of `rest`, against servers that send one canned response per connection.
 
 use chronik_rest_types::CancelReassignmentsQuery;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
