@@ -190,12 +190,12 @@ impl RunningBroker {
     /// Runs until `stop` is cancelled, then shuts down cleanly. If something fails, it stops at once with an error.
     pub async fn run_until(self, stop: CancellationToken) -> anyhow::Result<()> {
         let coordinator_resources = self.coordinator_resources.clone();
-        let outcome = self.serve_until(stop).await;
+        let outcome = self.serve_until_stop_or_failure(stop).await;
         coordinator_resources.close().await;
         outcome
     }
 
-    async fn serve_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
+    async fn serve_until_stop_or_failure(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         let (failed, cloned) = (
             self.storage.wait_for_failure(),
             self.client.clone_detection_token(),
@@ -222,7 +222,8 @@ impl RunningBroker {
                 anyhow::bail!("the cluster is at level {level}, which needs a later release")
             }
             _ = cloned => {
-                // Both would lead the partitions that have one replica, and acknowledge different records.
+                // This broker and its clone would both lead the partitions that have one replica, and acknowledge
+                // different records.
                 self.abort();
                 Err(chronik_broker_replication::disk::folder_owner::mark_cloned(&self.data_dir, self.broker_id))
             }

@@ -33,7 +33,7 @@ use crate::command::mirror::MirrorCommand;
 pub enum Command {
     /// Every new leader proposes this first.
     BecomeLeader(BecomeLeader),
-    /// Records where a member is now.
+    /// Records a controller's current address.
     LocateController {
         controller: Controller,
         ip: Option<IpAddr>,
@@ -123,7 +123,7 @@ pub struct BecomeLeader {
     /// Takes effect only if the cluster has no id yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<ClusterFounding>,
-    /// A random name for the revisions that this leader gives out.
+    /// A random id of this leadership. It identifies the metadata revisions that this leader creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leadership: Option<Uuid>,
 }

@@ -84,7 +84,7 @@ pub fn next_configs_from_source(
 /// The retention stays as it is, since it has no effect without `delete`. A compacted copy stays compacted with an
 /// endless lag, because that policy also gives it a backup, and decides how it is compared with its source.
 pub fn with_deletions_paused(mut configs: ConfigValues) -> ConfigValues {
-    let compacts = config::tier::is_compacted(&configs);
+    let compacts = config::tier::is_compacted_and_not_tiered(&configs);
     let policy = if compacts { "compact" } else { "" };
     configs.insert(config::CLEANUP_POLICY.to_owned(), policy.to_owned());
     let [min, max] = COMPACTION_LAGS.map(|name| config::effective_number(&configs, name));

@@ -16,7 +16,9 @@ use chronik_tier::repair::{
 use chronik_tier::{Bucket, inventory};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::TopicId;
-use chronik_types::topic_config::tier::{TopicTierConfig, is_backed_up, is_compacted};
+use chronik_types::topic_config::tier::{
+    TopicTierConfig, is_backed_up, is_compacted_and_not_tiered,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::backup::{self, ClusterBackup};
@@ -260,7 +262,7 @@ impl BucketRepairPlan {
         }
         let saved = backups.iter().find_map(|backup| {
             let topic = backup.topic_with_retention(backup.writable_topic(topic_id)?);
-            Some((backup.owner(), is_compacted(&topic.configs)))
+            Some((backup.owner(), is_compacted_and_not_tiered(&topic.configs)))
         });
         let (owner, compacted) =
             saved.unwrap_or_else(|| (OwnerCluster::from_image(&controller.image()), false));

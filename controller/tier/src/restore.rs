@@ -17,7 +17,9 @@ use chronik_tier::repair::list_segments;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
-use chronik_types::topic_config::tier::{TopicMountMode, TopicTierConfig, is_compacted};
+use chronik_types::topic_config::tier::{
+    TopicMountMode, TopicTierConfig, is_compacted_and_not_tiered,
+};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use tonic::Status;
 use uuid::Uuid;
@@ -244,7 +246,7 @@ impl RestorePlanner<'_> {
         stored: &TopicManifests,
     ) -> Result<bool, AdminRefusal> {
         let tier = TopicTierConfig::new(&topic.configs);
-        if is_compacted(&self.backup.topic_with_retention(topic).configs) {
+        if is_compacted_and_not_tiered(&self.backup.topic_with_retention(topic).configs) {
             let is_backed_up = self.was_topic_uploaded(topic.topic_id)
                 || stored.manifests.values().any(|one| one.is_compacted);
             if is_backed_up {

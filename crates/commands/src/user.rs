@@ -211,7 +211,7 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
             }
             Ok(())
         }
-        UserCommand::Logout { access, name } => log_out(&access, &name).await,
+        UserCommand::Logout { access, name } => revoke_sessions_and_tokens(&access, &name).await,
         UserCommand::GroupRoles { reading } => {
             get_and_print(&reading, GROUP_ROLES, |all: &GroupRoles| {
                 render_table(GROUP_COLUMNS, &all.groups)
@@ -229,7 +229,7 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn log_out(access: &AccessFlags, name: &str) -> anyhow::Result<()> {
+async fn revoke_sessions_and_tokens(access: &AccessFlags, name: &str) -> anyhow::Result<()> {
     let sessions = format!("{}/sessions", user_path(name));
     let response = rest_client(access)?
         .send_without_body::<()>(Method::DELETE, &sessions)

@@ -37,7 +37,7 @@ pub struct EvictableConnections {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ConnectionGroup {
+struct AddressAndSize {
     source: IpAddr,
     size_bytes: usize,
 }
@@ -45,7 +45,7 @@ struct ConnectionGroup {
 struct SlotTable {
     next_number: u64,
     /// The connections of each group, oldest first.
-    by_group: BTreeMap<ConnectionGroup, BTreeMap<u64, CancellationToken>>,
+    by_group: BTreeMap<AddressAndSize, BTreeMap<u64, CancellationToken>>,
     /// The sum of the sizes.
     memory: PoolReservation,
 }
@@ -54,7 +54,7 @@ struct SlotTable {
 pub struct ConnectionSlot {
     slots: Arc<Mutex<SlotTable>>,
     number: u64,
-    group: ConnectionGroup,
+    group: AddressAndSize,
 }
 
 impl Default for EvictableConnections {
@@ -90,7 +90,7 @@ impl EvictableConnections {
         let mut slots = self.slots.lock();
         let number = slots.next_number;
         slots.next_number += 1;
-        let group = ConnectionGroup {
+        let group = AddressAndSize {
             source: self.source,
             size_bytes: SLOT_BYTES,
         };
@@ -104,7 +104,7 @@ impl EvictableConnections {
 }
 
 impl SlotTable {
-    fn insert(&mut self, group: ConnectionGroup, number: u64, close: CancellationToken) {
+    fn insert(&mut self, group: AddressAndSize, number: u64, close: CancellationToken) {
         self.by_group
             .entry(group)
             .or_default()
@@ -122,7 +122,7 @@ impl SlotTable {
     }
 
     /// Returns `None` if the connection has been evicted.
-    fn remove(&mut self, group: ConnectionGroup, number: u64) -> Option<CancellationToken> {
+    fn remove(&mut self, group: AddressAndSize, number: u64) -> Option<CancellationToken> {
         let all = self.by_group.get_mut(&group)?;
         let close = all.remove(&number)?;
         if all.is_empty() {
@@ -134,8 +134,9 @@ impl SlotTable {
 }
 
 impl ConnectionSlot {
-    /// Counts `bytes` on top of the least size from now on. Returns whether the size has changed.
-    pub fn set_extra_bytes(&mut self, bytes: usize) -> bool {
+    /// Sets the size to `SLOT_BYTES` plus `bytes`, rounded down to whole slots. That may evict connections, including
+    /// this one. Returns whether the size has changed.
+    pub fn resize_and_evict(&mut self, bytes: usize) -> bool {
         let before = self.group;
         self.group.size_bytes = (1 + bytes / SLOT_BYTES) * SLOT_BYTES;
         if self.group != before {
@@ -186,7 +187,7 @@ mod tests {
         let all = Vec::from_iter(sizes.iter().map(|size| {
             let close = CancellationToken::new();
             let mut place = silent.add(&close);
-            place.set_extra_bytes((size - 1) * SLOT_BYTES);
+            place.resize_and_evict((size - 1) * SLOT_BYTES);
             assert!(pool.used_bytes() <= pool.size_bytes());
             (close, place)
         }));

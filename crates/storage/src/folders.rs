@@ -11,7 +11,7 @@ use crate::config::StorageConfig;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::space::{DiskSpaceMonitor, FreeSpace};
-use crate::wal::WalProgress;
+use crate::wal::DiskProgress;
 use crate::wal::owner::OWNER_FILE;
 
 /// The folders of one storage. Cheap to clone.
@@ -27,7 +27,7 @@ pub struct StorageFolder {
     disk: Arc<dyn Disk>,
     /// A file that the folder always has.
     sentinel_file: PathBuf,
-    /// A file for trying out the disk, if commits do not show that it works.
+    /// The file that probes write. Only a data folder without the WAL has one, because no commit tests its disk.
     probe_file: Option<PathBuf>,
     space: DiskSpaceMonitor,
     is_missing: AtomicBool,
@@ -86,8 +86,9 @@ impl StorageFolders {
         })
     }
 
-    /// The space of the data folder, which a compaction may use while it is full. It cannot free a folder of the WAL.
-    pub(crate) fn space_for_compaction(&self) -> Result<&DiskSpaceMonitor, StorageError> {
+    /// Returns the data folder's space monitor, even if that folder is full. Fails if a folder is missing, or if a
+    /// separate WAL folder is full, because compaction frees nothing there.
+    pub(crate) fn check_space_for_compaction(&self) -> Result<&DiskSpaceMonitor, StorageError> {
         if let Some(wal) = &self.wal {
             wal.space_if_present()?.check_space(0)?;
         }
@@ -122,7 +123,7 @@ impl StorageFolder {
         self.is_stuck.load(Ordering::Relaxed)
     }
 
-    /// Records what the owner of the storage has concluded from its progress.
+    /// The broker's stall detection sets this while the folder is missing or its writes hang.
     pub fn set_stuck(&self, is_stuck: bool) {
         self.is_stuck.store(is_stuck, Ordering::Relaxed);
     }
@@ -143,16 +144,16 @@ impl StorageFolder {
         if let Some(scratch) = self.probe_file.as_ref().filter(|_| writes && !is_missing)
             && let Err(error) = self.write_probe_file(scratch)
         {
-            // Only its time matters. Writes of records report their own errors.
+            // The probe only detects a hang. Writes of records report their own errors.
             tracing::debug!(%error, "cannot probe the disk of the data folder");
         }
         self.probe_steps.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Two readings show whether a probe hangs.
-    pub fn probe_progress(&self) -> WalProgress {
+    pub fn probe_progress(&self) -> DiskProgress {
         let steps = self.probe_steps.load(Ordering::Relaxed);
-        WalProgress {
+        DiskProgress {
             oldest_write: steps,
             has_work: steps % 2 == 1,
         }

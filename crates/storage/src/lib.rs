@@ -79,4 +79,4 @@ pub use throttle::ThreadPriority;
 pub use transfer::{
     DecoderStep, EntryDecoder, LogCopyInstaller, RequestedSegment, SegmentRebuild, SegmentSource,
 };
-pub use wal::{WalProgress, WriteBatch};
+pub use wal::{DiskProgress, WriteBatch};

@@ -41,7 +41,7 @@ use crate::transfer::{LogCopyInstaller, remove_leftover_copy};
 use crate::unfinished::UnfinishedFilesRegistry;
 use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
-use crate::wal::{SegmentPrewriter, WalFiles, WalProgress, WalQueue, WalRecord};
+use crate::wal::{DiskProgress, SegmentPrewriter, WalFiles, WalQueue, WalRecord};
 
 /// How many logs are flushed at once. A flush only copies to the page cache, so each also needs a core.
 const FLUSH_THREADS_MAX: usize = 4;
@@ -170,7 +170,7 @@ impl Storage {
     }
 
     /// Progress of the WAL. Two readings show whether it has stalled in between.
-    pub fn wal_progress(&self) -> WalProgress {
+    pub fn wal_progress(&self) -> DiskProgress {
         self.inner.core.wal.progress()
     }
 

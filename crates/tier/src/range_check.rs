@@ -1,7 +1,7 @@
 //! Makes sure that the objects of some offsets are in the bucket, before a replica deletes its copy of them.
 //!
 //! Invariant: an offset counts as present only if its page and its index could be decoded, and the last byte of its
-//! segment could be read. That read also fails for an archived object, which a listing would show.
+//! segment could be read. A listing is not enough, because it also shows archived objects, which cannot be read.
 
 use std::ops::Range;
 

@@ -67,7 +67,8 @@ pub fn widened_type(column: &PrimitiveType, scalar: ScalarType) -> Option<Primit
     }
 }
 
-/// False for the types that only other engines create. A required child could not stay null.
+/// False for the types that only other engines create. It is also false if a nested field other than a map key is
+/// required, because the writer may have to leave that field null.
 pub fn is_writable_type(ty: &Type) -> bool {
     match ty {
         Type::Primitive(ty) => !matches!(

@@ -120,7 +120,7 @@ impl TransactionsService {
         if self.is_request_late(wire.arrived_ms) {
             return Err(TransactionError::Late);
         }
-        coordinator.add_partitions(request, marked).await
+        coordinator.add_or_verify_partitions(request, marked).await
     }
 
     async fn try_end_transaction(

@@ -37,8 +37,8 @@ impl FileSystems {
     /// Logs a warning for each folder on a file system that is not supported.
     pub fn detect_and_warn(data_dir: &Path, wal_dir: Option<&Path>) -> FileSystems {
         FileSystems {
-            data: detect_file_system(data_dir),
-            wal: wal_dir.and_then(detect_file_system),
+            data: detect_and_warn_if_unsupported(data_dir),
+            wal: wal_dir.and_then(detect_and_warn_if_unsupported),
         }
     }
 }
@@ -49,7 +49,7 @@ pub fn unsupported_reason(name: &str) -> Option<&'static str> {
     known.map_or(Some(NOT_TESTED), |(_, risk)| *risk)
 }
 
-fn detect_file_system(path: &Path) -> Option<String> {
+fn detect_and_warn_if_unsupported(path: &Path) -> Option<String> {
     let folder = path.display();
     // A new folder will be on the file system of its parent.
     let existing = path.ancestors().find(|folder| folder.exists());
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn a_new_folder_is_on_the_file_system_of_its_parent() {
         assert_eq!(
-            detect_file_system(Path::new("/dev/shm/not/there")).as_deref(),
+            detect_and_warn_if_unsupported(Path::new("/dev/shm/not/there")).as_deref(),
             Some("tmpfs")
         );
     }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use chronik_storage::{Storage, StorageFolders, WalProgress};
+use chronik_storage::{DiskProgress, Storage, StorageFolders};
 use futures::future::BoxFuture;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
@@ -104,7 +104,7 @@ impl DiskWatch {
 /// What the checks have found so far.
 struct StallDetector {
     stuck_after: Duration,
-    progress: WalProgress,
+    progress: DiskProgress,
     checked_at: Instant,
     /// When the WAL was last seen to make progress or to be idle.
     progressed_at: Instant,
@@ -114,7 +114,7 @@ struct StallDetector {
 }
 
 impl StallDetector {
-    fn new(progress: WalProgress, stuck_after: Duration, now: Instant) -> Self {
+    fn new(progress: DiskProgress, stuck_after: Duration, now: Instant) -> Self {
         Self {
             stuck_after,
             progress,
@@ -129,7 +129,7 @@ impl StallDetector {
         (self.stuck_after / 10).min(CHECK_INTERVAL_MAX)
     }
 
-    fn detect_stall(&mut self, progress: WalProgress, now: Instant) -> bool {
+    fn detect_stall(&mut self, progress: DiskProgress, now: Instant) -> bool {
         // After a long gap the process was stopped, so the time in between does not count.
         let gap = (self.interval() * 4).max(GAP_MIN);
         let was_stopped = now.saturating_duration_since(self.checked_at) > gap;

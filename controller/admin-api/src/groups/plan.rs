@@ -54,7 +54,7 @@ impl OffsetResetTarget {
                 _ => Self::Current,
             });
         let offsets = body.offsets.iter().flatten().map(|one| one.offset);
-        // Elsewhere -1 means the end, but here it would be moved to the start.
+        // In ListOffsets, -1 means the log end, but here it would be clamped to the log start.
         if offsets
             .chain(body.to_offset)
             .chain(body.to_time_ms)

@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn: adds partitions to a producer's transaction, or checks whether they are in it.
 //!
-//! Invariant: a partition is confirmed only when the committed log shows or covers it as part of the open transaction,
-//! and the previous transaction has all its markers.
+//! Invariant: a partition is confirmed only when a replay of the committed log would put it in the open transaction,
+//! and all markers of the previous transaction are written.
 
 use chronik_storage::producer_state::EPOCH_PER_TRANSACTION;
 use chronik_types::cluster_level::ClusterLevel;
@@ -40,7 +40,7 @@ impl AddPartitionsCommand {
 impl TransactionTable {
     /// Responds with the partitions that are not in the transaction. There are none unless the request is only a check.
     /// The caller has to hold that response back until `wait_for_previous_markers` is over.
-    pub(super) fn add_partitions(
+    pub(super) fn add_or_verify_partitions(
         &mut self,
         request: &AddPartitionsCommand,
         level: ClusterLevel,
@@ -57,7 +57,7 @@ impl TransactionTable {
             && known.may_overlap_next_transaction()
             && known.producer == request.producer;
         let has_to_wait = known.status.is_ending() && !overlaps;
-        // A producer gets its next id before the record has it, so no mismatch is final while a transaction ends.
+        // A producer gets its next id before that id is logged. So while a transaction ends, a mismatch is retriable.
         if has_to_wait && !request.verify_only {
             return refuse(TransactionError::Concurrent);
         }
@@ -94,7 +94,8 @@ impl TransactionTable {
         next.image_revision = next.image_revision.max(request.image_revision);
         let record = transaction_record(id, Some(&next));
         let (size_bytes, max_bytes) = (record.size_bytes_max(), RECORD_MAX_BYTES);
-        // The partitions that the record covers may double its size. It may fit once the previous one is complete.
+        // A replay adds the previous transaction's partitions, which may double the record's size. A retry may fit once
+        // that transaction is complete.
         if next.previous.is_some() && size_bytes > max_bytes / 2 {
             return refuse(TransactionError::Concurrent);
         }

@@ -77,7 +77,7 @@ impl TransactionCoordinator {
     /// Responds with the partitions that are not in the transaction. With `marked`, it first completes the previous
     /// transaction, in the same round of the log. A transaction that begins while the previous one ends is stored at
     /// once, and the response waits a short time for the markers.
-    pub async fn add_partitions(
+    pub async fn add_or_verify_partitions(
         &self,
         request: AddPartitionsCommand,
         marked: Option<MarkersWritten>,
@@ -92,7 +92,7 @@ impl TransactionCoordinator {
                 step.write(table, complete)?;
             }
             let CoordinatorDecision { records, response } =
-                table.add_partitions(&request, level, now_ms);
+                table.add_or_verify_partitions(&request, level, now_ms);
             step.write(table, records)?;
             let id = &request.transactional_id;
             let response = response.map(|missing| (missing, table.wait_for_previous_markers(id)));

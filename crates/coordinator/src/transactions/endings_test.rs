@@ -190,7 +190,7 @@ impl Node {
             version: 2,
             image_revision: 1,
         };
-        within(self.get().add_partitions(request, None)).await
+        within(self.get().add_or_verify_partitions(request, None)).await
     }
 
     /// Commits the first transaction, and waits for its markers as the next one would.
@@ -310,7 +310,11 @@ async fn the_next_transaction_completes_the_one_before_it() {
         version: 2,
         image_revision: 1,
     };
-    let added = within(node.get().add_partitions(request.clone(), Some(marked))).await;
+    let added = within(
+        node.get()
+            .add_or_verify_partitions(request.clone(), Some(marked)),
+    )
+    .await;
     assert_eq!(added, Ok(TransactionPartitions::new()));
     let next = node.fail_over(2, &leaders).await;
     let described = within(next.get().describe(ID)).await.unwrap();
@@ -445,7 +449,7 @@ async fn a_topic_that_restored_controllers_forgot_gets_its_markers_when_it_is_ba
         version: 2,
         image_revision: 9,
     };
-    within(node.get().add_partitions(after_restore, None))
+    within(node.get().add_or_verify_partitions(after_restore, None))
         .await
         .unwrap();
     assert_eq!(node.commit().await, Ok(second()));

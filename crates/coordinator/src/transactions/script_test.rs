@@ -108,7 +108,7 @@ impl Script {
                 };
                 let level = self.level;
                 let response = self.decide(
-                    |table, now| table.add_partitions(&request, level, now),
+                    |table, now| table.add_or_verify_partitions(&request, level, now),
                     show,
                 );
                 match response == "ok" && self.table.wait_for_previous_markers(id).is_some() {

@@ -341,7 +341,7 @@ fn invalid_requests_are_refused() {
         };
         let show = |_| "ok".to_owned();
         script.decide(
-            |table, now| table.add_partitions(&request, ClusterLevel::TOP, now),
+            |table, now| table.add_or_verify_partitions(&request, ClusterLevel::TOP, now),
             show,
         )
     };

@@ -141,7 +141,7 @@ impl ActivityState {
         let bytes = self.kept_bytes + of_requests;
         self.slot
             .as_mut()
-            .is_some_and(|slot| slot.set_extra_bytes(bytes))
+            .is_some_and(|slot| slot.resize_and_evict(bytes))
     }
 
     fn reset_request_bytes(&mut self) {

@@ -62,7 +62,7 @@ impl<'a> CompactionJob<'a> {
         log: &'a SharedLog,
         throttle: &'a dyn Fn(u64) -> ControlFlow<()>,
     ) -> Result<Self, StorageError> {
-        let space = log.core.folders.space_for_compaction()?;
+        let space = log.core.folders.check_space_for_compaction()?;
         let available_bytes = space.query_available_bytes();
         if available_bytes == 0 {
             let reserve_bytes = space.cached_space().reserve_bytes;

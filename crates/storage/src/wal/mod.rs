@@ -27,5 +27,5 @@ pub mod writer;
 pub use end::WalEndFile;
 pub use files::{WalFile, WalFiles};
 pub use prewrite::{PrewriteRequest, SegmentPrewriter};
-pub use queue::{WalProgress, WalQueue, WalWriteCallback, WalWriteReceipt, WriteBatch};
+pub use queue::{DiskProgress, WalQueue, WalWriteCallback, WalWriteReceipt, WriteBatch};
 pub use record::{DecodedWalRecord, PrewriteReference, WalOperation, WalRecord};

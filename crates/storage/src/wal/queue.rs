@@ -30,9 +30,9 @@ pub struct WalWriteReceipt {
     pub is_prewritten: bool,
 }
 
-/// Shows whether the WAL makes progress.
+/// Shows whether the writes of the WAL, or the probes of a data folder, make progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WalProgress {
+pub struct DiskProgress {
     /// Number of the oldest group commit or prewrite that has not ended. It stays the same while one of them hangs.
     pub oldest_write: u64,
     /// Records are being written or queued, and the WAL does not wait for disk space.
@@ -231,7 +231,7 @@ impl WalQueue {
         self.state.lock().waits_for_space = waits;
     }
 
-    pub fn progress(&self) -> WalProgress {
+    pub fn progress(&self) -> DiskProgress {
         let state = self.state.lock();
         let oldest = state
             .prewriting
@@ -239,7 +239,7 @@ impl WalQueue {
             .copied()
             .chain(state.committing)
             .min();
-        WalProgress {
+        DiskProgress {
             oldest_write: oldest.unwrap_or(state.next_write),
             has_work: !state.waits_for_space && (oldest.is_some() || !state.pipeline.is_empty()),
         }

@@ -31,7 +31,7 @@ pub struct TopicTierConfig {
     pub mount: Option<TopicMountMode>,
 }
 
-/// How a cluster has a topic whose first records another cluster has uploaded.
+/// How this cluster has mounted a topic that another cluster uploaded to the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicMountMode {
     /// It follows the other cluster's uploads, and never writes to the bucket.
@@ -80,7 +80,7 @@ impl TopicTierConfig {
 }
 
 /// Whether a topic with these configs, defaults included, is compacted. Its replicas then keep all its records.
-pub fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
+pub fn is_compacted_and_not_tiered(configs: &BTreeMap<String, String>) -> bool {
     has_cleanup_policy(configs, "compact")
         && effective_value(configs, REMOTE_STORAGE_ENABLE) != "true"
 }
@@ -88,7 +88,7 @@ pub fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
 /// Whether the topic has a backup in the bucket, if the cluster has one. `remote.log.copy.disable` pauses it.
 pub fn is_backed_up(image: &ClusterImage, topic: &Topic) -> bool {
     !topic.is_internal()
-        && is_compacted(&image.configs_with_defaults(topic, None))
+        && is_compacted_and_not_tiered(&image.configs_with_defaults(topic, None))
         && image.level() >= ClusterLevel::V0_2
 }
 

@@ -156,7 +156,7 @@ impl RequestFrameReader {
             && self.buffer.len() > LARGE_LOGIN_BYTES
         {
             let slot = slot.get_or_insert_with(|| registry.add(close));
-            slot.set_extra_bytes(self.buffer.capacity());
+            slot.resize_and_evict(self.buffer.capacity());
             // The connections that this one has evicted free their memory only when their tasks run.
             yield_now().await;
         }

@@ -6,7 +6,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::coordinator::group_coordinator_partition;
 use super::transaction_coordinator::{
-    TRANSACTION_VERSION_EXPLICIT_ADD, add_partitions, check_transactions_supported,
+    TRANSACTION_VERSION_EXPLICIT_ADD, add_or_verify_partitions, check_transactions_supported,
     fenced_error_for_version,
 };
 use crate::error::ErrorCode;
@@ -50,6 +50,6 @@ async fn add_offsets_partition(
         transaction_version: TRANSACTION_VERSION_EXPLICIT_ADD,
         ..Default::default()
     };
-    add_partitions(services, &snapshot, &request, context.arrived).await?;
+    add_or_verify_partitions(services, &snapshot, &request, context.arrived).await?;
     Ok(())
 }

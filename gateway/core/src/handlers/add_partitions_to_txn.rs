@@ -10,7 +10,7 @@ use chronik_security::acl::CLUSTER;
 
 use super::resolve;
 use super::transaction_coordinator::{
-    TRANSACTION_VERSION_EPOCH_BUMP, TRANSACTION_VERSION_EXPLICIT_ADD, add_partitions,
+    TRANSACTION_VERSION_EPOCH_BUMP, TRANSACTION_VERSION_EXPLICIT_ADD, add_or_verify_partitions,
     check_transactions_supported, fenced_error_for_version,
 };
 use crate::authorization::needs::add_partitions_to_txn::{
@@ -158,7 +158,8 @@ async fn send_to_coordinator(
         },
         ..Default::default()
     };
-    let missing = add_partitions(&context.services, snapshot, &request, context.arrived).await?;
+    let missing =
+        add_or_verify_partitions(&context.services, snapshot, &request, context.arrived).await?;
     let partitions = |topic: v1::TopicPartitions| {
         let name = topic.topic;
         let partitions = topic.partitions.into_iter();

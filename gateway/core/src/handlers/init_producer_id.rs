@@ -69,7 +69,7 @@ async fn init_transactional(
 ) -> Result<v1::ProducerResponse, ErrorCode> {
     check_transactions_supported(&context.services.cache.load().image)?;
     let level = context.services.cache.load().image.level();
-    // Also before `finalize`, from which on topics of mirrors refuse the old id.
+    // Replace an old id even before `finalize`. After it, mirror topics reject ids that are not unique across clusters.
     let gets_unique = level >= ClusterLevel::V0_3 || context.services.producer_ids.has_unique_id();
     let can_renew = request.producer_id == NO_ID && gets_unique;
     match init_at_coordinator(context, request, NO_ID).await {

@@ -195,7 +195,7 @@ where
 /// A commit gets its response before its markers are written, so the next transaction of a busy producer always finds
 /// the previous one incomplete. The gateway asks again, because clients would wait 20 ms or more before they do. The
 /// coordinator may have stored the partitions before it returned that error. No copy of the request is under way then.
-pub async fn add_partitions(
+pub async fn add_or_verify_partitions(
     services: &GatewayServices,
     snapshot: &CachedMetadata,
     request: &v1::AddPartitionsRequest,
@@ -279,7 +279,7 @@ pub async fn confirm_partitions(
     // A partition can be added late, because the epoch ends with the transaction. Else a request that had to wait for a
     // busy broker would be refused.
     let arrived = if adds { Instant::now() } else { arrived };
-    match add_partitions(services, snapshot, &request, arrived).await {
+    match add_or_verify_partitions(services, snapshot, &request, arrived).await {
         // Clients do not expect the newer error here.
         Err(ErrorCode::ProducerFenced) => Err(ErrorCode::InvalidProducerEpoch),
         outcome => outcome,

@@ -18,7 +18,7 @@ pub struct RouteChanges {
     revision: u64,
 }
 
-/// How far one reader has read. With `None`, the list cannot show what has changed for that reader.
+/// How far one reader has read. `None` means that the reader must check all its partitions.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RouteChangeCursor(Option<u64>);
 

@@ -18,12 +18,13 @@ use super::admission::BatchOrigin;
 use super::queue::{QueuedItem, RequiredAcks};
 use crate::replica::error::AppendError;
 
-/// A smaller batch is copied. That is cheap, and its buffer may be a far larger one, which the log would not count.
+/// Smaller batches are copied. That is cheap, and releases a buffer that may be much larger than what the log counts as
+/// its memory.
 const IN_PLACE_BYTES_MIN: usize = 64 * 1024;
 
 /// How far an entry has come in the leader's own log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EntryStage {
+pub enum LocalAppendStage {
     Proposed,
     Appended,
     Durable,
@@ -40,9 +41,9 @@ struct InFlightState {
     items: Vec<QueuedItem>,
     base_offset: Option<Offset>,
     index: Option<u64>,
-    stage: EntryStage,
+    stage: LocalAppendStage,
     /// Woken at this stage.
-    sequencer_waker: Option<(EntryStage, Waker)>,
+    sequencer_waker: Option<(LocalAppendStage, Waker)>,
 }
 
 impl InFlightEntry {
@@ -51,7 +52,7 @@ impl InFlightEntry {
             items,
             base_offset: None,
             index: None,
-            stage: EntryStage::Proposed,
+            stage: LocalAppendStage::Proposed,
             sequencer_waker: None,
         };
         InFlightEntry {
@@ -109,7 +110,7 @@ impl InFlightEntry {
             .for_each(QueuedItem::drop_records);
     }
 
-    pub fn poll_stage(&self, context: &mut Context<'_>, target: EntryStage) -> Poll<()> {
+    pub fn poll_stage(&self, context: &mut Context<'_>, target: LocalAppendStage) -> Poll<()> {
         let mut state = self.lock();
         if state.stage >= target {
             return Poll::Ready(());
@@ -118,7 +119,7 @@ impl InFlightEntry {
         Poll::Pending
     }
 
-    fn advance_to(&self, stage: EntryStage) {
+    fn advance_to(&self, stage: LocalAppendStage) {
         let mut state = self.lock();
         state.stage = stage;
         let due = state
@@ -152,15 +153,15 @@ impl InFlightEntry {
 pub struct ProposalListener(pub(in crate::replica) Arc<InFlightEntry>);
 
 impl ProposalListener {
-    /// Called when the entry gets its offset and index in the leader's log. Returns its bytes, which lack only offsets
-    /// and epoch.
+    /// Called when the entry gets its offset and index in the leader's log. Responds to the items with acks=0. Returns
+    /// the entry's bytes, in which the caller must set the offsets and the leader epoch.
     pub(in crate::replica) fn on_appended(&self, base_offset: Offset, index: u64) -> BytesMut {
         let mut state = self.0.lock();
         state.base_offset = Some(base_offset);
         state.index = Some(index);
         let bytes = build_entry_bytes(&mut state.items);
         for queued in &mut state.items {
-            // A mirror's records carry their share of its pool, which is kept until the commit.
+            // Mirrored records hold a reservation in the mirror's memory pool, so keep them until the commit.
             if !matches!(queued.admitted.origin, BatchOrigin::Mirror { .. }) {
                 queued.item.records = Bytes::new();
             }
@@ -168,13 +169,13 @@ impl ProposalListener {
         drop(state);
         self.0
             .respond_with_offsets(|acks| acks == RequiredAcks::None);
-        self.0.advance_to(EntryStage::Appended);
+        self.0.advance_to(LocalAppendStage::Appended);
         bytes
     }
 
     /// Called when the entry is on the leader's disk. Without a lease, items with acks=1 wait for the commit too.
     pub(in crate::replica) fn on_durable(self, has_lease: impl Fn() -> bool) {
-        self.0.advance_to(EntryStage::Durable);
+        self.0.advance_to(LocalAppendStage::Durable);
         #[cfg(feature = "sabotage")]
         if crate::sabotage::is_active(crate::sabotage::Sabotage::AckBeforeCommit) {
             return self.0.respond_with_offsets(|_| true);
@@ -191,7 +192,7 @@ fn build_entry_bytes(items: &mut [QueuedItem]) -> BytesMut {
     {
         match std::mem::take(&mut lone.item.records).try_into_mut() {
             Ok(mut own) if own.capacity() <= own.len() + own.len() / 4 => {
-                stamp_timestamp(lone, &mut own);
+                stamp_create_or_append_time(lone, &mut own);
                 return own;
             }
             Ok(oversized) => lone.item.records = oversized.freeze(),
@@ -203,12 +204,12 @@ fn build_entry_bytes(items: &mut [QueuedItem]) -> BytesMut {
     for queued in items {
         let start = buffer.len();
         buffer.extend_from_slice(&queued.item.records);
-        stamp_timestamp(queued, &mut buffer[start..]);
+        stamp_create_or_append_time(queued, &mut buffer[start..]);
     }
     buffer
 }
 
-fn stamp_timestamp(queued: &QueuedItem, batch: &mut [u8]) {
+fn stamp_create_or_append_time(queued: &QueuedItem, batch: &mut [u8]) {
     match queued.log_append_time_ms {
         _ if matches!(queued.admitted.origin, BatchOrigin::Mirror { .. }) => {}
         Some(time) => record_batch::stamp_log_append_time(batch, time),

@@ -17,7 +17,7 @@ use chronik_types::offset::Offset;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::in_flight::EntryStage;
+use super::in_flight::LocalAppendStage;
 use super::proposal::{EntryProposal, ProposalOutcome};
 use super::queue::{ENTRY_SIZE_MAX, QueuedItem};
 use super::sequence::sequence_items;
@@ -188,7 +188,7 @@ impl<'a> ProposalPipeline<'a> {
             (self.proposals.iter().map(|proposal| &proposal.in_flight))
                 .filter(|in_flight| {
                     in_flight
-                        .poll_stage(context, EntryStage::Durable)
+                        .poll_stage(context, LocalAppendStage::Durable)
                         .is_ready()
                 })
                 .for_each(|in_flight| in_flight.release_memory());
@@ -226,12 +226,12 @@ impl<'a> ProposalPipeline<'a> {
                 one.in_flight.poll_stage(context, stage)
             })
         };
-        if reached(0, EntryStage::Durable, context).is_ready() {
+        if reached(0, LocalAppendStage::Durable, context).is_ready() {
             return Poll::Ready(());
         }
         ready!(self.replica.queue.poll_bytes(context, ENTRY_SIZE_MAX / 2));
-        ready!(reached(0, EntryStage::Appended, context));
-        reached(UNSYNCED_MAX - 1, EntryStage::Durable, context)
+        ready!(reached(0, LocalAppendStage::Appended, context));
+        reached(UNSYNCED_MAX - 1, LocalAppendStage::Durable, context)
     }
 
     fn complete_oldest(&mut self, outcome: ProposalOutcome) {

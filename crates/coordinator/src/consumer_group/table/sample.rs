@@ -38,7 +38,7 @@ fn sample_group(id: &str, entry: &GroupTableEntry, view: &GroupClusterView) -> v
                 "share",
                 group.state(),
                 group.members.len(),
-                share_positions(group, view),
+                share_positions_for_lag(group, view),
             ),
         },
     };
@@ -125,7 +125,10 @@ fn committed_positions(
     }))
 }
 
-fn share_positions(group: &AssignedGroup, view: &GroupClusterView) -> Vec<v1::GroupPositions> {
+fn share_positions_for_lag(
+    group: &AssignedGroup,
+    view: &GroupClusterView,
+) -> Vec<v1::GroupPositions> {
     positions_by_topic(
         super::shares::states_with_added_partitions(group, view).filter_map(
             |((topic, partition), state)| {
@@ -182,7 +185,7 @@ mod tests {
                 .share_states
                 .insert((TopicId::default(), partition), state);
         }
-        let topics = share_positions(&group, &GroupClusterView::default());
+        let topics = share_positions_for_lag(&group, &GroupClusterView::default());
         assert_eq!(topics[0].partitions, [1]);
         assert_eq!(topics[0].positions, [15]);
     }

@@ -35,7 +35,7 @@ impl Node {
         };
         let coordinator = self.get();
         let marked = coordinator.wait_for_markers(&request).await;
-        let added = within(coordinator.add_partitions(request, marked)).await;
+        let added = within(coordinator.add_or_verify_partitions(request, marked)).await;
         added.map(|missing| assert_eq!(missing, TransactionPartitions::new()))
     }
 

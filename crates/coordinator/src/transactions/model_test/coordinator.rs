@@ -29,7 +29,8 @@ impl Model {
             version: 2,
             image_revision: 1,
         };
-        let decision = (self.table).add_partitions(&request, self.level, self.now.wall_ms);
+        let decision =
+            (self.table).add_or_verify_partitions(&request, self.level, self.now.wall_ms);
         self.write_noting("extended", decision.records);
         let waits = self.planted != Some(Planted::ConfirmsBeforeMarkers);
         let added = decision.response.map(|_| {

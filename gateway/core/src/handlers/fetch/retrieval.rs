@@ -366,7 +366,7 @@ impl<'a> FetchOperation<'a> {
                 }
             };
             if let Ok(response) = outcome {
-                self.update_session(&one, &response);
+                self.apply_session_response(&one, &response);
                 self.accept_response(response);
             }
             if std::mem::take(&mut is_first) {

@@ -52,7 +52,8 @@ impl FetchOperation<'_> {
         }
     }
 
-    /// Completes the requests for the due partitions with those for the parked ones.
+    /// Adds a request for each broker that has only parked partitions. Restarts a session that cannot add the requested
+    /// partitions in fetch order.
     pub(super) fn add_parked_partition_requests(&mut self, requests: &mut FetchesByBroker) {
         for broker_id in Vec::from_iter(self.fetch.broker_sessions.by_broker.keys().copied()) {
             let session = self.fetch.broker_sessions.by_broker.get_mut(&broker_id);
@@ -82,7 +83,8 @@ impl FetchOperation<'_> {
         }
     }
 
-    /// Gives `start` the partitions of a request, or what the broker's session lacks of them.
+    /// Fills `start` with all partitions of the request or, in an incremental fetch, only with the new and changed
+    /// ones.
     pub(super) fn add_partitions_to_request(
         &mut self,
         broker_fetch: &mut BrokerFetch,
@@ -135,8 +137,9 @@ impl FetchOperation<'_> {
         groups.next().filter(|_| groups.next().is_none())
     }
 
-    /// Wakes the partitions that a session's response names, and fills in the due ones that it does not name.
-    pub(super) fn update_session(
+    /// Wakes the parked partitions that are in the response. Requested partitions that it omits keep their last
+    /// watermarks. If the broker has lost the session, its partitions are marked for a retry.
+    pub(super) fn apply_session_response(
         &mut self,
         broker_fetch: &BrokerFetch,
         response: &v1::FetchResponse,
@@ -202,7 +205,7 @@ impl FetchOperation<'_> {
         for state in &mut self.partitions {
             state.partition.cached.at_broker = None;
             state.is_pending |= !has_result;
-            // There is no memory for such a batch yet. The broker reports it again.
+            // No memory is reserved yet for a withheld batch. The broker reports its size again.
             state.withheld_bytes = 0;
         }
         let left = deadline.saturating_duration_since(Instant::now());
