@@ -30,6 +30,7 @@ if [ "${1:?usage: $0 run|test}" = test ]; then
     need git git
     need kcat kcat
     need openssl openssl
+    need pkill procps
     [ -n "${CHRONIK_CHROMIUM:-}" ] || need chromium chromium
     python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
     # Any user can unpack Prometheus and HAProxy from their packages, once apt has its lists.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::tools::{cache_dir, run, run_ok};
-use crate::wait::{holds, quietly_within};
+use crate::wait::{holds, quietly_within, wait_for};
 use crate::{bin_dir, project_root};
 
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -62,7 +62,7 @@ impl Guide {
     }
 
     /// Continues with another page in the same shell. `addresses` pairs each printed address with that of the test.
-    pub fn turn_to(&mut self, page: &str, addresses: &[(&str, &str)]) {
+    pub fn turn_to(&mut self, page: &str, addresses: &[(&str, String)]) {
         self.page = read_page(page);
         for (printed, actual) in addresses {
             self.page = self.page.replace(printed, actual);
@@ -100,44 +100,83 @@ impl Guide {
     }
 
     /// Follows the example under a heading. It runs the `sh` blocks, and saves a `python` or `toml` block as `file`. A
-    /// `text` block is what the commands before it print. Unmarked blocks are skipped.
+    /// `text` block is what the commands before it print. Unmarked blocks are skipped. A block that only starts a
+    /// service of the cluster stands for another terminal, so the cluster runs that service.
     ///
     /// The example must end with commands and their output. These are repeated until the output appears, so they must
-    /// change nothing.
-    pub fn follow(&self, heading: &str, file: Option<&str>, cluster: &Cluster) {
+    /// change nothing. A dry run within the example is repeated too.
+    pub fn follow(&self, heading: &str, file: Option<&str>, cluster: &mut Cluster) {
         let blocks = self.all_blocks(heading);
-        let [steps @ .., ("sh", last), ("text", result)] = blocks.as_slice() else {
-            panic!("the example under '{heading}' does not end with commands and their output");
-        };
-        let mut output = String::new();
-        for &(language, text) in steps {
-            match language {
+        assert!(
+            matches!(blocks[..], [.., ("sh", _), ("text", _)]),
+            "the example under '{heading}' does not end with commands and their output"
+        );
+        let mut rest = &blocks[..];
+        while let [(language, text), after @ ..] = rest {
+            rest = after;
+            match *language {
                 "" => {}
-                "sh" => {
-                    output = self.run_script(text);
-                    // A reader is slower than a change on its way to the gateways.
-                    cluster.wait_until_spread();
+                "sh" if let [("text", shown), later @ ..] = after => {
+                    rest = later;
+                    if later.is_empty() || text.contains("--dry-run") {
+                        self.repeat_until_shown(text, shown);
+                    } else {
+                        let output = self.run_step(text, cluster);
+                        assert!(
+                            is_as_shown(&output, shown),
+                            "the page shows:\n{shown}\nprinted:\n{output}"
+                        );
+                    }
                 }
-                "text" => assert!(
-                    is_as_shown(&output, text),
-                    "the page shows:\n{text}\nprinted:\n{output}"
-                ),
+                "sh" if let Some(name) = self.service_started_by(text, cluster) => {
+                    let earlier = &cluster.service(&name).process;
+                    wait_for(&format!("{name} to end"), RESULT_DEADLINE, || {
+                        holds(!earlier.is_alive(), "it still runs")
+                    });
+                    cluster.start_service(&name);
+                }
+                "sh" => {
+                    self.run_step(text, cluster);
+                }
                 "python" | "toml" => {
                     let file = file.expect("the test names the example's file");
                     std::fs::write(self.folder.join(file), text)
                         .expect("the test's folder is writable");
                 }
-                other => panic!("an example cannot have a block of {other}"),
+                other => panic!("an example cannot have a block of {other} here"),
             }
         }
-        let shown = quietly_within(RESULT_DEADLINE, || {
-            let done = run(&mut self.shell(last), "", DEADLINE);
-            let is_shown = done.success && is_as_shown(&done.stdout, result);
+    }
+
+    fn run_step(&self, script: &str, cluster: &Cluster) -> String {
+        let output = self.run_script(script);
+        // A reader is slower than a change on its way to the gateways. But do not wait for a service that is ending.
+        if !script.contains("pkill") {
+            cluster.wait_until_spread();
+        }
+        output
+    }
+
+    fn repeat_until_shown(&self, script: &str, shown: &str) {
+        let outcome = quietly_within(RESULT_DEADLINE, || {
+            let done = run(&mut self.shell(script), "", DEADLINE);
+            let is_shown = done.success && is_as_shown(&done.stdout, shown);
             holds(is_shown, done.stdout + &done.stderr)
         });
-        if let Err(output) = shown {
-            panic!("the page shows:\n{result}\nprinted:\n{output}");
+        if let Err(output) = outcome {
+            panic!("the page shows:\n{shown}\nprinted:\n{output}");
         }
+    }
+
+    /// The name of the service whose command line this script is, with paths that are relative to the shell's folder.
+    fn service_started_by(&self, script: &str, cluster: &Cluster) -> Option<String> {
+        let folder = self.folder.display().to_string();
+        let mut services = cluster.services();
+        let service = services.find(|service| {
+            let arguments = service.arguments.join(" ").replace(&folder, "");
+            script.trim_end() == format!("chronik {arguments}")
+        })?;
+        Some(service.name.clone())
     }
 
     pub fn run_script(&self, script: &str) -> String {

@@ -10,11 +10,12 @@ use chronik_tests::s3::bucket_setting;
 /// A page, and the file that its reader saves.
 type Example = (&'static str, Option<&'static str>);
 
-const ON_AN_OPEN_CLUSTER: [Example; 10] = [
+const ON_AN_OPEN_CLUSTER: [Example; 11] = [
     // First, because it lists all topics.
     ("administer.md", None),
     // Early, because it elects the leaders of all topics.
     ("replicas.md", None),
+    ("addresses.md", None),
     ("topic-configs.md", None),
     ("records.md", None),
     ("groups.md", None),
@@ -24,9 +25,21 @@ const ON_AN_OPEN_CLUSTER: [Example; 10] = [
     ("mirrors.md", None),
     ("apply.md", Some("chronik.toml")),
 ];
-const ON_A_SECURED_CLUSTER: [Example; 2] = [("security.md", None), ("rights.md", None)];
+const ON_A_SECURED_CLUSTER: [Example; 3] = [
+    ("security.md", None),
+    ("logins.md", None),
+    ("rights.md", None),
+];
+/// These stop services, and start them again.
+const WITH_FAILURES: [Example; 5] = [
+    ("monitor.md", None),
+    ("upgrade.md", None),
+    ("controllers.md", None),
+    ("disks.md", None),
+    ("recover.md", None),
+];
 
-fn follow(examples: &[Example], cluster: &Cluster, addresses: &[(&str, &str)]) {
+fn follow(examples: &[Example], cluster: &mut Cluster, addresses: &[(&str, String)]) {
     let mut guide = Guide::open(examples[0].0, cluster).with("no_proxy", "*");
     for &(page, file) in examples {
         eprintln!("following {page}");
@@ -49,12 +62,15 @@ fn the_opening_examples_print_what_the_guides_show() {
     let mut cluster = Cluster::start_with("guides", options);
     let mut source = cluster.start_another("guides-source", Options::smallest());
     let addresses = [
-        ("127.0.0.1:9092", cluster.kafka()[0].as_str()),
-        ("127.0.0.1:8080", cluster.rest_addresses()[0].as_str()),
-        ("127.0.0.1:9192", source.kafka()[0].as_str()),
-        ("127.0.0.1:8180", source.rest_addresses()[0].as_str()),
+        ("127.0.0.1:9093", cluster.kafka()[1].clone()),
+        ("127.0.0.1:9094", cluster.kafka()[2].clone()),
+        ("127.0.0.1:9095", cluster.kafka()[3].clone()),
+        ("127.0.0.1:9092", cluster.kafka()[0].clone()),
+        ("127.0.0.1:8080", cluster.rest_addresses()[0].clone()),
+        ("127.0.0.1:9192", source.kafka()[0].clone()),
+        ("127.0.0.1:8180", source.rest_addresses()[0].clone()),
     ];
-    follow(&ON_AN_OPEN_CLUSTER, &cluster, &addresses);
+    follow(&ON_AN_OPEN_CLUSTER, &mut cluster, &addresses);
     cluster.stop();
     source.stop();
 }
@@ -62,6 +78,15 @@ fn the_opening_examples_print_what_the_guides_show() {
 #[test]
 fn the_opening_examples_for_a_secured_cluster_print_what_the_guides_show() {
     let mut cluster = Cluster::start_with("guides-secured", Options::secure());
-    follow(&ON_A_SECURED_CLUSTER, &cluster, &[]);
+    let addresses = [("127.0.0.1:9092", cluster.kafka()[0].clone())];
+    follow(&ON_A_SECURED_CLUSTER, &mut cluster, &addresses);
+    cluster.stop();
+}
+
+#[test]
+fn the_opening_examples_with_failures_print_what_the_guides_show() {
+    let mut cluster = Cluster::start("guides-failures");
+    let addresses = [("127.0.0.1:8080", cluster.rest_addresses()[0].clone())];
+    follow(&WITH_FAILURES, &mut cluster, &addresses);
     cluster.stop();
 }
