@@ -130,13 +130,16 @@ CONTROL
     echo "$file"
 }
 
-# libraries PROGRAM FOLDER
+# libraries PROGRAM FOLDER: the program's loader, and its libraries beside the C library. An image has no ld.so.cache,
+# so its loader would not find a library in another folder, such as the libgcc of a compiler in /opt.
 libraries() {
+    local listed folder
     # "libm.so.6 => /lib/.../libm.so.6 (0x...)", and the loader as "/lib64/ld-... (0x...)".
-    ldd "$1" | awk '{ for (i = 1; i <= NF; i++) if ($i ~ /^\//) print $i }' |
-        while read -r library; do
-            cp -L --parents "$library" "$2/"
-        done
+    listed=$(ldd "$1")
+    folder=$2$(dirname "$(awk '$1 ~ /^libc\.so/ { print $3 }' <<<"$listed")")
+    mkdir -p "$folder"
+    awk '$3 ~ /^\// { print $3 }' <<<"$listed" | xargs cp -L --target-directory="$folder"
+    awk '$1 ~ /^\// { print $1 }' <<<"$listed" | xargs cp -L --parents --target-directory="$2"
 }
 
 # image_files FOLDER
