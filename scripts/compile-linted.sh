@@ -4,6 +4,9 @@
 # Clippy checks each crate once, while it is compiled. A crate of the product is compiled again for its unit tests, so
 # it is checked then, and `make run` does not wait for that. Test programs stay unoptimised even if their library is
 # optimised. So the tests share each library with the product.
+#
+# Without -Clto=off, rustc would optimise across the codegen units of each optimised crate, which takes longer.
+set -- "$@" -Clto=off
 if [[ " $* " == *" --test "* ]]; then
     exec clippy-driver "$@" -Copt-level=0
 fi

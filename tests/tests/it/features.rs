@@ -54,3 +54,17 @@ fn the_tests_of_one_crate_share_their_dependencies_with_all_tests() {
         "ask for them in crates/workspace-features/Cargo.toml",
     );
 }
+
+/// Cargo compiles what only build scripts need without the profile's `lto`. So with that key, it would depend on the
+/// selected packages how a crate is compiled that both a build script and the program use.
+#[test]
+fn build_scripts_and_the_program_compile_their_dependencies_alike() {
+    let manifest = std::fs::read_to_string(project_root().join("Cargo.toml"));
+    let manifest = manifest.expect("the workspace has a manifest");
+    let manifest: toml::Table = manifest.parse().expect("it is TOML");
+    let profile = &manifest["profile"]["dev"];
+    assert_eq!(profile.get("lto"), None);
+    for key in ["debug", "codegen-units"] {
+        assert_eq!(profile["build-override"][key], profile[key], "{key}");
+    }
+}
