@@ -74,7 +74,7 @@ settings! {
         /// Without effect: a replica campaigns when the leader's broker is unreachable, not after a timeout.
         election_timeout_min_ms: u64 = 1_500;
         /// A leader steps down when it has reached no majority for this long. It acknowledges acks=1 before the commit
-        /// only while a majority has answered a ping within this time.
+        /// only while a majority has responded to a ping within this time.
         election_timeout_max_ms: u64 = 3_000;
         /// After a leader has died, the first surviving replica campaigns at once, and each further one this much
         /// later.
@@ -156,7 +156,7 @@ settings! {
         rpc_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7101));
         /// Advertised address (`host:port`) for gateways, controllers and other brokers. Default: `rpc-listen`.
         rpc_advertised: Option<String> = None;
-        /// The IP address that the advertised name stands for now. Other services try it before what DNS answers.
+        /// The IP address that the advertised name stands for now. Other services try it before the address from DNS.
         rpc_advertised_ip: Option<IpAddr> = None;
         /// `host:port` of the controllers' gRPC services, or `srv:NAME`. One is enough: the others are learned.
         controllers: Vec<String> = Vec::new(), required;

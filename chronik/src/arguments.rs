@@ -113,7 +113,7 @@ pub enum Command {
     History(HistoryArgs),
     /// Check health, disks, fsync times, clocks, limits and ports, and say what to do.
     ///
-    /// Exit codes: 0 no problem, but maybe warnings; 1 there are problems, or no controller answered; 64 usage error.
+    /// Exit codes: 0 no problem, but maybe warnings; 1 there are problems, or no controller responded; 64 usage error.
     Doctor(DoctorArgs),
     /// Check whether the service or local cluster of this container is ready. The images use it as their health check.
     ///

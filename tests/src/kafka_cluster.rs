@@ -14,7 +14,7 @@ use tokio::net::TcpSocket;
 use crate::process::OwnChild;
 use crate::tools::cached;
 use crate::wait::{holds, wait_for};
-use crate::wire::{Answer, RawConnection, request_header};
+use crate::wire::{RawConnection, RawResponse, request_header};
 
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const START_DEADLINE: Duration = Duration::from_secs(180);
@@ -247,10 +247,10 @@ fn broker_count(address: SocketAddr) -> usize {
     let mut connection = RawConnection::open(&address.to_string());
     connection.send_frame(&[request_header(3, 1, 1, false), vec![0; 4]].concat());
     match connection.answer("a metadata request") {
-        Answer::Frame(frame) => {
+        RawResponse::Frame(frame) => {
             let count = frame[4..8].try_into().expect("these are four bytes");
             u32::from_be_bytes(count) as usize
         }
-        Answer::Closed => 0,
+        RawResponse::Closed => 0,
     }
 }

@@ -17,9 +17,9 @@ pub const UNCOMMITTED: &str = "read_uncommitted";
 const RECORDS_PER_TRANSACTION: usize = 10;
 
 /// A partition and an offset.
-pub type Place = (u32, u64);
+pub type PartitionOffset = (u32, u64);
 /// Each record as `key|timestamp|headers|value`.
-pub type Log = BTreeMap<Place, String>;
+pub type Log = BTreeMap<PartitionOffset, String>;
 
 pub fn quick(options: Options) -> Options {
     let settings = [
@@ -75,7 +75,7 @@ pub fn read(topic: &Kcat, isolation: &str) -> Log {
 }
 
 /// Reads two numbers.
-pub fn place(text: &str) -> Place {
+pub fn place(text: &str) -> PartitionOffset {
     let numbers = text
         .split_once([' ', '\t'])
         .and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));

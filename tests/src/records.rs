@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::login::Login;
-use crate::rest::{Answer, Rest};
+use crate::rest::{HttpResponse, Rest};
 use crate::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -41,13 +41,13 @@ impl Records {
     }
 
     /// `path` follows that of the records.
-    pub fn post(&self, path: &str, body: &Value) -> Answer {
+    pub fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.rest
             .ask(Method::POST, &format!("{}{path}", self.path), Some(body))
             .expect("the gateway answers")
     }
 
-    pub fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> HttpResponse {
         self.rest
             .ask(Method::GET, &format!("{}{path}", self.path), None)
             .expect("the gateway answers")

@@ -28,7 +28,7 @@ pub struct Rest {
 
 /// A response of any status.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub content_type: String,
     pub body: Value,
@@ -95,7 +95,7 @@ impl Rest {
     }
 
     /// `None` if no controller answers.
-    pub fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Option<Answer> {
+    pub fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Option<HttpResponse> {
         self.addresses
             .iter()
             .find_map(|address| self.ask_one(address, &method, path, body))
@@ -107,7 +107,7 @@ impl Rest {
         method: &Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Option<Answer> {
+    ) -> Option<HttpResponse> {
         let mut request = self.request(method.clone(), address, path);
         if let Some(body) = body {
             request = request.json(body);
@@ -123,7 +123,7 @@ impl Rest {
                 .to_owned();
             let bytes = response.bytes().await.ok()?;
             let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
-            Some(Answer {
+            Some(HttpResponse {
                 status,
                 content_type,
                 body,

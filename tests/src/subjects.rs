@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::rest::{Answer, Rest};
+use crate::rest::{HttpResponse, Rest};
 use crate::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ impl Subjects {
     }
 
     /// Sends `line`, such as `GET /subjects`, once. It fails if there is no response, or one that asks for a retry.
-    pub fn try_ask(&self, line: &str, body: Option<&Value>) -> Result<Answer, String> {
+    pub fn try_ask(&self, line: &str, body: Option<&Value>) -> Result<HttpResponse, String> {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let (method, path) = (
             method.parse().expect("a method"),
@@ -40,7 +40,7 @@ impl Subjects {
     }
 
     /// Repeats the request while the registry is unavailable.
-    pub fn ask(&self, line: &str, body: Option<&Value>) -> Answer {
+    pub fn ask(&self, line: &str, body: Option<&Value>) -> HttpResponse {
         wait_for(line, DEADLINE, || self.try_ask(line, body))
     }
 

@@ -13,7 +13,7 @@ pub struct RawConnection {
 
 /// What the server sent back.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum RawResponse {
     Frame(Vec<u8>),
     Closed,
 }
@@ -49,17 +49,17 @@ impl RawConnection {
     }
 
     /// Returns the next frame. Panics if the other side neither answers nor closes the connection.
-    pub fn answer(&mut self, after: &str) -> Answer {
+    pub fn answer(&mut self, after: &str) -> RawResponse {
         match self.size(after) {
             Some(size) => self.payload(size, after),
-            None => Answer::Closed,
+            None => RawResponse::Closed,
         }
     }
 
     /// Reads only the size of the next frame; `None` if the other side has closed the connection.
     pub fn size(&mut self, after: &str) -> Option<usize> {
         let mut size = [0; 4];
-        if self.read_exact(&mut size, after) == Answer::Closed {
+        if self.read_exact(&mut size, after) == RawResponse::Closed {
             return None;
         }
         let size = u32::from_be_bytes(size) as usize;
@@ -68,17 +68,17 @@ impl RawConnection {
     }
 
     /// Reads a frame after its size.
-    pub fn payload(&mut self, size: usize, after: &str) -> Answer {
+    pub fn payload(&mut self, size: usize, after: &str) -> RawResponse {
         let mut payload = vec![0; size];
         match self.read_exact(&mut payload, after) {
-            Answer::Closed => Answer::Closed,
-            Answer::Frame(_) => Answer::Frame(payload),
+            RawResponse::Closed => RawResponse::Closed,
+            RawResponse::Frame(_) => RawResponse::Frame(payload),
         }
     }
 
-    fn read_exact(&mut self, into: &mut [u8], after: &str) -> Answer {
+    fn read_exact(&mut self, into: &mut [u8], after: &str) -> RawResponse {
         match self.stream.read_exact(into) {
-            Ok(()) => Answer::Frame(Vec::new()),
+            Ok(()) => RawResponse::Frame(Vec::new()),
             Err(error)
                 if matches!(
                     error.kind(),
@@ -87,7 +87,7 @@ impl RawConnection {
             {
                 panic!("neither an answer nor a close after {after}")
             }
-            Err(_) => Answer::Closed,
+            Err(_) => RawResponse::Closed,
         }
     }
 }
@@ -131,7 +131,7 @@ pub fn assert_serves(address: &str, after: &str) {
         "refused after {after}"
     );
     match connection.answer(after) {
-        Answer::Frame(frame) => {
+        RawResponse::Frame(frame) => {
             assert!(
                 frame.len() > 10,
                 "a short ApiVersions answer after {after}: {frame:?}"
@@ -143,6 +143,6 @@ pub fn assert_serves(address: &str, after: &str) {
             );
             assert_eq!(frame[4..6], [0, 0], "error code after {after}");
         }
-        Answer::Closed => panic!("{address} closes a good connection after {after}"),
+        RawResponse::Closed => panic!("{address} closes a good connection after {after}"),
     }
 }

@@ -378,7 +378,7 @@ mod tests {
         use LinkState::OneWay;
         let case = Case::new(2, Some(1), &[(1, OneWay), (3, Up)]);
         assert_eq!(case.decide(), (LeaderStatus::Lost, Some(300 * MS)));
-        // Broker 1 still answers requests, so its vote alone is enough for a majority.
+        // Broker 1 still responds to requests, so its vote alone is enough for a majority.
         let case = Case::new(2, Some(1), &[(1, OneWay)]);
         assert_eq!(case.decide(), (LeaderStatus::Lost, Some(300 * MS)));
     }

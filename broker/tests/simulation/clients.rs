@@ -11,7 +11,7 @@ use crate::invariants::Invariants;
 use crate::plan::{Plan, Sabotage};
 use crate::producer::{Kind, Outcome, Producer};
 use crate::reader::{Reader, Reads};
-use crate::requests::Answer;
+use crate::requests::RequestOutcome;
 use crate::transactions::Transactions;
 use crate::transit::Transit;
 use crate::world::World;
@@ -120,8 +120,10 @@ impl Clients {
             .step(now_ms, &mut world.hosts, &mut world.random);
         for (request, response) in self.transit.arrived() {
             match response {
-                Answer::Produced(result) => self.produced(request, result, world, invariants)?,
-                Answer::Read(result) => self.read(request, result, world, invariants)?,
+                RequestOutcome::Produced(result) => {
+                    self.produced(request, result, world, invariants)?
+                }
+                RequestOutcome::Read(result) => self.read(request, result, world, invariants)?,
             }
         }
         let (transit, random) = (&mut self.transit, &mut world.random);

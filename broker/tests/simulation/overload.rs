@@ -9,7 +9,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 
 use crate::plan::{GroupPlan, LARGE_RESERVE_BYTES, Plan, Pools};
 use crate::producer::{encode, record};
-use crate::requests::{Answer, Ask, Request};
+use crate::requests::{Ask, Request, RequestOutcome};
 use crate::rig::Rig;
 
 const KIB: usize = 1024;
@@ -90,7 +90,7 @@ impl Overload {
     fn step(&mut self) {
         for response in self.rig.step() {
             let group = self.open.remove(&response.id).unwrap();
-            if let Answer::Produced(Ok(_)) = response.answer {
+            if let RequestOutcome::Produced(Ok(_)) = response.answer {
                 self.acked.push(group);
             }
         }

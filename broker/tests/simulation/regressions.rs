@@ -12,7 +12,7 @@ use chronik_types::record_batch::BatchHeader;
 use crate::controller::partition_of;
 use crate::plan::{CleanupPolicy, GroupPlan, LARGE_RESERVE_BYTES, Plan, Pools};
 use crate::producer::{encode, keyed_record};
-use crate::requests::{Answer, Ask, Request, read_request};
+use crate::requests::{Ask, Request, RequestOutcome, read_request};
 use crate::rig::Rig;
 
 const GROUP: RaftGroupId = RaftGroupId(1);
@@ -49,7 +49,7 @@ fn send_record(rig: &Rig, key: u64) {
 fn try_write(rig: &mut Rig, key: u64) -> bool {
     send_record(rig, key);
     let response = std::iter::repeat_with(|| rig.step().pop()).find_map(|it| it);
-    matches!(response.unwrap().answer, Answer::Produced(Ok(_)))
+    matches!(response.unwrap().answer, RequestOutcome::Produced(Ok(_)))
 }
 
 fn write(rig: &mut Rig, keys: impl Iterator<Item = u64>) {

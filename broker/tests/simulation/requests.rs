@@ -43,16 +43,20 @@ pub enum Ask {
 
 pub struct Response {
     pub id: u64,
-    pub answer: Answer,
+    pub answer: RequestOutcome,
 }
 
-pub enum Answer {
+pub enum RequestOutcome {
     Produced(Result<AppendedOffset, AppendError>),
     Read(Result<ReadResult, ReplicaReadError>),
 }
 
 /// Records for a replica, and how to answer them.
-type Write = (Arc<Replica>, ProduceItem, Box<dyn FnOnce(Answer) + Send>);
+type Write = (
+    Arc<Replica>,
+    ProduceItem,
+    Box<dyn FnOnce(RequestOutcome) + Send>,
+);
 
 /// Serves requests for the life of the process.
 pub async fn serve(
@@ -77,10 +81,10 @@ pub async fn serve(
             // The replica is not open yet.
             respond(match ask {
                 Ask::Produce(..) | Ask::End(_) => {
-                    Answer::Produced(Err(AppendError::NotLeader { leader: None }))
+                    RequestOutcome::Produced(Err(AppendError::NotLeader { leader: None }))
                 }
                 Ask::Read(..) | Ask::ReadAny(_) | Ask::ReadStable(_) => {
-                    Answer::Read(Err(ReplicaReadError::NotLeader { leader: None }))
+                    RequestOutcome::Read(Err(ReplicaReadError::NotLeader { leader: None }))
                 }
             });
             continue;
@@ -102,7 +106,7 @@ pub async fn serve(
             Ask::End(marker) => {
                 tokio::spawn(async move {
                     let written = replica.append_marker(None, marker).await;
-                    respond(Answer::Produced(written.map(|base_offset| {
+                    respond(RequestOutcome::Produced(written.map(|base_offset| {
                         AppendedOffset {
                             base_offset,
                             log_append_time_ms: None,
@@ -116,14 +120,16 @@ pub async fn serve(
                         last_fetched_epoch,
                         ..read_request(offset, ReadIsolation::ReadUncommitted)
                     };
-                    respond(Answer::Read(fetch(&replica, request, false).await));
+                    respond(RequestOutcome::Read(fetch(&replica, request, false).await));
                 });
             }
             Ask::ReadStable(offset) => {
                 tokio::spawn(async move {
                     let request = read_request(offset, ReadIsolation::ReadCommitted);
                     let is_leader = replica.watch_leadership().borrow().is_leader;
-                    respond(Answer::Read(fetch(&replica, request, !is_leader).await));
+                    respond(RequestOutcome::Read(
+                        fetch(&replica, request, !is_leader).await,
+                    ));
                 });
             }
             Ask::ReadAny(offset) => {
@@ -131,7 +137,7 @@ pub async fn serve(
                     // Records first, so that the high watermark is never below them.
                     let records = replica.read_to_high_watermark(offset, READ_MAX_BYTES).await;
                     let high_watermark = replica.high_watermark();
-                    respond(Answer::Read(records.map(|records| ReadResult {
+                    respond(RequestOutcome::Read(records.map(|records| ReadResult {
                         high_watermark,
                         last_stable_offset: high_watermark,
                         log_start_offset: replica.log_start_offset(),
@@ -153,15 +159,15 @@ async fn serve_writes(memory_bytes: usize, mut writes: mpsc::UnboundedReceiver<W
         let (bytes, deadline) = (item.records.len().min(memory_bytes) as u32, item.deadline);
         // A gateway gives up a request that it could not send in time.
         let Ok(share) = timeout_at(deadline, memory.clone().acquire_many_owned(bytes)).await else {
-            respond(Answer::Produced(Err(AppendError::TimedOut)));
+            respond(RequestOutcome::Produced(Err(AppendError::TimedOut)));
             continue;
         };
         item.memory = share.ok();
         match replica.enqueue(item) {
-            Err(error) => respond(Answer::Produced(Err(error))),
+            Err(error) => respond(RequestOutcome::Produced(Err(error))),
             Ok(appended) => {
                 tokio::spawn(async move {
-                    respond(Answer::Produced(
+                    respond(RequestOutcome::Produced(
                         appended.await_with_deadline(deadline).await,
                     ));
                 });

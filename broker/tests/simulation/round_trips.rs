@@ -9,7 +9,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 
 use crate::plan::{GroupPlan, Plan, Pools};
 use crate::producer::{Numbers, encode, record};
-use crate::requests::{Answer, Ask, Request};
+use crate::requests::{Ask, Request, RequestOutcome};
 use crate::rig::Rig;
 
 const ROUND_TRIP_MS: u64 = 100;
@@ -77,12 +77,12 @@ impl Sites {
         for response in self.rig.step() {
             let sent_ms = self.open.remove(&response.id).unwrap();
             match response.answer {
-                Answer::Produced(Ok(appended)) => {
+                RequestOutcome::Produced(Ok(appended)) => {
                     assert_eq!(appended.base_offset.0, response.id as i64);
                     self.waits_ms.push(self.rig.world.now_ms - sent_ms);
                 }
-                Answer::Produced(Err(error)) => self.errors.push(error),
-                Answer::Read(_) => unreachable!("nothing is read"),
+                RequestOutcome::Produced(Err(error)) => self.errors.push(error),
+                RequestOutcome::Read(_) => unreachable!("nothing is read"),
             }
         }
     }

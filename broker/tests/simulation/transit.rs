@@ -7,7 +7,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::requests::{Answer, Ask, Request, Response};
+use crate::requests::{Ask, Request, RequestOutcome, Response};
 use crate::world::Hosts;
 
 /// Requests and responses in flight, by arrival time and by the order in which they were sent.
@@ -75,7 +75,7 @@ impl Transit {
     }
 
     /// The responses that have arrived by now.
-    pub fn arrived(&mut self) -> Vec<(u64, Answer)> {
+    pub fn arrived(&mut self) -> Vec<(u64, RequestOutcome)> {
         let mut arrived = Vec::new();
         while let Some(entry) = self.responses.first_entry()
             && entry.key().0 <= self.now_ms

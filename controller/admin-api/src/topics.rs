@@ -46,7 +46,7 @@ pub async fn list_topics(
     }))
 }
 
-/// Creates a topic, and answers when its partitions have leaders.
+/// Creates a topic, and responds when its partitions have leaders.
 #[utoipa::path(post, path = "/v1/topics", tag = "topics", request_body = dto::NewTopic,
     responses((status = 201, body = dto::Topic),
         (status = 200, description = "The request is valid and was only checked")))]

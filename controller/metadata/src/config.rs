@@ -99,7 +99,7 @@ settings! {
         founder_count: u64 = 0;
         /// Advertised address (`host:port`) of the gRPC services. Default: that in `controllers`, or `rpc-listen`.
         rpc_advertised: Option<String> = None;
-        /// The IP address that the advertised name stands for now. Other services try it before what DNS answers.
+        /// The IP address that the advertised name stands for now. Other services try it before the address from DNS.
         rpc_advertised_ip: Option<IpAddr> = None;
         /// Advertised address (`host:port`) of the REST API. Default: that in `controllers`, or `rest-listen`.
         rest_advertised: Option<String> = None;

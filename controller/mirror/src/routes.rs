@@ -114,7 +114,7 @@ async fn describe_mirror_readiness(
 
 /// Starts to copy topics of another cluster.
 ///
-/// The source must answer. The request waits up to 20 s for the first topics to be created.
+/// The source must respond. The request waits up to 20 s for the first topics to be created.
 #[utoipa::path(post, path = "/v1/mirrors", tag = "mirrors", request_body = dto::NewMirror,
     responses((status = 201, body = dto::Mirror)))]
 async fn create_mirror(

@@ -106,7 +106,7 @@ async fn list_bucket(
     Ok(Json(convert::bucket_contents(contents)))
 }
 
-/// Creates a topic from what another cluster has uploaded, and answers when clients can use it.
+/// Creates a topic from what another cluster has uploaded, and responds when clients can use it.
 #[utoipa::path(post, path = "/v1/tier/mounts", tag = "tier", request_body = NewMount,
     responses((status = 201, body = MountedTopic),
         (status = 200, body = MountedTopic, description = "A dry run")))]

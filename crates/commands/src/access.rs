@@ -8,8 +8,8 @@ use crate::target::LoginFlags;
 /// How to reach the controllers and how to print the result: the same for every management command.
 #[derive(Args)]
 pub struct AccessFlags {
-    /// REST address of a controller or gateway. Can be repeated or comma-separated: if one does not answer, the next is
-    /// tried. srv:NAME stands for the targets of SRV records. Default: the profile's, or 127.0.0.1:8080.
+    /// REST address of a controller or gateway. Can be repeated or comma-separated: if one does not respond, the next
+    /// is tried. srv:NAME stands for the targets of SRV records. Default: the profile's, or 127.0.0.1:8080.
     #[arg(
         long = "rest-url",
         value_name = "URL",

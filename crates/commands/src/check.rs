@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct CheckFlags {
     #[command(flatten)]
     reading: ReadFlags,
-    /// Repeat the check until it passes, also while no controller answers. Without a duration (30s, 15m, 2h), it gives
+    /// Repeat the check until it passes, also while no controller responds. Without a duration (30s, 15m, 2h), it gives
     /// up only when nothing progresses.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     #[arg(num_args = 0..=1, conflicts_with = "watch")]
@@ -96,7 +96,7 @@ impl CheckFlags {
         self.reading.run(check).await
     }
 
-    /// Returns the first answer without problems, or the last outcome when the wait is over. During `hold`, each
+    /// Returns the first response without problems, or the last outcome when the wait is over. During `hold`, each
     /// refusal starts the wait again, unless `hold_while` has no address.
     async fn poll_until_passed<T: DeserializeOwned>(
         &self,
@@ -216,7 +216,7 @@ mod tests {
         stop: StopCheckFlags,
     }
 
-    /// Asks a controller that says no six times, and then yes. With a pause after each answer, at most five questions
+    /// Asks a controller that says no six times, and then yes. With a pause after each response, at most five requests
     /// fit into the wait of 2 s, however fast the machine is.
     async fn gets_a_yes(flags: &str) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

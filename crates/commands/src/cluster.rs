@@ -34,7 +34,7 @@ pub enum ClusterCommand {
     /// registered; every partition takes writes, and all its replicas are in sync; no disk is full, stuck or damaged;
     /// brokers reach each other; uploads to the bucket succeed; no mirror fails. Warnings do not change the exit code.
     ///
-    /// Exit codes: 0 healthy; 1 not healthy (the problems are printed), or no controller answered; 64 usage error.
+    /// Exit codes: 0 healthy; 1 not healthy (the problems are printed), or no controller responded; 64 usage error.
     Health(CheckFlags),
     /// Show the traffic, disks, CPU and memory of brokers and gateways.
     Stats {

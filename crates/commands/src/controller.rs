@@ -44,7 +44,7 @@ pub enum ControllerCommand {
     },
     /// Check whether a controller may stop now: a majority stays up and in sync.
     ///
-    /// Exit codes: 0 it may; 1 it may not (the reasons are printed), or no controller answered; 64 usage error.
+    /// Exit codes: 0 it may; 1 it may not (the reasons are printed), or no controller responded; 64 usage error.
     MayStop {
         #[command(flatten)]
         check: StopCheckFlags,

@@ -119,7 +119,7 @@ struct RecoveryFlags {
     access: AccessFlags,
 }
 
-/// An answer that lists what a command would change.
+/// A response that lists what a command would change.
 pub(crate) trait RecoveryPlanResponse: DeserializeOwned {
     type Row;
     /// The JSON field that has the rows.

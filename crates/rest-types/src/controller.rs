@@ -17,7 +17,7 @@ pub struct Controller {
     pub rpc_address: String,
     pub rest_address: String,
     pub is_leader: bool,
-    /// Whether it answers the controller that was asked, and takes part in Raft.
+    /// Whether it responds to the controller that was asked, and takes part in Raft.
     // Absent before 0.2.
     #[schema(value_type = bool, required = true)]
     pub is_up: Option<bool>,

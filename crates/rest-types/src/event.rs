@@ -6,7 +6,7 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct EventQuery {
-    /// Only events of later revisions. To follow, pass the `revision` of the previous answer, to any controller.
+    /// Only events of later revisions. To follow, pass the `revision` of the previous response, to any controller.
     pub after_revision: Option<u64>,
     /// Only events from this time on, in milliseconds since 1970.
     pub since_ms: Option<i64>,
@@ -24,7 +24,7 @@ pub struct EventQuery {
 pub struct Events {
     /// Newest first.
     pub events: Vec<Event>,
-    /// Events that come after this answer have higher revisions.
+    /// Events that come after this response have higher revisions.
     pub revision: u64,
     /// `page_token` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -35,7 +35,7 @@ pub struct GroupDetails {
     pub group_epoch: Option<i32>,
     /// Sum over the partitions. Null if there is none, or if the lag of one is unknown.
     pub lag: Option<u64>,
-    /// `lag` is not the whole truth: a leader did not answer, an offset is beyond the end, a share group has not
+    /// `lag` is not the whole truth: a leader did not respond, an offset is beyond the end, a share group has not
     /// fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,
@@ -65,9 +65,9 @@ pub struct GroupPartition {
     pub partition: i32,
     /// The committed offset, or a share group's start offset. Null if there is none.
     pub offset: Option<i64>,
-    /// The log start offset. Null if the partition's leader does not answer.
+    /// The log start offset. Null if the partition's leader does not respond.
     pub start_offset: Option<i64>,
-    /// The high watermark. Null if the partition's leader does not answer.
+    /// The high watermark. Null if the partition's leader does not respond.
     pub end_offset: Option<i64>,
     /// Offsets that the group has not finished. Transaction markers and deleted records count too. If a consumer
     /// owns the partition but has no offset: all offsets of the log.

@@ -39,7 +39,7 @@ pub struct GroupQuery {
 pub struct Groups {
     /// Milliseconds since 1970, by the leading controller's clock.
     pub sampled_at_ms: i64,
-    /// False if a coordinator did not answer, or is older than 0.2. Its groups are then missing or have no numbers.
+    /// False if a coordinator did not respond, or is older than 0.2. Its groups are then missing or have no numbers.
     pub complete: bool,
     /// Groups that match, on all pages.
     pub total_count: usize,
@@ -54,7 +54,7 @@ pub struct GroupSummary {
     pub group_id: String,
     /// `classic`, `consumer` or `share`.
     pub group_type: String,
-    /// Kafka's name, such as `Stable` or `Empty`. `Unknown` while the coordinator does not answer.
+    /// Kafka's name, such as `Stable` or `Empty`. `Unknown` while the coordinator does not respond.
     pub state: String,
     pub member_count: Option<u64>,
     /// The broker that coordinates the group.
@@ -62,9 +62,9 @@ pub struct GroupSummary {
     /// Topics in which the group has offsets or consumers, by name.
     pub topics: Vec<String>,
     /// Offsets that are left to read, in the partitions that have an offset or a consumer. A transaction's marker
-    /// counts. Null without such partitions, or if a leader did not answer.
+    /// counts. Null without such partitions, or if a leader did not respond.
     pub lag: Option<u64>,
-    /// `lag` is not the whole truth: a broker did not answer or is older, an offset is beyond the end, a share group
+    /// `lag` is not the whole truth: a broker did not respond or is older, an offset is beyond the end, a share group
     /// has not fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,

@@ -18,7 +18,7 @@ pub struct ClusterHealth {
     pub catch_up: Option<CatchUpSummary>,
 }
 
-/// Whether a broker or controller may stop now. The answer holds for one member at a time.
+/// Whether a broker or controller may stop now. The result holds for one member at a time.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MayStop {
     /// True if there are no problems.

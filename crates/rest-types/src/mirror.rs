@@ -94,7 +94,7 @@ pub struct MirrorProgress {
     pub failed_count: usize,
     /// Partitions that take writes.
     pub stopped_count: usize,
-    /// Partitions whose leader did not answer.
+    /// Partitions whose leader did not respond.
     pub unknown_count: usize,
     /// The sum.
     pub lag_offsets: Option<i64>,
@@ -149,7 +149,7 @@ pub struct MirrorTopic {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct MirrorPartition {
     pub partition: i32,
-    /// A state of topics, `starting`, `failed`, or `unknown` if its leader did not answer.
+    /// A state of topics, `starting`, `failed`, or `unknown` if its leader did not respond.
     pub state: String,
     /// Why it has failed, or why its last fetch did.
     pub reason: Option<String>,
@@ -160,7 +160,7 @@ pub struct MirrorPartition {
     pub lag_offsets: Option<i64>,
     /// Time since the copy last had all that the source had.
     pub lag_seconds: Option<f64>,
-    /// Time since the source last answered.
+    /// Time since the source last responded.
     pub contact_seconds: Option<f64>,
     /// Offsets that the source deleted before they were copied.
     pub lost_offsets: i64,

@@ -7,7 +7,7 @@ use utoipa::IntoParams;
 #[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct PageQuery {
-    /// Most items in the answer, 1 or more. If there are more, the answer has `next_page_token`.
+    /// Most items in the response, 1 or more. If there are more, the response has `next_page_token`.
     #[param(minimum = 1)]
     pub page_size: Option<u32>,
     /// `next_page_token` of the previous page.

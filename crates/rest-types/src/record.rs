@@ -10,7 +10,7 @@ pub const RECORDS_MAX: usize = 10_000;
 /// Largest body of `NewRecords`.
 pub const NEW_RECORDS_BYTES_MAX: usize = 32 << 20;
 
-/// One step of a search. Repeat it with the answer's `cursor` until `done`. A record must pass all given filters.
+/// One step of a search. Repeat it with the response's `cursor` until `done`. A record must pass all given filters.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RecordSearch {
@@ -21,7 +21,7 @@ pub struct RecordSearch {
     /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     pub time_ms: Option<i64>,
     /// Start at this consumer group's offsets, or at the oldest record where it has none. Needs the ACL READ on the
-    /// group. The first answer has no records: commit its cursor to find out whether the group has members.
+    /// group. The first response has no records: commit its cursor to find out whether the group has members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
     /// End before this offset in each partition.
@@ -36,10 +36,10 @@ pub struct RecordSearch {
     pub partitions: Vec<i32>,
     /// Wait for new records at the end. Such a search is never `done`. Not for `newest`: see `follow_cursor`.
     pub follow: bool,
-    /// Most records in the answer, up to 10,000. Default 50.
+    /// Most records in the response, up to 10,000. Default 50.
     pub limit: Option<u32>,
-    /// For exports: a step reads only what fits its answer, so each byte is read about once. Each partition keeps its
-    /// order, but a later answer may have older records of other partitions.
+    /// For exports: a step reads only what fits its response, so each byte is read about once. Each partition keeps its
+    /// order, but a later response may have older records of other partitions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unmerged: bool,
     /// Also read open and aborted transactions.
@@ -117,7 +117,7 @@ pub struct FoundRecords {
     pub records: Vec<FoundRecord>,
     /// Continues after these records.
     pub cursor: String,
-    /// Only in the first answer for `newest`: with `follow`, it reads what is written after the search began.
+    /// Only in the first response for `newest`: with `follow`, it reads what is written after the search began.
     pub follow_cursor: Option<String>,
     /// Everything that existed when the search began was read.
     pub done: bool,
@@ -149,7 +149,7 @@ pub struct OpenTransaction {
     pub start_offset: i64,
     /// The offsets from there to the end, also those of other producers.
     pub waiting_offsets: u64,
-    /// Null if the transaction has just ended, or the leader has not answered.
+    /// Null if the transaction has just ended, or the leader has not responded.
     pub producer_id: Option<i64>,
     /// Null without the ACL DESCRIBE on it, or if no coordinator has named it.
     pub transactional_id: Option<String>,
@@ -159,7 +159,7 @@ pub struct OpenTransaction {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewRecordCommit {
-    /// The `cursor` of a search with `group`, once the records of that answer are processed.
+    /// The `cursor` of a search with `group`, once the records of that response are processed.
     pub cursor: String,
 }
 

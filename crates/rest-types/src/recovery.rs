@@ -16,7 +16,7 @@ pub struct PartitionRecoveriesQuery {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PartitionRecoveries {
     pub partitions: Vec<PlannedRecovery>,
-    /// Brokers that did not answer. They may have records that a recovery gives up.
+    /// Brokers that did not respond. They may have records that a recovery gives up.
     pub unreachable_brokers: Vec<i32>,
 }
 
@@ -90,7 +90,7 @@ pub struct ForgottenTopics {
     /// A restore has paused retention and compaction of all topics that no operator has decided about.
     #[serde(default)]
     pub deletions_paused: bool,
-    /// Brokers that did not answer. They may have seen later changes.
+    /// Brokers that did not respond. They may have seen later changes.
     pub unreachable_brokers: Vec<i32>,
 }
 
@@ -135,7 +135,7 @@ pub struct ChosenTopic {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ForgottenGroups {
     pub groups: Vec<ForgottenGroup>,
-    /// Brokers that did not answer. They may have seen later changes.
+    /// Brokers that did not respond. They may have seen later changes.
     pub unreachable_brokers: Vec<i32>,
 }
 
@@ -160,7 +160,7 @@ pub struct NewGroupRecoveries {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct KeptLogs {
     pub logs: Vec<KeptLog>,
-    /// Brokers that did not answer, and may keep more.
+    /// Brokers that did not respond, and may keep more.
     pub unreachable_brokers: Vec<i32>,
 }
 

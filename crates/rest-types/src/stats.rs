@@ -24,7 +24,7 @@ pub struct Stats {
     pub gateways: Vec<GatewayStats>,
 }
 
-/// Rates and bytes are sums over the brokers that answered.
+/// Rates and bytes are sums over the brokers that responded.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStats {
     #[serde(flatten)]
@@ -48,19 +48,19 @@ pub struct BrokerStats {
     pub rates: Rates,
     /// Bytes of its replicas, with their `.raft` files and indexes.
     pub disk_bytes: Option<u64>,
-    /// Null if the broker did not answer, or is older than 0.2.
+    /// Null if the broker did not respond, or is older than 0.2.
     pub disk: Option<Disk>,
     /// Only for a broker with `wal-dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_disk: Option<Disk>,
-    /// File system of the data folder, such as `ext4`. Null if the broker did not answer, or is older than 0.3.
+    /// File system of the data folder, such as `ext4`. Null if the broker did not respond, or is older than 0.3.
     pub file_system: Option<String>,
     /// Only for a broker with `wal-dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_file_system: Option<String>,
     /// Mean time of the WAL's syncs between the last two samples. If there were none: since the broker's start.
     pub fsync_ms: Option<f64>,
-    /// Null if the broker did not answer, or is older than 0.2.
+    /// Null if the broker did not respond, or is older than 0.2.
     pub process: Option<ProcessUsage>,
 }
 
@@ -185,7 +185,7 @@ pub struct TopicUsage {
     pub size_bytes: Option<u64>,
     /// Bytes of one copy, with what is only in the tier. The order by size uses it.
     pub total_bytes: Option<u64>,
-    /// Bytes of all replicas with their `.raft` files and indexes, on the brokers that answered.
+    /// Bytes of all replicas with their `.raft` files and indexes, on the brokers that responded.
     pub disk_bytes: Option<u64>,
     /// End offsets minus start offsets. With compaction or transactions, there are fewer records than that.
     pub offset_count: Option<u64>,

@@ -13,7 +13,7 @@ pub struct TierStatus {
     pub topics: Vec<TierTopic>,
 }
 
-/// Sums over the leaders that answered. Each replica has about `local_bytes`.
+/// Sums over the leaders that responded. Each replica has about `local_bytes`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct TierTopic {
     pub name: String,
@@ -25,7 +25,7 @@ pub struct TierTopic {
     pub waiting_bytes: u64,
     /// The longest wait for an upload.
     pub waiting_ms: u64,
-    /// Partitions with a failure, or without a leader that answers.
+    /// Partitions with a failure, or without a leader that responds.
     pub failing_count: usize,
     /// That of the first such partition.
     pub failure: Option<String>,

@@ -23,7 +23,7 @@ pub struct Transactions {
     pub transactions: Vec<Transaction>,
     /// Number of matches on all pages.
     pub total_count: usize,
-    /// False if a coordinator did not answer, so that some may be missing.
+    /// False if a coordinator did not respond, so that some may be missing.
     pub complete: bool,
     /// `page_token` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,7 +68,7 @@ pub struct HangingQuery {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HangingTransactions {
     pub transactions: Vec<HangingTransaction>,
-    /// Number of partitions that were not searched, because their leaders did not answer.
+    /// Number of partitions that were not searched, because their leaders did not respond.
     pub unchecked_partition_count: usize,
     /// `page_token` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]

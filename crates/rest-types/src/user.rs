@@ -103,7 +103,7 @@ pub struct Identity {
     /// Whether this is a gateway's port, which has the routes for records.
     #[serde(default)]
     pub serves_records: bool,
-    /// Whether a gateway has answered by itself, because no controller has. Then only the routes for records work.
+    /// Whether a gateway has responded by itself, because no controller has. Then only the routes for records work.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_controller: bool,
 }

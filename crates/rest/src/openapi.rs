@@ -83,7 +83,7 @@ pub fn methods_and_paths(api: &OpenApi) -> Vec<(String, String)> {
     found
 }
 
-/// Adds the role that an operation needs, and the answers of the guard.
+/// Adds the role that an operation needs, and the responses of the guard.
 pub fn add_required_role(operation: &mut Value, role: &str) {
     operation["x-chronik-role"] = role.into();
     let content = problem_content();

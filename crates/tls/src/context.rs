@@ -165,7 +165,7 @@ impl TlsContext {
         let peer = socket.peer_addr().ok();
         // A probe that only connects is not counted as a failure.
         if !starts_with_tls(&socket).await? {
-            // No alert: a Kafka client would read it as the size of a huge answer.
+            // No alert: a Kafka client would read it as the size of a huge response.
             return self.record_handshake(peer, Err(HandshakeError::plaintext()));
         }
         let loaded = self.loaded_config();

@@ -147,8 +147,8 @@ settings! {
         /// Maximum size of the unanswered requests of one connection, in bytes. A larger request is served alone.
         max_in_flight_bytes: usize = 64 * 1024 * 1024, at_least 1;
         /// Maximum size of the unanswered requests of all connections, in bytes: `queued.max.request.bytes` of Apache
-        /// Kafka. Above it, each connection is read again only after its last request is answered. Not set: a share of
-        /// `memory-budget-bytes`, at most 512 MiB.
+        /// Kafka. Above it, each connection is read again only after the response to its last request. Not set: a share
+        /// of `memory-budget-bytes`, at most 512 MiB.
         queued_max_request_bytes: Option<usize> = None, at_least 1;
         /// Maximum size of the unanswered produce requests to one broker, over all connections, in bytes.
         broker_in_flight_bytes: usize = 256 * 1024 * 1024;

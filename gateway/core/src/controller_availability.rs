@@ -208,15 +208,15 @@ mod tests {
 
     #[tokio::test]
     async fn waits_end_when_a_call_fails_or_times_out() {
-        let presence = ControllerAvailability::default();
+        let availability = ControllerAvailability::default();
         let failed = ready(Err::<(), _>(Status::unavailable("no quorum")));
         for call in [failed.boxed(), pending().boxed()] {
-            let mut wait = presence.run_while_available(pending::<()>()).boxed();
+            let mut wait = availability.run_while_available(pending::<()>()).boxed();
             assert_eq!((&mut wait).now_or_never(), None);
-            drop(presence.track_call(call).now_or_never());
+            drop(availability.track_call(call).now_or_never());
             assert_eq!(wait.now_or_never(), Some(None));
-            presence.track_call(ready(Ok(()))).await.unwrap();
-            assert_eq!(presence.run_while_available(ready(7)).await, Some(7));
+            availability.track_call(ready(Ok(()))).await.unwrap();
+            assert_eq!(availability.run_while_available(ready(7)).await, Some(7));
         }
     }
 }

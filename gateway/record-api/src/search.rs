@@ -119,7 +119,7 @@ pub async fn search_records(
     Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-/// Reads in rounds over all partitions, until none can change the answer or the step has used up its budget.
+/// Reads in rounds over all partitions, until none can change the result or the step has used up its budget.
 async fn scan_partitions(
     reader: &LeaderReader<'_>,
     mut scan: SearchScan,

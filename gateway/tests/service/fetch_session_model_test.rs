@@ -23,7 +23,7 @@ const NEAR: i32 = 2;
 /// A topic and an index.
 type Key = (&'static str, usize);
 /// Topic, index, error code, high watermark, and whether there are records.
-type Answer = (String, usize, i16, i64, bool);
+type FetchedPartition = (String, usize, i16, i64, bool);
 
 struct Log {
     group: u64,
@@ -180,7 +180,7 @@ impl Model {
     }
 
     /// Kafka's rules for a session. Returns the response, and the partitions with records.
-    fn answer(&mut self) -> (Vec<Answer>, Vec<Key>) {
+    fn answer(&mut self) -> (Vec<FetchedPartition>, Vec<Key>) {
         let (mut responses, mut served) = (Vec::new(), Vec::new());
         for at in 0..self.watched.len() {
             let (key, offset) = (self.watched[at].key, self.watched[at].offset);

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 /// The responses of a cluster, by their steps.
-pub struct Transcript(pub BTreeMap<String, Answer>);
+pub struct Transcript(pub BTreeMap<String, ComparedResponse>);
 
 #[derive(Debug, PartialEq)]
-pub struct Answer {
+pub struct ComparedResponse {
     pub api: String,
     pub version: i64,
     case: String,
@@ -37,7 +37,7 @@ impl Transcript {
             let mut entry: Value = serde_json::from_str(line).ok()?;
             let text = |name: &str| entry[name].as_str().map(str::to_owned);
             let step = text("step")?;
-            let response = Answer {
+            let response = ComparedResponse {
                 api: text("api")?,
                 version: entry["version"].as_i64()?,
                 case: text("case")?,
@@ -53,7 +53,7 @@ impl Transcript {
 pub fn differences(kafka: &Transcript, chronik: &Transcript) -> Differences {
     let mut found = Differences::new();
     // A scenario may take a step with only one of them, because of an earlier response.
-    let steps: BTreeMap<&String, &Answer> = kafka.0.iter().chain(&chronik.0).collect();
+    let steps: BTreeMap<&String, &ComparedResponse> = kafka.0.iter().chain(&chronik.0).collect();
     for (step, response) in steps {
         let [kafka, chronik] = [kafka, chronik].map(|side| Some(&side.0.get(step)?.fields));
         walk("", kafka, chronik, &mut |field, kafka, chronik| {

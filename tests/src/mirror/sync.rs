@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, Options};
 use crate::kcat::Kcat;
 use crate::rest::Rest;
 use crate::wait::{holds, wait_quietly_for};
-use crate::wire::{Answer, RawConnection, request_header};
+use crate::wire::{RawConnection, RawResponse, request_header};
 
 pub const DEADLINE: Duration = Duration::from_secs(300);
 pub const MIRROR: &str = "/v1/mirrors/east";
@@ -83,7 +83,7 @@ fn call(cluster: &Cluster, api_key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut connection = RawConnection::open(&cluster.kafka()[0]);
     connection.send_frame(&[&request_header(api_key, version, 1, false), body].concat());
     match connection.answer("a request for offsets") {
-        Answer::Frame(response) => response,
-        Answer::Closed => Vec::new(),
+        RawResponse::Frame(response) => response,
+        RawResponse::Closed => Vec::new(),
     }
 }

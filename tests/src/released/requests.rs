@@ -5,7 +5,7 @@
 
 pub mod transaction;
 
-use crate::wire::{Answer, RawConnection, crc32c, put_varint, request_header};
+use crate::wire::{RawConnection, RawResponse, crc32c, put_varint, request_header};
 
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -239,8 +239,8 @@ fn exchange(
     );
     match connection.answer(&request) {
         // Skip the correlation id, and the number of tagged fields.
-        Answer::Frame(frame) => Response(frame[4 + usize::from(is_flexible)..].to_vec()),
-        Answer::Closed => panic!("{request}: the connection was closed"),
+        RawResponse::Frame(frame) => Response(frame[4 + usize::from(is_flexible)..].to_vec()),
+        RawResponse::Closed => panic!("{request}: the connection was closed"),
     }
 }
 

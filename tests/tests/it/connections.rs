@@ -8,7 +8,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{memory_mib, report};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
-use chronik_tests::wire::{Answer, RawConnection, request_header};
+use chronik_tests::wire::{RawConnection, RawResponse, request_header};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ fn check_answers(connection: &mut RawConnection) {
     assert!(connection.send_frame(&api_versions), "closed while idle");
     let response = connection.answer("ApiVersions");
     assert!(
-        matches!(response, Answer::Frame(_)),
+        matches!(response, RawResponse::Frame(_)),
         "closed without an answer"
     );
 }
@@ -120,7 +120,7 @@ fn clients_that_do_not_read_share_a_bounded_memory() {
     assert_eq!(read.lines().count(), RECORDS, "records for another client");
 
     for (mut connection, size) in slow.into_iter().zip(sizes) {
-        let Answer::Frame(response) = connection.payload(size, "a fetch") else {
+        let RawResponse::Frame(response) = connection.payload(size, "a fetch") else {
             panic!("the connection of a slow client was closed");
         };
         // Correlation id, throttle time, one topic and its name, one partition and its number.

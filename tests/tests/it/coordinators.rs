@@ -7,7 +7,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::tools::{python, run_ok};
 use chronik_tests::transactions::{Producers, expect_committed};
 use chronik_tests::wait::{holds, wait_for};
-use chronik_tests::wire::{Answer, RawConnection, request_header};
+use chronik_tests::wire::{RawConnection, RawResponse, request_header};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -155,7 +155,7 @@ impl LoneMember {
         let header = request_header(api_key, 0, 1, false);
         let mut connection = RawConnection::open(&self.bootstrap);
         connection.send_frame(&[&header[..], b"\0\x01g", &fields.concat()].concat());
-        let Answer::Frame(mut response) = connection.answer("a request of a group") else {
+        let RawResponse::Frame(mut response) = connection.answer("a request of a group") else {
             return Err("closed".to_owned());
         };
         match i16::from_be_bytes([response[4], response[5]]) {

@@ -3,7 +3,7 @@
 use chronik_fuzz::Random;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{memory_mib, report};
-use chronik_tests::wire::{Answer, RawConnection, assert_serves, request_header};
+use chronik_tests::wire::{RawConnection, RawResponse, assert_serves, request_header};
 
 use crate::api_versions::VERSIONS;
 
@@ -55,7 +55,7 @@ fn wrong_lengths_and_counts_close_only_the_connection(cluster: &Cluster) {
     long_client_id[8..10].copy_from_slice(&i16::MAX.to_be_bytes());
     let assert_only_it_closes = |mut connection: RawConnection, what: &str| {
         let response = connection.answer(what);
-        assert_eq!(response, Answer::Closed, "{what} was answered");
+        assert_eq!(response, RawResponse::Closed, "{what} was answered");
         assert_serves(&address, what);
     };
     for (what, frame) in [
@@ -97,17 +97,17 @@ fn unknown_versions_are_answered_in_a_form_every_client_reads(cluster: &Cluster)
     request.extend_from_slice(&[5, b't', b'e', b's', b't', 2, b'1', 0]);
     connection.send_frame(&request);
     match connection.answer("ApiVersions v99") {
-        Answer::Frame(frame) => {
+        RawResponse::Frame(frame) => {
             assert_eq!(frame[..4], 9_i32.to_be_bytes());
             assert_eq!(frame[4..6], 35_i16.to_be_bytes());
         }
-        Answer::Closed => panic!("ApiVersions v99 closes the connection"),
+        RawResponse::Closed => panic!("ApiVersions v99 closes the connection"),
     }
     // The same connection can continue with a version that is served.
     assert!(connection.send_frame(&request_header(18, 0, 10, false)));
     assert!(matches!(
         connection.answer("ApiVersions v0"),
-        Answer::Frame(_)
+        RawResponse::Frame(_)
     ));
 }
 

@@ -8,7 +8,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::process::Talking;
 use chronik_tests::tools::python;
 use chronik_tests::wait::{holds, wait_for};
-use chronik_tests::wire::{Answer, RawConnection, crc32c, request_header};
+use chronik_tests::wire::{RawConnection, RawResponse, crc32c, request_header};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -42,7 +42,7 @@ impl RawProducer {
         let identity = wait_for("a producer id", DEADLINE, || {
             connection.send_frame(&request);
             match connection.answer("InitProducerId") {
-                Answer::Frame(response) if response[8..10] == [0, 0] => {
+                RawResponse::Frame(response) if response[8..10] == [0, 0] => {
                     Ok(response[10..20].to_vec())
                 }
                 other => Err(format!("{other:?}")),
@@ -91,7 +91,7 @@ impl RawProducer {
 
     /// The error code of the next response; `None` if the connection is closed.
     fn outcome(&mut self) -> Option<i16> {
-        let Answer::Frame(response) = self.connection.answer("a produce request") else {
+        let RawResponse::Frame(response) = self.connection.answer("a produce request") else {
             return None;
         };
         // After the correlation id, one topic and its name, one partition and its number.

@@ -10,7 +10,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::process::Talking;
 use chronik_tests::tools::{franz_go, kafka_tool, python, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
-use chronik_tests::wire::{Answer, RawConnection, crc32c, put_varint, request_header};
+use chronik_tests::wire::{RawConnection, RawResponse, crc32c, put_varint, request_header};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ pub fn produce_with_reasons(
     request.extend(batch);
     let mut connection = RawConnection::open(&cluster.kafka()[0]);
     assert!(connection.send_frame(&request), "the connection is closed");
-    let Answer::Frame(response) = connection.answer("a produce request") else {
+    let RawResponse::Frame(response) = connection.answer("a produce request") else {
         panic!("a produce request closed the connection");
     };
     // Skips correlation id, one topic and its name, one partition and its number.

@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_stable_end_does_not_count_with_the_lower_end_of_the_next_leader() {
-        // A transaction begins at offset 5, and has its marker at 9. The new leader may apply that while it answers.
+        // A transaction begins at offset 5, and has its marker at 9. The new leader may apply that while it responds.
         for stable_end in [5, 10] {
             let mut progress = MirrorCopyProgress::default();
             for (epoch, end, stable_end) in [(1, 10, 10), (2, 8, stable_end)] {

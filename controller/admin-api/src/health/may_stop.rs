@@ -244,7 +244,7 @@ mod tests {
         (response.may_stop, response.warnings.len())
     }
 
-    /// For each of three brokers, given the answer of the first.
+    /// For each of three brokers, given the response of the first.
     fn check(
         image: ClusterImage,
         first: Result<Option<BrokerHealthReport>, String>,

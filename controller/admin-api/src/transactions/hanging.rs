@@ -27,7 +27,7 @@ use crate::parameters;
 
 /// Longer than a replaced coordinator takes to notice that it no longer gets the new transactions.
 const IDLE_MS_MIN: u64 = 60_000;
-/// An answer has all producers of its partitions, also the idle ones.
+/// A response has all producers of its partitions, also the idle ones.
 const PARTITIONS_PER_CALL: usize = 200;
 
 type TopicAndPartition<'a> = (&'a Topic, &'a Partition);

@@ -142,17 +142,16 @@ mod tests {
 
     use super::*;
 
-    /// The faults of three brokers after samples, each with its second and the brokers that answered.
+    /// The faults of three brokers after samples, each with its second and the brokers that responded.
     fn faults_after(samples: &[(u64, &[i32])]) -> BrokerFaults {
         let (mut image, start) = (image(3, &[]), Instant::now());
         image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-        let mut soundness = BrokerHealthTracker::default();
+        let mut tracker = BrokerHealthTracker::default();
         for (second, ids) in samples {
             let responses = ids.iter().map(|id| (BrokerId(*id), None)).collect();
-            soundness =
-                soundness.with_sample(&image, &responses, start + Duration::from_secs(*second));
+            tracker = tracker.with_sample(&image, &responses, start + Duration::from_secs(*second));
         }
-        soundness.faults(&image)
+        tracker.faults(&image)
     }
 
     #[test]
@@ -170,14 +169,13 @@ mod tests {
         let (mut image, start) = (image(4, &[]), Instant::now());
         image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
         let mut responses = BTreeMap::from([1, 2, 3].map(|id| (BrokerId(id), None)));
-        let mut soundness = BrokerHealthTracker::default().with_sample(&image, &responses, start);
+        let mut tracker = BrokerHealthTracker::default().with_sample(&image, &responses, start);
         responses.remove(&BrokerId(3));
         for second in [10, 20, 600] {
-            soundness =
-                soundness.with_sample(&image, &responses, start + Duration::from_secs(second));
-            soundness.excuse_late_brokers(&[BrokerId(3), BrokerId(4)]);
+            tracker = tracker.with_sample(&image, &responses, start + Duration::from_secs(second));
+            tracker.excuse_late_brokers(&[BrokerId(3), BrokerId(4)]);
             let expected = BrokerFaults::from([(BrokerId(4), BrokerFault::Unreachable)]);
-            assert_eq!(soundness.faults(&image), expected);
+            assert_eq!(tracker.faults(&image), expected);
         }
     }
 
@@ -192,14 +190,14 @@ mod tests {
         let (mut image, now) = (image(1, &[]), Instant::now());
         let responses =
             BTreeMap::from([(BrokerId(1), BrokerFault::worst_disk_fault([disk].iter()))]);
-        let soundness = BrokerHealthTracker::default()
+        let tracker = BrokerHealthTracker::default()
             .with_sample(&image, &responses, now)
             .with_sample(&image, &BTreeMap::new(), now);
         assert_eq!(
-            soundness.faults(&image)[&BrokerId(1)],
+            tracker.faults(&image)[&BrokerId(1)],
             BrokerFault::FolderMissing
         );
         broker_mut(&mut image, 1).incarnation_id = Uuid::from_u128(2);
-        assert!(soundness.faults(&image).is_empty());
+        assert!(tracker.faults(&image).is_empty());
     }
 }

@@ -94,7 +94,7 @@ mod tests {
         // It has what the leader had after 10 s, although the leader has more by now.
         check(12, 140, 100, 12, Some(at(10)));
         check(13, 160, 140, 13, Some(at(12)));
-        // It has everything, and stops answering. The leader goes on after a while.
+        // It has everything, and stops responding. The leader goes on after a while.
         check(14, 160, 160, 14, Some(at(14)));
         check(20, 160, 160, 15, Some(at(15)));
         check(30, 170, 160, 15, Some(at(15)));

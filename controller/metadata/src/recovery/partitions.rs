@@ -131,7 +131,7 @@ mod tests {
     /// A log with this end is kept.
     const KEPT_END: i64 = 77;
 
-    /// `logs`: broker, last term and log end of each broker that answers. The partition is on brokers 1 to 3.
+    /// `logs`: broker, last term and log end of each broker that responds. The partition is on brokers 1 to 3.
     fn check(logs: &[(i32, u64, i64)], end_offset: i64) -> (RecoverySource, i64, Vec<i32>) {
         let image = image(4, &[&[1, 2, 3]]);
         let partition = &image.topic(topic_id(1)).unwrap().partitions[0];

@@ -336,7 +336,7 @@ fn is_read_only(topic: &MirrorTopic) -> bool {
     matches!(topic.state.as_str(), "held" | "copying")
 }
 
-/// The body of the source's answer; `None` for 404.
+/// The body of the source's response; `None` for 404.
 pub(super) fn body_if_found<T>(
     response: Result<RestResponse<T>, RestError>,
 ) -> anyhow::Result<Option<T>> {

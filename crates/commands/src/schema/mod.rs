@@ -30,7 +30,7 @@ pub enum SchemaCommand {
     Register(file::RegisterSchemaArgs),
     /// Check whether the schema of a file is compatible with a subject, and change nothing.
     ///
-    /// Exit codes: 0 compatible; 1 incompatible (the reasons are printed), invalid, or no answer; 64 usage error.
+    /// Exit codes: 0 compatible; 1 incompatible (the reasons are printed), invalid, or no response; 64 usage error.
     Check(file::CheckSchemaArgs),
     /// Show or set the compatibility level of a subject, or the global one.
     Compatibility(settings::CompatibilityArgs),

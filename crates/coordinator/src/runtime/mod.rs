@@ -5,7 +5,7 @@
 //! ```text
 //!              decide                  replay                     commit
 //!  request ------------> records -----------------> state
-//!                           |                                         answer
+//!                           |                                         response
 //!                           +--> batch --> log -----------------------> sent
 //! ```
 //!

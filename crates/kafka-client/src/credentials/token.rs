@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets `seconds` pass, and asks for a token. The issuer would answer `issued`, which is valid for 100 s.
+    /// Lets `seconds` pass, and asks for a token. The issuer would return `issued`, which is valid for 100 s.
     async fn after(tokens: &TokenCache, seconds: u64, issued: Result<&str, &str>) -> String {
         let passed = Duration::from_secs(seconds);
         {

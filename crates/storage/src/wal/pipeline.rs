@@ -2,8 +2,8 @@
 //! logs do not wait for their fsyncs.
 //!
 //! ```text
-//! large appends, and what follows them in their log ──> prewrite lane ──> prewrite threads ──┐
-//! all other records ──────────────────────────────────────────────────> commit lane <────────┘ ──> WAL thread
+//! large appends, and what follows them in their log ─> prewrite stage ──> prewrite threads ──┐
+//! all other records ─────────────────────────────────────────────────> commit stage <────────┘ ──> WAL thread
 //! ```
 //!
 //! Invariant: the records of one log keep their order, and a record of the storage itself overtakes none.
@@ -144,7 +144,7 @@ impl WalPipeline {
 
     fn prewrite_queue_mut(&mut self, group: RaftGroupId) -> &mut LogPrewriteQueue {
         let queue = self.prewrite_queues.get_mut(&group);
-        queue.unwrap_or_else(|| panic!("Raft group {group} has not entered the prewrite lane"))
+        queue.unwrap_or_else(|| panic!("Raft group {group} has not entered the prewrite stage"))
     }
 
     fn hold_back(&mut self, item: QueuedWalRecord, is_last: bool) -> Option<WalStage> {

@@ -33,9 +33,10 @@ pub struct WalWriteReceipt {
 /// Shows whether the writes of the WAL, or the probes of a data folder, make progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskProgress {
-    /// Number of the oldest group commit or prewrite that has not ended. It stays the same while one of them hangs.
+    /// Number of the oldest group commit or prewrite that has not ended. It stays the same while one of them hangs. For
+    /// probes, it counts their starts and ends.
     pub oldest_write: u64,
-    /// Records are being written or queued, and the WAL does not wait for disk space.
+    /// Records are being written or queued, and the WAL does not wait for disk space. Or a probe runs.
     pub has_work: bool,
 }
 
@@ -326,10 +327,10 @@ impl WalQueue {
 }
 
 impl WalQueueState {
-    fn take(&mut self, lane: WalStage) -> Vec<QueuedWalRecord> {
-        let group = self.pipeline.take(lane);
+    fn take(&mut self, stage: WalStage) -> Vec<QueuedWalRecord> {
+        let group = self.pipeline.take(stage);
         self.bytes -= size_bytes(&group);
-        if lane == WalStage::Commit {
+        if stage == WalStage::Commit {
             self.records -= group.len();
         }
         assert!(
@@ -338,7 +339,7 @@ impl WalQueueState {
             self.bytes
         );
         if let Some(first) = group.first() {
-            let earlier = match lane {
+            let earlier = match stage {
                 WalStage::Commit => self.committing.replace(self.next_write),
                 WalStage::Prewrite => self
                     .prewriting
@@ -346,7 +347,7 @@ impl WalQueueState {
             };
             assert_eq!(
                 earlier, None,
-                "two writes at once in lane {lane:?} could reorder records"
+                "two writes at once in stage {stage:?} could reorder records"
             );
             self.next_write += 1;
         }

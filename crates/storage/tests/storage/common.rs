@@ -169,10 +169,10 @@ pub fn membership(index: u64, term: u64, bytes: &[u8]) -> LogEntry {
     }
 }
 
-pub type Answer = Receiver<Result<(), StorageError>>;
+pub type DurableReceiver = Receiver<Result<(), StorageError>>;
 
 /// A callback, and the receiver of its result.
-pub fn callback() -> (OnDurable, Answer) {
+pub fn callback() -> (OnDurable, DurableReceiver) {
     let (sender, receiver) = sync_channel(1);
     (
         Box::new(move |result| sender.send(result).unwrap_or(())),
@@ -180,7 +180,7 @@ pub fn callback() -> (OnDurable, Answer) {
     )
 }
 
-pub fn answer(receiver: &Answer) -> Result<(), StorageError> {
+pub fn answer(receiver: &DurableReceiver) -> Result<(), StorageError> {
     receiver
         .recv_timeout(Duration::from_secs(20))
         .expect("the callback must be called")

@@ -79,7 +79,8 @@ impl TopicTierConfig {
     }
 }
 
-/// Whether a topic with these configs, defaults included, is compacted. Its replicas then keep all its records.
+/// Whether a topic with these configs, defaults included, is compacted and not tiered. Its replicas then keep all its
+/// records.
 pub fn is_compacted_and_not_tiered(configs: &BTreeMap<String, String>) -> bool {
     has_cleanup_policy(configs, "compact")
         && effective_value(configs, REMOTE_STORAGE_ENABLE) != "true"

@@ -19,7 +19,7 @@ macro_rules! samples {
         })*
 
         /// Sends the sample of an API, and returns the response as text.
-        pub fn call(client: &mut KafkaClient, api: Api, version: i16) -> Answer<'_> {
+        pub fn call(client: &mut KafkaClient, api: Api, version: i16) -> ResponseTextFuture<'_> {
             match format!("{}Request", api.name()).as_str() {
                 $(stringify!($request) => send::<k::$request>(client, version),)*
                 other => panic!("{other} has no sample"),
@@ -28,9 +28,9 @@ macro_rules! samples {
     };
 }
 
-type Answer<'a> = futures::future::LocalBoxFuture<'a, String>;
+type ResponseTextFuture<'a> = futures::future::LocalBoxFuture<'a, String>;
 
-fn send<R>(client: &mut KafkaClient, version: i16) -> Answer<'_>
+fn send<R>(client: &mut KafkaClient, version: i16) -> ResponseTextFuture<'_>
 where
     R: Sample + k::RequestResponsePair<Response: std::fmt::Debug> + 'static,
 {

@@ -29,7 +29,7 @@ fn setting(name: &str, value: &str, default_value: &str) -> v1::Setting {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A runtime of its own, so that dropping it ends every connection at once, like a killed process.

@@ -11,9 +11,9 @@ use crate::checker::history::{CORRUPT, Event, History, KEYS, Keeps, Mode, Timed,
 use crate::checker::judge::{Kind, judge};
 
 /// A topic and a partition.
-pub type Place = (String, usize);
+pub type TopicPartition = (String, usize);
 /// The committed records of a cluster, with their offsets.
-pub type Logs = BTreeMap<Place, Vec<(u64, WrittenValue)>>;
+pub type Logs = BTreeMap<TopicPartition, Vec<(u64, WrittenValue)>>;
 
 #[derive(Debug, Clone)]
 pub struct Topic {
@@ -37,7 +37,7 @@ pub enum Fate {
 
 #[derive(Debug, Clone)]
 pub struct Entry {
-    pub place: Place,
+    pub place: TopicPartition,
     pub value: WrittenValue,
     pub transaction: Option<u64>,
     pub fate: Fate,
@@ -249,7 +249,7 @@ pub fn judge_saved(tail: &[Entry], saved: &Logs) -> Result<(), Finding> {
 mod tests {
     use super::*;
 
-    fn place() -> Place {
+    fn place() -> TopicPartition {
         ("t".to_owned(), 0)
     }
 

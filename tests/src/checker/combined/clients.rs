@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Finding;
-use super::book::{Entry, Fate, Logs, Place, Topic, value_of};
+use super::book::{Entry, Fate, Logs, Topic, TopicPartition, value_of};
 use super::groups::Offsets;
 use super::site::Site;
 use crate::checker::history::{Keeps, WrittenValue};
@@ -143,7 +143,7 @@ fn number<T: TryFrom<u64>>(value: &Value) -> T {
     number.unwrap_or_else(|| panic!("not a number in range: {value}"))
 }
 
-fn place(line: &Value) -> Place {
+fn place(line: &Value) -> TopicPartition {
     let topic = line["topic"].as_str().unwrap_or_default();
     (topic.to_owned(), number(&line["partition"]))
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::index::{Index, ReadBack};
-use super::shares::{Place, Record};
+use super::shares::{PartitionOffset, Record};
 use super::{EXHAUSTED_LETTERS, Kind, REJECTED_LETTERS, Verdict};
 use crate::checker::history::{Event, Keeps, Letter, Timed};
 
@@ -16,7 +16,7 @@ use crate::checker::history::{Event, Keeps, Letter, Timed};
 pub struct Letters {
     pub delivery_limit: Option<u32>,
     /// By reader and record, in the order of the dead-letter topic.
-    found: HashMap<u32, BTreeMap<Place, Vec<Letter>>>,
+    found: HashMap<u32, BTreeMap<PartitionOffset, Vec<Letter>>>,
     watermarks: Vec<Watermark>,
 }
 
@@ -67,14 +67,19 @@ impl Letters {
         letters
     }
 
-    pub fn has(&self, read_back: &ReadBack, place: Place) -> bool {
+    pub fn has(&self, read_back: &ReadBack, place: PartitionOffset) -> bool {
         self.found
             .get(&read_back.reader)
             .is_some_and(|found| found.contains_key(&place))
     }
 
     /// Judges the letters of the first read back, and that the later ones have them too.
-    pub fn check(&self, index: &Index, records: &HashMap<Place, Record>, verdict: &mut Verdict) {
+    pub fn check(
+        &self,
+        index: &Index,
+        records: &HashMap<PartitionOffset, Record>,
+        verdict: &mut Verdict,
+    ) {
         let Some((first, later)) = index.read_backs.split_first() else {
             return;
         };

@@ -12,7 +12,7 @@ use super::{Kind, Verdict};
 use crate::checker::history::{Acknowledgement, Event, PartitionNumber, Timed};
 
 /// A partition and an offset.
-pub type Place = (PartitionNumber, u64);
+pub type PartitionOffset = (PartitionNumber, u64);
 
 /// What the members have seen of one offset.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub struct Record {
 
 pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
     let letters = Letters::of(history, index);
-    let mut records: HashMap<Place, Record> = HashMap::new();
+    let mut records: HashMap<PartitionOffset, Record> = HashMap::new();
     let mut awaited: HashMap<(u64, PartitionNumber), Vec<u64>> = HashMap::new();
     let mut shared = Vec::new();
     for Timed { micros, event } in history {
@@ -86,7 +86,7 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
 fn check_finished(
     index: &Index,
     shared: &[PartitionNumber],
-    records: &HashMap<Place, Record>,
+    records: &HashMap<PartitionOffset, Record>,
     letters: &Letters,
     verdict: &mut Verdict,
 ) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::records::{Records, offsets};
-use chronik_tests::rest::Answer;
+use chronik_tests::rest::HttpResponse;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ fn values(records: &[Value]) -> Vec<&str> {
 }
 
 #[track_caller]
-fn assert_problem(response: &Answer, status: u16, cause: &str) {
+fn assert_problem(response: &HttpResponse, status: u16, cause: &str) {
     let detail = response.body["detail"].as_str().unwrap_or_default();
     assert!(
         response.status == status && detail.contains(cause),

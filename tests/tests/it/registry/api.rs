@@ -6,7 +6,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::login::Login;
 use chronik_tests::operator::Operator;
 use chronik_tests::records::Records;
-use chronik_tests::rest::{Answer, Rest};
+use chronik_tests::rest::{HttpResponse, Rest};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -24,12 +24,12 @@ impl Api {
     /// `request` is a method and a path. Repeats it while the registry is unavailable.
     fn send(&self, request: &str, body: &Value) -> Value {
         wait_for(request, DEADLINE, || {
-            let Answer { status, body, .. } = self.send_once(request, body);
+            let HttpResponse { status, body, .. } = self.send_once(request, body);
             holds(status < 500, &body).map(|()| body)
         })
     }
 
-    fn send_once(&self, request: &str, body: &Value) -> Answer {
+    fn send_once(&self, request: &str, body: &Value) -> HttpResponse {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let body = Some(body).filter(|body| !body.is_null());
         let response = (self.0).ask(

@@ -8,7 +8,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{memory_mib, report};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
-use chronik_tests::wire::{Answer, RawConnection, request_header};
+use chronik_tests::wire::{RawConnection, RawResponse, request_header};
 use chronik_tls::{
     CertificateAuthority, CertificateSpec, CertificateUsage, CertificateValidity, MaybeTlsStream,
     X509Certificate,
@@ -97,7 +97,7 @@ fn silent_connections_and_oversized_frames_take_little_memory_and_keep_no_client
             TlsConnection::open(&cluster.kafka()[0], &cluster.ca_file()).unwrap();
         }
     }
-    assert_eq!(held[0].answer("silence"), Answer::Closed);
+    assert_eq!(held[0].answer("silence"), RawResponse::Closed);
     assert_bounded("10,000 silent connections");
 
     held.clear();
@@ -110,10 +110,10 @@ fn silent_connections_and_oversized_frames_take_little_memory_and_keep_no_client
         for size in [LOGIN_FRAME_MAX + 1, 100 << 20, LOGIN_FRAME_MAX] {
             let mut connection = RawConnection::open(&without_tls);
             connection.send_frame(&handshake);
-            assert_ne!(connection.answer("a handshake"), Answer::Closed);
+            assert_ne!(connection.answer("a handshake"), RawResponse::Closed);
             connection.send(&[&size.to_be_bytes()[..], &[0; 2000]].concat());
             if size > LOGIN_FRAME_MAX {
-                assert_eq!(connection.answer("an oversized frame"), Answer::Closed);
+                assert_eq!(connection.answer("an oversized frame"), RawResponse::Closed);
             } else {
                 held.push(connection);
             }

@@ -18,7 +18,7 @@ use super::topics::{self, IDEMPOTENT, INPUT, PARTITIONS, Topic, verifiable_produ
 const GROUP: &str = "verifiable";
 
 /// A partition and an offset in it.
-type Place = (u64, u64);
+type PartitionOffset = (u64, u64);
 
 /// The values of each process begin with another number, from `first_prefix` on.
 fn producer(cluster: &Cluster, name: &str, first_prefix: usize, settings: &[&str]) -> Client {
@@ -52,7 +52,7 @@ fn number(value: &Value) -> u64 {
     number.unwrap_or_else(|| panic!("{value} is not a number"))
 }
 
-fn place(event: &Value) -> Place {
+fn place(event: &Value) -> PartitionOffset {
     (number(&event["partition"]), number(&event["offset"]))
 }
 
@@ -61,7 +61,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The offsets that an event reports as committed.
-fn commits(event: &Value) -> impl Iterator<Item = Place> {
+fn commits(event: &Value) -> impl Iterator<Item = PartitionOffset> {
     let is_commit = event["name"] == "offsets_committed" && event["success"] == true;
     list(&event["offsets"])
         .filter(move |_| is_commit)
@@ -147,7 +147,8 @@ fn check_producer(log: &Topic, producer: &Client) -> usize {
 /// events of each consumer's process. Returns the number of records that were read more than once.
 fn check_group(log: &Topic, processes: &[Vec<Value>]) -> usize {
     let timed = |event| commits(event).map(|place| (number(&event["timestamp"]), place));
-    let all_commits: Vec<(u64, Place)> = processes.iter().flatten().flat_map(timed).collect();
+    let all_commits: Vec<(u64, PartitionOffset)> =
+        processes.iter().flatten().flat_map(timed).collect();
     let committed_before = |time_ms: u64, partition: u64| {
         let earlier = all_commits.iter();
         let earlier = earlier.filter(|(at_ms, place)| *at_ms < time_ms && place.0 == partition);

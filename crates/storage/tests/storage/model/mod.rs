@@ -124,7 +124,7 @@ struct World {
     disk: FaultyDisk,
     storage: Option<Storage>,
     models: BTreeMap<u64, Model>,
-    pending: Vec<(u64, usize, Answer)>,
+    pending: Vec<(u64, usize, DurableReceiver)>,
     next_vote: u64,
     /// Before the last crash.
     earlier_direct_bytes: u64,

@@ -62,7 +62,7 @@ impl ProducePipelines {
         let mut table = self.table.lock();
         let entry = table
             .get_mut(key)
-            .expect("a lane stays while requests are unanswered");
+            .expect("a pipeline stays while requests have no response");
         let code = entry.pipeline.leave(request, code);
         entry.is_flowing =
             code == ErrorCode::None && (entry.has_waiter || entry.pipeline.in_flight_count() > 0);
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn failures_in_ever_more_partitions_end_the_connection() {
-        let (lanes, code) = (ProducePipelines::default(), ErrorCode::LeaderNotAvailable);
+        let (pipelines, code) = (ProducePipelines::default(), ErrorCode::LeaderNotAvailable);
         let request = PipelineRequest {
             sequence: None,
             is_acks_all: true,
@@ -140,11 +140,14 @@ mod tests {
             is_pinned: false,
         };
         for partition in 0..=PIPELINES_MAX {
-            assert!(!lanes.close_token.is_cancelled());
+            assert!(!pipelines.close_token.is_cancelled());
             let key = (TopicKey::Name("t".into()), partition as i32);
-            assert_eq!(lanes.enter(&key, &request), PipelineDecision::Refuse(code));
-            lanes.leave(&key, &request, code);
+            assert_eq!(
+                pipelines.enter(&key, &request),
+                PipelineDecision::Refuse(code)
+            );
+            pipelines.leave(&key, &request, code);
         }
-        assert!(lanes.close_token.is_cancelled());
+        assert!(pipelines.close_token.is_cancelled());
     }
 }

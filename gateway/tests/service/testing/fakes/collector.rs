@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Request, Response};
 
-use super::{Answer, Process, serve};
+use super::{Process, RpcResult, serve};
 
 /// A running fake collector; stops when dropped.
 pub struct FakeCollector {
@@ -74,7 +74,7 @@ impl MetricsService for CollectorService {
     async fn export(
         &self,
         request: Request<ExportMetricsServiceRequest>,
-    ) -> Answer<ExportMetricsServiceResponse> {
+    ) -> RpcResult<ExportMetricsServiceResponse> {
         let metrics = request.into_inner().resource_metrics;
         self.0.lock().extend(metrics);
         Ok(Response::new(ExportMetricsServiceResponse::default()))

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use super::broker::FakeBroker;
-use super::{Answer, Outgoing, Process, serve, setting};
+use super::{Outgoing, Process, RpcResult, serve, setting};
 use crate::testing::live_broker;
 
 /// A running fake controller; stops when dropped.
@@ -137,28 +137,28 @@ impl v1::sessions_server::Sessions for ControllerService {
     async fn register_broker(
         &self,
         _: Request<v1::RegisterBrokerRequest>,
-    ) -> Answer<v1::RegisterBrokerResponse> {
+    ) -> RpcResult<v1::RegisterBrokerResponse> {
         Err(Status::unimplemented("brokers are fakes"))
     }
 
     async fn broker_heartbeat(
         &self,
         _: Request<v1::BrokerHeartbeatRequest>,
-    ) -> Answer<v1::BrokerHeartbeatResponse> {
+    ) -> RpcResult<v1::BrokerHeartbeatResponse> {
         Err(Status::unimplemented("brokers are fakes"))
     }
 
     async fn report_partitions(
         &self,
         _: Request<v1::ReportPartitionsRequest>,
-    ) -> Answer<v1::ReportPartitionsResponse> {
+    ) -> RpcResult<v1::ReportPartitionsResponse> {
         Err(Status::unimplemented("brokers are fakes"))
     }
 
     async fn register_gateway(
         &self,
         request: Request<v1::RegisterGatewayRequest>,
-    ) -> Answer<v1::RegisterGatewayResponse> {
+    ) -> RpcResult<v1::RegisterGatewayResponse> {
         let request = request.into_inner();
         let gateway = v1::Gateway {
             gateway_id: request.gateway_id,
@@ -183,7 +183,7 @@ impl v1::sessions_server::Sessions for ControllerService {
     async fn gateway_heartbeat(
         &self,
         request: Request<v1::GatewayHeartbeatRequest>,
-    ) -> Answer<v1::GatewayHeartbeatResponse> {
+    ) -> RpcResult<v1::GatewayHeartbeatResponse> {
         let request = request.into_inner();
         if request.leaving {
             change_image(&self.image, |image| {
@@ -203,7 +203,7 @@ impl v1::sessions_server::Sessions for ControllerService {
 impl v1::watch_server::Watch for ControllerService {
     type WatchImageStream = Outgoing<v1::WatchEvent>;
 
-    async fn watch_image(&self, _: Request<v1::WatchRequest>) -> Answer<Self::WatchImageStream> {
+    async fn watch_image(&self, _: Request<v1::WatchRequest>) -> RpcResult<Self::WatchImageStream> {
         let images = tokio_stream::wrappers::WatchStream::new(self.image.subscribe());
         let events = images.map(|image| Ok(v1::WatchEvent::from_image(&image)));
         Ok(Response::new(events.boxed()))

@@ -152,7 +152,7 @@ impl Bench {
         self.peer.wire.lock().appends.iter().map(of).collect()
     }
 
-    /// The peer's broker has answered every ping since this time, or answers none.
+    /// The peer's broker has responded to every ping since this time, or responds to none.
     pub fn answer_pings_since(&self, since: Option<Instant>) {
         self.peer.wire.lock().answering_since = since;
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{BrokerService, HIGH_WATERMARK, ProduceMode};
-use crate::testing::fakes::{Answer, Outgoing};
+use crate::testing::fakes::{Outgoing, RpcResult};
 
 impl BrokerService {
     fn opened<T: Send + 'static>(
@@ -170,7 +170,7 @@ impl v1::data_server::Data for BrokerService {
     async fn produce(
         &self,
         request: Request<Streaming<v1::ProduceRequest>>,
-    ) -> Answer<Self::ProduceStream> {
+    ) -> RpcResult<Self::ProduceStream> {
         let shard = request
             .metadata()
             .get("chronik-shard")
@@ -221,7 +221,7 @@ impl v1::data_server::Data for BrokerService {
     async fn fetch(
         &self,
         request: Request<Streaming<v1::FetchRequest>>,
-    ) -> Answer<Self::FetchStream> {
+    ) -> RpcResult<Self::FetchStream> {
         let mut incoming = request.into_inner();
         let (sender, receiver) = mpsc::channel(16);
         let service = self.clone();
@@ -286,7 +286,7 @@ impl v1::data_server::Data for BrokerService {
     async fn list_offsets(
         &self,
         request: Request<v1::ListOffsetsRequest>,
-    ) -> Answer<v1::ListOffsetsResponse> {
+    ) -> RpcResult<v1::ListOffsetsResponse> {
         let partitions = request.into_inner().partitions.into_iter().map(|p| {
             let (error, leader) = self.leadership(p.raft_group_id);
             v1::PartitionListOffsetsResult {
@@ -307,7 +307,7 @@ impl v1::data_server::Data for BrokerService {
     async fn offset_for_leader_epoch(
         &self,
         request: Request<v1::OffsetForLeaderEpochRequest>,
-    ) -> Answer<v1::OffsetForLeaderEpochResponse> {
+    ) -> RpcResult<v1::OffsetForLeaderEpochResponse> {
         let partitions =
             request
                 .into_inner()
@@ -329,7 +329,7 @@ impl v1::data_server::Data for BrokerService {
     async fn write_markers(
         &self,
         request: Request<v1::WriteMarkersRequest>,
-    ) -> Answer<v1::WriteMarkersResponse> {
+    ) -> RpcResult<v1::WriteMarkersResponse> {
         let markers = request.into_inner().markers;
         let results = markers.iter().map(|marker| {
             let (error, leader) = self.leadership(marker.raft_group_id);
@@ -347,7 +347,7 @@ impl v1::data_server::Data for BrokerService {
     async fn describe_producers(
         &self,
         request: Request<v1::DescribeProducersRequest>,
-    ) -> Answer<v1::DescribeProducersResponse> {
+    ) -> RpcResult<v1::DescribeProducersResponse> {
         let groups = request.into_inner().raft_group_ids.into_iter();
         let partitions = groups.map(|raft_group_id| v1::PartitionProducers {
             raft_group_id,
@@ -370,7 +370,7 @@ impl v1::data_server::Data for BrokerService {
     async fn describe_logs(
         &self,
         _request: Request<v1::DescribeLogsRequest>,
-    ) -> Answer<v1::DescribeLogsResponse> {
+    ) -> RpcResult<v1::DescribeLogsResponse> {
         Ok(Response::new(v1::DescribeLogsResponse {
             folder: "/data".to_owned(),
             total_bytes: 1000,
@@ -390,7 +390,7 @@ impl v1::data_server::Data for BrokerService {
     async fn delete_records(
         &self,
         request: Request<v1::DeleteRecordsRequest>,
-    ) -> Answer<v1::DeleteRecordsResponse> {
+    ) -> RpcResult<v1::DeleteRecordsResponse> {
         const END: i64 = 50;
         let request = request.into_inner();
         let partitions = request.partitions.into_iter().map(|p| {

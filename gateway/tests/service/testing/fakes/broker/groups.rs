@@ -8,14 +8,14 @@ use chronik_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::BrokerService;
-use crate::testing::fakes::Answer;
+use crate::testing::fakes::RpcResult;
 
 #[tonic::async_trait]
 impl v1::groups_server::Groups for BrokerService {
     async fn join_group(
         &self,
         request: Request<v1::JoinGroupRequest>,
-    ) -> Answer<v1::JoinGroupResponse> {
+    ) -> RpcResult<v1::JoinGroupResponse> {
         let request = request.into_inner();
         let protocol = request.protocols.first().map(|p| p.name.clone());
         Ok(Response::new(v1::JoinGroupResponse {
@@ -43,7 +43,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn sync_group(
         &self,
         request: Request<v1::SyncGroupRequest>,
-    ) -> Answer<v1::SyncGroupResponse> {
+    ) -> RpcResult<v1::SyncGroupResponse> {
         let assignment = request
             .into_inner()
             .assignments
@@ -56,7 +56,10 @@ impl v1::groups_server::Groups for BrokerService {
         }))
     }
 
-    async fn heartbeat(&self, _: Request<v1::HeartbeatRequest>) -> Answer<v1::HeartbeatResponse> {
+    async fn heartbeat(
+        &self,
+        _: Request<v1::HeartbeatRequest>,
+    ) -> RpcResult<v1::HeartbeatResponse> {
         self.hang_if_frozen().await;
         let error = v1::GroupError::RebalanceInProgress.into();
         Ok(Response::new(v1::HeartbeatResponse { error }))
@@ -65,7 +68,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn leave_group(
         &self,
         request: Request<v1::LeaveGroupRequest>,
-    ) -> Answer<v1::LeaveGroupResponse> {
+    ) -> RpcResult<v1::LeaveGroupResponse> {
         let members = request
             .into_inner()
             .members
@@ -84,7 +87,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn commit_offsets(
         &self,
         request: Request<v1::CommitOffsetsRequest>,
-    ) -> Answer<v1::CommitOffsetsResponse> {
+    ) -> RpcResult<v1::CommitOffsetsResponse> {
         let results = request
             .into_inner()
             .offsets
@@ -102,7 +105,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn fetch_offsets(
         &self,
         request: Request<v1::FetchOffsetsRequest>,
-    ) -> Answer<v1::FetchOffsetsResponse> {
+    ) -> RpcResult<v1::FetchOffsetsResponse> {
         let request = request.into_inner();
         let mut fetches = self.state.offset_fetches.lock();
         fetches.extend_from_slice(&request.groups);
@@ -129,7 +132,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn describe_groups(
         &self,
         request: Request<v1::DescribeGroupsRequest>,
-    ) -> Answer<v1::DescribeGroupsResponse> {
+    ) -> RpcResult<v1::DescribeGroupsResponse> {
         let groups = request
             .into_inner()
             .groups
@@ -147,7 +150,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn list_groups(
         &self,
         _: Request<v1::ListGroupsRequest>,
-    ) -> Answer<v1::ListGroupsResponse> {
+    ) -> RpcResult<v1::ListGroupsResponse> {
         self.hang_if_frozen().await;
         let group = v1::ListedGroup {
             consumer_group: format!("group-of-{}", self.broker_id),
@@ -164,7 +167,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn delete_groups(
         &self,
         request: Request<v1::DeleteGroupsRequest>,
-    ) -> Answer<v1::DeleteGroupsResponse> {
+    ) -> RpcResult<v1::DeleteGroupsResponse> {
         let groups = request.into_inner().groups.into_iter().map(|group| {
             let error = deletion_error(&group.consumer_group)?;
             Ok(v1::DeletedGroup {
@@ -179,7 +182,7 @@ impl v1::groups_server::Groups for BrokerService {
     async fn delete_offsets(
         &self,
         request: Request<v1::DeleteOffsetsRequest>,
-    ) -> Answer<v1::DeleteOffsetsResponse> {
+    ) -> RpcResult<v1::DeleteOffsetsResponse> {
         let request = request.into_inner();
         let error = deletion_error(&request.consumer_group)?;
         let mut results = Vec::new();

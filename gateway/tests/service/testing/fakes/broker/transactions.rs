@@ -7,7 +7,7 @@ use chronik_proto::v1::{self, GroupError, TransactionError};
 use tonic::{Request, Response};
 
 use super::BrokerService;
-use crate::testing::fakes::Answer;
+use crate::testing::fakes::RpcResult;
 
 /// What the fake coordinator was asked, and what it answers.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl v1::transactions_server::Transactions for BrokerService {
     async fn init_producer(
         &self,
         request: Request<v1::InitProducerRequest>,
-    ) -> Answer<v1::ProducerResponse> {
+    ) -> RpcResult<v1::ProducerResponse> {
         let request = request.into_inner();
         let mut error = self.refusal(request.arrived_ms);
         let known = &mut self.state.coordinator.lock().producer_ids;
@@ -76,7 +76,7 @@ impl v1::transactions_server::Transactions for BrokerService {
     async fn add_partitions(
         &self,
         request: Request<v1::AddPartitionsRequest>,
-    ) -> Answer<v1::AddPartitionsResponse> {
+    ) -> RpcResult<v1::AddPartitionsResponse> {
         let request = request.into_inner();
         let error = self.refusal(request.arrived_ms);
         let mut missing = Vec::new();
@@ -104,7 +104,7 @@ impl v1::transactions_server::Transactions for BrokerService {
     async fn end_transaction(
         &self,
         request: Request<v1::EndTransactionRequest>,
-    ) -> Answer<v1::ProducerResponse> {
+    ) -> RpcResult<v1::ProducerResponse> {
         let request = request.into_inner();
         self.hang_if_frozen().await;
         let error = self.refusal(request.arrived_ms);
@@ -124,7 +124,7 @@ impl v1::transactions_server::Transactions for BrokerService {
     async fn describe_transactions(
         &self,
         request: Request<v1::DescribeTransactionsRequest>,
-    ) -> Answer<v1::DescribeTransactionsResponse> {
+    ) -> RpcResult<v1::DescribeTransactionsResponse> {
         let ids = request.into_inner().transactional_ids.into_iter();
         let transactions = ids.map(|transactional_id| match &*transactional_id {
             "missing" => v1::TransactionDescription {
@@ -142,7 +142,7 @@ impl v1::transactions_server::Transactions for BrokerService {
     async fn list_transactions(
         &self,
         _: Request<v1::ListTransactionsRequest>,
-    ) -> Answer<v1::ListTransactionsResponse> {
+    ) -> RpcResult<v1::ListTransactionsResponse> {
         Ok(Response::new(v1::ListTransactionsResponse {
             error: 0,
             transactions: vec![described(format!("id-of-{}", self.broker_id))],
@@ -153,7 +153,7 @@ impl v1::transactions_server::Transactions for BrokerService {
     async fn commit_offsets(
         &self,
         request: Request<v1::CommitTransactionOffsetsRequest>,
-    ) -> Answer<v1::CommitTransactionOffsetsResponse> {
+    ) -> RpcResult<v1::CommitTransactionOffsetsResponse> {
         let request = request.into_inner();
         let error = self.refusal(request.arrived_ms);
         let result = match request.confirmation {

@@ -12,14 +12,14 @@ use chronik_types::{client_metrics, group_config, topic_config};
 use tonic::{Request, Response, Status};
 
 use super::{ControllerService, add_topic, change_image};
-use crate::testing::fakes::Answer;
+use crate::testing::fakes::RpcResult;
 
 #[tonic::async_trait]
 impl v1::admin_server::Admin for ControllerService {
     async fn create_topics(
         &self,
         request: Request<v1::CreateTopicsRequest>,
-    ) -> Answer<v1::CreateTopicsResponse> {
+    ) -> RpcResult<v1::CreateTopicsResponse> {
         let request = request.into_inner();
         let mut topics = Vec::new();
         for topic in request.topics {
@@ -51,7 +51,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn delete_topics(
         &self,
         request: Request<v1::DeleteTopicsRequest>,
-    ) -> Answer<v1::TopicResults> {
+    ) -> RpcResult<v1::TopicResults> {
         let mut topics = Vec::new();
         for topic in request.into_inner().topics {
             let known = self
@@ -79,7 +79,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn create_partitions(
         &self,
         request: Request<v1::CreatePartitionsRequest>,
-    ) -> Answer<v1::TopicResults> {
+    ) -> RpcResult<v1::TopicResults> {
         let topics = request
             .into_inner()
             .topics
@@ -98,7 +98,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn alter_topic_configs(
         &self,
         request: Request<v1::AlterTopicConfigsRequest>,
-    ) -> Answer<v1::TopicResults> {
+    ) -> RpcResult<v1::TopicResults> {
         let mut topics = Vec::new();
         for topic in request.into_inner().topics {
             let known = self.image.borrow().topic_by_name(&topic.name).cloned();
@@ -144,7 +144,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn alter_resource_configs(
         &self,
         request: Request<v1::AlterResourceConfigsRequest>,
-    ) -> Answer<v1::AlterResourceConfigsResponse> {
+    ) -> RpcResult<v1::AlterResourceConfigsResponse> {
         use v1::config_change::Operation;
         let request = request.into_inner();
         let name = request.name;
@@ -199,7 +199,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn allocate_producer_ids(
         &self,
         request: Request<v1::AllocateProducerIdsRequest>,
-    ) -> Answer<v1::AllocateProducerIdsResponse> {
+    ) -> RpcResult<v1::AllocateProducerIdsResponse> {
         let count = request.into_inner().count;
         let is_finalized = self.image.borrow().level() >= ClusterLevel::V0_3;
         let lowest = if is_finalized {
@@ -216,7 +216,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn alter_reassignments(
         &self,
         request: Request<v1::AlterReassignmentsRequest>,
-    ) -> Answer<v1::PartitionResults> {
+    ) -> RpcResult<v1::PartitionResults> {
         let request = request.into_inner();
         let results = request.changes.into_iter().map(|change| {
             let error = match &change.target {
@@ -240,7 +240,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn list_reassignments(
         &self,
         request: Request<v1::ListReassignmentsRequest>,
-    ) -> Answer<v1::ListReassignmentsResponse> {
+    ) -> RpcResult<v1::ListReassignmentsResponse> {
         let mut named = request.into_inner().partitions;
         if named.is_empty() {
             named = (0..2)
@@ -266,7 +266,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn elect_leaders(
         &self,
         request: Request<v1::ElectLeadersRequest>,
-    ) -> Answer<v1::PartitionResults> {
+    ) -> RpcResult<v1::PartitionResults> {
         let request = request.into_inner();
         let results = request.partitions.into_iter().map(|named| {
             let error = match (request.unclean, named.partition) {
@@ -288,14 +288,14 @@ impl v1::admin_server::Admin for ControllerService {
     async fn set_broker_drain(
         &self,
         _: Request<v1::SetBrokerDrainRequest>,
-    ) -> Answer<v1::BrokerResult> {
+    ) -> RpcResult<v1::BrokerResult> {
         Err(Status::unimplemented("gateways do not call this"))
     }
 
     async fn unregister_broker(
         &self,
         request: Request<v1::UnregisterBrokerRequest>,
-    ) -> Answer<v1::BrokerResult> {
+    ) -> RpcResult<v1::BrokerResult> {
         let error = match request.into_inner().broker_id {
             9 => v1::AdminError::UnknownBroker,
             _ => v1::AdminError::BrokerNeeded,
@@ -309,7 +309,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn describe_quorum(
         &self,
         _: Request<v1::DescribeQuorumRequest>,
-    ) -> Answer<v1::DescribeQuorumResponse> {
+    ) -> RpcResult<v1::DescribeQuorumResponse> {
         let member = |controller_id, is_voter, log_end_index| v1::QuorumMember {
             controller_id,
             disk_id: vec![controller_id as u8; 16].into(),
@@ -334,7 +334,7 @@ impl v1::admin_server::Admin for ControllerService {
     async fn alter_cluster_settings(
         &self,
         _: Request<v1::AlterClusterSettingsRequest>,
-    ) -> Answer<v1::ClusterSettings> {
+    ) -> RpcResult<v1::ClusterSettings> {
         Err(Status::unimplemented("gateways do not call this"))
     }
 }

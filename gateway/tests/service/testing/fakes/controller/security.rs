@@ -4,14 +4,14 @@ use chronik_proto::v1;
 use chronik_security::change::SecurityChangeBatch;
 use tonic::{Request, Response};
 
-use super::{Answer, ControllerService, change_image};
+use super::{ControllerService, RpcResult, change_image};
 
 #[tonic::async_trait]
 impl v1::security_server::Security for ControllerService {
     async fn change_for_client(
         &self,
         request: Request<v1::ChangeSecurityRequest>,
-    ) -> Answer<v1::ChangeSecurityResponse> {
+    ) -> RpcResult<v1::ChangeSecurityResponse> {
         let batch = SecurityChangeBatch::decode(&request.get_ref().batch).unwrap();
         let mut results = String::new();
         change_image(&self.image, |image| {
