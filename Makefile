@@ -65,7 +65,7 @@ test-iceberg-long: ## the end-to-end tests of chronik-iceberg that take longer, 
 
 test-raft: ## the partitions' Raft: planted faults, then the model check and the groups with openraft with larger bounds
 	python3 scripts/plant-raft-faults.py
-	CHRONIK_RAFT_LONG=1 cargo test --locked -p chronik-broker-raft -- --test-threads 2
+	CHRONIK_RAFT_LONG=1 scripts/test-crate.sh chronik-broker-raft -- --test-threads 2
 
 test-seeds: ## the simulation of a cluster with fresh seeds, for ten minutes or for ARGS=60
 	CHRONIK_SIMULATION_MINUTES=$(or $(ARGS),10) cargo test --release --locked -p chronik-broker --test simulation seeds_keep -- --nocapture

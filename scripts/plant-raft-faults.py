@@ -18,6 +18,8 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 CRATE = ROOT / "broker/raft"
 DIRECT_DEPENDENCIES = "tree --depth 1 --prefix none"
+# As in test-crate.sh, so that the build of `make run` is reused.
+BUILD_TESTS = "test --no-run --tests -p chronik-workspace-features --message-format=json-render-diagnostics"
 
 
 class Fault(NamedTuple):
@@ -232,18 +234,22 @@ def plant(fault: Fault) -> str:
 
 def cargo(command: str) -> list[str]:
     arguments = ["cargo", *command.split(), "--locked", "-p", "chronik-broker-raft"]
-    return subprocess.check_output(arguments, cwd=ROOT, encoding="utf-8").splitlines()
+    environment = os.environ | {"RUSTC_WORKSPACE_WRAPPER": str(ROOT / "scripts/compile-linted.sh")}
+    return subprocess.check_output(arguments, cwd=ROOT, env=environment, encoding="utf-8").splitlines()
 
 
 def dependency_flags() -> list[str]:
     """Builds the real tests, and returns the compiler's flags to use their direct dependencies."""
     direct = tuple(f"#{name}@{version[1:]}" for name, version, *_ in map(str.split, cargo(DIRECT_DEPENDENCIES)[1:]))
     flags = []
-    for message in map(json.loads, cargo("test --no-run --message-format=json-render-diagnostics")):
-        is_library = message["reason"] == "compiler-artifact" and message["target"]["kind"] == ["lib"]
-        if is_library and message["package_id"].endswith(direct):
-            library = Path(message["filenames"][0])
-            flags += [f"--extern={message['target']['name']}={library}", f"-Ldependency={library.parent}"]
+    for message in map(json.loads, cargo(BUILD_TESTS)):
+        if message["reason"] != "compiler-artifact" or message["target"]["kind"] not in (["lib"], ["proc-macro"]):
+            continue
+        library = Path(message["filenames"][0])
+        # Each crate has a folder of its own, and the compiler also needs the indirect dependencies.
+        flags.append(f"-Ldependency={library.parent}")
+        if message["target"]["kind"] == ["lib"] and message["package_id"].endswith(direct):
+            flags.append(f"--extern={message['target']['name']}={library}")
     return flags
 
 
