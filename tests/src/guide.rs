@@ -168,13 +168,14 @@ impl Guide {
         }
     }
 
-    /// The name of the service whose command line this script is, with paths that are relative to the shell's folder.
+    /// The name of the service whose command line this script is. The page writes the shell's folder as `$(pwd -P)`.
     fn service_started_by(&self, script: &str, cluster: &Cluster) -> Option<String> {
-        let folder = self.folder.display().to_string();
+        let folder = self.folder.canonicalize().expect("the folder exists");
+        let folder = folder.display().to_string();
         let mut services = cluster.services();
         let service = services.find(|service| {
-            let arguments = service.arguments.join(" ").replace(&folder, "");
-            script.trim_end() == format!("chronik {arguments}")
+            let arguments = service.arguments.join(" ").replace(&folder, "\"$(pwd -P)");
+            script.trim_end() == format!("chronik {arguments}\"")
         })?;
         Some(service.name.clone())
     }

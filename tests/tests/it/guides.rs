@@ -88,5 +88,7 @@ fn the_opening_examples_with_failures_print_what_the_guides_show() {
     let mut cluster = Cluster::start("guides-failures");
     let addresses = [("127.0.0.1:8080", cluster.rest_addresses()[0].clone())];
     follow(&WITH_FAILURES, &mut cluster, &addresses);
+    // The test has restarted this broker, and the last example has killed it. `stop` would expect a clean exit.
+    cluster.kill_9("broker-2");
     cluster.stop();
 }
