@@ -13,5 +13,6 @@ set -euo pipefail
 
 scripts/install-test-tools.sh suites
 use_optimised_build
-linted 3600 build --bin chronik-client-suites
+# Without examples or tests, cargo would use other features than `make run`, and compile some crates again.
+linted 3600 build --bin chronik-client-suites --examples
 exec "$target/debug/chronik-client-suites" "$@"
