@@ -141,7 +141,10 @@ fn write_config(cluster: &Cluster, folder: &Path) {
         "deploy/prometheus.yml"
     };
     let sample = fs::read_to_string(project_root().join(sample)).expect(sample);
-    let lines = sample.lines().map(|line| {
+    let settings = sample
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    let lines = settings.map(|line| {
         if let Some((indent, targets)) = line.split_once("targets: [\"") {
             let (role, _) = targets.split_once('-').expect("a target such as broker-1");
             let services = cluster
