@@ -61,13 +61,18 @@ fn replace_disks(tiered: &mut Tiered, brokers: &[&str]) {
     }
 }
 
-/// Waits until both partitions have lost their majority, and that of the offsets would continue from `source`.
+/// Waits until both partitions have lost their majority, and that of the offsets would continue from `source`. All
+/// brokers must be back, because a registration changes the partitions and voids an earlier plan.
 fn wait_for_plan(tiered: &Tiered, source: &str) {
     wait_for("the plan", DEADLINE, || {
         let plan = tiered.cluster.rest().get("/v1/recovery/partitions")?;
         let rows = plan["partitions"].as_array().into_iter().flatten();
         let are_lost = rows.filter(|row| row["has_majority"] == false).count() == 2;
-        holds(are_lost && plan["partitions"][0]["source"] == source, &plan)
+        let are_back = plan["unreachable_brokers"] == json!([]);
+        holds(
+            are_lost && are_back && plan["partitions"][0]["source"] == source,
+            &plan,
+        )
     });
 }
 
