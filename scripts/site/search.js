@@ -1,7 +1,8 @@
 // Lets mdBook's search find a pasted line of an error or a log.
 //
-// mdBook needs all words of a query in one section, but no section has the line's time, addresses and names. If it
-// finds nothing, each section is ranked by the best phrase that it shares with the query. Rare words weigh more.
+// mdBook needs all words of a query in one section, but the right section lacks the line's time, addresses and names,
+// while a long one may have all words by chance. So for a line, or if mdBook finds nothing, the sections are ranked by
+// the best phrase that they share with the query. Rare words weigh more. mdBook's other results follow.
 
 /* global elasticlunr */
 
@@ -9,6 +10,8 @@
   // The pages with remedies come before others that have the same phrase.
   const REMEDIES = /^(Troubleshooting|Runbooks|Log messages) /;
   const REMEDY_BOOST = 1.5;
+  // A shorter query is taken for keywords.
+  const LINE_WORDS_MIN = 6;
   // mdBook takes seconds for a whole pasted log.
   const QUERY_LENGTH_MAX = 1000;
 
@@ -42,20 +45,20 @@
   const searchAllWords = elasticlunr.Index.prototype.search;
   elasticlunr.Index.prototype.search = function (line, options) {
     const found = searchAllWords.call(this, line, options);
-    if (found.length > 0) return found;
+    const query = words(line);
+    if (found.length > 0 && query.length < LINE_WORDS_MIN) return found;
     sections ??= Object.entries(this.documentStore.docs).map(([ref, doc]) => ({
       ref,
       doc,
       text: words(`${doc.title} ${doc.body}`),
     }));
-    const query = words(line);
     const weights = query.map((word) => {
       const count = sections.filter(({ text }) => text.includes(word)).length;
       return Math.log(sections.length / Math.max(count, 1));
     });
     // A phrase that says less than a word of only two sections is a match by chance.
     const weightMin = Math.log(sections.length / 2);
-    return sections
+    const byPhrase = sections
       .map(({ ref, doc, text }) => ({ ref, doc, weight: sharedPhrase(query, text, weights) }))
       .filter(({ weight }) => weight >= weightMin)
       .map(({ ref, doc, weight }) => {
@@ -63,6 +66,7 @@
         return { ref, doc, score: boost * weight };
       })
       .toSorted((one, other) => other.score - one.score);
+    return [...byPhrase, ...found.filter((one) => !byPhrase.some(({ ref }) => ref === one.ref))];
   };
 
   const box = document.getElementById("mdbook-searchbar");
