@@ -243,7 +243,7 @@ def dependency_flags() -> list[str]:
     direct = tuple(f"#{name}@{version[1:]}" for name, version, *_ in map(str.split, cargo(DIRECT_DEPENDENCIES)[1:]))
     flags = []
     for message in map(json.loads, cargo(BUILD_TESTS)):
-        if message["reason"] != "compiler-artifact" or message["target"]["kind"] not in (["lib"], ["proc-macro"]):
+        if message["reason"] != "compiler-artifact" or message["target"]["kind"] == ["custom-build"]:
             continue
         library = Path(message["filenames"][0])
         # Each crate has a folder of its own, and the compiler also needs the indirect dependencies.
