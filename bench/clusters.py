@@ -2,7 +2,6 @@
 
 import json
 import os
-import select
 import shlex
 import shutil
 import signal
@@ -59,6 +58,15 @@ KAFKA_TUNING = [
     # A transaction that follows another one at once would wait 20 ms for that one's markers.
     "add.partitions.to.txn.retry.backoff.ms=5",
 ]
+
+
+def has_ended(pid: int) -> bool:
+    """Whether all threads of the process have exited. Its parent may not have collected its status yet."""
+    try:
+        status = Path(f"/proc/{pid}/status").read_text()
+    except FileNotFoundError, ProcessLookupError:
+        return True
+    return "\nState:\tZ" in status and "\nThreads:\t1\n" in status
 
 
 @dataclass(frozen=True)
@@ -151,10 +159,13 @@ class Cluster:
 
     def stop_process(self, pid: int, name: str, how: signal.Signals) -> None:
         self.pids.remove(pid)
-        with os.fdopen(os.pidfd_open(pid), "rb", buffering=0) as process:
-            signal.pidfd_send_signal(process.fileno(), how)
-            if not select.select([process], [], [], STOP_SECONDS)[0]:
+        os.kill(pid, how)
+        # Not every build of Python has `os.pidfd_open`, and the process may be a child of the launcher.
+        deadline = time.monotonic() + STOP_SECONDS
+        while not has_ended(pid):
+            if time.monotonic() > deadline:
                 raise SystemExit(f"{name} has not stopped after {STOP_SECONDS} s")
+            time.sleep(0.002)
         for child in [child for child in self.children if child.pid == pid]:
             child.wait()
             self.children.remove(child)
