@@ -52,7 +52,7 @@ class FixedPorts(WithImage):
             self.assertIn("--rest-port", attempt(f"{PROGRAM} {dev} --rest-port 8080").stderr)
             launcher = self.spawn(dev)
             assert launcher.stdout
-            (variable,) = next(line.split()[2:3] for line in launcher.stdout if " export " in line)
+            (variable,) = next(line.split()[2:3] for line in launcher.stdout if " export CHRONIK_" in line)
             self.assertRegex(variable, r"^CHRONIK_REST_URL=http://127.0.0.1:\d{5}$")
             run("kcat -b 127.0.0.1:9092 -t orders -P", "hello\n")
             self.assertIn("console.js", get("http://127.0.0.1:8090/")[1])
