@@ -131,7 +131,7 @@ CONTROL
 }
 
 # libraries PROGRAM FOLDER: the program's loader, and its libraries beside the C library. An image has no ld.so.cache,
-# so its loader would not find a library in another folder, such as the libgcc of a compiler in /opt.
+# so its loader would not find a library in another folder, such as the libgcc of a separately installed compiler.
 libraries() {
     local listed folder
     # "libm.so.6 => /lib/.../libm.so.6 (0x...)", and the loader as "/lib64/ld-... (0x...)".
