@@ -8,7 +8,11 @@ mod logouts;
 mod users;
 
 #[cfg(test)]
-mod change_test;
+mod acls_and_quotas_test;
+#[cfg(test)]
+mod test_cluster;
+#[cfg(test)]
+mod users_test;
 
 use std::collections::BTreeSet;
 
