@@ -185,6 +185,17 @@ class Scripts(WithFolder):
             self.assertEqual((ended.returncode, ended.stdout), (64, ""))
             self.assertIn(cause, ended.stderr)
 
+    def test_an_image_has_a_library_from_any_folder_beside_the_c_library(self) -> None:
+        (self.folder / "extra.c").write_text("int extra(void) { return 0; }")
+        (self.folder / "main.c").write_text("int extra(void); int main(void) { return extra(); }")
+        self.output("cc", "-shared", "-o", "libextra.so", "extra.c", folder=self.folder)
+        self.output("cc", "-o", "main", "main.c", "-L.", "-lextra", f"-Wl,-rpath,{self.folder}", folder=self.folder)
+        # The whole script would need the program of a release.
+        function = self.output("sed", "-n", "/^libraries() {/,/^}/p", "scripts/packages.sh")
+        self.output("bash", "-euc", f"{function}libraries ./main image", folder=self.folder)
+        (c_library,) = (self.folder / "image").rglob("libc.so.*")
+        self.assertEqual(list((self.folder / "image").rglob("libextra.so")), [c_library.with_name("libextra.so")])
+
     def test_a_measured_command_keeps_its_status_and_counts_its_childs_memory(self) -> None:
         # The child holds its memory until the test has seen that the measurement counts it.
         child = "import sys; held = b'x' * (200 << 20); print(flush=True); sys.stdin.read()"
