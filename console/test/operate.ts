@@ -24,6 +24,7 @@ import {
   tile,
   visit,
 } from "./browser";
+import { guideStep } from "./guide";
 import { queueSteps } from "./queues";
 
 const menu = page.locator("aside");
@@ -165,6 +166,7 @@ await step("delete a topic only by its name", async () => {
 });
 
 await queueSteps();
+await guideStep();
 
 await step("end the sessions of a user", async () => {
   await follow("Users", menu);

@@ -1,7 +1,8 @@
 //! Follows the example with which each guide of the manual opens, and compares what it prints with the page.
 //!
 //! The examples share a cluster, as they do for a reader who tries one after the other. That of docs/schemas.md runs in
-//! `cli::topic_schemas`, and those of docs/testing.md in `packages/test.sh`.
+//! `cli::topic_schemas`, that of docs/console.md in `console/test/guide.ts`, and those of docs/testing.md in
+//! `packages/test.sh`.
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::guide::Guide;
@@ -10,7 +11,7 @@ use chronik_tests::s3::bucket_setting;
 /// A page, and the file that its reader saves.
 type Example = (&'static str, Option<&'static str>);
 
-const ON_AN_OPEN_CLUSTER: [Example; 11] = [
+const ON_AN_OPEN_CLUSTER: [Example; 12] = [
     // First, because it lists all topics.
     ("administer.md", None),
     // Early, because it elects the leaders of all topics.
@@ -21,6 +22,7 @@ const ON_AN_OPEN_CLUSTER: [Example; 11] = [
     ("groups.md", None),
     ("queues.md", Some("worker.py")),
     ("transactions.md", Some("pay.py")),
+    ("sizing.md", None),
     ("tier.md", None),
     ("mirrors.md", None),
     ("apply.md", Some("chronik.toml")),
@@ -90,5 +92,12 @@ fn the_opening_examples_with_failures_print_what_the_guides_show() {
     follow(&WITH_FAILURES, &mut cluster, &addresses);
     // The test has restarted this broker, and the last example has killed it. `stop` would expect a clean exit.
     cluster.kill_9("broker-2");
+    cluster.stop();
+}
+
+#[test]
+fn the_opening_example_with_a_lost_site_prints_what_the_guide_shows() {
+    let mut cluster = Cluster::start("guides-lost-site");
+    follow(&[("data-centres.md", None)], &mut cluster, &[]);
     cluster.stop();
 }
