@@ -38,12 +38,12 @@ function schemaOf(route) {
   };
   const content = (message) => message?.content?.["application/json"]?.schema;
   const successes = Object.entries(operation.responses).filter(([status]) => status.startsWith("2"));
-  const answer = successes.map(([, response]) => content(response)).find(Boolean) ?? { type: "null" };
+  const response = successes.map(([, success]) => content(success)).find(Boolean) ?? { type: "null" };
   return object([
     parameters("path"),
     parameters("query"),
     { name: "body", schema: content(operation.requestBody), required: true },
-    { name: "answer", schema: answer, required: true },
+    { name: "response", schema: response, required: true },
   ]);
 }
 

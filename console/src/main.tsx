@@ -13,18 +13,18 @@ import { Failure } from "./ui/parts";
 
 /** Keeps asking, because a user's role can change. */
 function Session() {
-  const answer = usePoll("GET /v1/whoami", {}, 10_000);
+  const response = usePoll("GET /v1/whoami", {}, 10_000);
   const user = useStore(identity);
   useLayoutEffect(() => {
-    if (answer.data) identity.set(answer.data);
-  }, [answer.data]);
+    if (response.data) identity.set(response.data);
+  }, [response.data]);
   return user ? (
     <Shell user={user} />
   ) : (
     <main class="login">
       <div class="stack">
         <Brand />
-        <Failure of={answer} />
+        <Failure of={response} />
         <small>Connecting to the cluster…</small>
       </div>
     </main>

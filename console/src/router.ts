@@ -1,4 +1,5 @@
-// The place after `#`. Tabs, filters and sorting are part of it, so a link shows the same view to others.
+// The current page, as the part of the address after `#`. Tabs, filters and sorting are part of it, so a link shows the
+// same view to others.
 
 import { Store, useStore } from "./store";
 
@@ -18,8 +19,8 @@ function read() {
   return { path: path.split("/").map(decode), params };
 }
 
-export const place = new Store(read());
-addEventListener("hashchange", () => place.set(read()));
+export const currentPage = new Store(read());
+addEventListener("hashchange", () => currentPage.set(read()));
 
 export function link(path: (string | number)[], params: Params = {}): string {
   const query = new URLSearchParams();
@@ -27,11 +28,11 @@ export function link(path: (string | number)[], params: Params = {}): string {
   return `#/${path.map(encodeURIComponent).join("/")}${query.size ? "?" : ""}${query.toString()}`;
 }
 
-export const useParams = () => useStore(place).params;
+export const useParams = () => useStore(currentPage).params;
 
 /** An empty value removes its parameter. The browser's history gets no entry. */
 export function setParams(changes: Params) {
   const { path, params } = read();
   history.replaceState(null, "", link(path, { ...params, ...changes }));
-  place.set(read());
+  currentPage.set(read());
 }

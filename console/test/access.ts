@@ -113,21 +113,21 @@ await step("the theme follows the system until the user chooses", async () => {
 
 await step("every page fits a narrow screen", async () => {
   await produce("orders", [{ key: "k".repeat(500), value: "v".repeat(5000) }]);
-  const places = await menu.locator("nav a").evaluateAll((links) => links.map((a) => a.getAttribute("href")?.slice(2)));
-  assert.equal(places.length, 15);
+  const paths = await menu.locator("nav a").evaluateAll((links) => links.map((a) => a.getAttribute("href")?.slice(2)));
+  assert.equal(paths.length, 15);
   // Machines differ in their fonts. This one comes with Chromium, and is wide.
   await page.evaluate(() => (document.body.style.fontFamily = "DejaVu Sans"));
   await page.setViewportSize({ width: 360, height: 700 });
-  for (const place of [
-    ...places,
+  for (const path of [
+    ...paths,
     "brokers/1",
     "schemas/shop%2Fpayment.proto",
     "topics/orders",
     "topics/orders?tab=history",
   ]) {
-    await visit(place ?? "");
+    await visit(path ?? "");
     await page.waitForFunction(() => !document.querySelector("[aria-busy=true]"));
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= 360), place);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= 360), path);
   }
   await button("Menu", menu).click();
   await follow("Topics", menu);

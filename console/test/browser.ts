@@ -7,7 +7,7 @@ import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { chromium, type Locator, type Response } from "playwright-core";
-import { type Answer, type Input, type Route, urlOf } from "../src/api/client";
+import { type ResponseBody, type Input, type Route, urlOf } from "../src/api/client";
 import { parse, stringify } from "../src/api/json";
 
 const DEADLINE_MS = 90_000;
@@ -76,7 +76,7 @@ export async function rest<R extends Route>(
   route: R,
   input: Input<R>,
   end = Date.now() + DEADLINE_MS,
-): Promise<Answer<R>> {
+): Promise<ResponseBody<R>> {
   const response = await fetch(`${gatewayUrl}/${urlOf(route, input)}`, {
     method: route.split(" ")[0],
     headers: {
@@ -89,7 +89,7 @@ export async function rest<R extends Route>(
   const text = await response.text();
   if (response.status === 503 && Date.now() < end) return rest(route, input, end);
   assert.ok(response.ok, `${route}: ${text}`);
-  return parse(text || "null") as Answer<R>;
+  return parse(text || "null") as ResponseBody<R>;
 }
 
 export async function createTopic(
@@ -139,13 +139,13 @@ export async function seesSoon(text: string | RegExp, within = main) {
   clearInterval(timer);
 }
 
-/** Returns when the console has drawn the new place. */
-export async function visit(place: string) {
+/** Returns when the console has drawn the new page. */
+export async function visit(path: string) {
   await page.evaluate(async (hash) => {
     if (location.hash === hash) return;
     location.hash = hash;
     await new Promise((drawn) => addEventListener("hashchange", () => setTimeout(drawn), { once: true }));
-  }, `#/${place}`);
+  }, `#/${path}`);
 }
 
 export async function fill(values: Record<string, string>, within = dialog) {
@@ -156,7 +156,7 @@ export async function fill(values: Record<string, string>, within = dialog) {
   }
 }
 
-/** Clicks a button of the dialog, and again while the answer is 503: on a busy machine, a leader may change. */
+/** Clicks a button of the dialog, and again while the response is 503: on a busy machine, a leader may change. */
 export async function send(name: string) {
   const isOwn = (response: Response) => response.request().method() !== "GET" && !response.url().endsWith("/search");
   for (const end = Date.now() + DEADLINE_MS; Date.now() < end;) {

@@ -46,11 +46,11 @@ async function copyCookies() {
   return cookies.map(({ name, value }) => `${name}=${value}`).join("; ");
 }
 
-async function assertAllAnswer(status: number, cookie: string) {
+async function assertAllRespondWith(status: number, cookie: string) {
   await harness("spread");
   for (const port of ports) {
-    const answer = await fetch(`${port}/v1/whoami`, { headers: { cookie, Connection: "close" } });
-    assert.equal(answer.status, status, `${port}: ${await answer.text()}`);
+    const response = await fetch(`${port}/v1/whoami`, { headers: { cookie, Connection: "close" } });
+    assert.equal(response.status, status, `${port}: ${await response.text()}`);
   }
 }
 
@@ -70,7 +70,7 @@ async function alter(name: string, value: string) {
 async function assertRefused(why: RegExp) {
   await signOnAs("ana");
   await sees(why);
-  await assertAllAnswer(401, await copyCookies());
+  await assertAllRespondWith(401, await copyCookies());
 }
 
 await step("the login page offers single sign-on", async () => {
@@ -93,14 +93,14 @@ await step("a group gives a role, and the login returns to its page", async () =
 
 await step("a logout ends the copy of a cookie at every port", async () => {
   const copy = await copyCookies();
-  await assertAllAnswer(200, copy);
+  await assertAllRespondWith(200, copy);
   await logOut();
-  await assertAllAnswer(401, copy);
+  await assertAllRespondWith(401, copy);
   await logIn();
   const ofPassword = await copyCookies();
-  await assertAllAnswer(200, ofPassword);
+  await assertAllRespondWith(200, ofPassword);
   await logOut();
-  await assertAllAnswer(401, ofPassword);
+  await assertAllRespondWith(401, ofPassword);
 });
 
 await step("a wrong state or nonce is refused", async () => {
@@ -161,7 +161,7 @@ await step("one controller begins a login and another finishes it, with many gro
   await page.goto(controllerUrl);
   await signOnAs("ana");
   await sees(/ana.*operate.*201 groups/, menu);
-  await assertAllAnswer(200, await copyCookies());
+  await assertAllRespondWith(200, await copyCookies());
 });
 
 await step("a group that loses its role loses it in open sessions", async () => {
@@ -181,7 +181,7 @@ await step("a session ends with its ID token, and a user that has left the group
   const copy = await copyCookies();
   await provider({ groups: [], idTokenSeconds: 3600 });
   await sees("The session has ended");
-  await assertAllAnswer(401, copy);
+  await assertAllRespondWith(401, copy);
   await signOn();
   await sees("You have no role");
 });

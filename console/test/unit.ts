@@ -79,7 +79,7 @@ void test("a name cannot lead to another route", async () => {
   await assert.rejects(call("DELETE /v1/users/{name}", { path: { name: ".." } }), /cannot hold/);
 });
 
-/** Searches a log that ends at offset 1000 and then grows, seven records a step. `before` runs ahead of each answer. */
+/** Searches a log that ends at offset 1000 and then grows, seven records a step. `before` runs before each step. */
 function searchOf(before: (step: number, search: Search) => void): Search {
   let steps = 0;
   const step = ({ cursor, follow, limit }: Api["RecordSearch"]) => {
@@ -140,7 +140,7 @@ void test("a search gives up with the server's reason", async () => {
 
 void test("a search adds up what its steps have left out", async () => {
   const open = (partition: number) => ({ partition, start_offset: 10, waiting_offsets: 500 });
-  const answers: Partial<Api["FoundRecords"]>[] = [
+  const responses: Partial<Api["FoundRecords"]>[] = [
     { open_transactions: [open(0)], undecoded_records: 2, undecoded_cause: "no schema" },
     { open_transactions: [open(1)], undecoded_records: 3, done: true },
     { records: [{ partition: 0, offset: 10 } as Api["FoundRecord"]] },
@@ -151,9 +151,9 @@ void test("a search adds up what its steps have left out", async () => {
   const step = ({ end_offset }: Api["RecordSearch"]) => {
     ends.push(end_offset);
     waiting.push(search.value.openTransactions.map((one) => one.partition));
-    if (answers.length === 0) search.stop();
+    if (responses.length === 0) search.stop();
     const counts = { scanned_records: 5, scanned_bytes: 0, remaining_offsets: 0 };
-    return Promise.resolve({ records: [], problems: [], cursor: "next", done: false, ...counts, ...answers.shift() });
+    return Promise.resolve({ records: [], problems: [], cursor: "next", done: false, ...counts, ...responses.shift() });
   };
   const search: Search = new Search(() => ({ from: "oldest", end_offset: 2000 }), step, 0);
   await search.run("searching");

@@ -1,6 +1,6 @@
 // Typed calls of the REST API. URLs are relative, so the console also works below a proxy's prefix.
 //
-// Invariant: a change is never sent twice, and one without an answer is reported as an unknown outcome.
+// Invariant: a change is never sent twice, and one without a response is reported as an unknown outcome.
 
 import { type Int, parse, stringify } from "./json";
 import type { components } from "./schema";
@@ -8,8 +8,8 @@ import { identity, loginNotice } from "./session";
 
 export type Api = components["schemas"];
 export type Route = keyof Api["Routes"];
-export type Input<R extends Route> = Omit<Api["Routes"][R], "answer">;
-export type Answer<R extends Route> = Api["Routes"][R]["answer"];
+export type Input<R extends Route> = Omit<Api["Routes"][R], "response">;
+export type ResponseBody<R extends Route> = Api["Routes"][R]["response"];
 
 interface AnyInput {
   path?: Record<string, string | Int>;
@@ -24,7 +24,7 @@ const REGISTRY_UNAVAILABLE = 50001;
 const NEW_FILTER = "holds_schemas";
 
 export class ApiError extends Error {
-  /** `status` is 0 if there was no answer. Only the schema registry's errors have a `code`. */
+  /** `status` is 0 if there was no response. Only the schema registry's errors have a `code`. */
   constructor(
     message: string,
     readonly status: number,
@@ -55,12 +55,12 @@ export function urlOf<R extends Route>(route: R, input: Input<R>): string {
 export const byId = (id: string) => ({ path: { group_id: "-", transactional_id: "-" }, query: { id } });
 
 /** Only calls that change nothing have a `signal`. */
-export async function call<R extends Route>(route: R, input: Input<R>, signal?: AbortSignal): Promise<Answer<R>> {
+export async function call<R extends Route>(route: R, input: Input<R>, signal?: AbortSignal): Promise<ResponseBody<R>> {
   const text = await (await send(route, input, signal)).text();
-  return (text ? parse(text) : null) as Answer<R>;
+  return (text ? parse(text) : null) as ResponseBody<R>;
 }
 
-/** Like `call`, for an answer of any type. */
+/** Like `call`, for a response of any type. */
 export async function send<R extends Route>(route: R, input: Input<R>, signal?: AbortSignal): Promise<Blob> {
   const { body, path = {}, query = {} } = input as AnyInput;
   checkNames(Object.values(path));

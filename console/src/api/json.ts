@@ -4,7 +4,7 @@
 export type Int = number | bigint;
 
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
-/** No key in an answer is chosen by users, so this one cannot occur. */
+/** No key in a response is chosen by users, so this one cannot occur. */
 const MARK = "$integer";
 /** Deeper levels get no more spaces, whose number would grow with the square of the text's length. */
 const INDENT_MAX = 32;

@@ -1,11 +1,11 @@
-// Keeps an answer fresh while its page is visible. Each poll has at most one request in flight.
+// Keeps a response fresh while its page is visible. Each poll has at most one request in flight.
 
 import { useEffect, useState } from "preact/hooks";
 import { Store, useStore } from "../store";
-import { type Answer, ApiError, call, type Input, messageOf, type Route, urlOf } from "./client";
+import { type ResponseBody, ApiError, call, type Input, messageOf, type Route, urlOf } from "./client";
 
 export interface Polled<T> {
-  /** The last answer. It stays during a temporary failure. */
+  /** The last response. It stays during a temporary failure. */
   data?: T;
   error?: string;
 }
@@ -17,7 +17,7 @@ export function refresh() {
   refreshes.set(refreshes.value + 1);
 }
 
-export function usePoll<R extends Route>(route: R, input: Input<R>, intervalMs = 5000): Polled<Answer<R>> {
+export function usePoll<R extends Route>(route: R, input: Input<R>, intervalMs = 5000): Polled<ResponseBody<R>> {
   return useFresh(urlOf(route, input), (signal) => call(route, input, signal), intervalMs);
 }
 

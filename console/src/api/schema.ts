@@ -976,19 +976,19 @@ export interface components {
     };
     Routes: {
       "DELETE /v1/brokers/{broker_id}/drain": {
-        answer: components["schemas"]["Drain"];
+        response: components["schemas"]["Drain"];
         path: {
           broker_id: number;
         };
       };
       "DELETE /v1/group-roles/{name}": {
-        answer: null;
+        response: null;
         path: {
           name: string;
         };
       };
       "DELETE /v1/groups/{group_id}": {
-        answer: null;
+        response: null;
         path: {
           group_id: string;
         };
@@ -997,23 +997,23 @@ export interface components {
         };
       };
       "DELETE /v1/mirrors/{name}": {
-        answer: null;
+        response: null;
         path: {
           name: string;
         };
       };
       "DELETE /v1/reassignments": {
-        answer: components["schemas"]["PartitionResults"];
+        response: components["schemas"]["PartitionResults"];
         query?: {
           partition?: number;
           topic?: string;
         };
       };
       "DELETE /v1/session": {
-        answer: null;
+        response: null;
       };
       "DELETE /v1/topics/{name}": {
-        answer: null;
+        response: null;
         path: {
           name: string;
         };
@@ -1022,19 +1022,19 @@ export interface components {
         };
       };
       "DELETE /v1/users/{name}": {
-        answer: null;
+        response: null;
         path: {
           name: string;
         };
       };
       "DELETE /v1/users/{name}/sessions": {
-        answer: null;
+        response: null;
         path: {
           name: string;
         };
       };
       "GET /v1/acls": {
-        answer: components["schemas"]["Acls"];
+        response: components["schemas"]["Acls"];
         query?: {
           page_size?: number;
           page_token?: string;
@@ -1044,7 +1044,7 @@ export interface components {
         };
       };
       "GET /v1/acls/explain": {
-        answer: components["schemas"]["AclExplanation"];
+        response: components["schemas"]["AclExplanation"];
         query: {
           groups?: string;
           host?: string;
@@ -1056,54 +1056,54 @@ export interface components {
         };
       };
       "GET /v1/balancer": {
-        answer: components["schemas"]["Balancer"];
+        response: components["schemas"]["Balancer"];
       };
       "GET /v1/brokers": {
-        answer: components["schemas"]["Brokers"];
+        response: components["schemas"]["Brokers"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/brokers/{broker_id}": {
-        answer: components["schemas"]["Broker"];
+        response: components["schemas"]["Broker"];
         path: {
           broker_id: number;
         };
       };
       "GET /v1/brokers/{broker_id}/drain": {
-        answer: components["schemas"]["Drain"];
+        response: components["schemas"]["Drain"];
         path: {
           broker_id: number;
         };
       };
       "GET /v1/brokers/{broker_id}/may-stop": {
-        answer: components["schemas"]["MayStop"];
+        response: components["schemas"]["MayStop"];
         path: {
           broker_id: number;
         };
       };
       "GET /v1/cluster": {
-        answer: components["schemas"]["Cluster"];
+        response: components["schemas"]["Cluster"];
       };
       "GET /v1/cluster/health": {
-        answer: components["schemas"]["ClusterHealth"];
+        response: components["schemas"]["ClusterHealth"];
       };
       "GET /v1/cluster/security": {
-        answer: components["schemas"]["SecurityStatus"];
+        response: components["schemas"]["SecurityStatus"];
       };
       "GET /v1/cluster/settings": {
-        answer: components["schemas"]["ClusterSettings"];
+        response: components["schemas"]["ClusterSettings"];
       };
       "GET /v1/controllers": {
-        answer: components["schemas"]["Controllers"];
+        response: components["schemas"]["Controllers"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/events": {
-        answer: components["schemas"]["Events"];
+        response: components["schemas"]["Events"];
         query?: {
           after_revision?: Int;
           category?: string;
@@ -1116,21 +1116,21 @@ export interface components {
         };
       };
       "GET /v1/gateways": {
-        answer: components["schemas"]["Gateways"];
+        response: components["schemas"]["Gateways"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/group-roles": {
-        answer: components["schemas"]["GroupRoles"];
+        response: components["schemas"]["GroupRoles"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/groups": {
-        answer: components["schemas"]["Groups"];
+        response: components["schemas"]["Groups"];
         query?: {
           fresh?: boolean;
           group_type?: string;
@@ -1144,7 +1144,7 @@ export interface components {
         };
       };
       "GET /v1/groups/{group_id}": {
-        answer: components["schemas"]["GroupDetails"];
+        response: components["schemas"]["GroupDetails"];
         path: {
           group_id: string;
         };
@@ -1153,7 +1153,7 @@ export interface components {
         };
       };
       "GET /v1/groups/{group_id}/configs": {
-        answer: components["schemas"]["GroupConfigList"];
+        response: components["schemas"]["GroupConfigList"];
         path: {
           group_id: string;
         };
@@ -1162,7 +1162,7 @@ export interface components {
         };
       };
       "GET /v1/hanging-transactions": {
-        answer: components["schemas"]["HangingTransactions"];
+        response: components["schemas"]["HangingTransactions"];
         query?: {
           idle_ms_min?: Int;
           page_size?: number;
@@ -1171,16 +1171,16 @@ export interface components {
         };
       };
       "GET /v1/mirrors": {
-        answer: components["schemas"]["Mirrors"];
+        response: components["schemas"]["Mirrors"];
       };
       "GET /v1/mirrors/{name}": {
-        answer: components["schemas"]["Mirror"];
+        response: components["schemas"]["Mirror"];
         path: {
           name: string;
         };
       };
       "GET /v1/mirrors/{name}/topics": {
-        answer: components["schemas"]["MirrorTopics"];
+        response: components["schemas"]["MirrorTopics"];
         path: {
           name: string;
         };
@@ -1191,7 +1191,7 @@ export interface components {
         };
       };
       "GET /v1/partitions": {
-        answer: components["schemas"]["Partitions"];
+        response: components["schemas"]["Partitions"];
         query?: {
           broker?: number;
           internal?: boolean;
@@ -1202,33 +1202,33 @@ export interface components {
         };
       };
       "GET /v1/quotas": {
-        answer: components["schemas"]["Quotas"];
+        response: components["schemas"]["Quotas"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/readable-topics": {
-        answer: components["schemas"]["ReadableTopics"];
+        response: components["schemas"]["ReadableTopics"];
       };
       "GET /v1/reassignments": {
-        answer: components["schemas"]["Reassignments"];
+        response: components["schemas"]["Reassignments"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/recovery/topics": {
-        answer: components["schemas"]["ForgottenTopics"];
+        response: components["schemas"]["ForgottenTopics"];
       };
       "GET /v1/sso": {
-        answer: components["schemas"]["SignOnOffer"];
+        response: components["schemas"]["SignOnOffer"];
       };
       "GET /v1/stats": {
-        answer: components["schemas"]["Stats"];
+        response: components["schemas"]["Stats"];
       };
       "GET /v1/stats/history": {
-        answer: components["schemas"]["History"];
+        response: components["schemas"]["History"];
         query?: {
           after_ms?: Int;
           broker?: number;
@@ -1237,7 +1237,7 @@ export interface components {
         };
       };
       "GET /v1/stats/topics": {
-        answer: components["schemas"]["TopicStatsList"];
+        response: components["schemas"]["TopicStatsList"];
         query?: {
           fresh?: boolean;
           holds_schemas?: boolean;
@@ -1251,26 +1251,26 @@ export interface components {
         };
       };
       "GET /v1/tier": {
-        answer: components["schemas"]["TierStatus"];
+        response: components["schemas"]["TierStatus"];
         query?: {
           topic?: string;
         };
       };
       "GET /v1/topics": {
-        answer: components["schemas"]["Topics"];
+        response: components["schemas"]["Topics"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/topics/{name}/configs": {
-        answer: components["schemas"]["TopicConfigList"];
+        response: components["schemas"]["TopicConfigList"];
         path: {
           name: string;
         };
       };
       "GET /v1/topics/{name}/offsets": {
-        answer: components["schemas"]["TopicOffsets"];
+        response: components["schemas"]["TopicOffsets"];
         path: {
           name: string;
         };
@@ -1280,7 +1280,7 @@ export interface components {
         };
       };
       "GET /v1/topics/{name}/records/{partition}/{offset}": {
-        answer: null;
+        response: null;
         path: {
           name: string;
           offset: Int;
@@ -1313,7 +1313,7 @@ export interface components {
         };
       };
       "GET /v1/topics/{name}/records/dead-letters": {
-        answer: components["schemas"]["WaitingLetters"];
+        response: components["schemas"]["WaitingLetters"];
         path: {
           name: string;
         };
@@ -1322,7 +1322,7 @@ export interface components {
         };
       };
       "GET /v1/topics/{name}/schemas": {
-        answer: components["schemas"]["TopicSchemas"];
+        response: components["schemas"]["TopicSchemas"];
         path: {
           name: string;
         };
@@ -1332,7 +1332,7 @@ export interface components {
         };
       };
       "GET /v1/topics/{name}/schemas/sample": {
-        answer: components["schemas"]["SchemaSample"];
+        response: components["schemas"]["SchemaSample"];
         path: {
           name: string;
         };
@@ -1343,7 +1343,7 @@ export interface components {
         };
       };
       "GET /v1/transactions": {
-        answer: components["schemas"]["Transactions"];
+        response: components["schemas"]["Transactions"];
         query?: {
           open_ms_min?: Int;
           page_size?: number;
@@ -1354,7 +1354,7 @@ export interface components {
         };
       };
       "GET /v1/transactions/{transactional_id}": {
-        answer: components["schemas"]["Transaction"];
+        response: components["schemas"]["Transaction"];
         path: {
           transactional_id: string;
         };
@@ -1363,25 +1363,25 @@ export interface components {
         };
       };
       "GET /v1/users": {
-        answer: components["schemas"]["Users"];
+        response: components["schemas"]["Users"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
       };
       "GET /v1/whoami": {
-        answer: components["schemas"]["Identity"];
+        response: components["schemas"]["Identity"];
       };
       "PATCH /v1/balancer": {
-        answer: components["schemas"]["Balancer"];
+        response: components["schemas"]["Balancer"];
         body: components["schemas"]["BalancerChange"];
       };
       "PATCH /v1/cluster/settings": {
-        answer: components["schemas"]["ClusterSettings"];
+        response: components["schemas"]["ClusterSettings"];
         body: components["schemas"]["ClusterSettingsChange"];
       };
       "PATCH /v1/groups/{group_id}/configs": {
-        answer: components["schemas"]["GroupConfigList"];
+        response: components["schemas"]["GroupConfigList"];
         body: components["schemas"]["ConfigChanges"];
         path: {
           group_id: string;
@@ -1391,47 +1391,47 @@ export interface components {
         };
       };
       "PATCH /v1/mirrors/{name}": {
-        answer: components["schemas"]["Mirror"];
+        response: components["schemas"]["Mirror"];
         body: components["schemas"]["MirrorChange"];
         path: {
           name: string;
         };
       };
       "PATCH /v1/quotas": {
-        answer: components["schemas"]["AlteredQuota"];
+        response: components["schemas"]["AlteredQuota"];
         body: components["schemas"]["QuotaChange"];
       };
       "PATCH /v1/topics/{name}/configs": {
-        answer: components["schemas"]["Topic"];
+        response: components["schemas"]["Topic"];
         body: components["schemas"]["ConfigChanges"];
         path: {
           name: string;
         };
       };
       "PATCH /v1/users/{name}": {
-        answer: components["schemas"]["User"];
+        response: components["schemas"]["User"];
         body: components["schemas"]["UserChange"];
         path: {
           name: string;
         };
       };
       "POST /v1/acls": {
-        answer: components["schemas"]["Acls"];
+        response: components["schemas"]["Acls"];
         body: components["schemas"]["AclChanges"];
       };
       "POST /v1/acls/delete": {
-        answer: components["schemas"]["Acls"];
+        response: components["schemas"]["Acls"];
         body: components["schemas"]["AclChanges"];
       };
       "POST /v1/brokers/{broker_id}/drain": {
-        answer: components["schemas"]["Drain"];
+        response: components["schemas"]["Drain"];
         body: components["schemas"]["NewDrain"];
         path: {
           broker_id: number;
         };
       };
       "POST /v1/groups/{group_id}/offsets/delete": {
-        answer: components["schemas"]["DeletedOffsets"];
+        response: components["schemas"]["DeletedOffsets"];
         body: components["schemas"]["OffsetDeletion"];
         path: {
           group_id: string;
@@ -1441,7 +1441,7 @@ export interface components {
         };
       };
       "POST /v1/groups/{group_id}/reset": {
-        answer: components["schemas"]["OffsetReset"];
+        response: components["schemas"]["OffsetReset"];
         body: components["schemas"]["NewOffsetReset"];
         path: {
           group_id: string;
@@ -1451,100 +1451,100 @@ export interface components {
         };
       };
       "POST /v1/hanging-transactions/abort": {
-        answer: components["schemas"]["HangingTransaction"];
+        response: components["schemas"]["HangingTransaction"];
         body: components["schemas"]["NewHangingAbort"];
       };
       "POST /v1/leader-elections": {
-        answer: components["schemas"]["PartitionResults"];
+        response: components["schemas"]["PartitionResults"];
         body: components["schemas"]["NewElections"];
       };
       "POST /v1/mirror-checks": {
-        answer: components["schemas"]["MirrorCheck"];
+        response: components["schemas"]["MirrorCheck"];
         body: components["schemas"]["NewMirrorCheck"];
       };
       "POST /v1/mirrors": {
-        answer: components["schemas"]["Mirror"];
+        response: components["schemas"]["Mirror"];
         body: components["schemas"]["NewMirror"];
       };
       "POST /v1/mirrors/{name}/failover": {
-        answer: components["schemas"]["MirrorSwitch"];
+        response: components["schemas"]["MirrorSwitch"];
         body: components["schemas"]["NewMirrorSwitch"];
         path: {
           name: string;
         };
       };
       "POST /v1/mirrors/{name}/promote": {
-        answer: components["schemas"]["MirrorSwitch"];
+        response: components["schemas"]["MirrorSwitch"];
         body: components["schemas"]["NewMirrorSwitch"];
         path: {
           name: string;
         };
       };
       "POST /v1/reassignments": {
-        answer: components["schemas"]["PartitionResults"];
+        response: components["schemas"]["PartitionResults"];
         body: components["schemas"]["NewReassignments"];
       };
       "POST /v1/rebalance": {
-        answer: components["schemas"]["Rebalance"];
+        response: components["schemas"]["Rebalance"];
         body: components["schemas"]["NewRebalance"];
       };
       "POST /v1/recovery/topics": {
-        answer: components["schemas"]["ForgottenTopics"];
+        response: components["schemas"]["ForgottenTopics"];
         body: components["schemas"]["NewTopicRecoveries"];
       };
       "POST /v1/session": {
-        answer: components["schemas"]["Identity"];
+        response: components["schemas"]["Identity"];
         body: components["schemas"]["NewSession"];
       };
       "POST /v1/sso/finish": {
-        answer: components["schemas"]["Identity"];
+        response: components["schemas"]["Identity"];
         body: components["schemas"]["SignOnCode"];
       };
       "POST /v1/sso/start": {
-        answer: components["schemas"]["SignOnRedirect"];
+        response: components["schemas"]["SignOnRedirect"];
         body: components["schemas"]["NewSignOn"];
       };
       "POST /v1/topics": {
-        answer: components["schemas"]["Topic"];
+        response: components["schemas"]["Topic"];
         body: components["schemas"]["NewTopic"];
       };
       "POST /v1/topics/{name}/partitions": {
-        answer: components["schemas"]["Topic"];
+        response: components["schemas"]["Topic"];
         body: components["schemas"]["NewPartitions"];
         path: {
           name: string;
         };
       };
       "POST /v1/topics/{name}/records": {
-        answer: components["schemas"]["ProducedRecords"];
+        response: components["schemas"]["ProducedRecords"];
         body: components["schemas"]["NewRecords"];
         path: {
           name: string;
         };
       };
       "POST /v1/topics/{name}/records/dead-letters": {
-        answer: components["schemas"]["ResentLetters"];
+        response: components["schemas"]["ResentLetters"];
         body: components["schemas"]["NewResend"];
         path: {
           name: string;
         };
       };
       "POST /v1/topics/{name}/records/delete": {
-        answer: components["schemas"]["DeletedRecords"];
+        response: components["schemas"]["DeletedRecords"];
         body: components["schemas"]["RecordDeletion"];
         path: {
           name: string;
         };
       };
       "POST /v1/topics/{name}/records/search": {
-        answer: components["schemas"]["FoundRecords"];
+        response: components["schemas"]["FoundRecords"];
         body: components["schemas"]["RecordSearch"];
         path: {
           name: string;
         };
       };
       "POST /v1/transactions/{transactional_id}/abort": {
-        answer: components["schemas"]["Transaction"];
+        response: components["schemas"]["Transaction"];
         body: components["schemas"]["NewAbort"];
         path: {
           transactional_id: string;
@@ -1554,11 +1554,11 @@ export interface components {
         };
       };
       "POST /v1/users": {
-        answer: components["schemas"]["User"];
+        response: components["schemas"]["User"];
         body: components["schemas"]["NewUser"];
       };
       "PUT /v1/group-roles/{name}": {
-        answer: components["schemas"]["GroupRole"];
+        response: components["schemas"]["GroupRole"];
         body: components["schemas"]["NewGroupRole"];
         path: {
           name: string;

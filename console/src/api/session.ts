@@ -6,7 +6,7 @@ import type { Api } from "./client";
 export const ROLES = ["read", "operate", "administer"] as const;
 export type Role = (typeof ROLES)[number];
 
-/** Undefined until the server has answered, and null if it asks for a login. */
+/** Undefined until the server has responded, and null if it asks for a login. */
 export const identity = new Store<Api["Identity"] | null | undefined>(undefined);
 
 /** Why the login page is shown, if the user has not asked for it. */

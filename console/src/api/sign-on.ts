@@ -1,17 +1,17 @@
-// Single sign-on: leaves for the identity provider, and hands its answer to the server. Tokens never reach a script.
+// Single sign-on: leaves for the identity provider, and hands its response to the server. Tokens never reach a script.
 //
-// Invariant: the place to return to stays in this tab, and becomes only the part of the address after `#`.
+// Invariant: the page to return to stays in this tab, and becomes only the part of the address after `#`.
 
 import { call, messageOf } from "./client";
 import { identity, loginNotice } from "./session";
 
-const PLACE = "chronik-place";
+const RETURN_HASH_KEY = "chronik-place";
 
 const consoleUrl = () => location.origin + location.pathname;
 
 export async function startSignOn() {
   const { url } = await call("POST /v1/sso/start", { body: { console_url: consoleUrl() } });
-  sessionStorage.setItem(PLACE, location.hash);
+  sessionStorage.setItem(RETURN_HASH_KEY, location.hash);
   location.assign(url);
 }
 
@@ -22,7 +22,7 @@ export async function finishSignOn() {
   if (state === null) return;
   history.replaceState(null, "", consoleUrl());
   try {
-    location.hash = sessionStorage.getItem(PLACE) ?? "";
+    location.hash = sessionStorage.getItem(RETURN_HASH_KEY) ?? "";
     // The server logs a refusal, and names the settings to check. Anyone can write this address, so it is not shown.
     const refusal = { error: query.get("error"), error_description: query.get("error_description") };
     const outcome = code === null ? refusal : { code };

@@ -135,17 +135,17 @@ export function SwitchMirror({ name, kind }: { name: string; kind: keyof typeof 
   const action = async (values: Values) => {
     const asked = values("topics");
     const body = { topics: entries(asked), dry_run: !isReady || plan.asked !== asked, timeout_ms: SWITCH_TIMEOUT_MS };
-    const answer = await call(route, { path: { name }, body });
+    const response = await call(route, { path: { name }, body });
     if (body.dry_run) {
-      setPlan({ ...answer, asked });
+      setPlan({ ...response, asked });
       return null;
     }
-    if (kind === "Promote" && answer.findings.some((one) => LEFT_BEHIND.includes(one.kind))) {
-      setPlan({ ...answer, asked });
+    if (kind === "Promote" && response.findings.some((one) => LEFT_BEHIND.includes(one.kind))) {
+      setPlan({ ...response, asked });
       throw new Error("The topics take writes here, but the source may have records that were not copied.");
     }
-    return answer.outcome === "done"
-      ? `Switched ${plural(answer.topics.length, "topic")}. Restart their clients with this cluster's address.`
+    return response.outcome === "done"
+      ? `Switched ${plural(response.topics.length, "topic")}. Restart their clients with this cluster's address.`
       : "The switch completes when all partitions have leaders.";
   };
   return (

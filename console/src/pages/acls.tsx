@@ -116,7 +116,7 @@ function describe(acl: Api["Acl"]): string {
 }
 
 function Explain() {
-  const [answer, setAnswer] = useState<Api["AclExplanation"]>();
+  const [response, setResponse] = useState<Api["AclExplanation"]>();
   const [source, setSource] = useState("password");
   const action = async (values: Values) => {
     const query = {
@@ -126,24 +126,24 @@ function Explain() {
       groups: values("groups") || undefined,
       ...resourceOf(values),
     };
-    setAnswer(await call("GET /v1/acls/explain", { query }));
+    setResponse(await call("GET /v1/acls/explain", { query }));
     return null;
   };
   return (
-    <FormDialog title="Check access" submit="Check" action={action} onInput={() => setAnswer(undefined)}>
+    <FormDialog title="Check access" submit="Check" action={action} onInput={() => setResponse(undefined)}>
       <UserFields />
       <Choice label="Logs in with" name="source" options={["password", "token", "certificate"]} onChange={setSource} />
       {source === "token" && <Lines label="Member of" name="groups" hint="One group on each line" rows={2} />}
       <ResourceFields />
-      {answer && (
-        <Notice tone={answer.allowed ? "good" : "warn"}>
-          <b>{answer.allowed ? "Allowed" : "Denied"}</b>: {answer.reason}
-          {answer.groups?.map(({ name, role }) => (
+      {response && (
+        <Notice tone={response.allowed ? "good" : "warn"}>
+          <b>{response.allowed ? "Allowed" : "Denied"}</b>: {response.reason}
+          {response.groups?.map(({ name, role }) => (
             <p key={name}>
               Group {name}: role {role ?? "none"}
             </p>
           ))}
-          {answer.notes.map((note) => (
+          {response.notes.map((note) => (
             <p key={note}>{note}</p>
           ))}
         </Notice>

@@ -1,4 +1,4 @@
-// The cluster's health. The menu asks for it, and the overview shows the same answer.
+// The cluster's health. The menu asks for it, and the overview shows the same response.
 
 import { useLayoutEffect } from "preact/hooks";
 import type { Api } from "../api/client";

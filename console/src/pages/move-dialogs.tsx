@@ -8,7 +8,7 @@ import { Opens } from "../ui/dialog";
 import { Check, Field, FormDialog, type Values } from "../ui/form";
 import { type Column, LongTable } from "../ui/table";
 
-/** These routes answer 200 even if they refuse some of the partitions. */
+/** These routes return 200 even if they refuse some of the partitions. */
 export function acceptedCount({ partitions }: Api["PartitionResults"]): number {
   const refusals = partitions.flatMap((one) =>
     one.problem ? `${one.topic}-${one.partition}: ${one.problem.detail}` : [],

@@ -1,4 +1,4 @@
-// Topics without their numbers: for a user without a role, and while no controller answers.
+// Topics without their numbers: for a user without a role, and while no controller responds.
 
 import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
@@ -35,7 +35,7 @@ const COLUMNS: Column<Api["ReadableTopic"] & Marks>[] = [
   { title: "Partitions", style: "number", cell: (topic) => count(topic.partition_count) },
 ];
 
-/** The gateway answers by itself. */
+/** The gateway responds by itself. */
 export function ReadableTopics() {
   const search = useParams().search?.toLowerCase() ?? "";
   const table = ({ topics }: Api["ReadableTopics"]) => (

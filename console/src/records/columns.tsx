@@ -3,7 +3,7 @@
 import type { Api } from "../api/client";
 import { treeOf } from "../api/json";
 import { UNKNOWN, visible } from "../format";
-import { place, setParams } from "../router";
+import { currentPage, setParams } from "../router";
 import { closeDialog } from "../ui/dialog";
 import { Badge } from "../ui/parts";
 import type { Column } from "../ui/table";
@@ -40,6 +40,6 @@ export function fieldColumns(parameter = ""): Column<Api["FoundRecord"]>[] {
 
 export function addColumn(path: string[]) {
   closeDialog();
-  const lines = place.value.params.columns?.split("\n") ?? [];
+  const lines = currentPage.value.params.columns?.split("\n") ?? [];
   setParams({ columns: [...new Set([...lines, JSON.stringify(path)])].join("\n") });
 }

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { type Api, type Input, messageOf, send } from "../api/client";
 import { count, exact, preciseTime, visible } from "../format";
-import { link, place, setParams, useParams } from "../router";
+import { link, currentPage, setParams, useParams } from "../router";
 import { closeDialog, Dialog, dialog } from "../ui/dialog";
 import { Badge, Facts, Notice, Section } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
@@ -58,7 +58,7 @@ function Headers({ record: { headers, header_count }, download }: { record: Api[
 
 function addFilter(condition: string) {
   closeDialog();
-  setParams({ fields: [...new Set([...conditionsOf(place.value.params.fields), condition])].join("\n") });
+  setParams({ fields: [...new Set([...conditionsOf(currentPage.value.params.fields), condition])].join("\n") });
 }
 
 function Contents({ topic, record, onError }: { topic: string; record: Found; onError: (error: unknown) => void }) {
@@ -113,7 +113,7 @@ export function RecordDetails(props: {
   }>({ index: props.first });
   const record = loaded ?? records[index];
   if (!record) return null;
-  // An answer may come after the user has gone on to another record.
+  // A response may come after the user has gone on to another record.
   const update = (change: object) =>
     setState((old) => (old.index === index ? { index, loaded: old.loaded, ...change } : old));
   const onError = (error: unknown) => update({ error: messageOf(error) });

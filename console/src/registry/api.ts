@@ -11,12 +11,12 @@ export type SchemaType = keyof typeof TYPES;
 export const registryUrl = () => new URL("registry", location.href).href;
 
 /** Where a schema is registered. */
-export interface Place {
+export interface SubjectVersion {
   subject: string;
   version: number;
 }
 
-export interface Reference extends Place {
+export interface Reference extends SubjectVersion {
   name: string;
 }
 
@@ -27,7 +27,7 @@ export interface Schema {
   references?: Reference[];
 }
 
-export interface Version extends Schema, Place {
+export interface Version extends Schema, SubjectVersion {
   id: number;
   guid?: string;
   metadata?: object;
@@ -77,7 +77,7 @@ export async function loadRules(signal: AbortSignal, ...subject: [string] | []):
   return { mode: mode?.mode, level: config?.compatibilityLevel };
 }
 
-/** A gateway without the built-in registry does not know its routes, and answers with a problem document. */
+/** A gateway without the built-in registry does not know its routes, and responds with a problem document. */
 export function useRegistry() {
   const load = async (signal: AbortSignal): Promise<Rules & { isServed: boolean }> => {
     try {

@@ -10,7 +10,7 @@ import { Code } from "../records/viewer";
 import { link } from "../router";
 import { Badge, Empty, Heading, Loaded, Notice, shown } from "../ui/parts";
 import { type Column, PagedTable, usePages } from "../ui/table";
-import { type Place, refusalOf, type Rules, type Schema, TYPES, useRegistry } from "./api";
+import { type SubjectVersion, refusalOf, type Rules, type Schema, TYPES, useRegistry } from "./api";
 import { plain } from "./text";
 
 /** A browser has six connections to a server, and the shell's polls need some. */
@@ -25,7 +25,7 @@ export const subjectLink = (subject: string) => <a href={link(["schemas", subjec
 export const versionLink = (subject: string, version: number, text = `Version ${version}`) => (
   <a href={link(["schemas", subject], { version: String(version) })}>{text}</a>
 );
-export const referenceLink = ({ subject, version }: Place) =>
+export const referenceLink = ({ subject, version }: SubjectVersion) =>
   versionLink(subject, version, `${shown(subject)}, version ${version}`);
 
 export function Source({ text }: { text: string }) {

@@ -6,7 +6,7 @@ import { plural, visible } from "../format";
 import { setParams, useParams } from "../router";
 import { Empty, Facts, Loaded, Notice, Section } from "../ui/parts";
 import { type Column, Filters, SwitchFilter, Table } from "../ui/table";
-import { loadVersion, type Place, POLL_MS, type Reference, registry, unless, type Version } from "./api";
+import { loadVersion, type SubjectVersion, POLL_MS, type Reference, registry, unless, type Version } from "./api";
 import { DeleteButton } from "./delete";
 import { diff, type Run, withContext } from "./diff";
 import { DELETED, LoadedTable, referenceLink, Source, typeName, versionLink } from "./parts";
@@ -78,9 +78,11 @@ function ReferencedBy({ subject, version }: Version) {
   const ids = useFresh(String(version), (signal) => registry<number[]>("GET", path, { signal }), POLL_MS).data;
   const load = async (id: number, signal: AbortSignal) => ({
     id,
-    uses: await registry<Place[]>("GET", ["schemas", "ids", id, "versions"], { signal }).catch(unless(403, 404)),
+    uses: await registry<SubjectVersion[]>("GET", ["schemas", "ids", id, "versions"], { signal }).catch(
+      unless(403, 404),
+    ),
   });
-  const columns: Column<{ id: number; uses?: Place[] }>[] = [
+  const columns: Column<{ id: number; uses?: SubjectVersion[] }>[] = [
     { title: "Schema id", cell: ({ id }) => id },
     {
       title: "Registered as",

@@ -22,7 +22,7 @@ function useTargets(search: string) {
   const all = useFresh("subjects", (signal) => registry<string[]>("GET", ["subjects"], { signal }), POLL_MS).data;
   const subjects = all?.filter(isFound).slice(0, MATCHES_MAX) ?? [];
   const pages = PAGES.filter((page) => has(page.needs ?? "read"));
-  // The lists may still be the answers for an earlier text.
+  // The lists may still be the responses for an earlier text.
   return [
     ...pages.map(({ title, path }) => ({ kind: "Page", name: title, href: link([path]) })),
     ...topics.map(({ name }) => ({ kind: "Topic", name, href: link(["topics", name]) })),

@@ -8,7 +8,7 @@ import { has, identity, loginNotice } from "../api/session";
 import { plural } from "../format";
 import { HealthBadge } from "../pages/health";
 import { WithoutRole } from "../pages/without-role";
-import { link, place } from "../router";
+import { link, currentPage } from "../router";
 import { useStore } from "../store";
 import { closeDialog, dialog, Overlays, toast } from "../ui/dialog";
 import { Empty, Heading, Notice } from "../ui/parts";
@@ -32,7 +32,7 @@ function onKeyDown(event: KeyboardEvent) {
   event.preventDefault();
 }
 
-/** After a failure, the browser may or may not have its cookie. The next answer shows which. */
+/** After a failure, the browser may or may not have its cookie. The next response shows which. */
 function logOut() {
   call("DELETE /v1/session", {}).then(
     () => {
@@ -115,7 +115,7 @@ function Menu({ current }: { current?: string }) {
 }
 
 export function Shell({ user }: { user: Api["Identity"] }) {
-  const { path } = useStore(place);
+  const { path } = useStore(currentPage);
   const [isMenuOpen, setMenuOpen] = useState(false);
   useLayoutEffect(() => {
     addEventListener("keydown", onKeyDown);

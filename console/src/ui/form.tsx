@@ -35,13 +35,13 @@ export function useSubmit(action: (values: Values) => Promise<void>) {
   return { ...state, onSubmit };
 }
 
-/** What a form would do. An edit takes it back, also while its answer is on the way. */
+/** What a form would do. An edit discards it, even while its request is in flight. */
 export function usePreview<T>() {
   const [preview, setPreview] = useState<T>();
   const edits = useRef(0);
-  const load = async (answer: Promise<T>) => {
+  const load = async (response: Promise<T>) => {
     const before = edits.current;
-    const loaded = await answer;
+    const loaded = await response;
     if (edits.current === before) setPreview(loaded);
     return null;
   };

@@ -5,7 +5,7 @@ import { useEffect } from "preact/hooks";
 import type { Int } from "../api/json";
 import type { Polled } from "../api/poll";
 import { count, type Maybe, UNKNOWN, visible } from "../format";
-import { link, place } from "../router";
+import { link, currentPage } from "../router";
 
 export interface Parent {
   children?: ComponentChildren;
@@ -108,7 +108,7 @@ export function Bar(props: Parent & { label: string; value: Int; max: Int; tone?
 
 /** Shows the view that the parameter `tab` names, or the first one. */
 export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
-  const { path, params } = place.value;
+  const { path, params } = currentPage.value;
   const names = Object.keys(views);
   const current = names.find((name) => name.toLowerCase() === params.tab) ?? names[0];
   return (

@@ -105,7 +105,7 @@ function Pager(props: { page: number; total?: number; back: () => void; next?: (
   );
 }
 
-/** For a list that comes in one answer, and may have thousands of rows. */
+/** For a list that comes in one response, and may have thousands of rows. */
 export function LongTable<T>({ rows, ...table }: TableProps<T> & { rows: T[] }) {
   const [wanted, setPage] = useState(0);
   const last = Math.max(0, Math.ceil(rows.length / PAGE_SIZE) - 1);
@@ -129,16 +129,16 @@ export function usePages() {
 }
 
 export function PagedTable<T, A extends { next_page_token?: string | null; total_count?: number }>(
-  props: TableProps<T> & { of: Polled<A>; rows: (answer: A) => T[]; pages: ReturnType<typeof usePages> },
+  props: TableProps<T> & { of: Polled<A>; rows: (response: A) => T[]; pages: ReturnType<typeof usePages> },
 ) {
   const { of, rows, pages, ...table } = props;
   const { tokens, go } = pages;
   const token = of.data?.next_page_token;
-  // A second click before the answer has come must not count as another page.
+  // A second click before the response has come must not count as another page.
   const next = token ? () => go([...new Set([...tokens, token])]) : undefined;
   return (
     <>
-      <Loaded of={of}>{(answer) => <Table {...table} rows={rows(answer)} />}</Loaded>
+      <Loaded of={of}>{(response) => <Table {...table} rows={rows(response)} />}</Loaded>
       <Pager page={tokens.length} total={of.data?.total_count} back={() => go(tokens.slice(0, -1))} next={next} />
     </>
   );
