@@ -338,19 +338,19 @@ fn open_terminal() -> (File, File) {
         assert_eq!(libc::ptsname_r(fd, name.as_mut_ptr(), name.len()), 0);
         CStr::from_ptr(name.as_ptr())
     };
-    let seat = options.open(name.to_str().unwrap()).unwrap();
-    (terminal, seat)
+    let device = options.open(name.to_str().unwrap()).unwrap();
+    (terminal, device)
 }
 
 #[test]
 fn a_closed_terminal_stops_the_cluster_in_order() {
     let installation = Installation::new();
-    let (terminal, seat) = open_terminal();
+    let (terminal, device) = open_terminal();
     let mut command = installation.command();
     command
-        .stdin(seat.try_clone().unwrap())
-        .stdout(seat.try_clone().unwrap())
-        .stderr(seat);
+        .stdin(device.try_clone().unwrap())
+        .stdout(device.try_clone().unwrap())
+        .stderr(device);
     // SAFETY: both calls are allowed between fork and exec. They make the launcher the session leader of the terminal,
     // as if it had been started in a new terminal window.
     unsafe {

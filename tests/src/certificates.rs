@@ -15,7 +15,7 @@ pub struct Authority {
 }
 
 #[derive(Debug, Clone)]
-pub struct Pair {
+pub struct CertificateAndKey {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
 }
@@ -34,7 +34,7 @@ impl Authority {
     }
 
     /// For a service on 127.0.0.1.
-    pub fn service(&self, role: &str, name: &str) -> Pair {
+    pub fn service(&self, role: &str, name: &str) -> CertificateAndKey {
         self.issue("service", name, &["--role", role, "--host", "127.0.0.1"])
     }
 
@@ -54,19 +54,19 @@ impl Authority {
         })
     }
 
-    pub fn listener(&self, name: &str, host: &str) -> Pair {
+    pub fn listener(&self, name: &str, host: &str) -> CertificateAndKey {
         self.issue("listener", name, &["--host", host])
     }
 
     /// With the subject `CN=name`.
-    pub fn client(&self, name: &str) -> Pair {
+    pub fn client(&self, name: &str) -> CertificateAndKey {
         self.issue("client", name, &[])
     }
 
     /// Runs `chronik certs KIND NAME FLAGS`.
-    pub fn issue(&self, kind: &str, name: &str, flags: &[&str]) -> Pair {
+    pub fn issue(&self, kind: &str, name: &str, flags: &[&str]) -> CertificateAndKey {
         self.certs(&[&[kind, name, "--replace"], flags].concat());
-        Pair {
+        CertificateAndKey {
             cert_file: self.folder.join(format!("{name}.crt")),
             key_file: self.folder.join(format!("{name}.key")),
         }
@@ -79,7 +79,7 @@ impl Authority {
     }
 }
 
-impl Pair {
+impl CertificateAndKey {
     /// The two settings that name the files.
     pub fn toml(&self) -> String {
         let (cert, key) = (self.cert_file.display(), self.key_file.display());

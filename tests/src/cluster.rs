@@ -22,9 +22,9 @@ use crate::agreement::controllers_agree;
 use crate::bin_dir;
 use crate::login::Login;
 use crate::ports::Ports;
-use crate::process::{OwnChild, ProcessId, Talking};
+use crate::process::{InteractiveProcess, OwnChild, ProcessId};
 use crate::rest::Rest;
-use crate::turn::Turn;
+use crate::turn::ClusterPermit;
 use crate::wait::{holds, wait_for};
 
 const START_DEADLINE: Duration = Duration::from_secs(120);
@@ -183,7 +183,7 @@ pub struct Cluster {
     name: String,
     options: Options,
     folder: PathBuf,
-    launcher: Option<Talking>,
+    launcher: Option<InteractiveProcess>,
     services: BTreeMap<String, Service>,
     /// Services that the test itself has restarted.
     restarted: BTreeMap<String, OwnChild>,
@@ -194,7 +194,7 @@ pub struct Cluster {
     /// Reserves the ports of added listeners, and those of the services once the launcher has ended.
     ports: Ports,
     // The last field, so that it is dropped last: the next test may start when all processes have ended.
-    _turn: Option<Turn>,
+    _turn: Option<ClusterPermit>,
 }
 
 impl Cluster {
@@ -211,9 +211,9 @@ impl Cluster {
 
     pub fn start_with(name: &str, options: Options) -> Self {
         let turn = if options.alone {
-            Turn::alone()
+            ClusterPermit::alone()
         } else {
-            Turn::shared()
+            ClusterPermit::shared()
         };
         Self::start_in(Some(turn), name, options)
     }
@@ -223,7 +223,7 @@ impl Cluster {
         Self::start_in(None, name, options)
     }
 
-    fn start_in(turn: Option<Turn>, name: &str, options: Options) -> Self {
+    fn start_in(turn: Option<ClusterPermit>, name: &str, options: Options) -> Self {
         let folder = tempfile::Builder::new()
             .prefix(&format!("chronik-test-{name}-"))
             .tempdir()
@@ -285,7 +285,8 @@ impl Cluster {
             command.args(["--trace-sample-ratio", &ratio.to_string()]);
         }
         let began = Instant::now();
-        let launcher = Talking::spawn("chronik dev", &mut command, &self.folder.join("dev.log"));
+        let launcher =
+            InteractiveProcess::spawn("chronik dev", &mut command, &self.folder.join("dev.log"));
         let ready: Value = launcher.wait_for_line("event ready", START_DEADLINE, |line| {
             let event: Value = serde_json::from_str(line).ok()?;
             (event["event"] == "ready").then_some(event)

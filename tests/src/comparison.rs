@@ -17,7 +17,7 @@ use crate::kafka_cluster::{KafkaCluster, KafkaOptions};
 use crate::project_root;
 use crate::tools::{franz_go, run};
 use difference::{Transcript, differences};
-use known::Known;
+use known::KnownDifferences;
 
 const KNOWN: &str = "tests/kafka-differences.txt";
 /// The client gives up before it is killed, and says where it was.
@@ -32,8 +32,8 @@ pub struct Report {
     pub apis: usize,
     /// Versions of all APIs together.
     pub versions: usize,
-    pub answers: usize,
-    pub equal_answers: usize,
+    pub response_count: usize,
+    pub equal_response_count: usize,
     /// Differences that the list lacks, and lines of the list that match none.
     pub wrong: Vec<String>,
 }
@@ -70,7 +70,7 @@ pub fn compare(folder: &Path) -> Report {
     let kafka = Transcript::parse(&read(&folder.join("kafka.jsonl")));
     let chronik = Transcript::parse(&read(&folder.join("chronik.jsonl")));
     let found = differences(&kafka, &chronik);
-    let known = Known::parse(&read(&project_root().join(KNOWN)))
+    let known = KnownDifferences::parse(&read(&project_root().join(KNOWN)))
         .unwrap_or_else(|error| panic!("{KNOWN}: {error}"));
     let responses = chronik.0.values();
     let versions: BTreeSet<_> = responses.map(|one| (&one.api, one.version)).collect();
@@ -80,8 +80,8 @@ pub fn compare(folder: &Path) -> Report {
         folder: folder.to_owned(),
         apis: apis.len(),
         versions: versions.len(),
-        answers: chronik.0.len(),
-        equal_answers: chronik.0.iter().filter(is_equal).count(),
+        response_count: chronik.0.len(),
+        equal_response_count: chronik.0.iter().filter(is_equal).count(),
         wrong: known.judge(&found),
     }
 }
@@ -95,7 +95,7 @@ impl std::fmt::Display for Report {
         writeln!(
             out,
             "{} APIs in {} versions: {} of {} answers are equal",
-            self.apis, self.versions, self.equal_answers, self.answers
+            self.apis, self.versions, self.equal_response_count, self.response_count
         )?;
         match self.wrong.len() {
             0 => write!(out, "{KNOWN} lists exactly what differs"),

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::{bin_dir, project_root, tools};
 
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -26,7 +26,7 @@ pub fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
         .args([name, &cluster.console_url(), &controller])
         .args([cluster.data_dir(), bin_dir().join("chronik")])
         .env("NODE_EXTRA_CA_CERTS", cluster.ca_file());
-    let mut browser = Talking::spawn(name, &mut command, &cluster.file("browser.txt"));
+    let mut browser = InteractiveProcess::spawn(name, &mut command, &cluster.file("browser.txt"));
     loop {
         let order = browser.wait_for_line("an order", DEADLINE, |line| Some(line.to_owned()));
         match tools::words(&order)[..] {
@@ -37,7 +37,7 @@ pub fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
             ["finish"] => break,
             _ => panic!("unknown order: {order}"),
         }
-        browser.say("done\n");
+        browser.write_input("done\n");
     }
     assert_eq!(browser.finish(DEADLINE), [""; 0]);
 }

@@ -42,13 +42,13 @@ fn compare(what: &str, is: f64, goal: f64, holds_goals: bool) -> Option<String> 
 
 /// Smallest, middle and largest of some durations.
 #[derive(Debug, Clone, Copy)]
-pub struct Spread {
+pub struct DurationSummary {
     pub min: Duration,
     pub median: Duration,
     pub max: Duration,
 }
 
-impl Spread {
+impl DurationSummary {
     pub fn of(mut durations: Vec<Duration>) -> Self {
         assert!(!durations.is_empty(), "nothing was measured");
         durations.sort_unstable();
@@ -60,7 +60,7 @@ impl Spread {
     }
 }
 
-impl std::fmt::Display for Spread {
+impl std::fmt::Display for DurationSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ms = |duration: Duration| duration.as_secs_f64() * 1000.0;
         write!(

@@ -13,8 +13,8 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, Options};
 use crate::kcat::Kcat;
-use crate::keyed::{Cleanup, KeyedLog, SEGMENT_BYTES, SEGMENT_RECORDS};
-use crate::process::Talking;
+use crate::keyed::{CleanupPolicy, KeyedLog, SEGMENT_BYTES, SEGMENT_RECORDS};
+use crate::process::InteractiveProcess;
 use crate::rest::Rest;
 use crate::wait::{holds, paced};
 
@@ -27,16 +27,20 @@ pub const BROKER_SETTINGS: [(&str, &str); 3] = [
 ];
 /// The topics, and the segments that each begins with. Retention keeps what is written in about three seconds, so it
 /// passes the end of a follower that is absent for longer.
-const LOGS: [(&str, Cleanup, u64); 3] = [
-    ("history-kept", Cleanup::Never, 12),
+const LOGS: [(&str, CleanupPolicy, u64); 3] = [
+    ("history-kept", CleanupPolicy::Never, 12),
     (
         "history-trimmed",
-        Cleanup::Retention {
+        CleanupPolicy::Retention {
             bytes: SEGMENT_BYTES / 32,
         },
         2,
     ),
-    ("history-compacted", Cleanup::Compaction { keys: 500 }, 2),
+    (
+        "history-compacted",
+        CleanupPolicy::Compaction { keys: 500 },
+        2,
+    ),
 ];
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -121,7 +125,7 @@ impl WrittenHistory {
             for broker in rest.settled_replicas(topic, DEADLINE)? {
                 rest.make_leader(topic, broker, DEADLINE)?;
                 let checked = log.check().and_then(|count| {
-                    let is_expected = matches!(cleanup, Cleanup::Never) || count < log.end;
+                    let is_expected = matches!(cleanup, CleanupPolicy::Never) || count < log.end;
                     holds(is_expected, "no record was ever removed")
                 });
                 checked.map_err(|why| format!("{topic} on broker {broker}: {why}"))?;
@@ -134,12 +138,12 @@ impl WrittenHistory {
 fn write_until(
     is_over: &AtomicBool,
     mut logs: Vec<KeyedLog>,
-    mut producers: Vec<Talking>,
+    mut producers: Vec<InteractiveProcess>,
 ) -> Vec<KeyedLog> {
     let rounds = paced(std::iter::repeat(()), WRITE_INTERVAL);
     for () in rounds.take_while(|()| !is_over.load(Ordering::Relaxed)) {
         for (log, producer) in logs.iter_mut().zip(&mut producers) {
-            producer.say(&log.lines(1));
+            producer.write_input(&log.lines(1));
         }
     }
     for producer in producers {

@@ -246,7 +246,7 @@ impl Port {
 fn broker_count(address: SocketAddr) -> usize {
     let mut connection = RawConnection::open(&address.to_string());
     connection.send_frame(&[request_header(3, 1, 1, false), vec![0; 4]].concat());
-    match connection.answer("a metadata request") {
+    match connection.read_response("a metadata request") {
         RawResponse::Frame(frame) => {
             let count = frame[4..8].try_into().expect("these are four bytes");
             u32::from_be_bytes(count) as usize

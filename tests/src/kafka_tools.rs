@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::{Finished, kafka_tool};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -20,7 +20,7 @@ pub const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
 
 /// A running JVM. It ends with the test.
 pub struct KafkaTools {
-    jvm: RefCell<Talking>,
+    jvm: RefCell<InteractiveProcess>,
     bootstrap: String,
 }
 
@@ -32,7 +32,7 @@ impl KafkaTools {
     /// For tools that get only this bootstrap address. Does not wait for the JVM.
     pub fn start_at(cluster: &Cluster, bootstrap: &str) -> Self {
         let log = cluster.file("kafka-tools.log");
-        let jvm = Talking::spawn("Kafka's tools", &mut kafka_tool("Tools", &[]), &log);
+        let jvm = InteractiveProcess::spawn("Kafka's tools", &mut kafka_tool("Tools", &[]), &log);
         Self {
             jvm: RefCell::new(jvm),
             bootstrap: bootstrap.to_owned(),
@@ -49,7 +49,7 @@ impl KafkaTools {
         let arguments = [&["--bootstrap-server", &self.bootstrap], arguments].concat();
         let command = json!({"class": class, "arguments": arguments, "stdin": input});
         let mut jvm = self.jvm.borrow_mut();
-        jvm.say(&format!("{command}\n"));
+        jvm.write_input(&format!("{command}\n"));
         let response: Value = jvm.wait_for_line(class, DEADLINE, |line| {
             let response: Value = serde_json::from_str(line).ok()?;
             response["exit"].is_i64().then_some(response)

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::login::Login;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::{Finished, kcat, python, run, run_ok, words};
 use crate::wait::holds;
 
@@ -56,7 +56,7 @@ impl Kcat {
 
     /// Starts an idempotent producer that writes each line KEY:VALUE it is given, and appends its errors to a file. It
     /// is not kcat, whose librdkafka 2.0 can fail for good if a leader changes just after a lost connection.
-    pub fn start_writing(&self, errors: &Path) -> Talking {
+    pub fn start_writing(&self, errors: &Path) -> InteractiveProcess {
         let name = format!("producer of {}", self.topic);
         let mut command = python("keyed_lines.py", &[&self.bootstrap, &self.topic]);
         command.args(
@@ -64,7 +64,7 @@ impl Kcat {
                 .iter()
                 .map(|option| option.trim_start_matches("-X")),
         );
-        Talking::spawn(&name, &mut command, errors)
+        InteractiveProcess::spawn(&name, &mut command, errors)
     }
 
     /// Reads to the end of the log.

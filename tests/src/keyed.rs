@@ -26,13 +26,13 @@ const PRODUCER: &str = "-p 0 -K : -X acks=all -X enable.idempotence=true";
 
 /// What may remove records from a log.
 #[derive(Debug, Clone, Copy)]
-pub enum Cleanup {
+pub enum CleanupPolicy {
     Never,
     Retention { bytes: u64 },
     Compaction { keys: u64 },
 }
 
-impl Cleanup {
+impl CleanupPolicy {
     /// The configs of a topic with this cleanup and the smallest segments.
     pub fn configs(self) -> Value {
         let mut configs = match self {
@@ -51,13 +51,13 @@ impl Cleanup {
 /// Partition 0 of a topic that nothing else writes to.
 pub struct KeyedLog {
     pub kcat: Kcat,
-    pub cleanup: Cleanup,
+    pub cleanup: CleanupPolicy,
     /// The number of records written so far.
     pub end: u64,
 }
 
 impl KeyedLog {
-    pub fn new(kcat: Kcat, cleanup: Cleanup) -> Self {
+    pub fn new(kcat: Kcat, cleanup: CleanupPolicy) -> Self {
         Self {
             kcat,
             cleanup,
@@ -84,8 +84,8 @@ impl KeyedLog {
     /// With compaction, one of four keys is repeated at once, so that every segment shrinks.
     fn key(&self, offset: u64) -> u64 {
         match self.cleanup {
-            Cleanup::Compaction { keys } => offset * 3 / 4 % keys,
-            Cleanup::Never | Cleanup::Retention { .. } => offset,
+            CleanupPolicy::Compaction { keys } => offset * 3 / 4 % keys,
+            CleanupPolicy::Never | CleanupPolicy::Retention { .. } => offset,
         }
     }
 
@@ -136,8 +136,8 @@ impl KeyedLog {
     /// The offsets that a log whose first record is at `first` must have: the last of each key that is retained.
     fn required(&self, first: u64) -> impl Iterator<Item = u64> {
         let start = match self.cleanup {
-            Cleanup::Never | Cleanup::Compaction { .. } => 0,
-            Cleanup::Retention { bytes } => {
+            CleanupPolicy::Never | CleanupPolicy::Compaction { .. } => 0,
+            CleanupPolicy::Retention { bytes } => {
                 first.min(self.end.saturating_sub(bytes / RECORD_BYTES_MAX))
             }
         };

@@ -8,21 +8,21 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::login::Login;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::{franz_go, run};
 
 const VERIFY_DEADLINE: Duration = Duration::from_secs(300);
 
 /// A running producer.
-pub struct Production {
-    process: Talking,
+pub struct RunningProducer {
+    process: InteractiveProcess,
     topic: String,
     ledger: PathBuf,
 }
 
 /// The result of a producer.
 #[derive(Debug)]
-pub struct Produced {
+pub struct ProducerResult {
     pub topic: String,
     pub ledger: PathBuf,
     pub sent: u64,
@@ -33,7 +33,7 @@ pub struct Produced {
     pub seconds: f64,
 }
 
-impl Production {
+impl RunningProducer {
     /// `arguments` are those of `franz-go-client produce`.
     pub fn start(cluster: &Cluster, topic: &str, arguments: &[&str]) -> Self {
         let (bootstrap, folder) = (cluster.bootstrap(), cluster.file(""));
@@ -58,7 +58,8 @@ impl Production {
         command.args(arguments);
         command.envs(login.into_iter().flat_map(Login::environment));
         let errors = folder.join(format!("{topic}.produce.log"));
-        let process = Talking::spawn(&format!("producer of {topic}"), &mut command, &errors);
+        let process =
+            InteractiveProcess::spawn(&format!("producer of {topic}"), &mut command, &errors);
         Self {
             process,
             topic: topic.to_owned(),
@@ -84,7 +85,7 @@ impl Production {
     }
 
     /// Waits for the producer to end. One started with `-until-told` stops now.
-    pub fn finish(self, deadline: Duration) -> Produced {
+    pub fn finish(self, deadline: Duration) -> ProducerResult {
         let lines = self.process.finish(deadline);
         let last = lines.last().cloned().unwrap_or_default();
         let told: Value = serde_json::from_str(&last)
@@ -94,7 +95,7 @@ impl Production {
                 .as_u64()
                 .unwrap_or_else(|| panic!("{field}: {told}"))
         };
-        Produced {
+        ProducerResult {
             sent: count("sent"),
             acked: count("acked"),
             unknown: count("unknown"),
@@ -112,8 +113,13 @@ fn acked(line: &str) -> Option<u64> {
 }
 
 /// Runs a producer to its end.
-pub fn produce(cluster: &Cluster, topic: &str, arguments: &[&str], deadline: Duration) -> Produced {
-    Production::start(cluster, topic, arguments).finish(deadline)
+pub fn produce(
+    cluster: &Cluster,
+    topic: &str,
+    arguments: &[&str],
+    deadline: Duration,
+) -> ProducerResult {
+    RunningProducer::start(cluster, topic, arguments).finish(deadline)
 }
 
 /// Reads everything back and returns the reader's verdict. Panics if a guarantee is broken.
@@ -139,7 +145,7 @@ pub fn verify_as(login: Option<&Login>, bootstrap: &str, topic: &str, ledger: &P
         .unwrap_or_else(|error| panic!("{error}: {}", finished.stdout))
 }
 
-impl Produced {
+impl ProducerResult {
     pub fn verify(&self, cluster: &Cluster) -> Value {
         let verdict = verify_as(
             cluster.login(),

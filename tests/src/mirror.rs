@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cluster::{Cluster, Options};
 use crate::kafka_cluster::{KafkaCluster, KafkaOptions};
 use crate::kcat::Kcat;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::python;
 
 pub const DEADLINE: Duration = Duration::from_secs(180);
@@ -67,7 +67,8 @@ pub fn read(topic: &Kcat, isolation: &str) -> Log {
     for line in topic.read(&options).lines() {
         let (at, record) = line.split_once('|').expect("kcat follows the format");
         assert!(
-            log.insert(place(at), record.to_owned()).is_none(),
+            log.insert(partition_offset(at), record.to_owned())
+                .is_none(),
             "read twice: {line}"
         );
     }
@@ -75,7 +76,7 @@ pub fn read(topic: &Kcat, isolation: &str) -> Log {
 }
 
 /// Reads two numbers.
-pub fn place(text: &str) -> PartitionOffset {
+pub fn partition_offset(text: &str) -> PartitionOffset {
     let numbers = text
         .split_once([' ', '\t'])
         .and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
@@ -105,7 +106,7 @@ pub fn assert_same(original: &Kcat, copy: &Kcat) {
 
 /// A running `tests/clients/python/moving.py`, and what it has printed.
 pub struct Application {
-    process: Talking,
+    process: InteractiveProcess,
     lines: Vec<String>,
 }
 
@@ -113,7 +114,8 @@ impl Application {
     /// Its errors go to the folder of `owner`.
     pub fn start(owner: &Cluster, arguments: &[&str]) -> Self {
         let log = owner.file("applications.log");
-        let process = Talking::spawn(arguments[0], &mut python("moving.py", arguments), &log);
+        let process =
+            InteractiveProcess::spawn(arguments[0], &mut python("moving.py", arguments), &log);
         Self {
             process,
             lines: Vec::new(),
@@ -167,7 +169,12 @@ pub fn assert_group_continues(cluster: &Cluster, before: &[String]) {
         &["read", &cluster.bootstrap(), "orders", "billing"],
     );
     let after = reader.stop_after(all.len() - before.len());
-    let mut seen = Vec::from_iter(before.iter().chain(&after).map(|line| place(line)));
+    let mut seen = Vec::from_iter(
+        before
+            .iter()
+            .chain(&after)
+            .map(|line| partition_offset(line)),
+    );
     // The sort is stable, so each partition keeps the order in which it was read.
     seen.sort_by_key(|(partition, _)| *partition);
     assert_eq!(seen, Vec::from_iter(all.into_keys()));

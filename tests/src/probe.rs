@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::cluster::Cluster;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::franz_go;
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -48,17 +48,22 @@ pub fn now() -> u128 {
 }
 
 /// Starts a probe of the topic's first partitions, and waits for its first ack.
-pub fn start(cluster: &Cluster, topic: &str, partitions: usize) -> Talking {
+pub fn start(cluster: &Cluster, topic: &str, partitions: usize) -> InteractiveProcess {
     start_at(&cluster.bootstrap(), &cluster.file(""), topic, partitions)
 }
 
 /// Writes its log to `folder`.
-pub fn start_at(bootstrap: &str, folder: &Path, topic: &str, partitions: usize) -> Talking {
+pub fn start_at(
+    bootstrap: &str,
+    folder: &Path,
+    topic: &str,
+    partitions: usize,
+) -> InteractiveProcess {
     let count = partitions.to_string();
     let arguments = ["-topic", topic, "-partitions", &count, "-timeout", "10m"];
     let mut command = franz_go("probe", bootstrap, &arguments);
     let log = folder.join(format!("probe-{topic}.log"));
-    let probe = Talking::spawn(&format!("probe-{topic}"), &mut command, &log);
+    let probe = InteractiveProcess::spawn(&format!("probe-{topic}"), &mut command, &log);
     probe.wait_for_line("a first ack", DEADLINE, Ack::parse);
     probe
 }

@@ -128,7 +128,7 @@ impl Drop for OwnChild {
 }
 
 /// A process whose output is read line by line while it runs.
-pub struct Talking {
+pub struct InteractiveProcess {
     name: String,
     child: OwnChild,
     stdin: Option<ChildStdin>,
@@ -136,7 +136,7 @@ pub struct Talking {
     stderr: std::path::PathBuf,
 }
 
-impl Talking {
+impl InteractiveProcess {
     /// Appends standard error to the file `stderr`.
     pub fn spawn(name: &str, command: &mut Command, stderr: &Path) -> Self {
         let errors = File::options()
@@ -220,7 +220,7 @@ impl Talking {
         self.lines.try_iter().collect()
     }
 
-    pub fn say(&mut self, text: &str) {
+    pub fn write_input(&mut self, text: &str) {
         let stdin = self.stdin.as_mut().expect("standard input is still open");
         stdin
             .write_all(text.as_bytes())

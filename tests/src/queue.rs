@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::kafka_tool;
 use crate::wait::{holds, wait_for};
 
@@ -11,7 +11,7 @@ const DEADLINE: Duration = Duration::from_secs(180);
 
 /// The program ends when this is dropped.
 pub struct Queue {
-    program: Talking,
+    program: InteractiveProcess,
     deliveries: Vec<Delivery>,
 }
 
@@ -28,14 +28,18 @@ pub struct Delivery {
 impl Queue {
     pub fn start(bootstrap: &str, stderr: &Path) -> Self {
         Self {
-            program: Talking::spawn("Queue", &mut kafka_tool("Queue", &[bootstrap]), stderr),
+            program: InteractiveProcess::spawn(
+                "Queue",
+                &mut kafka_tool("Queue", &[bootstrap]),
+                stderr,
+            ),
             deliveries: Vec::new(),
         }
     }
 
     /// Runs a command of tests/clients/java/Queue.java, and returns the items of its result.
     pub fn run(&mut self, command: &str) -> Vec<String> {
-        self.program.say(&format!("{command}\n"));
+        self.program.write_input(&format!("{command}\n"));
         self.program.wait_for_line(command, DEADLINE, |line| {
             let items = line.strip_prefix("done")?.trim().split_terminator(';');
             Some(items.map(str::to_owned).collect())

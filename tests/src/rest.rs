@@ -14,7 +14,7 @@ use crate::wait::wait_for;
 pub use exchange::Reply;
 
 /// Longer than the controllers wait for leaders of a new topic.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(70);
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(70);
 
 /// Tries one controller after the other until one answers.
 pub struct Rest {
@@ -36,7 +36,7 @@ pub struct HttpResponse {
 
 impl Rest {
     pub fn new(addresses: Vec<String>) -> Self {
-        Self::with_deadline(addresses, ANSWER_DEADLINE)
+        Self::with_deadline(addresses, RESPONSE_DEADLINE)
     }
 
     /// Waits at most this long for each controller.

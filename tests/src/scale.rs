@@ -22,12 +22,12 @@ pub struct Plan {
     /// Idle time after which a replica rests.
     pub rest_after_ms: u64,
     pub idle_window: Duration,
-    pub goals: Goals,
+    pub goals: StepLimits,
 }
 
 /// Upper limits of the steps. Only that of the memory holds outside `make figures`.
 #[derive(Debug, Clone)]
-pub struct Goals {
+pub struct StepLimits {
     pub created: Duration,
     /// Share of one core that the three brokers use together while idle.
     pub idle_cpu: f64,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::{cached, client_source, java, run_ok};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -23,7 +23,7 @@ pub enum Client {
 
 /// A record, and the data that it must decode to.
 #[derive(Debug, Clone)]
-pub struct Written {
+pub struct EncodedRecord {
     pub record: Value,
     pub data: Value,
 }
@@ -46,7 +46,7 @@ impl Client {
     }
 
     /// Serializes shipments in each format with two versions of their schema. The registry must refuse the third.
-    pub fn evolve(self, url: &str) -> Vec<Written> {
+    pub fn evolve(self, url: &str) -> Vec<EncodedRecord> {
         let lines = |data: &Value, id_in_header: bool| {
             let line = |format: &&str| {
                 let topic = self.topic(format);
@@ -74,7 +74,7 @@ impl Client {
     }
 
     /// Each line has `topic`, `format`, `data` and `id_in_header`.
-    pub fn serialize(self, url: &str, version: &str, lines: &[Value]) -> Vec<Written> {
+    pub fn serialize(self, url: &str, version: &str, lines: &[Value]) -> Vec<EncodedRecord> {
         let written = |(line, mut record): (&Value, Value)| {
             let is_as_asked =
                 record["value"].is_string() && line["id_in_header"] == record["header"].is_string();
@@ -83,13 +83,13 @@ impl Client {
                 record[field] = line[field].clone();
             }
             let data = line["data"].clone();
-            Written { record, data }
+            EncodedRecord { record, data }
         };
         Vec::from_iter(lines.iter().zip(self.run(url, version, lines)).map(written))
     }
 
     /// A new process reads them, so that it has to ask the registry for each schema.
-    pub fn assert_reads(self, url: &str, written: &[Written]) {
+    pub fn assert_reads(self, url: &str, written: &[EncodedRecord]) {
         let records = Vec::from_iter(written.iter().map(|one| one.record.clone()));
         for (one, read) in written.iter().zip(self.run(url, "2", &records)) {
             assert_eq!(
@@ -142,9 +142,9 @@ pub fn framed(topic: &str, id: i64, payload: &[u8]) -> Value {
 }
 
 /// An idempotent producer that takes a record on each line. When its input ends, it prints what `produce` returns.
-pub fn start_producer(cluster: &Cluster) -> Talking {
+pub fn start_producer(cluster: &Cluster) -> InteractiveProcess {
     let log = cluster.file("producer.log");
-    Talking::spawn("the producer", &mut transport(cluster, "write"), &log)
+    InteractiveProcess::spawn("the producer", &mut transport(cluster, "write"), &log)
 }
 
 /// Sends each record in a batch of its own, and returns its offset or the name of its error.
@@ -173,7 +173,7 @@ pub fn assert_stored(cluster: &Cluster, records: &[Value]) {
 }
 
 /// Writes the records into their empty topics, which must take all, and reads them back.
-pub fn store(cluster: &Cluster, written: &[Written]) {
+pub fn store(cluster: &Cluster, written: &[EncodedRecord]) {
     let records = Vec::from_iter(written.iter().map(|one| one.record.clone()));
     for (record, outcome) in records.iter().zip(produce(cluster, &records)) {
         assert!(outcome.is_u64(), "{record}: {outcome}");

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::certificates::Pair;
+use crate::certificates::CertificateAndKey;
 use crate::cluster::Cluster;
 use crate::ports::Ports;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::{cached, client_source};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -17,7 +17,7 @@ const CLIENT_SECRET: &str = "secret-of-the-clients";
 /// oidc-provider, an OpenID provider that others wrote. It ends when this is dropped.
 pub struct OidcProvider {
     pub issuer: String,
-    _process: Talking,
+    _process: InteractiveProcess,
     _ports: Ports,
 }
 
@@ -30,7 +30,8 @@ impl OidcProvider {
         command
             .arg(ports.pick_block(1).to_string())
             .args(&console_urls);
-        let process = Talking::spawn("oidc-provider", &mut command, &cluster.file("provider.txt"));
+        let process =
+            InteractiveProcess::spawn("oidc-provider", &mut command, &cluster.file("provider.txt"));
         let issuer = process.wait_for_line("the issuer", DEADLINE, |line| {
             line.starts_with("http://").then(|| line.to_owned())
         });
@@ -71,7 +72,7 @@ pub fn rest_urls(cluster: &Cluster) -> Vec<String> {
 /// Adds a listener for OAUTHBEARER to the first gateway's file, and returns its address.
 pub fn add_token_listener(cluster: &mut Cluster) -> String {
     let folder = cluster.authority().folder;
-    let pair = Pair {
+    let pair = CertificateAndKey {
         cert_file: folder.join("clients.crt"),
         key_file: folder.join("clients.key"),
     };

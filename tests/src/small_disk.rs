@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::log_files::available;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const SIZE_BYTES: u64 = 128 << 20;
@@ -21,7 +21,7 @@ pub struct SmallDisk {
     root: PathBuf,
     /// Takes the space that the broker must not have.
     filler: File,
-    _holder: Talking,
+    _holder: InteractiveProcess,
 }
 
 impl SmallDisk {
@@ -37,7 +37,8 @@ impl SmallDisk {
             .args(["--mount", "sh", "-c", MOUNT, "mount"])
             .arg(&mount_point)
             .arg(SIZE_BYTES.to_string());
-        let holder = Talking::spawn("unshare", &mut command, &cluster.file("unshare.log"));
+        let holder =
+            InteractiveProcess::spawn("unshare", &mut command, &cluster.file("unshare.log"));
         holder.wait_for_line("the mount", DEADLINE, |line| {
             (line == "mounted").then_some(())
         });

@@ -20,7 +20,7 @@ pub const DEADLINE: Duration = Duration::from_secs(120);
 pub const AT_ONCE: (&str, &str) = ("CHRONIK_BROKER_TIER__UPLOAD_AFTER_MS", "200");
 
 /// The topics have one partition with three replicas, and numbered records.
-pub struct Tiered {
+pub struct TieredCluster {
     pub cluster: Cluster,
     pub relay: Relay,
     pub s3: S3Server,
@@ -55,7 +55,7 @@ pub fn wait_until_seen_as_lost(operator: &Operator, restore: &str) {
     });
 }
 
-impl Tiered {
+impl TieredCluster {
     pub fn start(name: &str, settings: &[(&str, &str)]) -> Self {
         Self::start_with(name, |relay| options(relay, settings))
     }
@@ -230,20 +230,20 @@ impl Tiered {
     }
 }
 
-pub fn wait_for_upload(tiered: &Tiered, topic: &str, end: u64) {
+pub fn wait_for_upload(tiered: &TieredCluster, topic: &str, end: u64) {
     tiered.wait_until(topic, "the upload", |state| {
         state["bucket_end_offset"] == end
     });
 }
 
-pub fn wait_for_no_objects(tiered: &Tiered, prefix: &str) {
+pub fn wait_for_no_objects(tiered: &TieredCluster, prefix: &str) {
     wait_for("the topic's objects to be deleted", DEADLINE, || {
         let keys = tiered.s3.keys(prefix);
         holds(keys.is_empty(), keys.join(", "))
     });
 }
 
-pub fn delete_records(tiered: &Tiered, topic: &str, offset: u64) {
+pub fn delete_records(tiered: &TieredCluster, topic: &str, offset: u64) {
     let file = tiered.cluster.file("delete.json");
     let wanted =
         json!({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": offset}]});

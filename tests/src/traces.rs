@@ -23,10 +23,10 @@ pub struct Span {
 }
 
 /// Returns at least all spans of the traces in which the service has a span of this name.
-pub type Search<'a> = &'a dyn Fn(&str, &str) -> Result<Vec<Span>, String>;
+pub type SpanSearch<'a> = &'a dyn Fn(&str, &str) -> Result<Vec<Span>, String>;
 
 /// Starts a cluster that exports to `endpoint`, and checks a creation, a move, an upload and the exemplars.
-pub fn check_control_plane(name: &str, endpoint: &str, search: Search<'_>) {
+pub fn check_control_plane(name: &str, endpoint: &str, search: SpanSearch<'_>) {
     let bucket = tempfile::tempdir().expect("the temporary folder is writable");
     let url = format!("file://{}", bucket.path().display());
     let options = Options {
@@ -126,7 +126,7 @@ pub fn check_control_plane(name: &str, endpoint: &str, search: Search<'_>) {
 
 /// Waits for a span of `service` with the last name, whose ancestors include the other names in this order.
 fn wait_for_chain(
-    search: Search<'_>,
+    search: SpanSearch<'_>,
     service: &str,
     trace: Option<&str>,
     chain: &[&str],
@@ -148,7 +148,7 @@ fn wait_for_chain(
     })
 }
 
-fn check_exemplars(cluster: &Cluster, search: Search<'_>) {
+fn check_exemplars(cluster: &Cluster, search: SpanSearch<'_>) {
     for (role, metric, span) in [
         ("gateway", "request_duration", "kafka.Produce"),
         ("gateway", "request_duration", "kafka.Fetch"),

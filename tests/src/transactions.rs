@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::kcat::Kcat;
 use crate::mirror::COMMITTED;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::python;
 use crate::wait::{holds, wait_for};
 
@@ -35,18 +35,22 @@ pub fn expect_committed<S: AsRef<str>>(
 }
 
 /// Transactional producers of librdkafka in one process.
-pub struct Producers(Talking);
+pub struct Producers(InteractiveProcess);
 
 impl Producers {
     pub fn start(cluster: &Cluster) -> Producers {
         let mut command = python("transactions.py", &[&cluster.bootstrap()]);
         let log = cluster.file("transactions.log");
-        Producers(Talking::spawn("transactions.py", &mut command, &log))
+        Producers(InteractiveProcess::spawn(
+            "transactions.py",
+            &mut command,
+            &log,
+        ))
     }
 
     /// Runs a command, and returns why it failed.
     pub fn try_to(&mut self, command: &str) -> Result<(), String> {
-        self.0.say(&format!("{command}\n"));
+        self.0.write_input(&format!("{command}\n"));
         let response = self
             .0
             .wait_for_line(command, DEADLINE, |line| Some(line.to_owned()));

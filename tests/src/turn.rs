@@ -6,11 +6,11 @@ use std::io;
 
 /// Held by a test while its cluster runs.
 #[must_use]
-pub struct Turn {
+pub struct ClusterPermit {
     _machine: File,
 }
 
-impl Turn {
+impl ClusterPermit {
     pub fn shared() -> Self {
         Self::take(File::lock_shared)
     }

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// A connection that sends arbitrary bytes.
 pub struct RawConnection {
@@ -23,10 +23,10 @@ impl RawConnection {
         let stream = TcpStream::connect(address)
             .unwrap_or_else(|error| panic!("cannot connect to {address}: {error}"));
         stream
-            .set_read_timeout(Some(ANSWER_DEADLINE))
+            .set_read_timeout(Some(RESPONSE_DEADLINE))
             .expect("the timeout is not zero");
         stream
-            .set_write_timeout(Some(ANSWER_DEADLINE))
+            .set_write_timeout(Some(RESPONSE_DEADLINE))
             .expect("the timeout is not zero");
         Self { stream }
     }
@@ -49,7 +49,7 @@ impl RawConnection {
     }
 
     /// Returns the next frame. Panics if the other side neither answers nor closes the connection.
-    pub fn answer(&mut self, after: &str) -> RawResponse {
+    pub fn read_response(&mut self, after: &str) -> RawResponse {
         match self.size(after) {
             Some(size) => self.payload(size, after),
             None => RawResponse::Closed,
@@ -130,7 +130,7 @@ pub fn assert_serves(address: &str, after: &str) {
         connection.send_frame(&request_header(18, 0, 77, false)),
         "refused after {after}"
     );
-    match connection.answer(after) {
+    match connection.read_response(after) {
         RawResponse::Frame(frame) => {
             assert!(
                 frame.len() > 10,

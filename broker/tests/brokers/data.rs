@@ -104,7 +104,7 @@ async fn serve_in(
 /// A stream in both directions.
 struct Talk<Q, A> {
     requests: mpsc::Sender<Q>,
-    answers: Streaming<A>,
+    responses: Streaming<A>,
 }
 
 impl<Q, A> Talk<Q, A> {
@@ -115,8 +115,8 @@ impl<Q, A> Talk<Q, A> {
             .unwrap_or_else(|_| panic!("the stream is closed"));
     }
 
-    async fn answer(&mut self) -> A {
-        let response = timeout(LIMIT, self.answers.message()).await;
+    async fn next_response(&mut self) -> A {
+        let response = timeout(LIMIT, self.responses.message()).await;
         response.unwrap().unwrap().unwrap()
     }
 }
@@ -127,14 +127,14 @@ type FetchStream = Talk<v1::FetchRequest, v1::FetchResponse>;
 impl ProduceStream {
     async fn ask(&mut self, request: v1::ProduceRequest) -> v1::PartitionProduceResult {
         self.send(request).await;
-        self.answer().await.partitions.remove(0)
+        self.next_response().await.partitions.remove(0)
     }
 }
 
 impl FetchStream {
     async fn ask(&mut self, request: v1::FetchRequest) -> v1::PartitionFetchResult {
         self.send(request).await;
-        self.answer().await.partitions.remove(0)
+        self.next_response().await.partitions.remove(0)
     }
 }
 
@@ -144,7 +144,7 @@ async fn produce_stream(client: &mut DataClient<Channel>) -> ProduceStream {
     let responses = response.unwrap().into_inner();
     Talk {
         requests,
-        answers: responses,
+        responses,
     }
 }
 
@@ -154,7 +154,7 @@ async fn fetch_stream(client: &mut DataClient<Channel>) -> FetchStream {
     let responses = response.unwrap().into_inner();
     Talk {
         requests,
-        answers: responses,
+        responses,
     }
 }
 
@@ -227,7 +227,7 @@ async fn requests_of_a_stream_enter_the_log_in_order() {
     }
     let mut offsets = vec![-1; 200];
     for _ in 0..200 {
-        let response = stream.answer().await;
+        let response = stream.next_response().await;
         assert_eq!(response.partitions[0].error(), PartitionError::None);
         assert_eq!(response.partitions[0].leader.unwrap().broker_id, 1);
         offsets[response.request_id as usize] = response.partitions[0].base_offset;
@@ -253,7 +253,7 @@ async fn requests_beyond_the_memory_limit_wait_and_keep_their_order() {
     cluster.heal();
     let mut offsets = vec![-1; COUNT];
     for _ in 0..COUNT {
-        let response = stream.answer().await;
+        let response = stream.next_response().await;
         assert_eq!(response.partitions[0].error(), PartitionError::None);
         offsets[response.request_id as usize] = response.partitions[0].base_offset;
     }
@@ -296,9 +296,9 @@ async fn acks_zero_is_appended_and_has_no_answer_unless_it_asks_for_a_receipt() 
         let mut request = produce(2, acks, GROUP, value("b"));
         request.receipt = receipt;
         stream.send(request).await;
-        let response = stream.answer().await;
-        let answered = (response.request_id, response.partitions[0].base_offset);
-        assert_eq!(answered, (2, 1), "acks {acks}, receipt {receipt}");
+        let response = stream.next_response().await;
+        let received = (response.request_id, response.partitions[0].base_offset);
+        assert_eq!(received, (2, 1), "acks {acks}, receipt {receipt}");
         cluster.stop_all().await;
     }
 }
@@ -338,7 +338,7 @@ async fn a_waiting_fetch_returns_as_soon_as_there_are_records() {
     stream.send(fetch(1, Fetch::at(0))).await;
     cluster.ack(0, value("a")).await;
     let started = Instant::now();
-    let response = stream.answer().await;
+    let response = stream.next_response().await;
     assert!(started.elapsed() < LIMIT / 2);
     assert_eq!(response.request_id, 1);
     assert_eq!(base_offsets(&response.partitions[0]), vec![0]);
@@ -361,7 +361,7 @@ async fn a_fetch_below_min_bytes_ends_at_max_wait_or_on_request() {
     stream
         .send(fetch(2, much(Duration::from_millis(200))))
         .await;
-    let response = stream.answer().await;
+    let response = stream.next_response().await;
     assert_eq!(
         (response.request_id, base_offsets(&response.partitions[0])),
         (2, vec![0])
@@ -369,7 +369,7 @@ async fn a_fetch_below_min_bytes_ends_at_max_wait_or_on_request() {
     stream.send(finish(1)).await;
     // This one is already answered, so there is nothing to finish.
     stream.send(finish(2)).await;
-    let response = stream.answer().await;
+    let response = stream.next_response().await;
     assert_eq!(
         (response.request_id, base_offsets(&response.partitions[0])),
         (1, vec![0])
@@ -439,7 +439,7 @@ async fn a_waiting_fetch_ends_when_leadership_moves() {
         .engine()
         .with_raft_mut(|raft| raft.hand_over(to));
     assert_eq!(asked, Ok(Ok(())));
-    let response = stream.answer().await.partitions.remove(0);
+    let response = stream.next_response().await.partitions.remove(0);
     assert!(started.elapsed() < LIMIT / 2);
     assert_eq!(response.error(), PartitionError::NotLeader);
     cluster.stop_all().await;

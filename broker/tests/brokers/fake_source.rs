@@ -117,7 +117,7 @@ impl FakeSource {
         source
     }
 
-    fn answer(&mut self, frame: Bytes) -> Option<BytesMut> {
+    fn respond(&mut self, frame: Bytes) -> Option<BytesMut> {
         if self.is_down {
             return None;
         }
@@ -221,7 +221,7 @@ async fn converse(source: Arc<Mutex<FakeSource>>, mut socket: TcpStream) -> Opti
     loop {
         let mut frame = vec![0; socket.read_u32().await.ok()? as usize];
         socket.read_exact(&mut frame).await.ok()?;
-        let response = source.lock().answer(frame.into())?;
+        let response = source.lock().respond(frame.into())?;
         socket.write_all(&response).await.ok()?;
     }
 }

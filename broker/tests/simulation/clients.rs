@@ -148,7 +148,7 @@ impl Clients {
     ) -> Result<(), String> {
         for producer in &mut self.producers {
             let group = producer.group;
-            match producer.answered(request, result.clone(), &mut world.random)? {
+            match producer.handle_response(request, result.clone(), &mut world.random)? {
                 Some(Outcome::Acked(appended, key)) => {
                     invariants.acked.acked(group, appended.base_offset, key)?
                 }
@@ -164,7 +164,7 @@ impl Clients {
         for one in &mut self.transactions {
             let (random, whole) = (&mut world.random, &mut invariants.transactions);
             if let Some((appended, key)) =
-                one.answered(world.now_ms, request, result.clone(), random, whole)?
+                one.handle_response(world.now_ms, request, result.clone(), random, whole)?
             {
                 invariants
                     .acked
@@ -188,7 +188,7 @@ impl Clients {
         else {
             return Ok(());
         };
-        if let Some(got) = reader.answered(result, world)? {
+        if let Some(got) = reader.handle_response(result, world)? {
             let (group, batches) = (reader.group, &got.batches);
             invariants.watermarks.served(group, batches, got.end)?;
             invariants.reads.read(group, got.from, batches);

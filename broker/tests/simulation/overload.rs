@@ -90,7 +90,7 @@ impl Overload {
     fn step(&mut self) {
         for response in self.rig.step() {
             let group = self.open.remove(&response.id).unwrap();
-            if let RequestOutcome::Produced(Ok(_)) = response.answer {
+            if let RequestOutcome::Produced(Ok(_)) = response.outcome {
                 self.acked.push(group);
             }
         }

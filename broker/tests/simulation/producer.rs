@@ -23,7 +23,7 @@ use crate::trace::event;
 use crate::transit::Transit;
 
 /// How long a client waits for a response.
-pub const ANSWER_LIMIT_MS: u64 = 3_000;
+pub const RESPONSE_TIMEOUT_MS: u64 = 3_000;
 
 /// How often an idempotent producer repeats a batch that is in flight, in each millisecond.
 const REPEATS: f64 = 0.002;
@@ -194,7 +194,7 @@ impl Producer {
                 let request = transit.send(client, target, group, ask, random);
                 let until_ms = match batch.state {
                     State::Sent { until_ms, .. } => until_ms,
-                    _ => now_ms + ANSWER_LIMIT_MS,
+                    _ => now_ms + RESPONSE_TIMEOUT_MS,
                 };
                 batch.state = State::Sent { request, until_ms };
             }
@@ -202,7 +202,7 @@ impl Producer {
     }
 
     /// Handles a response. None: its batch no longer waits for one, or the response is not final.
-    pub fn answered(
+    pub fn handle_response(
         &mut self,
         request: u64,
         result: Result<AppendedOffset, AppendError>,

@@ -15,7 +15,7 @@ use crate::requests::Ask;
 use crate::transit::Transit;
 use crate::world::World;
 
-const ANSWER_LIMIT_MS: u64 = 2_000;
+const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 /// How often it reads earlier records again, which may no longer be in any broker's memory.
 const LOOKS_BACK: f64 = 0.02;
 
@@ -96,7 +96,7 @@ impl Reader {
         let request = transit.send(self.client, self.target, self.group, ask, random);
         self.asked = Some(Asked {
             request,
-            until_ms: now_ms + ANSWER_LIMIT_MS,
+            until_ms: now_ms + RESPONSE_TIMEOUT_MS,
             from,
             looks_back,
         });
@@ -116,7 +116,7 @@ impl Reader {
     }
 
     /// Handles the response that it waits for.
-    pub fn answered(
+    pub fn handle_response(
         &mut self,
         result: Result<ReadResult, ReplicaReadError>,
         world: &mut World,

@@ -49,7 +49,7 @@ fn send_record(rig: &Rig, key: u64) {
 fn try_write(rig: &mut Rig, key: u64) -> bool {
     send_record(rig, key);
     let response = std::iter::repeat_with(|| rig.step().pop()).find_map(|it| it);
-    matches!(response.unwrap().answer, RequestOutcome::Produced(Ok(_)))
+    matches!(response.unwrap().outcome, RequestOutcome::Produced(Ok(_)))
 }
 
 fn write(rig: &mut Rig, keys: impl Iterator<Item = u64>) {

@@ -43,7 +43,7 @@ pub enum Ask {
 
 pub struct Response {
     pub id: u64,
-    pub answer: RequestOutcome,
+    pub outcome: RequestOutcome,
 }
 
 pub enum RequestOutcome {
@@ -73,7 +73,7 @@ pub async fn serve(
             move |response| {
                 responses.lock().push(Response {
                     id,
-                    answer: response,
+                    outcome: response,
                 })
             }
         };

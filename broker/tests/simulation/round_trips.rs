@@ -76,7 +76,7 @@ impl Sites {
     fn step(&mut self) {
         for response in self.rig.step() {
             let sent_ms = self.open.remove(&response.id).unwrap();
-            match response.answer {
+            match response.outcome {
                 RequestOutcome::Produced(Ok(appended)) => {
                     assert_eq!(appended.base_offset.0, response.id as i64);
                     self.waits_ms.push(self.rig.world.now_ms - sent_ms);
@@ -87,7 +87,7 @@ impl Sites {
         }
     }
 
-    fn wait_for_answers(&mut self) {
+    fn wait_for_responses(&mut self) {
         while !self.open.is_empty() {
             self.step();
         }
@@ -96,7 +96,7 @@ impl Sites {
     /// Sends a batch every millisecond, and returns the longest wait for a response.
     fn steady(&mut self, acks: RequiredAcks, round_trips: u64) -> u64 {
         (0..round_trips * ROUND_TRIP_MS).for_each(|_| self.trickle(acks));
-        self.wait_for_answers();
+        self.wait_for_responses();
         assert_eq!(self.errors, []);
         self.waits_ms.drain(..).max().unwrap()
     }
@@ -151,7 +151,7 @@ fn a_hand_over_under_load_loses_nothing_and_leaves_no_outcome_open() {
     while !sites.rig.leads(successor, GROUP) {
         sites.trickle(RequiredAcks::Leader);
     }
-    sites.wait_for_answers();
+    sites.wait_for_responses();
     // Behind a refused batch, the next ones are out of order.
     let is_refusal = |error: &AppendError| {
         matches!(

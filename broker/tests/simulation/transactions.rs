@@ -17,7 +17,7 @@ use rand::seq::IndexedRandom;
 use crate::invariants::BatchKey;
 use crate::invariants::transactions_are_whole::TransactionsAreWhole;
 use crate::plan::{GroupPlan, Plan};
-use crate::producer::{ANSWER_LIMIT_MS, Numbers, encode, is_quiet, producer_id, record};
+use crate::producer::{Numbers, RESPONSE_TIMEOUT_MS, encode, is_quiet, producer_id, record};
 use crate::requests::Ask;
 use crate::trace::event;
 use crate::transit::Transit;
@@ -154,7 +154,7 @@ impl Transactions {
             transit.send(client, self.target, self.group, ask.clone(), random);
         }
         let request = transit.send(client, self.target, self.group, ask, random);
-        self.asked = Some((request, now_ms + ANSWER_LIMIT_MS));
+        self.asked = Some((request, now_ms + RESPONSE_TIMEOUT_MS));
     }
 
     fn marker(&self, is_commit: bool) -> MarkerWriteRequest {
@@ -201,7 +201,7 @@ impl Transactions {
     }
 
     /// Handles a response. Returns the batch if it was acknowledged.
-    pub fn answered(
+    pub fn handle_response(
         &mut self,
         now_ms: u64,
         request: u64,

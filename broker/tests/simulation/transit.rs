@@ -81,7 +81,7 @@ impl Transit {
             && entry.key().0 <= self.now_ms
         {
             let response = entry.remove();
-            arrived.push((response.id, response.answer));
+            arrived.push((response.id, response.outcome));
         }
         arrived
     }

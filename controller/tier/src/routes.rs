@@ -124,8 +124,8 @@ async fn mount_topic(
     let response = TierAdminService(controller.clone())
         .mount_topic(Request::new(request))
         .await?;
-    let mut answer = await_adoption_result(&controller, response).await?;
-    let topic = answer
+    let mut adopted = await_adoption_result(&controller, response).await?;
+    let topic = adopted
         .topics
         .pop()
         .ok_or_else(ApiError::not_yet_in_effect)?;
@@ -137,7 +137,7 @@ async fn mount_topic(
     Ok((
         status,
         Json(MountedTopic {
-            warnings: Some(answer.warnings),
+            warnings: Some(adopted.warnings),
             ..convert::mounted_topic(topic)
         }),
     ))
@@ -247,8 +247,9 @@ async fn await_adoption_result(
     response: Response<v1::TopicsFromBucket>,
 ) -> Result<v1::TopicsFromBucket, ApiError> {
     controller.await_response_revision(&response).await;
-    let answer = response.into_inner();
-    ApiError::from_admin_error(answer.error(), answer.error_message.clone()).map_or(Ok(answer), Err)
+    let adopted = response.into_inner();
+    ApiError::from_admin_error(adopted.error(), adopted.error_message.clone())
+        .map_or(Ok(adopted), Err)
 }
 
 fn require_bucket(controller: &TierController) -> Result<&Bucket, ApiError> {

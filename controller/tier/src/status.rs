@@ -112,8 +112,8 @@ fn describe_partitions_with_timeout<'a>(
             .collect();
         let request = v1::DescribeTierRequest { raft_group_ids };
         let describe = |channel| async {
-            let answer = timeout(limit, rpc::tier(channel).describe_tier(request.clone())).await;
-            answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+            let response = timeout(limit, rpc::tier(channel).describe_tier(request.clone())).await;
+            response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
         };
         let responses = call_live_brokers(controller, &controller.image(), describe).await;
         let (mut all, mut follower_failures) = (Vec::new(), HashMap::new());

@@ -426,7 +426,7 @@ pub(crate) mod tests {
     }
 
     /// A response in a session, in which the first partitions end at offset 7.
-    pub fn answer(partition_count: i32) -> FetchResponse {
+    pub fn fetch_response(partition_count: i32) -> FetchResponse {
         let mut response = FetchResponse::default();
         response.session_id = 5;
         for index in 0..partition_count {
@@ -466,16 +466,19 @@ pub(crate) mod tests {
             )
         };
         assert_eq!(
-            round(&[0, 1, 2].map(|index| position(index, 0)), answer(3)),
+            round(
+                &[0, 1, 2].map(|index| position(index, 0)),
+                fetch_response(3)
+            ),
             (0, 3, 0, 3)
         );
         let two = [position(0, 7), position(1, 0)];
-        assert_eq!(round(&two, answer(0)), (1, 1, 1, 2));
-        let (mut throttled, mut dropped) = (answer(0), answer(0));
+        assert_eq!(round(&two, fetch_response(0)), (1, 1, 1, 2));
+        let (mut throttled, mut dropped) = (fetch_response(0), fetch_response(0));
         throttled.throttle_time_ms = 100;
         assert_eq!(round(&two, throttled), (2, 0, 0, 0));
         dropped.error_code = SourceErrorCode::FETCH_SESSION_ID_NOT_FOUND.0;
         assert_eq!(round(&two, dropped), (3, 0, 0, 0));
-        assert_eq!(round(&two, answer(2)), (0, 2, 0, 2));
+        assert_eq!(round(&two, fetch_response(2)), (0, 2, 0, 2));
     }
 }

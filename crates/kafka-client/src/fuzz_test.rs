@@ -9,7 +9,7 @@ use crate::SourceMetadata;
 use crate::connection::decode_response;
 use crate::connection::sasl::ScramServerFirst;
 use crate::fetch::FetchSessionState;
-use crate::fetch::tests::{answer, position};
+use crate::fetch::tests::{fetch_response, position};
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
@@ -55,7 +55,7 @@ fn broken_input_is_refused() {
         Subject::new("metadata", metadata, read_metadata),
         Subject::new(
             "a fetch answer",
-            |random| frame(&answer(random.below(4) as i32)),
+            |random| frame(&fetch_response(random.below(4) as i32)),
             read_fetch,
         ),
         Subject::new(

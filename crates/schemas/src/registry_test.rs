@@ -32,7 +32,7 @@ fn subject() -> Arc<str> {
     "t-value".into()
 }
 
-fn answer(path: &str) -> (u16, String) {
+fn response_for(path: &str) -> (u16, String) {
     // The referenced schema also refers to itself.
     let references = json!([{"name": "Size", "subject": "a/b?c", "version": 3}]);
     let path = path.strip_prefix("/api/").unwrap();
@@ -75,7 +75,7 @@ async fn serve(listener: TcpListener, tls: TlsContext, asked: Arc<Mutex<Vec<Stri
         asked.lock().push(path.to_owned());
         // reader:right
         let (status, body) = if head.contains("Basic cmVhZGVyOnJpZ2h0") {
-            answer(path)
+            response_for(path)
         } else {
             (401, String::new())
         };

@@ -186,10 +186,10 @@ mod tests {
         let silent = EvictableConnections::with_pool(&pool);
         let all = Vec::from_iter(sizes.iter().map(|size| {
             let close = CancellationToken::new();
-            let mut place = silent.add(&close);
-            place.resize_and_evict((size - 1) * SLOT_BYTES);
+            let mut slot = silent.add(&close);
+            slot.resize_and_evict((size - 1) * SLOT_BYTES);
             assert!(pool.used_bytes() <= pool.size_bytes());
-            (close, place)
+            (close, slot)
         }));
         let kept = Vec::from_iter((0..sizes.len()).filter(|at| !all[*at].0.is_cancelled()));
         drop(all);

@@ -211,7 +211,7 @@ fn the_oldest_silent_connection_makes_room() {
     let connections: Vec<_> = (0..=EVICTABLE_CONNECTIONS_MAX)
         .map(|_| CancellationToken::new())
         .collect();
-    let _places: Vec<_> = connections.iter().map(|close| silent.add(close)).collect();
+    let _slots: Vec<_> = connections.iter().map(|close| silent.add(close)).collect();
     assert_eq!(
         connections
             .iter()

@@ -229,16 +229,16 @@ fn small_files(level: ClusterLevel) -> Lines {
 
 fn segment_files() -> Lines {
     let [mut slots, mut offsets, mut times, mut markers] = [const { Vec::new() }; 4];
-    let place = sidecar::SlotFields {
+    let slot_fields = sidecar::SlotFields {
         position: 1,
         next_offset: Offset(2),
         max_timestamp: 3,
         leader_epoch: LeaderEpoch(4),
     };
     for entry in entries() {
-        sidecar::encode(&mut slots, &entry, place);
+        sidecar::encode(&mut slots, &entry, slot_fields);
     }
-    sidecar::encode_compacted(&mut slots, 5, Offset(6), place, 7);
+    sidecar::encode_compacted(&mut slots, 5, Offset(6), slot_fields, 7);
     offset_index::encode(&mut offsets, 1, 2);
     time_index::encode(&mut times, 1, 2);
     let end = TransactionEnd {

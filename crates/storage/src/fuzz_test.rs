@@ -35,8 +35,8 @@ fn some_bytes(random: &mut Random) -> Bytes {
 /// The input with a right checksum at `at`, which covers everything from `from` on.
 fn sealed(input: &[u8], at: usize, from: usize) -> Vec<u8> {
     let mut sealed = input.to_vec();
-    if let (Some(covered), Some(place)) = (input.get(from..), sealed.get_mut(at..at + 4)) {
-        place.copy_from_slice(&crc32c(covered).to_le_bytes());
+    if let (Some(covered), Some(checksum_field)) = (input.get(from..), sealed.get_mut(at..at + 4)) {
+        checksum_field.copy_from_slice(&crc32c(covered).to_le_bytes());
     }
     sealed
 }
@@ -203,13 +203,13 @@ fn side_files(random: &mut Random) -> Vec<u8> {
     let mut out = Vec::new();
     match random.below(4) {
         0 => {
-            let place = sidecar::SlotFields {
+            let checksum_field = sidecar::SlotFields {
                 position: random.any(),
                 next_offset: Offset(random.number()),
                 max_timestamp: random.number(),
                 leader_epoch: LeaderEpoch(3),
             };
-            sidecar::encode(&mut out, &entry(random), place);
+            sidecar::encode(&mut out, &entry(random), checksum_field);
         }
         1 => offset_index::encode(&mut out, random.any() as u32, random.any() as u32),
         2 => time_index::encode(&mut out, random.number(), random.any() as u32),

@@ -48,15 +48,15 @@ fn every_field_has_its_level() {
 #[test]
 fn keys_and_the_envelope_are_those_of_the_level() {
     assert_pinned(ClusterLevel::TOP.0, &|level| {
-        let (place, manifest) = (PartitionLocation::default(), PartitionManifest::default());
+        let (location, manifest) = (PartitionLocation::default(), PartitionManifest::default());
         let object = bucket(RecordedLevel::new(ClusterLevel(level)))
             .encode(&manifest)
             .unwrap();
         let mut name = new_tagged_object_name(7, manifest.writer_tag());
         name.replace_range(name.len() - 8.., "RANDOM");
         let keys = [
-            &place.manifest_key(),
-            &place.object_key(&name, SEGMENT_SUFFIX),
+            &location.manifest_key(),
+            &location.object_key(&name, SEGMENT_SUFFIX),
             INDEX_SUFFIX,
             PAGE_SUFFIX,
             BACKUPS_PREFIX,

@@ -26,7 +26,7 @@ const MARKER: u8 = 0x30;
 struct Scene {
     folder: tempfile::TempDir,
     bucket: Bucket,
-    place: PartitionLocation,
+    location: PartitionLocation,
 }
 
 /// One offset, whose timestamp is ten times the offset. The tier does not look at records.
@@ -82,7 +82,7 @@ impl Scene {
                 .unwrap()
                 .unwrap(),
             folder,
-            place: PartitionLocation::default(),
+            location: PartitionLocation::default(),
         }
     }
 
@@ -97,7 +97,7 @@ impl Scene {
             ..PartitionManifest::default()
         };
         change(&mut own);
-        PartitionWriter::open(self.bucket.clone(), self.place, own).await
+        PartitionWriter::open(self.bucket.clone(), self.location, own).await
     }
 
     async fn writer(&self) -> PartitionWriter {
@@ -110,7 +110,7 @@ impl Scene {
 
     fn source(&self, end_offset: i64) -> TieredPartition {
         TieredPartition {
-            location: self.place,
+            location: self.location,
             log_id: 1,
             end_offset,
             foreign_end_offset: 0,
@@ -135,7 +135,7 @@ impl Scene {
 
     /// The numbers of problems and of orphans.
     async fn check(&self) -> (usize, usize) {
-        let checked = inventory::check_partition(&self.bucket, self.place)
+        let checked = inventory::check_partition(&self.bucket, self.location)
             .await
             .unwrap();
         (checked.problems.len(), checked.orphans.len())
@@ -212,7 +212,7 @@ async fn of_two_writers_one_fails_and_its_upload_is_cleaned_away() {
     append(&mut new, 1).await;
     assert_eq!(
         old.commit_segment(late).await,
-        Err(TierError::Replaced(scene.place.manifest_key()))
+        Err(TierError::Replaced(scene.location.manifest_key()))
     );
     assert!(matches!(
         scene.open(|_| {}).await,
@@ -251,14 +251,15 @@ async fn a_manifest_that_is_lost_or_foreign_stops_the_writer_and_the_purge() {
     let mut writer = scene.writer().await;
     append(&mut writer, 1).await;
     assert!(scene.open(|own| own.log_id = 2).await.is_err());
-    let taken = PartitionWriter::take_over(scene.bucket.clone(), scene.place, "theirs", "t")
+    let taken = PartitionWriter::take_over(scene.bucket.clone(), scene.location, "theirs", "t")
         .await
         .unwrap();
     assert_eq!((taken.log_id, taken.end_offset), (1, 2));
     assert!(writer.raise_start_offset(2).await.is_err() && scene.open(|_| {}).await.is_err());
     for (cluster_id, had_objects) in [("ours", false), ("theirs", true), ("theirs", false)] {
         assert_eq!(
-            inventory::purge_deleted_topic(&scene.bucket, scene.place.topic_id, cluster_id).await,
+            inventory::purge_deleted_topic(&scene.bucket, scene.location.topic_id, cluster_id)
+                .await,
             Ok(had_objects)
         );
     }
@@ -268,23 +269,29 @@ async fn a_manifest_that_is_lost_or_foreign_stops_the_writer_and_the_purge() {
 #[tokio::test]
 async fn a_topic_is_either_purged_or_taken_over() {
     let scene = Scene::new();
-    let (bucket, place) = (&scene.bucket, scene.place);
+    let (bucket, location) = (&scene.bucket, scene.location);
     append(&mut scene.writer().await, 1).await;
     assert_eq!(
-        PartitionWriter::mark_deleted(bucket, place, "ours").await,
+        PartitionWriter::mark_deleted(bucket, location, "ours").await,
         Ok(true)
     );
-    let taken = PartitionWriter::take_over(bucket.clone(), place, "theirs", "t").await;
+    let taken = PartitionWriter::take_over(bucket.clone(), location, "theirs", "t").await;
     assert!(matches!(taken, Err(TierError::Foreign { .. })), "{taken:?}");
 
     // Its owner is unknown.
-    bucket.put(&place.manifest_key(), "{".into()).await.unwrap();
-    let purged = inventory::purge_deleted_topic(bucket, place.topic_id, "ours").await;
+    bucket
+        .put(&location.manifest_key(), "{".into())
+        .await
+        .unwrap();
+    let purged = inventory::purge_deleted_topic(bucket, location.topic_id, "ours").await;
     assert!(
         matches!(purged, Err(TierError::Damaged { .. })),
         "{purged:?}"
     );
-    assert_eq!(bucket.list(&place.prefix(), None).await.unwrap().len(), 2);
+    assert_eq!(
+        bucket.list(&location.prefix(), None).await.unwrap().len(),
+        2
+    );
 }
 
 #[tokio::test]
@@ -345,9 +352,9 @@ async fn missing_and_damaged_objects_are_named_and_never_served() {
     append(&mut writer, 2).await;
     let name = &writer.manifest().segments[0].name;
     for key in [
-        scene.place.object_key(name, SEGMENT_SUFFIX),
-        scene.place.object_key(name, INDEX_SUFFIX),
-        scene.place.manifest_key(),
+        scene.location.object_key(name, SEGMENT_SUFFIX),
+        scene.location.object_key(name, INDEX_SUFFIX),
+        scene.location.manifest_key(),
     ] {
         let path = scene.folder.path().join(&key);
         let whole = std::fs::read(&path).unwrap();

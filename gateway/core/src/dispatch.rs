@@ -243,10 +243,10 @@ fn encode<A: KafkaEncode + ErrorCodes>(
     api: Api,
     version: i16,
     correlation_id: i32,
-    answer: &A,
+    response: &A,
 ) -> Reply {
-    match m::encode(api, version, correlation_id, answer) {
-        Ok(response) => Reply::Send(response),
+    match m::encode(api, version, correlation_id, response) {
+        Ok(frame) => Reply::Send(frame),
         Err(error) => close_unencodable(&error),
     }
 }

@@ -114,9 +114,9 @@ fn cost_in_session(count: i32) -> (u64, usize) {
         fewest = fewest.min(allocations() - before);
         held.push(bytes);
         let response = response.unwrap();
-        let answered = &response.responses[0].partitions;
-        assert_eq!(answered.len(), if round == 0 { count as usize } else { 1 });
-        assert_eq!(answered[0].partition_index, index);
+        let returned = &response.responses[0].partitions;
+        assert_eq!(returned.len(), if round == 0 { count as usize } else { 1 });
+        assert_eq!(returned[0].partition_index, index);
         broker.state.records.lock().clear();
         session_id = response.session_id;
         request = at(&[index], HIGH_WATERMARK + 1 + i64::from(round));

@@ -173,14 +173,14 @@ impl Model {
                 (name, index, one.error_code, one.high_watermark, has_records)
             })
         });
-        let (expected, served) = self.answer();
+        let (expected, served) = self.expected_response();
         let epoch = self.next.session_epoch;
         assert_eq!(Vec::from_iter(responses), expected, "fetch {epoch}");
         served
     }
 
     /// Kafka's rules for a session. Returns the response, and the partitions with records.
-    fn answer(&mut self) -> (Vec<FetchedPartition>, Vec<Key>) {
+    fn expected_response(&mut self) -> (Vec<FetchedPartition>, Vec<Key>) {
         let (mut responses, mut served) = (Vec::new(), Vec::new());
         for at in 0..self.watched.len() {
             let (key, offset) = (self.watched[at].key, self.watched[at].offset);

@@ -24,8 +24,8 @@ async fn pipelined_produce_requests_reach_the_broker_in_order_and_are_answered_i
     }
     let mut offsets = Vec::new();
     for correlation_id in sent {
-        let (answered, response) = client.receive::<k::ProduceRequest>(7).await;
-        assert_eq!(answered, correlation_id);
+        let (received_id, response) = client.receive::<k::ProduceRequest>(7).await;
+        assert_eq!(received_id, correlation_id);
         assert_eq!(partition_of(&response).error_code, 0);
         offsets.push(partition_of(&response).base_offset);
     }
@@ -119,7 +119,7 @@ async fn a_broken_stream_is_an_unknown_outcome() {
     let code = produce_code(&mut client, "t", 0, 5000).await;
     assert_eq!(code, ErrorCode::RequestTimedOut.code());
     // The stream is reopened automatically.
-    cluster.brokers[0].set_mode(ProduceMode::Answer);
+    cluster.brokers[0].set_mode(ProduceMode::Respond);
     until("the stream comes back", async || {
         produce_code(&mut cluster.client(0).await, "t", 0, 5000).await == 0
     })
@@ -209,12 +209,12 @@ async fn no_request_overtakes_one_whose_leader_does_not_respond() {
     cluster.replace_leader().await;
     let second = client.send(&numbered(1), 7).await;
     // The client has not seen an error yet, so neither request may succeed.
-    let (answered, response) = client.receive::<k::ProduceRequest>(7).await;
-    assert_eq!(answered, first);
+    let (received_id, response) = client.receive::<k::ProduceRequest>(7).await;
+    assert_eq!(received_id, first);
     let code = partition_of(&response).error_code;
     assert_eq!(code, ErrorCode::RequestTimedOut.code());
-    let (answered, response) = client.receive::<k::ProduceRequest>(7).await;
-    assert_eq!(answered, second);
+    let (received_id, response) = client.receive::<k::ProduceRequest>(7).await;
+    assert_eq!(received_id, second);
     let code = partition_of(&response).error_code;
     assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
     // What the client has sent before it reads the errors is not read: the connection ends.

@@ -16,12 +16,12 @@ async fn unknown_versions_are_rejected_and_the_connection_continues() {
             frame.extend([0, 0, 0, 5, 0xff, 0xff]);
             frame.extend([0; 40]);
             client.send_frame(&frame).await;
-            let answer = client.frame().await;
-            if let Some(answer) = &answer {
-                assert_eq!(answer[..4], [0, 0, 0, 5], "{}", api.name());
+            let response = client.frame().await;
+            if let Some(response) = &response {
+                assert_eq!(response[..4], [0, 0, 0, 5], "{}", api.name());
             }
             if *api == Api::ApiVersions {
-                assert_eq!(answer.unwrap()[4..6], 35i16.to_be_bytes());
+                assert_eq!(response.unwrap()[4..6], 35i16.to_be_bytes());
             }
         }
     }

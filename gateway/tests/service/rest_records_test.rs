@@ -64,10 +64,10 @@ async fn a_batch_is_sent_again_unchanged_and_stays_unknown_until_it_is_confirmed
     for (first, then, outcome) in [
         (too_large.clone(), None, "refused"),
         (moved, None, "written"),
-        (ProduceMode::Break, Some(ProduceMode::Answer), "written"),
+        (ProduceMode::Break, Some(ProduceMode::Respond), "written"),
         (
             refuse(PartitionError::TimedOut),
-            Some(ProduceMode::Answer),
+            Some(ProduceMode::Respond),
             "written",
         ),
         (

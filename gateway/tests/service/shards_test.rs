@@ -202,7 +202,7 @@ async fn a_further_stream_breaks_alone_but_ends_with_the_first() {
     client.send(&sized(BULK), 7).await;
     assert_eq!(code(&mut client).await, ErrorCode::RequestTimedOut.code());
 
-    broker.set_mode(ProduceMode::Answer);
+    broker.set_mode(ProduceMode::Respond);
     let mut client = cluster.client(0).await;
     client.call(&sized(BULK), 7).await;
     until("the stream is open again", async || {

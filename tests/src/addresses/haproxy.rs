@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{BROKER_COUNT, DEADLINE, DOMAIN, Layout, Listener};
-use crate::certificates::Pair;
+use crate::certificates::CertificateAndKey;
 use crate::cluster::Cluster;
 use crate::process::OwnChild;
 use crate::tools::{cached, run_ok};
@@ -30,7 +30,7 @@ backend ready
     option httpchk GET /readyz
 ";
 
-pub(super) fn start(cluster: &Cluster, layout: &Layout, pair: &Pair) -> OwnChild {
+pub(super) fn start(cluster: &Cluster, layout: &Layout, pair: &CertificateAndKey) -> OwnChild {
     let read = |file: &Path| std::fs::read(file).expect("`chronik certs` has written it");
     let pem = cluster.file("haproxy.pem");
     let both = [read(&pair.cert_file), read(&pair.key_file)].concat();

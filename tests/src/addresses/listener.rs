@@ -1,6 +1,6 @@
 //! The listeners of each gateway: every form of broker addresses, with and without TLS where both apply.
 
-use crate::certificates::Pair;
+use crate::certificates::CertificateAndKey;
 
 /// All names below it stand for HAProxy's address (`tests/shims/localhost_names.rs`).
 pub const DOMAIN: &str = "kafka.localhost";
@@ -75,7 +75,7 @@ impl Listener {
     }
 
     /// Its table in a gateway's file.
-    pub(super) fn table(self, pair: &Pair) -> String {
+    pub(super) fn table(self, pair: &CertificateAndKey) -> String {
         let settings = if self == Self::NamesByProxy {
             "protocol = 'PLAINTEXT'\nproxy-protocol-from = ['127.0.0.0/8']\n".to_owned()
         } else if self.has_tls() {

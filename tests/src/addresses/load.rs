@@ -12,7 +12,7 @@ use super::history::History;
 use super::{BalancedCluster, Client, DEADLINE, Listener, haproxy};
 use crate::figures::report;
 use crate::kcat::Kcat;
-use crate::process::{ProcessId, Talking};
+use crate::process::{InteractiveProcess, ProcessId};
 use crate::tools::build_shim;
 use crate::wait::{holds, wait_for, wait_quietly_for};
 
@@ -38,7 +38,7 @@ pub struct Load {
 struct Run {
     client: Client,
     topic: String,
-    program: Talking,
+    program: InteractiveProcess,
     errors: PathBuf,
     partitions: [History; PARTITIONS],
     is_flushed: bool,
@@ -76,7 +76,7 @@ impl Load {
             let errors = cluster.file(&format!("{topic}.log"));
             Run {
                 client,
-                program: Talking::spawn(&topic, &mut command, &errors),
+                program: InteractiveProcess::spawn(&topic, &mut command, &errors),
                 topic,
                 errors,
                 partitions: Default::default(),
@@ -121,7 +121,7 @@ impl Load {
     pub fn finish(mut self, balanced: &BalancedCluster) {
         self.wait_for_progress("after the last fault");
         for run in &mut self.runs {
-            run.program.say("stop\n");
+            run.program.write_input("stop\n");
         }
         let mut violations = Vec::new();
         for run in &mut self.runs {

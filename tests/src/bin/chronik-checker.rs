@@ -12,7 +12,7 @@ use chronik_tests::checker::combined::{self, ALL_STEPS, Step};
 use chronik_tests::checker::judge::judge;
 use chronik_tests::checker::mistakes::{ALL_MISTAKES, Mistake};
 use chronik_tests::checker::run::{Options, new_seed, run};
-use chronik_tests::checker::schedule::{ALL_KINDS, Family};
+use chronik_tests::checker::schedule::{ALL_KINDS, FaultFamily};
 use chronik_tests::checker::workload::{WORKLOADS, read_history};
 use clap::Parser;
 
@@ -91,7 +91,7 @@ struct Arguments {
 
 fn fault(name: &str) -> Result<String, &'static str> {
     let is_known =
-        name == MISTAKES || Family::named(name).is_some() || Mistake::named(name).is_some();
+        name == MISTAKES || FaultFamily::named(name).is_some() || Mistake::named(name).is_some();
     is_known
         .then(|| name.to_owned())
         .ok_or("expected one of the faults that --help lists")
@@ -136,7 +136,7 @@ fn choose_faults(options: &mut Options, names: &[String]) {
     if !names.is_empty() {
         options.families = names
             .iter()
-            .filter_map(|name| Family::named(name))
+            .filter_map(|name| FaultFamily::named(name))
             .collect();
     }
     options.mistakes = if names.is_empty() || names.iter().any(|name| name == MISTAKES) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use chronik_tests::cluster::Cluster;
-use chronik_tests::released::folders::{self, Outside};
+use chronik_tests::released::folders::{self, ExternalFolders};
 use chronik_tests::released::{content, features, history, level_2, level_3, level_4};
 use chronik_tests::released::{programs, schemas, services, text_of};
 use chronik_tests::rest::Rest;
@@ -25,7 +25,7 @@ fn main() -> anyhow::Result<()> {
     write("flags.txt", text_of(programs::flags()))?;
     write("settings.txt", text_of(programs::settings()))?;
 
-    let outside = Outside::create();
+    let outside = ExternalFolders::create();
     let options = level_2::with_credentials(content::options_of_maker());
     let options = outside.with_wal(outside.with_bucket(options));
     let mut cluster = Cluster::start_with("record-release", options);
@@ -48,7 +48,7 @@ fn main() -> anyhow::Result<()> {
         text_of(&of_gateway - &of_controller),
     )?;
     write("rest-api.txt", text_of(of_controller))?;
-    let responses = services::rest_answers(&cluster.rest(), services::ANSWERED);
+    let responses = services::rest_response_shapes(&cluster.rest(), services::RECORDED_ROUTES);
     write("rest-answers.txt", text_of(responses))?;
     write("metadata.txt", text_of(level_2::describe(&cluster)))?;
     write("content.txt", content::describe(&cluster) + &producer)?;

@@ -25,7 +25,7 @@ pub enum Mode {
 
 /// Which records a partition must keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keeps {
+pub enum RetentionRule {
     All,
     /// At least this many of the newest. Older ones may be deleted, the oldest first.
     Newest(u64),
@@ -93,7 +93,7 @@ pub enum Event {
         name: String,
         /// Readers follow the partition to its end during the run. Others are only read back.
         followed: bool,
-        keeps: Keeps,
+        keeps: RetentionRule,
     },
     Client {
         client: u32,
@@ -261,9 +261,9 @@ pub enum Event {
 
 /// An event with its time since the start of the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Timed {
+pub struct TimedEvent {
     pub micros: u64,
     pub event: Event,
 }
 
-pub type History = Vec<Timed>;
+pub type History = Vec<TimedEvent>;

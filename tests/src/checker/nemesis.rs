@@ -8,7 +8,7 @@ use chronik_fuzz::Random;
 
 use super::balancer;
 use super::fleet::Fleet;
-use super::mistakes::{Aftermath, Incident, Mistake};
+use super::mistakes::{Incident, LeftoverState, Mistake};
 use super::network::{Effect, Rule};
 use super::schedule::{Fault, Step};
 use super::strike::TURN_DEADLINE;
@@ -36,7 +36,7 @@ pub struct Nemesis<'a> {
     pub in_turn: Duration,
     /// The broker whose disk was wiped last, and its broker epoch before that.
     wiped: Option<(String, u64)>,
-    aftermath: Aftermath,
+    aftermath: LeftoverState,
     /// Why the repair of a mistake failed. That ends the schedule.
     unrepaired: Option<String>,
 }
@@ -52,7 +52,7 @@ impl<'a> Nemesis<'a> {
             active: BTreeMap::new(),
             in_turn: Duration::ZERO,
             wiped: None,
-            aftermath: Aftermath::default(),
+            aftermath: LeftoverState::default(),
             unrepaired: None,
         }
     }
@@ -215,7 +215,7 @@ impl<'a> Nemesis<'a> {
                 fleet.wait_for_end(name);
             })),
             Fault::Wipe(target) => {
-                let name = self.fleet.standing(target)?;
+                let name = self.fleet.name_if_up(target)?;
                 self.fleet.is_surely_whole(self.wiped.as_ref())?;
                 let epoch = self.fleet.epoch_of(&name)?;
                 self.fleet.wipe(number, &name);

@@ -99,7 +99,7 @@ type Busy = Arc<Mutex<BTreeMap<(String, String), Instant>>>;
 type Targets = BTreeMap<String, SocketAddr>;
 
 /// Names of services by process id.
-pub type Owners = Arc<Mutex<BTreeMap<u32, String>>>;
+pub type ServiceNamesByPid = Arc<Mutex<BTreeMap<u32, String>>>;
 
 /// The relays of a cluster. They stop when this is dropped.
 ///
@@ -110,7 +110,7 @@ pub struct Network {
     runtime: tokio::runtime::Runtime,
     rules: watch::Sender<Rules>,
     targets: watch::Sender<Targets>,
-    owners: Owners,
+    owners: ServiceNamesByPid,
     busy: Busy,
 }
 
@@ -127,12 +127,12 @@ impl Network {
             runtime,
             rules: watch::Sender::new(Rules::default()),
             targets: watch::Sender::default(),
-            owners: Owners::default(),
+            owners: ServiceNamesByPid::default(),
             busy: Busy::default(),
         }
     }
 
-    pub fn owners(&self) -> &Owners {
+    pub fn owners(&self) -> &ServiceNamesByPid {
         &self.owners
     }
 
@@ -201,7 +201,7 @@ struct Relay {
     name: String,
     targets: watch::Receiver<Targets>,
     rules: watch::Receiver<Rules>,
-    owners: Owners,
+    owners: ServiceNamesByPid,
     busy: Busy,
 }
 
@@ -351,7 +351,7 @@ impl Direction {
 }
 
 /// The service whose process owns the socket.
-fn owner_of(inode: u64, owners: &Owners) -> Option<String> {
+fn owner_of(inode: u64, owners: &ServiceNamesByPid) -> Option<String> {
     let wanted = format!("socket:[{inode}]");
     let candidates = owners.lock().clone();
     let has_it = |pid: &u32| {
@@ -402,7 +402,7 @@ mod tests {
     }
 
     /// Whether a byte comes back within this time.
-    fn answers(stream: &mut std::net::TcpStream, within: Duration) -> bool {
+    fn responds(stream: &mut std::net::TcpStream, within: Duration) -> bool {
         stream.set_read_timeout(Some(within)).unwrap();
         stream.write_all(b"x").unwrap();
         stream.read_exact(&mut [0]).is_ok()
@@ -415,13 +415,13 @@ mod tests {
     fn a_cut_of_either_direction_holds_bytes_back_until_it_is_lifted() {
         for (from, to) in [("client", "server"), ("server", "client"), ("*", "server")] {
             let (network, mut stream) = echo();
-            assert!(answers(&mut stream, LONG));
+            assert!(responds(&mut stream, LONG));
             network.impose(1, rule(from, to, Effect::Cut));
-            assert!(!answers(&mut stream, SHORT), "{from} to {to}");
+            assert!(!responds(&mut stream, SHORT), "{from} to {to}");
             network.lift(1);
             stream.set_read_timeout(Some(LONG)).unwrap();
             stream.read_exact(&mut [0]).unwrap();
-            assert!(answers(&mut stream, LONG));
+            assert!(responds(&mut stream, LONG));
         }
     }
 
@@ -453,7 +453,7 @@ mod tests {
             drop(closed);
             assert_eq!(accepted.read(&mut [0]).unwrap(), 0);
         }
-        assert!(answers(&mut connect(address), LONG));
+        assert!(responds(&mut connect(address), LONG));
     }
 
     #[test]
@@ -461,13 +461,13 @@ mod tests {
         let (network, mut stream) = echo();
         network.impose(1, rule("client", "another", Effect::Cut));
         network.impose(2, rule("another", "server", Effect::Reset));
-        assert!(answers(&mut stream, LONG));
+        assert!(responds(&mut stream, LONG));
     }
 
     #[test]
     fn a_reset_closes_and_refuses_connections() {
         let (network, mut stream) = echo();
-        assert!(answers(&mut stream, LONG));
+        assert!(responds(&mut stream, LONG));
         let address = stream.peer_addr().unwrap();
         network.impose(1, rule("server", "client", Effect::Reset));
         stream.set_read_timeout(Some(LONG)).unwrap();
@@ -476,7 +476,7 @@ mod tests {
         again.set_read_timeout(Some(LONG)).unwrap();
         assert!(!matches!(again.read(&mut [0]), Ok(1..)));
         network.heal();
-        assert!(answers(
+        assert!(responds(
             &mut std::net::TcpStream::connect(address).unwrap(),
             LONG
         ));
@@ -501,10 +501,10 @@ mod tests {
     #[test]
     fn a_delay_holds_bytes_back() {
         let (network, mut stream) = echo();
-        assert!(answers(&mut stream, LONG));
+        assert!(responds(&mut stream, LONG));
         network.impose(1, rule("client", "server", Effect::Delay(SHORT)));
         let began = std::time::Instant::now();
-        assert!(answers(&mut stream, LONG));
+        assert!(responds(&mut stream, LONG));
         assert!(began.elapsed() >= SHORT);
     }
 }

@@ -12,14 +12,14 @@ use super::judge::{Verdict, judge};
 use super::mistakes::Mistake;
 use super::nemesis::{Nemesis, WHOLE_DEADLINE};
 use super::schedule::{
-    BURST_RECORD_BYTES_MAX, Extent, Family, Fault, Step, add_mistakes, covering_plan,
+    BURST_RECORD_BYTES_MAX, Fault, FaultFamily, RunSize, Step, add_mistakes, covering_plan,
 };
 use super::workload::{BURST_TOPIC, Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
 use super::{balancer, features, liveness, tier};
 use crate::agreement::controllers_agree;
 use crate::history::{AgedLogs, BROKER_SETTINGS};
 use crate::kcat::Kcat;
-use crate::turn::Turn;
+use crate::turn::ClusterPermit;
 use crate::wait::{measure_over, within};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ pub struct Options {
     pub seed: u64,
     /// How long faults are injected. Mistakes add their own time.
     pub length: Duration,
-    pub families: Vec<Family>,
+    pub families: Vec<FaultFamily>,
     pub mistakes: Vec<Mistake>,
     pub shape: Shape,
     /// Let the balancer heal and balance during the faults.
@@ -154,7 +154,7 @@ impl std::fmt::Display for Outcome {
 /// Runs the checker once, and reports its progress to `say`.
 pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
     // The clients write at a fixed rate, so a run that other tests slow down has even more to read back.
-    let _turn = Turn::alone();
+    let _turn = ClusterPermit::alone();
     let began = Instant::now();
     let folder = tempfile::Builder::new()
         .prefix("chronik-checker-")
@@ -310,7 +310,7 @@ fn load(options: &Options, steps: &[Step]) -> Load {
 }
 
 fn schedule(options: &Options) -> Vec<Step> {
-    let extent = Extent {
+    let extent = RunSize {
         controllers: options.shape.controllers,
         brokers: options.shape.brokers,
         gateways: options.shape.gateways,

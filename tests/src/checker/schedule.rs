@@ -147,7 +147,7 @@ pub struct Step {
 
 /// Groups of faults, from which a run may use a selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Family {
+pub enum FaultFamily {
     Kill,
     Pause,
     Network,
@@ -161,19 +161,19 @@ pub enum Family {
     Overload,
 }
 
-pub const ALL_FAMILIES: &[Family] = &[
-    Family::Kill,
-    Family::Pause,
-    Family::Network,
-    Family::Disk,
-    Family::Roll,
-    Family::Move,
-    Family::Wipe,
-    Family::Bucket,
-    Family::Overload,
+pub const ALL_FAMILIES: &[FaultFamily] = &[
+    FaultFamily::Kill,
+    FaultFamily::Pause,
+    FaultFamily::Network,
+    FaultFamily::Disk,
+    FaultFamily::Roll,
+    FaultFamily::Move,
+    FaultFamily::Wipe,
+    FaultFamily::Bucket,
+    FaultFamily::Overload,
 ];
 
-impl Family {
+impl FaultFamily {
     pub fn named(name: &str) -> Option<Self> {
         ALL_FAMILIES
             .iter()
@@ -184,7 +184,7 @@ impl Family {
 
 /// Size of the cluster and the workload.
 #[derive(Debug, Clone, Copy)]
-pub struct Extent {
+pub struct RunSize {
     pub controllers: usize,
     pub brokers: usize,
     pub gateways: usize,
@@ -196,8 +196,8 @@ pub struct Extent {
 pub fn covering_plan(
     seed: u64,
     length: Duration,
-    extent: Extent,
-    families: &[Family],
+    extent: RunSize,
+    families: &[FaultFamily],
 ) -> Vec<Step> {
     let must_cover = length >= COVERING_FROM && families == ALL_FAMILIES;
     let (mut steps, mut further_seeds) = (plan(seed, length, extent, families), Random(seed));
@@ -214,7 +214,7 @@ fn has_all_kinds(steps: &[Step]) -> bool {
 }
 
 /// The schedule of a seed.
-fn plan(seed: u64, length: Duration, extent: Extent, families: &[Family]) -> Vec<Step> {
+fn plan(seed: u64, length: Duration, extent: RunSize, families: &[FaultFamily]) -> Vec<Step> {
     let mut chooser = Chooser {
         random: Random(seed),
         extent,
@@ -223,7 +223,7 @@ fn plan(seed: u64, length: Duration, extent: Extent, families: &[Family]) -> Vec
     let mut at = Duration::from_millis(1000 + chooser.below(1000));
     while at < length && !families.is_empty() {
         let mut family = families[chooser.index(families.len())];
-        if family == Family::Roll && chooser.below(3) > 0 {
+        if family == FaultFamily::Roll && chooser.below(3) > 0 {
             // A rolling restart takes as long as several other faults.
             family = families[chooser.index(families.len())];
         }
@@ -270,7 +270,7 @@ pub fn add_mistakes(steps: &mut Vec<Step>, seed: u64, length: Duration, kinds: &
 
 struct Chooser {
     random: Random,
-    extent: Extent,
+    extent: RunSize,
 }
 
 impl Chooser {
@@ -332,12 +332,12 @@ impl Chooser {
         Duration::from_millis(from + self.below(to - from))
     }
 
-    fn fault(&mut self, family: Family) -> (Fault, Duration) {
+    fn fault(&mut self, family: FaultFamily) -> (Fault, Duration) {
         match family {
-            Family::Kill => self.kill(),
+            FaultFamily::Kill => self.kill(),
             // Shorter and longer than the broker's session of 3 s, and than the 1 s after which peers notice its
             // silence.
-            Family::Pause => {
+            FaultFamily::Pause => {
                 let lasts = match self.below(3) {
                     0 => self.millis(100, 900),
                     1 => self.millis(1000, 3000),
@@ -351,17 +351,17 @@ impl Chooser {
                 };
                 (Fault::Pause(target), lasts)
             }
-            Family::Network => self.network(),
-            Family::Disk => (Fault::StallDisk(self.broker()), self.millis(200, 6000)),
-            Family::Roll => (Fault::Roll, self.millis(500, 1000)),
-            Family::Move => {
+            FaultFamily::Network => self.network(),
+            FaultFamily::Disk => (Fault::StallDisk(self.broker()), self.millis(200, 6000)),
+            FaultFamily::Roll => (Fault::Roll, self.millis(500, 1000)),
+            FaultFamily::Move => {
                 let partition = self.index(self.extent.partitions);
                 let shift = self.index(64);
                 (Fault::Move { partition, shift }, self.millis(500, 2000))
             }
-            Family::Wipe => (Fault::Wipe(self.broker()), self.millis(0, 4000)),
-            Family::Bucket => (self.bucket(), self.millis(300, 7000)),
-            Family::Overload => (self.overload(), self.millis(2000, 10_000)),
+            FaultFamily::Wipe => (Fault::Wipe(self.broker()), self.millis(0, 4000)),
+            FaultFamily::Bucket => (self.bucket(), self.millis(300, 7000)),
+            FaultFamily::Overload => (self.overload(), self.millis(2000, 10_000)),
         }
     }
 
@@ -464,7 +464,7 @@ mod tests {
     use super::*;
     use crate::checker::mistakes::ALL_MISTAKES;
 
-    const EXTENT: Extent = Extent {
+    const EXTENT: RunSize = RunSize {
         controllers: 3,
         brokers: 4,
         gateways: 2,
@@ -524,7 +524,7 @@ mod tests {
 
     #[test]
     fn a_long_run_has_every_kind_of_fault() {
-        let all_cover = |plan: fn(u64, Duration, Extent, &[Family]) -> Vec<Step>| {
+        let all_cover = |plan: fn(u64, Duration, RunSize, &[FaultFamily]) -> Vec<Step>| {
             (0..20).all(|seed| has_all_kinds(&plan(seed, COVERING_FROM, EXTENT, ALL_FAMILIES)))
         };
         assert!(!all_cover(plan) && all_cover(covering_plan));
@@ -552,13 +552,13 @@ mod tests {
                 .any(|step| format!("{:?}", step.fault).starts_with(wanted));
             assert!(found, "no {wanted} in an hour");
         }
-        let steps = plan(1, Duration::from_secs(600), EXTENT, &[Family::Pause]);
+        let steps = plan(1, Duration::from_secs(600), EXTENT, &[FaultFamily::Pause]);
         assert!(
             steps
                 .iter()
                 .all(|step| matches!(step.fault, Fault::Pause(_)))
         );
-        assert_eq!(Family::named("network"), Some(Family::Network));
-        assert_eq!(Family::named("weather"), None);
+        assert_eq!(FaultFamily::named("network"), Some(FaultFamily::Network));
+        assert_eq!(FaultFamily::named("weather"), None);
     }
 }

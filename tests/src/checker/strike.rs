@@ -17,7 +17,7 @@ use crate::wait::measure_over;
 pub(super) const TURN_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Converts a partition's number across all topics to its topic and partition.
-fn place(mut number: usize) -> Result<(&'static str, usize), String> {
+fn topic_and_partition(mut number: usize) -> Result<(&'static str, usize), String> {
     for (topic, partitions) in TOPICS {
         if number < *partitions {
             return Ok((topic, number));
@@ -37,7 +37,7 @@ impl Fleet {
     ) -> Result<String, String> {
         match fault {
             Fault::Kill(target) => {
-                let name = self.standing(target)?;
+                let name = self.name_if_up(target)?;
                 self.kill(number, std::slice::from_ref(&name));
                 Ok(name)
             }
@@ -47,12 +47,12 @@ impl Fleet {
                 Ok(names.join(", "))
             }
             Fault::Pause(target) => {
-                let name = self.standing(target)?;
+                let name = self.name_if_up(target)?;
                 self.pause(number, &name);
                 Ok(name)
             }
             Fault::StallDisk(target) => {
-                let name = self.standing(target)?;
+                let name = self.name_if_up(target)?;
                 self.stall(number, &name)?;
                 Ok(name)
             }
@@ -98,7 +98,7 @@ impl Fleet {
         shift: usize,
         balances: bool,
     ) -> Result<String, String> {
-        let (topic, number) = place(partition)?;
+        let (topic, number) = topic_and_partition(partition)?;
         let rest = self.quick_rest();
         let mut replicas = rest.partition(topic, number)?.replicas;
         let brokers = i64::try_from(self.names("broker").len()).unwrap_or(i64::MAX);
@@ -182,7 +182,7 @@ impl Fleet {
     }
 
     /// Name of the target, if it is up.
-    pub(super) fn standing(&self, target: &Target) -> Result<String, String> {
+    pub(super) fn name_if_up(&self, target: &Target) -> Result<String, String> {
         let name = self.resolve(target)?;
         if self.is_up(&name) {
             Ok(name)
@@ -195,7 +195,7 @@ impl Fleet {
         match target {
             Target::Named(name) => Ok(name.clone()),
             Target::LeaderOf(number) => {
-                let (topic, number) = place(*number)?;
+                let (topic, number) = topic_and_partition(*number)?;
                 let partition = self.quick_rest().partition(topic, number)?;
                 let leader = partition.leader.ok_or("the partition has no leader")?;
                 Ok(format!("broker-{leader}"))

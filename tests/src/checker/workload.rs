@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::fleet::Fleet;
 use super::history::{self, History};
 use crate::login::Login;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::{cached, franz_go, kafka_tool, python};
 
 /// Topics that readers follow, with their partition counts.
@@ -94,7 +94,7 @@ pub struct Load {
 }
 
 pub struct Workload {
-    process: Talking,
+    process: InteractiveProcess,
     history: PathBuf,
     bound: Duration,
     progress: String,
@@ -132,7 +132,7 @@ impl Workload {
             .args(["-timeout", &format!("{}s", load.timeout.as_secs())]);
         let errors = fleet.folder().join("workload.log");
         Self {
-            process: Talking::spawn("the workload", &mut command, &errors),
+            process: InteractiveProcess::spawn("the workload", &mut command, &errors),
             history,
             bound: load.bound,
             progress: String::new(),
@@ -141,7 +141,7 @@ impl Workload {
 
     /// Adds a note to the history.
     pub fn note(&mut self, what: &str) {
-        self.process.say(&format!("note {what}\n"));
+        self.process.write_input(&format!("note {what}\n"));
     }
 
     /// Records in the history that the cluster has not recovered.
@@ -173,7 +173,7 @@ impl Workload {
     }
 
     pub fn begin(&mut self, command: &str) {
-        self.process.say(&format!("{command}\n"));
+        self.process.write_input(&format!("{command}\n"));
     }
 
     pub fn wait_until_done(&mut self, command: &str) -> Duration {
@@ -213,7 +213,7 @@ impl Workload {
 
     /// Ends the clients, and reads the history that they wrote.
     pub fn finish(mut self) -> anyhow::Result<History> {
-        self.process.say("quit\n");
+        self.process.write_input("quit\n");
         self.process.finish(Duration::from_secs(30));
         read_history(&self.history)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::difference::{Difference, Differences};
 
-pub struct Known(Vec<Line>);
+pub struct KnownDifferences(Vec<Line>);
 
 struct Line {
     number: usize,
@@ -15,7 +15,7 @@ struct Line {
     patterns: [String; 5],
 }
 
-impl Known {
+impl KnownDifferences {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut lines = Vec::new();
         let mut has_reason = false;
@@ -138,7 +138,7 @@ mod tests {
         };
         let found = Differences::from([(difference, BTreeSet::from([4, 5, 7]))]);
         let text: String = lines.iter().map(|line| format!("\n    {line}")).collect();
-        let known = Known::parse(&format!("A reason.{text}")).unwrap();
+        let known = KnownDifferences::parse(&format!("A reason.{text}")).unwrap();
         assert_eq!(known.judge(&found), expected, "{lines:?}");
     }
 
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_line_needs_a_reason_and_all_columns() {
-        let error = |text| Known::parse(text).err().unwrap();
+        let error = |text| KnownDifferences::parse(text).err().unwrap();
         let alone = "A reason.\n\n    Fetch * | * | * | * | *";
         assert_eq!(error(alone), "line 3 has no reason above it");
         let short = "A reason.\n    Fetch * | * | * | *";

@@ -82,7 +82,7 @@ pub fn expect_copied_offset(cluster: &Cluster, offset: i64) {
 fn call(cluster: &Cluster, api_key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut connection = RawConnection::open(&cluster.kafka()[0]);
     connection.send_frame(&[&request_header(api_key, version, 1, false), body].concat());
-    match connection.answer("a request for offsets") {
+    match connection.read_response("a request for offsets") {
         RawResponse::Frame(response) => response,
         RawResponse::Closed => Vec::new(),
     }

@@ -27,9 +27,9 @@ const WAL_LINKS: [&str; 2] = [
 ];
 
 /// The bucket and the WAL folder of a cluster. They are deleted when this is dropped.
-pub struct Outside(TempDir);
+pub struct ExternalFolders(TempDir);
 
-impl Outside {
+impl ExternalFolders {
     pub fn create() -> Self {
         let folder = temporary();
         for name in [BUCKET, WAL] {
@@ -58,7 +58,7 @@ impl Outside {
 }
 
 /// Packs the folders of two clusters that do not run.
-pub fn pack(cluster: &Cluster, outside: &Outside, source: &Cluster, release: &Path) {
+pub fn pack(cluster: &Cluster, outside: &ExternalFolders, source: &Cluster, release: &Path) {
     let staged = temporary();
     let data = staged.path();
     copy(&cluster.data_dir(), &SERVICES, data);
@@ -89,7 +89,7 @@ pub fn unpack(release: &Path) -> TempDir {
 }
 
 /// Restarts a cluster on unpacked data. It keeps its own ports and configuration.
-pub fn restart_on(cluster: &mut Cluster, outside: Option<&Outside>, data: &Path) {
+pub fn restart_on(cluster: &mut Cluster, outside: Option<&ExternalFolders>, data: &Path) {
     cluster.kill_9_everything();
     let replace = |parent: &Path, name: &str| {
         fs::remove_dir_all(parent.join(name)).expect("a folder of the first start");

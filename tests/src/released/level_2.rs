@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::content::{create, in_the_end};
 use super::features::{topic, upload};
-use super::folders::Outside;
+use super::folders::ExternalFolders;
 use super::requests::{Refused, log_in_from, offset_on};
 use super::{level_4, read};
 use crate::cluster::{Cluster, Options};
@@ -47,7 +47,7 @@ pub fn with_credentials(options: Options) -> Options {
 }
 
 /// Must be the first to write to the cluster, because its broker loses its disks.
-pub fn fill(cluster: &mut Cluster, outside: &Outside, source: &Cluster) {
+pub fn fill(cluster: &mut Cluster, outside: &ExternalFolders, source: &Cluster) {
     recover_from_bucket(cluster, outside);
     let operator = Operator::of(cluster);
     for (user, role) in [
@@ -175,7 +175,7 @@ fn assert_host_is_enforced(address: &str) {
     assert_eq!(first_offset(allowed, "jobs"), Err(NOT_AUTHORIZED));
 }
 
-fn recover_from_bucket(cluster: &mut Cluster, outside: &Outside) {
+fn recover_from_bucket(cluster: &mut Cluster, outside: &ExternalFolders) {
     upload(cluster, RECOVERED, "before the loss");
     level_4::commit_before_loss(cluster, &outside.bucket());
     cluster.kill_9(BROKER);

@@ -237,7 +237,7 @@ fn exchange(
         connection.send_frame(&payload),
         "{request}: the connection is closed"
     );
-    match connection.answer(&request) {
+    match connection.read_response(&request) {
         // Skip the correlation id, and the number of tagged fields.
         RawResponse::Frame(frame) => Response(frame[4 + usize::from(is_flexible)..].to_vec()),
         RawResponse::Closed => panic!("{request}: the connection was closed"),

@@ -14,7 +14,7 @@ use crate::tools::{kcat, run};
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Routes that only read. Their responses are recorded.
-pub const ANSWERED: &[&str] = &[
+pub const RECORDED_ROUTES: &[&str] = &[
     "/v1/cluster",
     "/v1/cluster/settings",
     "/v1/controllers",
@@ -194,16 +194,16 @@ fn add_schema(
 
 /// A line for each field of real responses, with the type of its value. A null value gives no line, since it fits any
 /// type.
-pub fn rest_answers(rest: &Rest, routes: &[&str]) -> BTreeSet<String> {
+pub fn rest_response_shapes(rest: &Rest, routes: &[&str]) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for route in routes {
         let response = rest.get(route).unwrap_or_else(|error| panic!("{error}"));
-        add_answer(&response, &format!("GET {route} gives"), "", &mut lines);
+        add_shape(&response, &format!("GET {route} gives"), "", &mut lines);
     }
     lines
 }
 
-fn add_answer(value: &Value, prefix: &str, path: &str, lines: &mut BTreeSet<String>) {
+fn add_shape(value: &Value, prefix: &str, path: &str, lines: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Null => return,
         Value::Bool(_) => "boolean",
@@ -211,13 +211,13 @@ fn add_answer(value: &Value, prefix: &str, path: &str, lines: &mut BTreeSet<Stri
         Value::String(_) => "string",
         Value::Array(items) => {
             for item in items {
-                add_answer(item, prefix, &format!("{path}[]"), lines);
+                add_shape(item, prefix, &format!("{path}[]"), lines);
             }
             "list"
         }
         Value::Object(members) => {
             for (name, member) in members {
-                add_answer(member, prefix, &format!("{path}.{name}"), lines);
+                add_shape(member, prefix, &format!("{path}.{name}"), lines);
             }
             "object"
         }

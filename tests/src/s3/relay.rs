@@ -37,12 +37,12 @@ pub struct Request {
 /// A request that waits in the relay. It goes on when this is dropped.
 pub struct Held {
     release: Sender<()>,
-    answer: Receiver<Vec<u8>>,
+    response: Receiver<Vec<u8>>,
 }
 
 /// When a request is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum HoldPoint {
     BeforeServer,
     AfterServer,
 }
@@ -88,7 +88,7 @@ impl Relay {
     /// Holds the next request that `is_wanted` accepts, and passes all others on. Returns a function that waits for it.
     pub fn hold(
         &self,
-        moment: Moment,
+        moment: HoldPoint,
         is_wanted: fn(&Request) -> bool,
     ) -> impl FnOnce() -> Held + use<> {
         let (arrived, arrival): (Sender<Held>, Receiver<Held>) = channel();
@@ -98,15 +98,12 @@ impl Relay {
             let Some(arrived) = is_wanted(request).then(take).flatten() else {
                 return request.forward();
             };
-            let early = (moment == Moment::AfterServer).then(|| request.forward());
-            let ((release, released), (answered, response)) = (channel(), channel());
-            drop(arrived.send(Held {
-                release,
-                answer: response,
-            }));
+            let early = (moment == HoldPoint::AfterServer).then(|| request.forward());
+            let ((release, released), (responded, response)) = (channel(), channel());
+            drop(arrived.send(Held { release, response }));
             let _ = released.recv();
             let bytes = early.unwrap_or_else(|| request.forward());
-            let _ = answered.send(bytes.clone());
+            let _ = responded.send(bytes.clone());
             bytes
         });
         move || arrival.recv_timeout(DEADLINE).expect("a request to hold")
@@ -117,7 +114,7 @@ impl Held {
     /// Lets the request go on, and returns the server's response.
     pub fn release(self) -> String {
         drop(self.release);
-        String::from_utf8_lossy(&self.answer.recv_timeout(DEADLINE).expect("an answer"))
+        String::from_utf8_lossy(&self.response.recv_timeout(DEADLINE).expect("an answer"))
             .into_owned()
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{AT_ONCE, DEADLINE, Tiered, options};
+use super::{AT_ONCE, DEADLINE, TieredCluster, options};
 use crate::cluster::{Cluster, Options};
 use crate::operator::Operator;
 use crate::s3::relay::{Relay, error};
@@ -44,8 +44,8 @@ pub fn start_empty(cluster: &mut Cluster) -> Operator {
 }
 
 /// Each topic has 100 records, which are only in the bucket.
-pub fn production(name: &str, topics: &[&str]) -> Tiered {
-    let mut tiered = Tiered::start_with(name, |relay| small(relay, &[PRODUCTION]));
+pub fn production(name: &str, topics: &[&str]) -> TieredCluster {
+    let mut tiered = TieredCluster::start_with(name, |relay| small(relay, &[PRODUCTION]));
     found_as_production(&mut tiered.cluster);
     for topic in topics {
         let configs = json!({"remote.storage.enable": "true", "local.retention.ms": "1"});
@@ -56,7 +56,7 @@ pub fn production(name: &str, topics: &[&str]) -> Tiered {
 }
 
 /// Waits until a backup has this text.
-pub fn wait_for_backup(tiered: &Tiered, text: &str) {
+pub fn wait_for_backup(tiered: &TieredCluster, text: &str) {
     wait_for(&format!("a backup with {text}"), DEADLINE, || {
         let has_text = |key: &String| String::from_utf8_lossy(&tiered.s3.get(key)).contains(text);
         holds(
@@ -79,7 +79,7 @@ pub fn kill_services(cluster: &mut Cluster) {
     }
 }
 
-pub fn refuse_writes(tiered: &Tiered, prefix: String) {
+pub fn refuse_writes(tiered: &TieredCluster, prefix: String) {
     tiered.relay.set(move |request| {
         if request.is("PUT", &prefix) {
             error(403, "AccessDenied", "")

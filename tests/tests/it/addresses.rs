@@ -8,7 +8,7 @@ use std::time::Duration;
 use chronik_tests::addresses::{BalancedCluster, Client, DOMAIN, Fault, Listener, Load};
 use chronik_tests::kafka_tools::{CONSOLE_CONSUMER, CONSOLE_PRODUCER, CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{cached, client_source, kcat, node, python, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::wire::request_header;
@@ -45,7 +45,7 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
 
     // The script fails unless it reads every record back.
     let mut roundtrip = node("roundtrip.js", &[&pooled, "30"]);
-    let kafkajs = Talking::spawn(
+    let kafkajs = InteractiveProcess::spawn(
         "kafkajs",
         &mut roundtrip,
         &balanced.cluster.file("kafkajs.log"),
@@ -90,7 +90,7 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
 /// brokers with the same address. New ones hang if their group's coordinator leaves Metadata.
 struct Copiers {
     address: String,
-    programs: [Talking; 2],
+    programs: [InteractiveProcess; 2],
     copied_count: u32,
 }
 
@@ -105,9 +105,9 @@ impl Copiers {
                 command.arg(client_source("python/copier.py"));
             }
             command.args([&address, "source", target]);
-            Talking::spawn(target, &mut command, &balanced.cluster.file("copier.log"))
+            InteractiveProcess::spawn(target, &mut command, &balanced.cluster.file("copier.log"))
         });
-        let is_old = |program: &Talking| {
+        let is_old = |program: &InteractiveProcess| {
             program.wait_for_line("a version", DEADLINE, |line| Some(line == "2.8.0"))
         };
         assert_eq!(programs.each_ref().map(is_old), [true, false]);
@@ -126,7 +126,7 @@ impl Copiers {
             .collect();
         Kcat::at(&self.address, "source", DEADLINE).write("-K : -X transactional.id=kcat", &input);
         for program in &mut self.programs {
-            program.say(&format!("{COPY_STEP}\n"));
+            program.write_input(&format!("{COPY_STEP}\n"));
         }
         for program in &self.programs {
             program.wait_for_line("the copy", DEADLINE, |line| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, EAGER_BALANCER, Options};
-use chronik_tests::ledger::Production;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -85,7 +85,7 @@ fn a_new_broker_gets_its_share_and_a_dead_one_is_replaced_without_a_command() {
     let arguments = chronik_tests::tools::words(
         "-partitions 4 -until-told -records 3000000 -rate 3000 -timeout 900s",
     );
-    let production = Production::start(&cluster, "orders", &arguments);
+    let production = RunningProducer::start(&cluster, "orders", &arguments);
     production.wait_until_acked(1_000, DEADLINE);
 
     cluster.start_service("broker-4");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_tests::checker::judge::{DELETED_BEHIND_HOLD, EXHAUSTED_LETTERS, REJECTED_LETTERS};
 use chronik_tests::checker::run::{Options, run, seed_from_environment};
-use chronik_tests::checker::schedule::Family;
+use chronik_tests::checker::schedule::FaultFamily;
 use chronik_tests::figures::report;
 
 #[test]
@@ -14,7 +14,7 @@ fn clients_see_a_consistent_log_whatever_fails() {
     // Overload takes minutes to drain beside other tests, so it is left to the longer runs.
     options
         .families
-        .retain(|family| *family != Family::Overload);
+        .retain(|family| *family != FaultFamily::Overload);
     options.shape.has_least_memory = false;
     // The usual rate is itself an overload for the `dev` build on two cores.
     options.rate = 20;

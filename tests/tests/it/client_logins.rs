@@ -5,11 +5,11 @@ mod programs;
 
 use std::time::Duration;
 
-use chronik_tests::certificates::Pair;
+use chronik_tests::certificates::CertificateAndKey;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::login::Login;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{node, run_ok};
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::{Value, json};
@@ -91,12 +91,12 @@ impl Setup {
         let ca = cluster.ca_file().display().to_string();
         let authority = cluster.authority();
         // The pair of `chronik dev` names both 127.0.0.1 and localhost.
-        let local = Pair {
+        let local = CertificateAndKey {
             cert_file: authority.folder.join("clients.crt"),
             key_file: authority.folder.join("clients.key"),
         };
         let foreign = authority.listener("misnamed", "other.invalid");
-        let mut listen = |name: &str, pair: &Pair, settings: &str| {
+        let mut listen = |name: &str, pair: &CertificateAndKey, settings: &str| {
             cluster.add_listener(GATEWAY, name, &(pair.toml() + settings))
         };
         let mechanisms = [&WITH_PASSWORD[..], &[OAUTHBEARER]].concat();
@@ -196,7 +196,7 @@ impl Setup {
             let proof = Proof::Sasl(self.login(library, mechanism));
             self.client(library, &self.sasl, proof).start()
         };
-        let mut programs: Vec<Talking> = libraries.clone().map(start).collect();
+        let mut programs: Vec<InteractiveProcess> = libraries.clone().map(start).collect();
         let reason = format!("{mechanism}: re-authentication");
         let mut round = 0;
         wait_quietly_for(&reason, DEADLINE, || {
@@ -204,7 +204,7 @@ impl Setup {
             round += 1;
             let value = format!("{mechanism} {round}");
             for program in &mut programs {
-                program.say(&format!("{value}\n"));
+                program.write_input(&format!("{value}\n"));
             }
             for program in &programs {
                 program.wait_for_line(&value, DEADLINE, |line| (line == value).then_some(()));

@@ -30,10 +30,10 @@ fn cluster(name: &str, setting: &str, value: usize) -> Cluster {
     Cluster::start_with(name, Options::smallest().with_setting(&setting, value))
 }
 
-fn check_answers(connection: &mut RawConnection) {
+fn check_responds(connection: &mut RawConnection) {
     let api_versions = request_header(18, 0, 1, false);
     assert!(connection.send_frame(&api_versions), "closed while idle");
-    let response = connection.answer("ApiVersions");
+    let response = connection.read_response("ApiVersions");
     assert!(
         matches!(response, RawResponse::Frame(_)),
         "closed without an answer"
@@ -49,7 +49,7 @@ fn ten_thousand_idle_connections_cost_little() {
     let mut idle = Vec::with_capacity(IDLE);
     for _ in 0..IDLE {
         let mut connection = RawConnection::open(&cluster.kafka()[0]);
-        check_answers(&mut connection);
+        check_responds(&mut connection);
         idle.push(connection);
     }
     let grown = memory_mib(gateway.pid) - before;
@@ -59,7 +59,7 @@ fn ten_thousand_idle_connections_cost_little() {
     let other = Kcat::of(&cluster, "other", DEADLINE);
     other.write("", "served\n");
     assert_eq!(other.read("").trim(), "served");
-    idle.iter_mut().step_by(100).for_each(check_answers);
+    idle.iter_mut().step_by(100).for_each(check_responds);
 
     drop(idle);
     wait_for("the connections to end", DEADLINE, || {

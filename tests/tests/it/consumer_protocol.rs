@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::kafka_tool;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ const PARTITIONS: i64 = 4;
 
 /// A `VerifiableConsumer`, and what it has reported so far.
 struct Member {
-    process: Talking,
+    process: InteractiveProcess,
     assigned: BTreeSet<i64>,
 }
 
@@ -37,7 +37,7 @@ impl Group<'_> {
         command.args(["--bootstrap-server", &bootstrap]);
         command.args(["--topic", TOPIC, "--group-id", "g"]);
         command.args(["--group-protocol", protocol, "--reset-policy", "earliest"]);
-        let process = Talking::spawn(
+        let process = InteractiveProcess::spawn(
             protocol,
             &mut command,
             &self.cluster.file(&format!("{protocol}.log")),

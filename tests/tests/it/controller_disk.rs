@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster};
-use chronik_tests::ledger::{Produced, produce};
+use chronik_tests::ledger::{ProducerResult, produce};
 use chronik_tests::log_files;
 use chronik_tests::program;
 use chronik_tests::rest::Rest;
@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const RECORDS: u64 = 20_000;
 const CONTROLLERS: [&str; 3] = ["controller-1", "controller-2", "controller-3"];
 
-fn fill(cluster: &Cluster, topic: &str) -> Produced {
+fn fill(cluster: &Cluster, topic: &str) -> ProducerResult {
     let arguments = ["-partitions", "6", "-records", "20000", "-timeout", "100s"];
     let produced = produce(cluster, topic, &arguments, DEADLINE);
     produced.assert_all_acked(RECORDS);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::kcat::Kcat;
-use chronik_tests::ledger::{Produced, Production, produce};
+use chronik_tests::ledger::{ProducerResult, RunningProducer, produce};
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{python, run, words};
 use chronik_tests::wait::{holds, wait_for};
@@ -19,7 +19,7 @@ use serde_json::json;
 const DEADLINE: Duration = Duration::from_secs(120);
 const RECORDS: u64 = 30_000;
 
-fn fill(cluster: &Cluster, topic: &str, more: &[&str]) -> Produced {
+fn fill(cluster: &Cluster, topic: &str, more: &[&str]) -> ProducerResult {
     let mut arguments = vec!["-partitions", "6", "-records", "30000", "-timeout", "100s"];
     arguments.extend(more);
     let produced = produce(cluster, topic, &arguments, DEADLINE);
@@ -43,7 +43,7 @@ fn records_flow_and_processes_restart_while_every_controller_is_down() {
     }
     // One idempotent producer writes through everything that follows.
     let arguments = words("-partitions 6 -until-told -records 3000000 -rate 15000 -timeout 290s");
-    let throughout = Production::start(&cluster, "throughout", &arguments);
+    let throughout = RunningProducer::start(&cluster, "throughout", &arguments);
     throughout.wait_until_acked(10_000, DEADLINE);
     let controllers = ["controller-1", "controller-2", "controller-3"];
     for controller in controllers {
@@ -265,7 +265,7 @@ fn a_controller_leader_that_dies_is_invisible_to_records() {
     rest.create_topic("steady", 6, 3, json!({}));
     rest.wait_until_healthy("steady", DEADLINE);
     let arguments = words("-partitions 6 -records 3000000 -until-told -rate 25000 -timeout 100s");
-    let production = Production::start(&cluster, "steady", &arguments);
+    let production = RunningProducer::start(&cluster, "steady", &arguments);
     production.wait_until_acked(25_000, DEADLINE);
     let name = format!("controller-{}", rest.controller_leader(DEADLINE));
     cluster.kill_9(&name);

@@ -155,7 +155,8 @@ impl LoneMember {
         let header = request_header(api_key, 0, 1, false);
         let mut connection = RawConnection::open(&self.bootstrap);
         connection.send_frame(&[&header[..], b"\0\x01g", &fields.concat()].concat());
-        let RawResponse::Frame(mut response) = connection.answer("a request of a group") else {
+        let RawResponse::Frame(mut response) = connection.read_response("a request of a group")
+        else {
             return Err("closed".to_owned());
         };
         match i16::from_be_bytes([response[4], response[5]]) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::ledger::Production;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::log_files::{content, files, flip_a_bit};
 use chronik_tests::numbered::write;
 use chronik_tests::wait::{holds, wait_for};
@@ -104,7 +104,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     let arguments = ["-partitions", "1", "-records", "800000", "-until-told"];
     let pace = ["-size", "1000", "-rate", "3000", "-timeout", "280s"];
     let arguments = [&arguments[..], &pace[..]].concat();
-    let production = Production::start(&cluster, "rot", &arguments);
+    let production = RunningProducer::start(&cluster, "rot", &arguments);
     production.wait_until_acked(12_000, PRODUCE_DEADLINE);
     let first = leader(&cluster, "rot");
     let brokers = ["broker-1", "broker-2", "broker-3"];

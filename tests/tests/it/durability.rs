@@ -5,8 +5,8 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
 use chronik_tests::figures::{report, watch};
 use chronik_tests::history::AgedLogs;
-use chronik_tests::keyed::Cleanup;
-use chronik_tests::ledger::{Production, produce};
+use chronik_tests::keyed::CleanupPolicy;
+use chronik_tests::ledger::{RunningProducer, produce};
 use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -22,8 +22,8 @@ fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
     let mut cluster = Cluster::start_with("kill-leader", Options::default().with_busy_upkeep());
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("kill-leader", 6, 3, Cleanup::Never.configs());
-    let production = Production::start(&cluster, "kill-leader", &AT_FULL_SPEED);
+    rest.create_topic("kill-leader", 6, 3, CleanupPolicy::Never.configs());
+    let production = RunningProducer::start(&cluster, "kill-leader", &AT_FULL_SPEED);
     production.wait_until_acked(RECORDS / 4, PRODUCE_DEADLINE);
     let leader = rest.wait_for_leader("kill-leader", 0);
     let broker = format!("broker-{leader}");
@@ -56,8 +56,8 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
     let history = AgedLogs::begin(&cluster);
     cluster
         .rest()
-        .create_topic("kill-all", 6, 3, Cleanup::Never.configs());
-    let production = Production::start(&cluster, "kill-all", &AT_FULL_SPEED);
+        .create_topic("kill-all", 6, 3, CleanupPolicy::Never.configs());
+    let production = RunningProducer::start(&cluster, "kill-all", &AT_FULL_SPEED);
     production.wait_until_acked(RECORDS / 3, PRODUCE_DEADLINE);
     cluster.kill_9_everything();
     cluster.launch();
@@ -84,7 +84,7 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
 fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
     let mut cluster = Cluster::start_with("gateway-kill", Options::one_controller());
     cluster.rest().create_topic("through", 6, 3, json!({}));
-    let production = Production::start(&cluster, "through", &AT_FULL_SPEED);
+    let production = RunningProducer::start(&cluster, "through", &AT_FULL_SPEED);
     for stage in 1..=3 {
         production.wait_until_acked(stage * 50_000, PRODUCE_DEADLINE);
         cluster.kill_9("gateway-1");
@@ -105,7 +105,7 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
     rest.create_topic("handover", 12, 3, json!({}));
     rest.wait_until_healthy("handover", DEADLINE);
     let arguments = words("-partitions 12 -records 3000000 -until-told -rate 20000 -timeout 290s");
-    let production = Production::start(&cluster, "handover", &arguments);
+    let production = RunningProducer::start(&cluster, "handover", &arguments);
     production.wait_until_acked(20_000, PRODUCE_DEADLINE);
     let took = cluster.stop_service("broker-2");
     report(&format!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::program;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
@@ -25,7 +25,7 @@ fn follow_prints_each_event_once_and_controllers_agree_on_them() {
     command
         .args(words("events --follow --output json --rest-url"))
         .arg(cluster.rest_addresses().join(","));
-    let follower = Talking::spawn("events", &mut command, &cluster.file("events.log"));
+    let follower = InteractiveProcess::spawn("events", &mut command, &cluster.file("events.log"));
     let mut seen = Vec::new();
     let mut follow_until = |kind: &str| {
         while seen

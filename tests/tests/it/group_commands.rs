@@ -6,7 +6,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::share_group::{check_progress, consume};
 use chronik_tests::tools::{franz_go, kafka_tool, words};
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
@@ -99,7 +99,7 @@ fn classic_group(cluster: &Cluster, operator: &Operator) {
         &cluster.bootstrap(),
         &words("-topic work -group old -offsets 0=4"),
     );
-    let member = Talking::spawn("member", &mut command, &cluster.file("classic.log"));
+    let member = InteractiveProcess::spawn("member", &mut command, &cluster.file("classic.log"));
     member.wait_for_line("its partitions", DEADLINE, |line| {
         (line == "holding 2").then_some(())
     });
@@ -215,7 +215,7 @@ fn consumer_group(cluster: &Cluster, operator: &Operator) {
     let flags =
         words("--topic work --group-id new --group-protocol consumer --verbose --bootstrap-server");
     let mut command = kafka_tool("org.apache.kafka.tools.VerifiableConsumer", &flags);
-    let member = Talking::spawn(
+    let member = InteractiveProcess::spawn(
         "member",
         command.arg(cluster.bootstrap()),
         &cluster.file("consumer.log"),

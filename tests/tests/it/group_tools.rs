@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::franz_go;
 use serde_json::json;
 
@@ -84,7 +84,7 @@ fn kafka_consumer_groups_shows_the_right_figures() {
     let offsets = "0=4,1=20";
     let arguments = ["-topic", TOPIC, "-group", GROUP, "-offsets", offsets];
     let mut command = franz_go("hold", &cluster.bootstrap(), &arguments);
-    let member = Talking::spawn("member", &mut command, &cluster.file("member.log"));
+    let member = InteractiveProcess::spawn("member", &mut command, &cluster.file("member.log"));
     member.wait_for_line("all partitions", DEADLINE, |line| {
         (line == "holding 3").then_some(())
     });

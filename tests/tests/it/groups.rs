@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{franz_go, run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -13,7 +13,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A member of a group, and what it has seen so far.
 struct Member {
-    process: Talking,
+    process: InteractiveProcess,
     assigned: BTreeSet<i32>,
     /// Partition and offset of every record received, duplicates included.
     records: Vec<(i32, i64)>,
@@ -23,7 +23,8 @@ impl Member {
     fn join(cluster: &Cluster, name: &str, bootstrap: &str, topic: &str) -> Self {
         let arguments = ["-topic", topic, "-group", "readers", "-timeout", "5m"];
         let mut command = franz_go("group", bootstrap, &arguments);
-        let process = Talking::spawn(name, &mut command, &cluster.file(&format!("{name}.log")));
+        let process =
+            InteractiveProcess::spawn(name, &mut command, &cluster.file(&format!("{name}.log")));
         Self {
             process,
             assigned: BTreeSet::new(),

@@ -54,7 +54,7 @@ fn wrong_lengths_and_counts_close_only_the_connection(cluster: &Cluster) {
     let mut long_client_id = request_header(3, 1, 5, false);
     long_client_id[8..10].copy_from_slice(&i16::MAX.to_be_bytes());
     let assert_only_it_closes = |mut connection: RawConnection, what: &str| {
-        let response = connection.answer(what);
+        let response = connection.read_response(what);
         assert_eq!(response, RawResponse::Closed, "{what} was answered");
         assert_serves(&address, what);
     };
@@ -96,7 +96,7 @@ fn unknown_versions_are_answered_in_a_form_every_client_reads(cluster: &Cluster)
     let mut request = request_header(18, 99, 9, true);
     request.extend_from_slice(&[5, b't', b'e', b's', b't', 2, b'1', 0]);
     connection.send_frame(&request);
-    match connection.answer("ApiVersions v99") {
+    match connection.read_response("ApiVersions v99") {
         RawResponse::Frame(frame) => {
             assert_eq!(frame[..4], 9_i32.to_be_bytes());
             assert_eq!(frame[4..6], 35_i16.to_be_bytes());
@@ -106,7 +106,7 @@ fn unknown_versions_are_answered_in_a_form_every_client_reads(cluster: &Cluster)
     // The same connection can continue with a version that is served.
     assert!(connection.send_frame(&request_header(18, 0, 10, false)));
     assert!(matches!(
-        connection.answer("ApiVersions v0"),
+        connection.read_response("ApiVersions v0"),
         RawResponse::Frame(_)
     ));
 }

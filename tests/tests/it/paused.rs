@@ -7,8 +7,8 @@ use chronik_tests::checker::stall::{LOG_THREAD, Stall};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{report, watch};
 use chronik_tests::history::AgedLogs;
-use chronik_tests::keyed::Cleanup;
-use chronik_tests::ledger::Production;
+use chronik_tests::keyed::CleanupPolicy;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -28,7 +28,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     // With one of three replicas down, acks=all continues where two are enough; `strict` requires all three.
-    rest.create_topic("paused", 6, 3, Cleanup::Never.configs());
+    rest.create_topic("paused", 6, 3, CleanupPolicy::Never.configs());
     rest.create_topic("strict", 1, 3, json!({"min.insync.replicas": "3"}));
     // A partition with a single replica has no other leader.
     let alone = json!({"name": "alone", "assignments": [[1]], "timeout_ms": 60_000});
@@ -37,7 +37,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     rest.wait_until_healthy("strict", DEADLINE);
     rest.wait_until_healthy("alone", DEADLINE);
     let arguments = words("-partitions 6 -records 3000000 -until-told -rate 8000 -timeout 290s");
-    let production = Production::start(&cluster, "paused", &arguments);
+    let production = RunningProducer::start(&cluster, "paused", &arguments);
     production.wait_until_acked(10_000, PRODUCE_DEADLINE);
 
     let paused = cluster.service("broker-1").process.clone();
@@ -111,7 +111,7 @@ fn a_broker_leads_nothing_while_its_disk_hangs() {
     rest.create_topic("stuck", 6, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("stuck", DEADLINE);
     let arguments = words("-partitions 6 -records 3000000 -until-told -rate 2000 -timeout 290s");
-    let production = Production::start(&cluster, "stuck", &arguments);
+    let production = RunningProducer::start(&cluster, "stuck", &arguments);
     production.wait_until_acked(2_000, PRODUCE_DEADLINE);
     let leads_some = || {
         let partitions = rest.partitions("stuck")?;

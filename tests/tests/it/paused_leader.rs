@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kcat::Kcat;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::python;
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::wire::{RawConnection, RawResponse, crc32c, request_header};
@@ -41,7 +41,7 @@ impl RawProducer {
         request.extend(60_000i32.to_be_bytes());
         let identity = wait_for("a producer id", DEADLINE, || {
             connection.send_frame(&request);
-            match connection.answer("InitProducerId") {
+            match connection.read_response("InitProducerId") {
                 RawResponse::Frame(response) if response[8..10] == [0, 0] => {
                     Ok(response[10..20].to_vec())
                 }
@@ -91,7 +91,8 @@ impl RawProducer {
 
     /// The error code of the next response; `None` if the connection is closed.
     fn outcome(&mut self) -> Option<i16> {
-        let RawResponse::Frame(response) = self.connection.answer("a produce request") else {
+        let RawResponse::Frame(response) = self.connection.read_response("a produce request")
+        else {
             return None;
         };
         // After the correlation id, one topic and its name, one partition and its number.
@@ -128,12 +129,13 @@ fn first_records_of_a_producer_survive_a_paused_leader() {
         rest.wait_until_healthy(topic, DEADLINE);
     }
     let mut command = python("producers.py", &[&bootstrap]);
-    let mut producer = Talking::spawn("producer", &mut command, &cluster.file("producer.log"));
-    let response = |producer: &Talking| {
+    let mut producer =
+        InteractiveProcess::spawn("producer", &mut command, &cluster.file("producer.log"));
+    let response = |producer: &InteractiveProcess| {
         producer.wait_for_line("an answer", DEADLINE, |line| Some(line.to_owned()))
     };
     // The producer gets its id and its connections before the pause.
-    producer.say("open new enable.idempotence=true\nsend new 0 other 0 ready\n");
+    producer.write_input("open new enable.idempotence=true\nsend new 0 other 0 ready\n");
     assert_eq!(response(&producer), "ok new 0 0");
 
     let before = wait_for("both topics to have the same leader", DEADLINE, || {
@@ -146,7 +148,7 @@ fn first_records_of_a_producer_survive_a_paused_leader() {
         .map(|(index, letter)| RawProducer::open(&cluster.kafka()[index], letter));
     let paused = cluster.service(&format!("broker-{before}")).process.clone();
     paused.signal(libc::SIGSTOP);
-    producer.say("send new 1 first-records 0 first\n");
+    producer.write_input("send new 1 first-records 0 first\n");
     for raw in &mut raw_producers {
         raw.send(0);
     }
@@ -157,7 +159,7 @@ fn first_records_of_a_producer_survive_a_paused_leader() {
         });
     };
     wait_for_another_leader("first-records");
-    producer.say("send new 2 first-records 0 second\n");
+    producer.write_input("send new 2 first-records 0 second\n");
     wait_for_another_leader(RAW);
     for raw in &mut raw_producers {
         raw.send(1);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::history::AgedLogs;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
-use chronik_tests::keyed::Cleanup;
-use chronik_tests::ledger::Production;
+use chronik_tests::keyed::CleanupPolicy;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::rest::Rest;
@@ -77,7 +77,8 @@ fn wait_until_at(rest: &Rest, topic: &str, targets: &[Vec<i64>]) {
 
 /// Replicas for `count` partitions, `factor` for each, taken from `ids` in turn.
 fn rotated(ids: &[i64], count: usize, factor: usize) -> Vec<Vec<i64>> {
-    let replicas = |index: usize| (0..factor).map(move |place| ids[(index + place) % ids.len()]);
+    let replicas =
+        |index: usize| (0..factor).map(move |position| ids[(index + position) % ids.len()]);
     (0..count).map(|index| replicas(index).collect()).collect()
 }
 
@@ -93,8 +94,8 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
     let with =
         |partitions: &'static str| [vec!["-partitions", partitions], arguments.clone()].concat();
     let productions = [
-        Production::start(&cluster, "moved", &with("6")),
-        Production::start(&cluster, "disjoint", &with("2")),
+        RunningProducer::start(&cluster, "moved", &with("6")),
+        RunningProducer::start(&cluster, "disjoint", &with("2")),
     ];
     for production in &productions {
         production.wait_until_acked(10_000, PRODUCE_DEADLINE);
@@ -130,7 +131,7 @@ fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     let rest = cluster.rest();
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     let arguments = ["-partitions", "6", "-records", "400000", "-timeout", "290s"];
-    let production = Production::start(&cluster, "moved", &arguments);
+    let production = RunningProducer::start(&cluster, "moved", &arguments);
     production.wait_until_acked(100_000, PRODUCE_DEADLINE);
     let targets = rotated(&[4, 3, 2], 6, 3);
     AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
@@ -162,7 +163,7 @@ fn a_cancelled_move_returns_to_the_old_replicas() {
     let home = rotated(&[1, 2, 3], 4, 3);
     create_on(&rest, "home", &home);
     let arguments = ["-partitions", "4", "-records", "60000", "-timeout", "290s"];
-    let production = Production::start(&cluster, "home", &arguments);
+    let production = RunningProducer::start(&cluster, "home", &arguments);
     production.wait_until_acked(10_000, PRODUCE_DEADLINE);
     // The move cannot complete while its target is down.
     cluster.kill_9("broker-4");
@@ -268,10 +269,10 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
     let mut cluster = cluster("drain", 4);
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("drained", 12, 3, Cleanup::Never.configs());
+    rest.create_topic("drained", 12, 3, CleanupPolicy::Never.configs());
     rest.wait_until_healthy("drained", DEADLINE);
     let arguments = words("-partitions 12 -records 3000000 -until-told -rate 10000 -timeout 290s");
-    let production = Production::start(&cluster, "drained", &arguments);
+    let production = RunningProducer::start(&cluster, "drained", &arguments);
     production.wait_until_acked(20_000, PRODUCE_DEADLINE);
     let drain = |body: Value| {
         let response = rest.ask(Method::POST, "/v1/brokers/2/drain", Some(&body));
@@ -329,9 +330,9 @@ fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     let mut cluster = cluster("empty-disk", 3);
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("refilled", 6, 3, Cleanup::Never.configs());
+    rest.create_topic("refilled", 6, 3, CleanupPolicy::Never.configs());
     let arguments = ["-partitions", "6", "-records", "300000", "-timeout", "290s"];
-    let production = Production::start(&cluster, "refilled", &arguments);
+    let production = RunningProducer::start(&cluster, "refilled", &arguments);
     production.wait_until_acked(50_000, PRODUCE_DEADLINE);
     let epoch_of_3 = || -> Result<u64, String> {
         let brokers = rest.get("/v1/brokers")?;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::CONSOLE_CONSUMER;
 use chronik_tests::kcat::Kcat;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{franz_go, kafka_tool, python, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::wire::{RawConnection, RawResponse, crc32c, put_varint, request_header};
@@ -92,7 +92,7 @@ pub fn produce_with_reasons(
     request.extend(batch);
     let mut connection = RawConnection::open(&cluster.kafka()[0]);
     assert!(connection.send_frame(&request), "the connection is closed");
-    let RawResponse::Frame(response) = connection.answer("a produce request") else {
+    let RawResponse::Frame(response) = connection.read_response("a produce request") else {
         panic!("a produce request closed the connection");
     };
     // Skips correlation id, one topic and its name, one partition and its number.
@@ -232,7 +232,7 @@ fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read() {
 
     let bootstrap = cluster.bootstrap();
     let mut go = franz_go("group", &bootstrap, &words("-topic forms -group go"));
-    let go = Talking::spawn("franz-go", &mut go, &cluster.file("franz-go.log"));
+    let go = InteractiveProcess::spawn("franz-go", &mut go, &cluster.file("franz-go.log"));
     let count = stored.len();
     let java = format!(
         "--bootstrap-server {bootstrap} --topic forms --partition 0 --offset 0 --max-messages {count}"

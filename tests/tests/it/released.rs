@@ -8,7 +8,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::operator::Operator;
 use chronik_tests::project_root;
-use chronik_tests::released::folders::{self, Outside};
+use chronik_tests::released::folders::{self, ExternalFolders};
 use chronik_tests::released::requests::{Refused, Sequence, batch, commit_offset, produce};
 use chronik_tests::released::{content, contracts, features, history, level_2, level_3, level_4};
 use chronik_tests::released::{folder, missing, read, text_of};
@@ -93,7 +93,7 @@ fn level(release: &Path) -> u32 {
 }
 
 /// Starts today's programs on the data of a release.
-fn open(release: &Path) -> (Outside, Cluster) {
+fn open(release: &Path) -> (ExternalFolders, Cluster) {
     open_with(release, content::options())
 }
 
@@ -102,8 +102,8 @@ fn with_quick_upkeep() -> Options {
     content::options().with_setting("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", 200)
 }
 
-fn open_with(release: &Path, mut options: Options) -> (Outside, Cluster) {
-    let (outside, data) = (Outside::create(), folders::unpack(release));
+fn open_with(release: &Path, mut options: Options) -> (ExternalFolders, Cluster) {
+    let (outside, data) = (ExternalFolders::create(), folders::unpack(release));
     if has_features(release) {
         features::assert_stored(data.path());
         options = outside.with_bucket(options);
@@ -404,7 +404,7 @@ fn assert_rest_kept(rest: &Rest, release: &Path, descriptions: &[&str]) {
     routes.dedup();
     // Rates appear with the second sample.
     wait_quietly_for("all of rest-answers.txt", DEADLINE, || {
-        let responses = text_of(services::rest_answers(rest, &routes));
+        let responses = text_of(services::rest_response_shapes(rest, &routes));
         let gone = missing(&released, &responses);
         holds(gone.is_empty(), gone.join("\n"))
     });

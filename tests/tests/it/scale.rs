@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_tests::scale::{Goals, Plan, run};
+use chronik_tests::scale::{Plan, StepLimits, run};
 
 #[test]
 fn hundreds_of_partitions_rest_fail_over_and_restart() {
@@ -13,7 +13,7 @@ fn hundreds_of_partitions_rest_fail_over_and_restart() {
             partitions_per_topic: 50,
             rest_after_ms: 2000,
             idle_window: Duration::from_secs(5),
-            goals: Goals {
+            goals: StepLimits {
                 created: Duration::from_secs(20),
                 idle_cpu: 0.10,
                 // Few replicas share the memory that a broker needs anyway.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster};
-use chronik_tests::ledger::{Produced, produce};
+use chronik_tests::ledger::{ProducerResult, produce};
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::wait_for;
 use serde_json::json;
@@ -13,7 +13,7 @@ const RECORDS: u64 = 1000;
 const CONTROLLERS: [&str; 3] = ["controller-1", "controller-2", "controller-3"];
 
 /// Starts the services one after the other, each once the previous one answers, then checks that the cluster works.
-fn start_and_use(cluster: &mut Cluster, order: &[&str], topic: &str) -> Produced {
+fn start_and_use(cluster: &mut Cluster, order: &[&str], topic: &str) -> ProducerResult {
     for name in order {
         cluster.start_service(name);
         let http = Rest::new(vec![cluster.service(name).http.clone()]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chronik_tests::checker::run::{self, seed_from_environment};
 use chronik_tests::cluster::{Cluster, EAGER_BALANCER, Options};
 use chronik_tests::figures::report;
-use chronik_tests::ledger::Production;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::operator::Operator;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
@@ -31,7 +31,7 @@ fn a_broker_that_leads_both_busy_topics_sheds_one() {
     }
     Operator::of(&cluster).chronik("balancer include a b c d");
     let arguments = words("-partitions 1 -until-told -records 3000000 -rate 1000 -timeout 600s");
-    let productions = ["a", "b"].map(|topic| Production::start(&cluster, topic, &arguments));
+    let productions = ["a", "b"].map(|topic| RunningProducer::start(&cluster, topic, &arguments));
     cluster.expect_metrics("controller", "balancer_moves_total{task=traffic} > 0");
     wait_for("two leaders", DEADLINE, || {
         let (a, b) = (rest.partition("a", 0)?, rest.partition("b", 0)?);

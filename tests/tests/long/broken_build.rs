@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::checker::judge::Kind;
 use chronik_tests::checker::run::{Options, Outcome, run, seed_from_environment};
-use chronik_tests::checker::schedule::Family;
+use chronik_tests::checker::schedule::FaultFamily;
 use chronik_tests::figures::report;
 
 /// Whether a run finds a broken broker depends on its faults and their timing.
@@ -40,7 +40,7 @@ fn is_caught(sabotage: &str, kinds: &[Kind]) {
 
 fn broken(seed: u64, sabotage: &str) -> Options {
     let mut options = Options::new(seed, RUN);
-    options.families = vec![Family::Kill, Family::Network];
+    options.families = vec![FaultFamily::Kill, FaultFamily::Network];
     options.shape = options.shape.sabotaged(sabotage);
     // No replica moves here, and with fewer brokers, reading back takes less time.
     options.shape.brokers = 3;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{median, report, watch};
-use chronik_tests::ledger::{Produced, produce};
+use chronik_tests::ledger::{ProducerResult, produce};
 use chronik_tests::probe::{self, latencies, now, p99};
 use chronik_tests::wait::{holds, measure_over, wait_quietly_for};
 use serde_json::json;
@@ -20,7 +20,7 @@ const RATE_GOAL: f64 = 10.0;
 const P99_GOAL: f64 = 2.0;
 
 struct Round {
-    missed: Produced,
+    missed: ProducerResult,
     seconds_per_gigabyte: f64,
     p99_ratio: f64,
 }

@@ -9,7 +9,7 @@ use chronik_tests::cluster::{BROKERS, Cluster, Options, SMALL_RESERVE};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::ports::Ports;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::program;
 use chronik_tests::tools::run_ok;
 use chronik_tests::wait::{holds, wait_for};
@@ -94,7 +94,7 @@ fn a_clone_is_refused_but_a_broker_that_restarts_or_moves_is_not() {
     // The clone exits soon after the controller has refused it, so the peers come first.
     let controller = cluster.service("controller-1").process.clone();
     controller.signal(libc::SIGSTOP);
-    let clone = Talking::spawn("the clone", &mut command, &errors);
+    let clone = InteractiveProcess::spawn("the clone", &mut command, &errors);
     for peer in BROKERS.into_iter().filter(|peer| *peer != name) {
         wait_for("a peer to refuse the clone", DEADLINE, || {
             holds(cluster.log(peer).contains(REFUSED_BY_PEER), peer)
@@ -194,7 +194,7 @@ fn a_broker_that_was_cut_off_stops_if_a_clone_has_replaced_it() {
 
     let mut ports = Ports::default();
     let mut command = clone_command(&cluster, &name, &copy, &mut ports);
-    let clone = Talking::spawn("the clone", &mut command, &cluster.file("clone.log"));
+    let clone = InteractiveProcess::spawn("the clone", &mut command, &cluster.file("clone.log"));
     let epoch = wait_for_session(&cluster, broker_id, 0);
     cluster.rest().wait_until_healthy("single", DEADLINE);
     write(&cluster, "single", 100, 100);

@@ -5,12 +5,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use chronik_tests::figures::report;
-use chronik_tests::ledger::{Production, verify, verify_as};
+use chronik_tests::ledger::{RunningProducer, verify, verify_as};
 use chronik_tests::login::Login;
 use chronik_tests::process::OwnChild;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{kafka_topics, kcat, run, run_ok, words};
-use chronik_tests::turn::Turn;
+use chronik_tests::turn::ClusterPermit;
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::{program, project_root};
 
@@ -161,7 +161,7 @@ fn wait_until_complete(rest: &Rest) {
 
 #[test]
 fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
-    let _turn = Turn::alone();
+    let _turn = ClusterPermit::alone();
     let engine = Engine::start(project_root().join("deploy/compose.yaml"));
     build_images(&engine);
     let mut up = vec!["up", "-d"];
@@ -213,7 +213,7 @@ fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
         "-timeout",
         "170s",
     ];
-    let production = Production::start_at(BOOTSTRAP, &folder, "load", &arguments);
+    let production = RunningProducer::start_at(BOOTSTRAP, &folder, "load", &arguments);
     production.wait_until_acked(50_000, DEADLINE);
     run_ok(&mut engine.compose(&["stop", "broker-2"]), "", DEADLINE);
     production.wait_until_acked(150_000, DEADLINE);
@@ -241,7 +241,7 @@ fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
 
 #[test]
 fn the_secured_compose_file_serves_clients_through_a_renewal_and_a_broker_restart() {
-    let _turn = Turn::alone();
+    let _turn = ClusterPermit::alone();
     // A copy, so that no secret is written into the tree.
     let folder = tempfile::tempdir().unwrap();
     for entry in std::fs::read_dir(project_root().join("deploy/secure"))
@@ -285,7 +285,7 @@ fn the_secured_compose_file_serves_clients_through_a_renewal_and_a_broker_restar
 
     let arguments = words("-rate 2000 -until-told -timeout 10m");
     let production =
-        Production::start_as(Some(&admin), BOOTSTRAP, folder.path(), "load", &arguments);
+        RunningProducer::start_as(Some(&admin), BOOTSTRAP, folder.path(), "load", &arguments);
     run_ok(&mut make_secrets, "", DEADLINE);
     wait_for("gateway 2 to reload its certificate", DEADLINE, || {
         let log = run_ok(&mut engine.compose(&["logs", "gateway-2"]), "", DEADLINE);

@@ -16,7 +16,7 @@ use chronik_tests::process::OwnChild;
 use chronik_tests::program;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{cached, run};
-use chronik_tests::turn::Turn;
+use chronik_tests::turn::ClusterPermit;
 use chronik_tests::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -34,7 +34,7 @@ struct Site {
     http_port: String,
     processes: HashMap<String, OwnChild>,
     written: String,
-    _held: (Ports, Turn),
+    _held: (Ports, ClusterPermit),
 }
 
 fn ip(host: u8) -> String {
@@ -65,7 +65,7 @@ impl Site {
             http_port: port(&ports.pick()),
             processes: HashMap::new(),
             written: String::new(),
-            _held: (ports, Turn::shared()),
+            _held: (ports, ClusterPermit::shared()),
         };
         site.launch("gateway", 1, 31);
         for id in 1..=3 {

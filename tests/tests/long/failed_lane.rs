@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::python;
 use chronik_tests::transactions::{expect_committed, read};
 use serde_json::json;
@@ -26,21 +26,22 @@ const PATIENCE_MS: u32 = 240_000;
 fn a_gap_behind_a_refused_batch_causes_no_duplicate_in_another_partition() {
     let mut cluster = start_with_topics();
     let mut command = python("producers.py", &[&cluster.bootstrap()]);
-    let mut producers = Talking::spawn("producers", &mut command, &cluster.file("producers.log"));
+    let mut producers =
+        InteractiveProcess::spawn("producers", &mut command, &cluster.file("producers.log"));
     let timeouts = format!("request.timeout.ms={PATIENCE_MS} socket.timeout.ms={PATIENCE_MS}");
-    producers.say(&format!("open once enable.idempotence=true {timeouts}\n"));
-    producers.say("send once 0 a 0 a0\n");
-    assert_eq!(answer(&producers), "ok once 0 0");
-    producers.say("send once 1 b 0 b0\n");
-    assert_eq!(answer(&producers), "ok once 1 0");
+    producers.write_input(&format!("open once enable.idempotence=true {timeouts}\n"));
+    producers.write_input("send once 0 a 0 a0\n");
+    assert_eq!(next_outcome(&producers), "ok once 0 0");
+    producers.write_input("send once 1 b 0 b0\n");
+    assert_eq!(next_outcome(&producers), "ok once 1 0");
 
     cluster.stop_service("broker-4");
     cluster.expect_metrics("broker-1", "raft_in_sync_replicas = 5");
     cluster.service("broker-3").process.signal(libc::SIGSTOP);
-    producers.say("send once 2 a 0 a1\n");
+    producers.write_input("send once 2 a 0 a1\n");
     expect_committed(&cluster, "a", 0, &["a0", "a1"]);
 
-    producers.say("send once 3 b 0 b1\n");
+    producers.write_input("send once 3 b 0 b1\n");
     cluster.expect_metrics(
         "broker-1",
         "raft_proposals_failed_total{reason=min_isr} = 1",
@@ -48,10 +49,10 @@ fn a_gap_behind_a_refused_batch_causes_no_duplicate_in_another_partition() {
 
     // A producer with its own connection retries until the broker has the new config.
     require_two_replicas(&cluster, "b");
-    producers.say("open plain acks=all\nsend plain 0 b 0 probe\n");
-    assert_eq!(answer(&producers), "ok plain 0 1");
+    producers.write_input("open plain acks=all\nsend plain 0 b 0 probe\n");
+    assert_eq!(next_outcome(&producers), "ok plain 0 1");
     // The broker counts a gap as invalid.
-    producers.say("send once 4 b 0 b2\n");
+    producers.write_input("send once 4 b 0 b2\n");
     cluster.expect_metrics(
         "broker-1",
         "raft_proposals_failed_total{reason=invalid} = 1",
@@ -63,10 +64,10 @@ fn a_gap_behind_a_refused_batch_causes_no_duplicate_in_another_partition() {
     cluster.expect_metrics("gateway", "produce_partition_errors_total{error=20} > 0");
 
     // The retries of `a1` are refused until the producer has acted on the response to `b2`.
-    assert_eq!(answer(&producers), "ok once 3 2");
-    assert_eq!(answer(&producers), "ok once 4 3");
+    assert_eq!(next_outcome(&producers), "ok once 3 2");
+    assert_eq!(next_outcome(&producers), "ok once 4 3");
     require_two_replicas(&cluster, "a");
-    let outcome = answer(&producers);
+    let outcome = next_outcome(&producers);
 
     let stored = |topic| read(&cluster, topic, 0, "read_uncommitted");
     assert_eq!(stored("a"), ["a0", "a1"]);
@@ -103,6 +104,6 @@ fn require_two_replicas(cluster: &Cluster, topic: &str) {
     Operator::of(cluster).chronik(&line);
 }
 
-fn answer(producers: &Talking) -> String {
+fn next_outcome(producers: &InteractiveProcess) -> String {
     producers.wait_for_line("an answer", DEADLINE, |line| Some(line.to_owned()))
 }

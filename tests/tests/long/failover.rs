@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::{Spread, report, watch};
+use chronik_tests::figures::{DurationSummary, report, watch};
 use chronik_tests::probe::{self, Ack, now};
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::rest::{Partition, Rest};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -47,7 +47,7 @@ fn a_killed_leader_is_replaced_in_each_of_twenty_rounds() {
     for topic in topics {
         rest.create_topic(topic, 1, 3, json!({"min.insync.replicas": "2"}));
     }
-    let probes: Vec<Talking> = topics
+    let probes: Vec<InteractiveProcess> = topics
         .iter()
         .map(|topic| probe::start(&cluster, topic, 1))
         .collect();
@@ -86,7 +86,7 @@ fn a_killed_leader_is_replaced_in_each_of_twenty_rounds() {
             rest.wait_until_healthy(topic, DEADLINE);
         }
     }
-    let spread = Spread::of(gaps);
+    let spread = DurationSummary::of(gaps);
     report(&format!(
         "kill -9 of a leader to the next acked write, {ROUNDS} rounds: {spread}"
     ));

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::Cluster;
-use chronik_tests::figures::{Spread, cpu_time, proportional_memory_mib, report, watch};
+use chronik_tests::figures::{DurationSummary, cpu_time, proportional_memory_mib, report, watch};
 use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::measure_over;
 use serde_json::json;
@@ -28,7 +28,7 @@ fn a_fresh_cluster_takes_its_first_record() {
         times.push(cluster.started_in() + began.elapsed());
         cluster.stop();
     }
-    let spread = Spread::of(times);
+    let spread = DurationSummary::of(times);
     report(&format!(
         "start of a fresh cluster to the first acked record, 3 runs: {spread}"
     ));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -21,13 +21,13 @@ fn an_import_survives_killed_leaders_without_a_duplicate_or_a_gap() {
     rest.create_topic("orders", 1, 3, json!({}));
     let line = "topic produce orders --timeout-ms 60000";
     let mut command = Operator::of(&cluster).command(line);
-    let mut import = Talking::spawn(line, &mut command, &cluster.file("import.log"));
+    let mut import = InteractiveProcess::spawn(line, &mut command, &cluster.file("import.log"));
     let mut input = String::new();
     let mut feed = || {
         let first = input.lines().count();
         let lines =
             String::from_iter((first..first + LINES).map(|number| format!("order {number:020}\n")));
-        import.say(&lines);
+        import.write_input(&lines);
         input += &lines;
     };
     for _ in 0..ROUNDS {

@@ -39,21 +39,21 @@ fn a_flood_of_wrong_passwords_keeps_no_other_address_out() {
     for (url, flooder) in [(controller, 3), (cluster.console_url(), 4)] {
         let runtime = Runtime::new().expect("threads can be started");
         let guess = log_in(&url, &admin.with_password("wrong"), flooder);
-        let answered = Arc::new(AtomicUsize::new(0));
+        let response_count = Arc::new(AtomicUsize::new(0));
         for _ in 0..250 {
-            let (guess, answered) = (
+            let (guess, response_count) = (
                 guess.try_clone().expect("the body is text"),
-                answered.clone(),
+                response_count.clone(),
             );
             runtime.spawn(async move {
                 while let Some(again) = guess.try_clone() {
                     let response = again.send().await;
-                    answered.fetch_add(usize::from(response.is_ok()), Relaxed);
+                    response_count.fetch_add(usize::from(response.is_ok()), Relaxed);
                 }
             });
         }
         wait_for("more guesses than pass at once", DEADLINE, || {
-            let count = answered.load(Relaxed);
+            let count = response_count.load(Relaxed);
             holds(count >= 64, count)
         });
         // Its own threads, so that it does not wait for the flood's client.

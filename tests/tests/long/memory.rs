@@ -5,7 +5,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{BROKERS, Cluster, LEAST_BUDGETS_MIB, Options};
 use chronik_tests::figures::{peak_memory_mib, report};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::ledger::Production;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
@@ -106,12 +106,12 @@ fn start(name: &str, options: Options, topic_configs: Value) -> Cluster {
 }
 
 /// The producers have 320 MB in flight, which is more than any budget.
-fn bulk_load(cluster: &Cluster, records_max: u64) -> Production {
+fn bulk_load(cluster: &Cluster, records_max: u64) -> RunningProducer {
     let arguments = format!(
         "-partitions {PARTITIONS} -size 10000 -producers 8 -in-flight 4000 -records {records_max} -until-told \
          -timeout 590s"
     );
-    Production::start(cluster, "bulk", &words(&arguments))
+    RunningProducer::start(cluster, "bulk", &words(&arguments))
 }
 
 fn read_at_once(cluster: &Cluster) {

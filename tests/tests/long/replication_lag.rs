@@ -14,7 +14,7 @@ const GOAL_MS: f64 = 100.0;
 const METRIC: &str = "chronik_broker_replication_seconds_bucket{le=\"";
 
 /// Histogram of the followers' response times over all brokers: cumulative counts by upper bound in milliseconds.
-fn answers(cluster: &Cluster) -> BTreeMap<u64, u64> {
+fn response_times(cluster: &Cluster) -> BTreeMap<u64, u64> {
     let mut all = BTreeMap::new();
     for broker in BROKERS {
         let http = cluster.service(broker).http.clone();
@@ -74,9 +74,9 @@ fn followers_are_hardly_behind_at_half_of_the_peak_rate() {
     let peak = run("peak", 500_000, 0);
     let peak_rate = peak.acked as f64 / peak.seconds;
     let half = (peak_rate / 2.0) as u64;
-    let before = answers(&cluster);
+    let before = response_times(&cluster);
     let produced = run("half", half * 15, half);
-    let (p99, count) = p99_ms(&before, &answers(&cluster));
+    let (p99, count) = p99_ms(&before, &response_times(&cluster));
     report(&format!(
         "peak {peak_rate:.0} records/s of 1 KiB; at half of it ({:.0} records/s) 99 % of {count} appends were on a \
          follower's disk within {p99} ms",

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options, STOP_GOAL_SECONDS};
-use chronik_tests::figures::{Spread, report, watch};
+use chronik_tests::figures::{DurationSummary, report, watch};
 use chronik_tests::history::AgedLogs;
-use chronik_tests::keyed::Cleanup;
-use chronik_tests::ledger::Production;
+use chronik_tests::keyed::CleanupPolicy;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for};
 use reqwest::Method;
@@ -57,11 +57,11 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
     let mut cluster = Cluster::start_with("rolling", options);
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
-    rest.create_topic("rolled", 12, 3, Cleanup::Never.configs());
+    rest.create_topic("rolled", 12, 3, CleanupPolicy::Never.configs());
     rest.wait_until_healthy("rolled", DEADLINE);
     let arguments = ["-partitions", "12", "-records", "5000000", "-until-told"];
     let arguments = [&arguments[..], &["-rate", "10000", "-timeout", "590s"]].concat();
-    let production = Production::start(&cluster, "rolled", &arguments);
+    let production = RunningProducer::start(&cluster, "rolled", &arguments);
     production.wait_until_acked(50_000, PRODUCE_DEADLINE);
 
     let stops: Vec<Duration> = BROKERS
@@ -78,7 +78,7 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
     production.wait_until_acked(RECORDS, PRODUCE_DEADLINE);
     let produced = production.finish(PRODUCE_DEADLINE);
     let verdict = produced.verify(&cluster);
-    let stops = Spread::of(stops);
+    let stops = DurationSummary::of(stops);
     report(&format!(
         "{} records through a rolling restart of 4 brokers (orderly stops: {stops}) and a move of all \
          partitions ({:.1} s): {verdict}",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_tests::scale::{Goals, Plan, run};
+use chronik_tests::scale::{Plan, StepLimits, run};
 
 #[test]
 fn ten_thousand_partitions_rest_fail_over_and_restart() {
@@ -13,7 +13,7 @@ fn ten_thousand_partitions_rest_fail_over_and_restart() {
             partitions_per_topic: 100,
             rest_after_ms: 5000,
             idle_window: Duration::from_secs(20),
-            goals: Goals {
+            goals: StepLimits {
                 created: Duration::from_secs(60),
                 idle_cpu: 0.10,
                 memory_kib_per_replica: 64.0,

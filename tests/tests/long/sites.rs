@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use chronik_tests::checker::fleet::{Fleet, Shape};
 use chronik_tests::checker::network::{Effect, Rule};
-use chronik_tests::figures::{Spread, report, watch};
-use chronik_tests::ledger::{Production, verify};
+use chronik_tests::figures::{DurationSummary, report, watch};
+use chronik_tests::ledger::{RunningProducer, verify};
 use chronik_tests::probe::{self, Ack, now};
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{kcat, run_ok, words};
 use chronik_tests::wait::{holds, measure_over, wait_for};
 use reqwest::Method;
@@ -24,8 +24,8 @@ const LOSS: usize = 1;
 
 /// A cluster of three sites, with a probe of each partition and a verified producer.
 struct Sites {
-    probe: Talking,
-    production: Production,
+    probe: InteractiveProcess,
+    production: RunningProducer,
     bootstrap: String,
     fleet: Fleet,
     folder: TempDir,
@@ -79,7 +79,7 @@ impl Sites {
         );
         Self {
             probe: probe::start_at(&bootstrap, folder.path(), "probed", PARTITIONS),
-            production: Production::start_at(
+            production: RunningProducer::start_at(
                 &bootstrap,
                 folder.path(),
                 "verified",
@@ -185,7 +185,7 @@ fn writes_continue_when_a_host_vanishes() {
             sites.fleet.network().lift(LOSS);
             pause
         };
-        let spread = Spread::of((0..3).map(round).collect());
+        let spread = DurationSummary::of((0..3).map(round).collect());
         report(&format!(
             "longest write after {what} vanished, 3 rounds: {spread}"
         ));

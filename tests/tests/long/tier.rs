@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{cpu_time, median, report, watch};
-use chronik_tests::ledger::{Produced, produce};
+use chronik_tests::ledger::{ProducerResult, produce};
 use chronik_tests::operator::Operator;
 use chronik_tests::probe::{self, latencies, now, p99};
 use chronik_tests::s3::{self, S3Server};
@@ -245,7 +245,7 @@ impl Bench {
     }
 
     /// `rate` is in records per second, or 0 for as many as possible.
-    fn write(&self, topic: &str, records: u64, rate: u64) -> Produced {
+    fn write(&self, topic: &str, records: u64, rate: u64) -> ProducerResult {
         let arguments = format!(
             "-partitions 1 -size {RECORD_BYTES} -records {records} -rate {rate} -timeout 290s"
         );

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use chronik_tests::certificates::{Authority, Pair};
+use chronik_tests::certificates::{Authority, CertificateAndKey};
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
 use chronik_tests::figures::report;
 use chronik_tests::process::OwnChild;
@@ -39,7 +39,7 @@ impl Jaeger {
     }
 
     /// With `tls`, traces are received only over TLS.
-    fn start_with(tls: Option<Pair>) -> Self {
+    fn start_with(tls: Option<CertificateAndKey>) -> Self {
         let folder = tempfile::tempdir().expect("the temporary folder is writable");
         let (http, grpc, otlp) = (free_address(), free_address(), free_address());
         let mut receiver = json!({"endpoint": otlp});

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::process::{ProcessId, Talking};
+use chronik_tests::process::{InteractiveProcess, ProcessId};
 use chronik_tests::tools::kafka_tool;
 use chronik_tests::transactions::expect_committed;
 use serde_json::json;
@@ -12,7 +12,7 @@ use serde_json::json;
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Starts Kafka's own program that copies a partition in transactions, and aborts a third of them.
-fn copier(cluster: &Cluster, partition: u32) -> Talking {
+fn copier(cluster: &Cluster, partition: u32) -> InteractiveProcess {
     let (bootstrap, partition) = (cluster.bootstrap(), partition.to_string());
     let id = format!("copier-{partition}");
     let class = "org.apache.kafka.tools.TransactionalMessageCopier";
@@ -22,7 +22,7 @@ fn copier(cluster: &Cluster, partition: u32) -> Talking {
         .args(["--output-topic", "copy", "--transaction-size", "20"])
         .args(["--consumer-group", &id, "--transactional-id", &id])
         .args(["--enable-random-aborts", "--use-group-metadata"]);
-    Talking::spawn(&id, &mut command, &cluster.file(&format!("{id}.log")))
+    InteractiveProcess::spawn(&id, &mut command, &cluster.file(&format!("{id}.log")))
 }
 
 #[test]

@@ -64,7 +64,7 @@ async fn service() -> TransactionsService {
     TransactionsService::new(Arc::new(transactions), groups)
 }
 
-async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> T {
+async fn response_of<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> T {
     within(call).await.unwrap().into_inner()
 }
 
@@ -101,12 +101,12 @@ fn add(verify_only: bool, partitions: Vec<i32>) -> Request<v1::AddPartitionsRequ
 async fn a_transaction_goes_through_the_service() {
     let began_ms = now_ms();
     let service = service().await;
-    let producer = answer(service.init_producer(init(TRANSACTIONS, now_ms()))).await;
+    let producer = response_of(service.init_producer(init(TRANSACTIONS, now_ms()))).await;
     assert_eq!((producer.producer_id, producer.producer_epoch), (7, 0));
     assert!(producer.error() == E::None && producer.clock_ms >= began_ms);
-    let added = answer(service.add_partitions(add(false, vec![0, 1]))).await;
+    let added = response_of(service.add_partitions(add(false, vec![0, 1]))).await;
     assert_eq!((added.error(), added.missing.len()), (E::None, 0));
-    let checked = answer(service.add_partitions(add(true, vec![1, 2]))).await;
+    let checked = response_of(service.add_partitions(add(true, vec![1, 2]))).await;
     assert_eq!(checked.missing[0].partitions, vec![2]);
 
     let end = v1::EndTransactionRequest {
@@ -119,14 +119,14 @@ async fn a_transaction_goes_through_the_service() {
         transaction_version: 2,
         new_producer_id: -1,
     };
-    let ended = answer(service.end_transaction(Request::new(end))).await;
+    let ended = response_of(service.end_transaction(Request::new(end))).await;
     assert_eq!((ended.error(), ended.producer_epoch), (E::None, 1));
 
     let describe = v1::DescribeTransactionsRequest {
         raft_group_id: TRANSACTIONS,
         transactional_ids: vec!["a".to_owned(), "b".to_owned(), String::new()],
     };
-    let described = answer(service.describe_transactions(Request::new(describe))).await;
+    let described = response_of(service.describe_transactions(Request::new(describe))).await;
     let [known, unknown, invalid] = &described.transactions[..] else {
         panic!("{described:?}");
     };
@@ -137,7 +137,7 @@ async fn a_transaction_goes_through_the_service() {
         (E::UnknownId, E::InvalidRequest)
     );
     let list = service.list_transactions(Request::new(v1::ListTransactionsRequest {}));
-    let listed = answer(list).await;
+    let listed = response_of(list).await;
     assert_eq!((listed.error(), listed.transactions.len()), (E::None, 1));
     assert_eq!(listed.transactions[0].transactional_id, "a");
 }
@@ -152,12 +152,12 @@ async fn late_requests_and_those_for_other_brokers_do_nothing() {
         (FOLLOWED, now_ms(), E::NotCoordinator),
         (99, now_ms(), E::NotCoordinator),
     ] {
-        let refused = answer(service.init_producer(init(partition, arrived_ms))).await;
+        let refused = response_of(service.init_producer(init(partition, arrived_ms))).await;
         assert_eq!((refused.error(), refused.producer_id), (expected, -1));
         assert!(refused.clock_ms > 0);
     }
     let list = service.list_transactions(Request::new(v1::ListTransactionsRequest {}));
-    assert_eq!(answer(list).await.transactions, vec![]);
+    assert_eq!(response_of(list).await.transactions, vec![]);
 }
 
 #[tokio::test]
@@ -177,18 +177,18 @@ async fn offsets_of_a_transaction_need_its_confirmation() {
         producer_epoch: 0,
         ..Default::default()
     };
-    let unconfirmed = answer(service.commit_offsets(Request::new(request.clone()))).await;
+    let unconfirmed = response_of(service.commit_offsets(Request::new(request.clone()))).await;
     let error = |response: &v1::CommitTransactionOffsetsResponse| response.results[0].error();
     assert_eq!(error(&unconfirmed), v1::GroupError::TransactionUnconfirmed);
     request.confirmation = Some(v1::TransactionConfirmation {
         last_marker: Some(unconfirmed.last_marker),
     });
-    let committed = answer(service.commit_offsets(Request::new(request.clone()))).await;
+    let committed = response_of(service.commit_offsets(Request::new(request.clone()))).await;
     assert_eq!(error(&committed), v1::GroupError::None);
     request.producer_epoch = -1;
-    let invalid = answer(service.commit_offsets(Request::new(request.clone()))).await;
+    let invalid = response_of(service.commit_offsets(Request::new(request.clone()))).await;
     assert_eq!(error(&invalid), v1::GroupError::InvalidProducerEpoch);
     request.arrived_ms = 0;
-    let late = answer(service.commit_offsets(Request::new(request))).await;
+    let late = response_of(service.commit_offsets(Request::new(request))).await;
     assert_eq!((late.error(), late.results.len()), (E::Late, 0));
 }

@@ -306,9 +306,9 @@ mod tests {
     #[test]
     fn nothing_is_copied_from_a_flaw_on() {
         use MirrorFailure::{Broken, OldFormat, TooManyTransactions, Truncated};
-        let with = |place: usize, byte| {
+        let with = |position: usize, byte| {
             let mut second = at(11, value("b"));
-            second[place] = byte;
+            second[position] = byte;
             check(&[at(10, value("a")), second, at(12, value("c"))].concat())
         };
         assert_eq!(with(HEADER_SIZE + 6, b'?'), (vec![10], Some(Broken)));

@@ -212,7 +212,7 @@ impl DataFolder {
 mod tests {
     use super::*;
 
-    fn answer_of(storage_id: Uuid) -> v1::PeerHello {
+    fn hello_from(storage_id: Uuid) -> v1::PeerHello {
         v1::PeerHello {
             broker_id: 2,
             folder: Some(v1::FolderHello {
@@ -233,9 +233,9 @@ mod tests {
             // A copy may have run before the empty folder.
             (Some(empty), 2, real),
         ] {
-            let (folder, response) = (DataFolder::default(), answer_of(real));
+            let (folder, response) = (DataFolder::default(), hello_from(real));
             if let Some(successor) = successor {
-                folder.record_peer_hello(&answer_of(successor));
+                folder.record_peer_hello(&hello_from(successor));
             }
             assert!(folder.declare_peer_stale(&response, count));
             assert!(!folder.declare_peer_stale(&response, count));

@@ -62,13 +62,13 @@ fn vote(term: u64, broker: BrokerId) -> Vote {
 }
 
 /// A session, and the end of its append that waits for a response.
-type Unanswered = (Arc<dyn InboundSession>, Option<LogId>);
+type PendingAppend = (Arc<dyn InboundSession>, Option<LogId>);
 
 /// Answers every append with a match.
 struct FakeReplica {
     id: ReplicaId,
     /// The appends that it has not answered. `None`: it responds at once.
-    held: Option<Mutex<VecDeque<Unanswered>>>,
+    held: Option<Mutex<VecDeque<PendingAppend>>>,
     /// The thread that handled each append.
     received: Mutex<Vec<std::thread::ThreadId>>,
     /// The followers that it was asked to contact.
@@ -95,7 +95,7 @@ impl FakeReplica {
         }
     }
 
-    /// It answers an append only when `answer_oldest` is called.
+    /// It answers an append only when `respond_to_oldest` is called.
     fn holding(id: ReplicaId) -> FakeReplica {
         FakeReplica {
             held: Some(Mutex::default()),
@@ -103,7 +103,7 @@ impl FakeReplica {
         }
     }
 
-    fn answer_oldest(&self) {
+    fn respond_to_oldest(&self) {
         let (session, last) = self.held.as_ref().unwrap().lock().pop_front().unwrap();
         session.respond(AppendResponse::Matched(last), false);
     }

@@ -39,7 +39,7 @@ struct Routes {
     loses_heartbeats: bool,
     sessions_outlast_cuts: bool,
     lines: HashMap<BrokerId, Arc<Line>>,
-    append_answers: Arc<RwLock<()>>,
+    append_responses: Arc<RwLock<()>>,
     /// Notified when a replica may have become reachable.
     connected: Arc<Notify>,
 }
@@ -130,8 +130,8 @@ impl Router {
     }
 
     /// Responses to appends are delayed while this is locked for writing.
-    pub fn append_answers(&self) -> Arc<RwLock<()>> {
-        self.0.lock().append_answers.clone()
+    pub fn append_responses(&self) -> Arc<RwLock<()>> {
+        self.0.lock().append_responses.clone()
     }
 
     pub fn line_to(&self, broker: BrokerId) -> Arc<Line> {
@@ -167,7 +167,7 @@ pub(super) struct Port {
 struct Outbound {
     appends: mpsc::UnboundedSender<(PartitionAppendRequest, Option<PoolReservation>)>,
     outcomes: mpsc::UnboundedReceiver<Outcome>,
-    unanswered: usize,
+    pending_count: usize,
     line: Arc<Line>,
     throttled: Option<BoxFuture<'static, ()>>,
     _counted: Arc<()>,
@@ -188,7 +188,7 @@ impl Outbound {
         let session = Outbound {
             appends,
             outcomes,
-            unanswered: 0,
+            pending_count: 0,
             line: line.clone(),
             throttled: None,
             _counted: line.sessions.clone(),
@@ -209,7 +209,7 @@ impl Outbound {
                     () = deliver.closed() => return,
                     Some(outcome) = responses.recv() => outcome,
                 };
-                drop(router.append_answers().read().await);
+                drop(router.append_responses().read().await);
                 // The response crosses the network as well.
                 let _ = deliver.send(router.pass(from, to).await.and(outcome));
             }
@@ -284,7 +284,7 @@ impl OutboundSession for Outbound {
     }
 
     fn send(&mut self, request: PartitionAppendRequest, memory: Option<PoolReservation>) {
-        self.unanswered += 1;
+        self.pending_count += 1;
         self.line.sent.lock().push(request.entries.len());
         // If the session has failed, its error is on the way.
         let _ = self.appends.send((request, memory));
@@ -292,12 +292,12 @@ impl OutboundSession for Outbound {
 
     fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
         let outcome = ready!(self.outcomes.poll_recv(context));
-        self.unanswered = self.unanswered.saturating_sub(1);
+        self.pending_count = self.pending_count.saturating_sub(1);
         Poll::Ready(outcome.unwrap_or_else(|| Err(failed("the session has ended"))))
     }
 
     fn is_idle(&self) -> bool {
-        self.unanswered == 0
+        self.pending_count == 0
     }
 
     fn read_memory(&self) -> &MemoryPool {

@@ -168,12 +168,12 @@ async fn a_leader_whose_pings_are_unanswered_does_not_acknowledge_acks_1() {
     let isolated = both_directions(scene.leader, &scene.others);
     scene.cluster.links.cut(&isolated);
     let leader = scene.cluster.replica_of(scene.leader, GROUP);
-    let has_answered = |id: &i32| {
+    let has_responded = |id: &i32| {
         (leader.engine().network())
             .responsive_since(BrokerId(*id), lease)
             .is_some()
     };
-    until("the lease ends", || !scene.others.iter().any(has_answered)).await;
+    until("the lease ends", || !scene.others.iter().any(has_responded)).await;
     let mut request = produce(1, 1, GROUP, batches::value("lost"));
     request.timeout_ms = 1_000;
     let mut client = scene.cluster.client(scene.leader).await;

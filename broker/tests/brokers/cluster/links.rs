@@ -32,7 +32,7 @@ pub struct Links {
     cut: Arc<watch::Sender<BTreeSet<Direction>>>,
     refused: Arc<watch::Sender<BTreeSet<Direction>>>,
     brokers: Arc<Mutex<BTreeMap<SocketAddr, i32>>>,
-    answer_delay: Arc<Mutex<Duration>>,
+    response_delay: Arc<Mutex<Duration>>,
     sent: Arc<Mutex<Sent>>,
 }
 
@@ -72,8 +72,8 @@ impl Links {
     }
 
     /// From now on, votes, heartbeats and appends take this long to be answered, as by busy brokers. Pings do not.
-    pub fn delay_answers(&self, delay: Duration) {
-        *self.answer_delay.lock() = delay;
+    pub fn delay_responses(&self, delay: Duration) {
+        *self.response_delay.lock() = delay;
     }
 
     pub fn sent(&self) -> Sent {
@@ -94,7 +94,7 @@ impl Links {
     /// Holds back the responses among `frames`, and keeps their order.
     fn slow(&self, frames: InboundFrames) -> InboundFrames {
         let held: VecDeque<(Instant, v1::PeerMessage)> = VecDeque::new();
-        let state = (frames, held, self.answer_delay.clone());
+        let state = (frames, held, self.response_delay.clone());
         let slowed = unfold(state, |(mut frames, mut held, delay)| async move {
             let due = held.front().map(|(due, _)| *due);
             let frame = tokio::select! {
@@ -106,7 +106,7 @@ impl Links {
                 frame = frames.next() => frame?.map(|mut frame| {
                     let delay = *delay.lock();
                     let is_slow = !delay.is_zero() || !held.is_empty();
-                    let responses = frame.messages.extract_if(.., |one| is_slow && is_answer(one));
+                    let responses = frame.messages.extract_if(.., |one| is_slow && is_response(one));
                     held.extend(responses.map(|response| (Instant::now() + delay, response)));
                     frame
                 }),
@@ -132,7 +132,7 @@ impl Links {
     }
 }
 
-fn is_answer(message: &v1::PeerMessage) -> bool {
+fn is_response(message: &v1::PeerMessage) -> bool {
     matches!(
         message.message,
         Some(Message::Answer(_) | Message::AppendAnswer(_) | Message::SessionError(_))

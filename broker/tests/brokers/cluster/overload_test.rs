@@ -104,7 +104,7 @@ async fn a_busy_broker_sends_heartbeats_and_a_stuck_one_does_not() {
 async fn slow_votes_and_appends_elect_leaders_for_idle_partitions() {
     let (mut cluster, controller) = Cluster::start().await;
     controller.keep_leaders();
-    cluster.links.delay_answers(SLOW);
+    cluster.links.delay_responses(SLOW);
     create_topic(&controller, PARTITIONS as usize).await;
     cluster.until_replicas_run(1).await;
     let campaigns = cluster.campaigns();
@@ -115,7 +115,7 @@ async fn slow_votes_and_appends_elect_leaders_for_idle_partitions() {
     until_others_lead(&controller, 1).await;
     let campaigns = cluster.campaigns() - before;
     assert!(campaigns <= 2 * PARTITIONS, "{campaigns} campaigns");
-    cluster.links.delay_answers(Duration::ZERO);
+    cluster.links.delay_responses(Duration::ZERO);
     for group in 1..=PARTITIONS {
         cluster.produce(group, "one").await;
     }
@@ -131,7 +131,7 @@ async fn slow_votes_and_appends_elect_leaders_for_partitions_in_use() {
     for group in 1..=PARTITIONS {
         cluster.produce(group, "one").await;
     }
-    cluster.links.delay_answers(SLOW);
+    cluster.links.delay_responses(SLOW);
     let address = cluster.kill(1);
     let before = cluster.campaigns();
     until_others_lead(&controller, 1).await;
@@ -143,7 +143,7 @@ async fn slow_votes_and_appends_elect_leaders_for_partitions_in_use() {
     cluster.start_broker(1, Some(address));
     all_in_sync(&controller, "the restarted broker is in sync").await;
     preferred_leaders(&controller).await;
-    cluster.links.delay_answers(Duration::ZERO);
+    cluster.links.delay_responses(Duration::ZERO);
     cluster.wait_for_quiet().await;
     cluster.end();
 }
@@ -160,7 +160,7 @@ async fn slow_answers_cause_no_refusal_and_no_heartbeat() {
     create_topic(&controller, 1).await;
     cluster.until_replicas_run(1).await;
     let leader = cluster.produce(1, "one").await;
-    cluster.links.delay_answers(SLOW);
+    cluster.links.delay_responses(SLOW);
     let heartbeats = || cluster.total(|raft| raft.rpc(RaftRpcKind::Heartbeat).calls.get());
     let before = heartbeats();
     for _ in 0..3 {
@@ -169,7 +169,7 @@ async fn slow_answers_cause_no_refusal_and_no_heartbeat() {
     }
     assert_eq!(heartbeats(), before);
     cluster.wait_for_quiet().await;
-    cluster.links.delay_answers(Duration::ZERO);
+    cluster.links.delay_responses(Duration::ZERO);
     cluster.produce(1, "three").await;
     cluster.end();
 }

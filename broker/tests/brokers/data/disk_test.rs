@@ -51,7 +51,7 @@ impl OnDisk {
                 kind,
             })
             .await;
-        let partitions = self.stream.answer().await.partitions;
+        let partitions = self.stream.next_response().await.partitions;
         assert!(partitions.iter().all(|one| one.high_watermark == BATCHES));
         (partitions, self.cluster.disk_read_bytes(0) - before)
     }
@@ -179,7 +179,7 @@ async fn a_batch_that_is_larger_than_the_records_before_it_is_reported_if_it_is_
             kind,
         })
         .await;
-    let partitions = broker.stream.answer().await.partitions;
+    let partitions = broker.stream.next_response().await.partitions;
     assert_eq!(base_offsets(&partitions[0]), [BATCHES]);
     assert!((VALUE_BYTES..BATCH_BYTES).contains(&partitions[1].withheld_bytes));
     broker.cluster.stop_all().await;

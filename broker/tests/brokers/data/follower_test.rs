@@ -35,7 +35,7 @@ async fn a_follower_serves_committed_records_and_names_the_leader_for_the_rest()
     // At its end, the follower waits for more records, as a leader does.
     stream.send(from_follower(1)).await;
     cluster.ack(0, value("b")).await;
-    let read = stream.answer().await.partitions.remove(0);
+    let read = stream.next_response().await.partitions.remove(0);
     assert_eq!((base_offsets(&read), read.high_watermark), (vec![1], 2));
 
     // The consumer has already read further, from the leader, than the follower's log reaches.

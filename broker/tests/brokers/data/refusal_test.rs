@@ -33,7 +33,7 @@ async fn with_epoch(
     start.partitions[0].current_leader_epoch = current_leader_epoch;
     let mut stream = fetch_stream(client).await;
     stream.send(request).await;
-    let fetched = stream.answer().await.partitions.remove(0);
+    let fetched = stream.next_response().await.partitions.remove(0);
     [
         (listed.error(), listed.leader),
         (end.error(), end.leader),

@@ -60,15 +60,15 @@ impl Consumer {
         self.stream.send(request).await;
     }
 
-    async fn answer(&mut self) -> Vec<v1::PartitionFetchResult> {
-        let response = self.stream.answer().await;
+    async fn next_response(&mut self) -> Vec<v1::PartitionFetchResult> {
+        let response = self.stream.next_response().await;
         self.session_id = response.session_id;
         response.partitions
     }
 
     async fn poll(&mut self, partitions: &[v1::PartitionFetch]) -> Vec<v1::PartitionFetchResult> {
         self.send(partitions, false).await;
-        self.answer().await
+        self.next_response().await
     }
 
     /// Starts a long poll, and returns once the broker has it: a later request on the stream has been answered.
@@ -79,7 +79,7 @@ impl Consumer {
             kind: None,
         };
         self.stream.send(empty).await;
-        assert_eq!(self.stream.answer().await.request_id, 2);
+        assert_eq!(self.stream.next_response().await.request_id, 2);
     }
 }
 
@@ -105,7 +105,7 @@ async fn a_session_is_woken_by_each_kind_of_news_and_names_nothing_else() {
 
     consumer.wait(&[]).await;
     cluster.ack(0, value("a")).await;
-    assert_eq!(named(&consumer.answer().await), [(GROUP, vec![0])]);
+    assert_eq!(named(&consumer.next_response().await), [(GROUP, vec![0])]);
     // On another stream, and again until the client moves on.
     consumer.stream = fetch_stream(&mut client).await;
     assert_eq!(named(&consumer.poll(&[]).await), [(GROUP, vec![0])]);
@@ -120,11 +120,11 @@ async fn a_session_is_woken_by_each_kind_of_news_and_names_nothing_else() {
 
     consumer.wait(&[]).await;
     consumer.stream.send(finish(1)).await;
-    assert!(consumer.answer().await.is_empty());
+    assert!(consumer.next_response().await.is_empty());
 
     consumer.wait(&[]).await;
     replicas.remove(RaftGroupId(GROUP));
-    let removed = consumer.answer().await;
+    let removed = consumer.next_response().await;
     assert_eq!(named(&removed), [(GROUP, vec![])]);
     assert_eq!(removed[0].error(), PartitionError::UnknownPartition);
 
@@ -132,14 +132,14 @@ async fn a_session_is_woken_by_each_kind_of_news_and_names_nothing_else() {
     assert_eq!(consumer.poll(&[]).await[0].error(), PartitionError::None);
     consumer.wait(&[]).await;
     other[0].shutdown().await;
-    let stopped = consumer.answer().await;
+    let stopped = consumer.next_response().await;
     assert_eq!(named(&stopped), [(OTHER_GROUP, vec![])]);
     assert_eq!(stopped[0].error(), PartitionError::NotLeader);
 
     // An unknown session does not wait.
     consumer.session_id = Bytes::from_static(&[0; 16]);
     consumer.send(&[ask(GROUP, 1)], true).await;
-    assert!(consumer.answer().await.is_empty() && consumer.session_id.is_empty());
+    assert!(consumer.next_response().await.is_empty() && consumer.session_id.is_empty());
     cluster.stop_all().await;
 }
 
@@ -159,7 +159,7 @@ async fn records_that_had_no_room_come_with_the_next_fetch_of_a_session() {
     let first = consumer.poll(&[ask(GROUP, 0), ask(OTHER_GROUP, 0)]).await;
     assert_eq!(named(&first), [(GROUP, vec![0]), (OTHER_GROUP, vec![])]);
     consumer.send(&[ask(GROUP, 1)], true).await;
-    let second = consumer.answer().await;
+    let second = consumer.next_response().await;
     assert_eq!(named(&second), [(GROUP, vec![]), (OTHER_GROUP, vec![0])]);
     cluster.stop_all().await;
 }
@@ -198,7 +198,7 @@ async fn the_end_of_a_transaction_wakes_a_session_that_reads_committed_records()
     let markers = vec![marker];
     let request = v1::WriteMarkersRequest { markers };
     client.write_markers(request).await.unwrap();
-    let committed = consumer.answer().await;
+    let committed = consumer.next_response().await;
     assert_eq!(committed[0].last_stable_offset, 3);
     assert_eq!(base_offsets(&committed[0])[0], 0);
     cluster.stop_all().await;

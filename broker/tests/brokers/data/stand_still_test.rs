@@ -50,7 +50,7 @@ async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
     }
     sending.await.unwrap();
     for _ in 0..2 * STOPPED {
-        let error = to_stopped.answer().await.partitions[0].error();
+        let error = to_stopped.next_response().await.partitions[0].error();
         // On a busy machine a leader may be replaced.
         let expected = [
             PartitionError::TimedOut,

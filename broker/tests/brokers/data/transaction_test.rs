@@ -101,7 +101,7 @@ async fn a_transaction_is_written_ended_and_read() {
     assert_eq!(errors.collect::<Vec<_>>(), expected);
     assert_eq!(described(&mut client).await, (1, 3, -1));
 
-    let read = consumer.answer().await.partitions.remove(0);
+    let read = consumer.next_response().await.partitions.remove(0);
     assert_eq!(base_offsets(&read), [0, 2, 3]);
     assert_eq!((read.high_watermark, read.last_stable_offset), (4, 4));
     let aborted = v1::AbortedTransaction {

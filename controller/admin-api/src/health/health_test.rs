@@ -32,7 +32,7 @@ fn check(change: impl FnOnce(&mut ClusterImage), expected: &[(ProblemKind, usize
 }
 
 /// The image shows a healthy partition on three brokers, led by the first.
-fn check_answers(responses: [Result<Option<BrokerHealthReport>, String>; 3], expected: &[&str]) {
+fn check_responses(responses: [Result<Option<BrokerHealthReport>, String>; 3], expected: &[&str]) {
     let mut image = image(3, &[&[1, 2, 3]]);
     broker_mut(&mut image, 3).rpc_address = "b3:1".to_owned();
     let survey = BrokerReports::new(
@@ -61,7 +61,7 @@ fn check_reports(change: impl FnOnce(&mut [BrokerHealthReport; 3]), expected: &[
         voters,
     });
     change(&mut reports);
-    check_answers(reports.map(|report| Ok(Some(report))), expected);
+    check_responses(reports.map(|report| Ok(Some(report))), expected);
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn damage_and_failed_connections_are_named() {
 
 #[test]
 fn an_old_broker_is_no_problem_and_an_unreachable_one_is_named_once() {
-    check_answers(
+    check_responses(
         [Ok(None), Ok(Some(BrokerHealthReport::default())), Ok(None)],
         &[],
     );
@@ -151,7 +151,7 @@ fn an_old_broker_is_no_problem_and_an_unreachable_one_is_named_once() {
         ..BrokerHealthReport::default()
     };
     let named = "brokers that this controller cannot reach: broker 3 at b3:1 (refused)";
-    check_answers(
+    check_responses(
         [Ok(None), Ok(Some(peer)), Err("refused".to_owned())],
         &[named],
     );

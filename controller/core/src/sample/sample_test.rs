@@ -27,7 +27,7 @@ fn cluster() -> ClusterImage {
 }
 
 /// Both partitions end at `end`, and a record has 10 bytes.
-fn answers(end: u32, groups: &[(&str, &[i64])]) -> Vec<SampledBroker> {
+fn broker_samples(end: u32, groups: &[(&str, &[i64])]) -> Vec<SampledBroker> {
     let response = |broker: i32| {
         let log = |(raft_group_id, leader)| v1::SampledLog {
             raft_group_id,
@@ -148,7 +148,7 @@ fn scraped(view: &SampleView, max: usize) -> String {
 
 #[test]
 fn disk_use_and_placement_count_all_files_and_a_topic_s_size_only_its_records() {
-    let mut responses = answers(10, &[]);
+    let mut responses = broker_samples(10, &[]);
     // Broker 2 is of an earlier release.
     for log in &mut responses[0].sample.logs {
         log.disk_bytes = Some(131);
@@ -165,7 +165,7 @@ fn disk_use_and_placement_count_all_files_and_a_topic_s_size_only_its_records() 
 #[test]
 fn lag_is_never_negative_and_unknown_without_a_leader() {
     let all = || {
-        answers(
+        broker_samples(
             10,
             &[
                 ("a", &[4, 12]),
@@ -209,7 +209,7 @@ fn lag_is_never_negative_and_unknown_without_a_leader() {
 
 #[test]
 fn an_owned_partition_without_a_commit_lags_by_its_whole_log() {
-    let mut all = answers(10, &[("a", &[10]), ("b", &[])]);
+    let mut all = broker_samples(10, &[("a", &[10]), ("b", &[])]);
     all[1].sample.logs[1].start_offset = 3;
     for group in &mut all[0].sample.coordinators[0].groups {
         group.topics[0].uncommitted = vec![1];
@@ -226,7 +226,7 @@ fn an_owned_partition_without_a_commit_lags_by_its_whole_log() {
 
 #[test]
 fn a_partition_that_a_share_group_has_not_fetched_from_makes_its_lag_incomplete() {
-    let mut all = answers(10, &[("a", &[4])]);
+    let mut all = broker_samples(10, &[("a", &[4])]);
     let group = &mut all[0].sample.coordinators[0].groups[0];
     group.group_type = "share".to_owned();
     group.topics[0].uncommitted = vec![1];
@@ -246,8 +246,11 @@ fn an_incomplete_lag_is_marked() {
         )
     };
     // Group `a` is only ahead because its offsets are read after the log's end.
-    let view = first(answers(10, &[("a", &[12]), ("b", &[900]), ("c", &[0, 0])]));
-    let later = || answers(20, &[("a", &[22]), ("b", &[900]), ("c", &[0, 0])]);
+    let view = first(broker_samples(
+        10,
+        &[("a", &[12]), ("b", &[900]), ("c", &[0, 0])],
+    ));
+    let later = || broker_samples(20, &[("a", &[22]), ("b", &[900]), ("c", &[0, 0])]);
     let beyond = next(&view, later());
     assert_eq!(marks(&beyond), [false, true, false]);
     assert!(beyond.sample.is_lag_incomplete() && usage(&beyond, &cluster()).lag_incomplete);
@@ -268,7 +271,7 @@ fn an_incomplete_lag_is_marked() {
 
 #[test]
 fn a_tiered_topic_is_marked_and_has_the_size_of_the_bucket_too() {
-    let (view, mut image) = (first(answers(10, &[])), cluster());
+    let (view, mut image) = (first(broker_samples(10, &[])), cluster());
     assert_eq!(usage(&view, &image).total_bytes, Some(200));
     let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
     topic.configs = configs(&[("remote.storage.enable", "true")]);
@@ -284,9 +287,9 @@ fn a_tiered_topic_is_marked_and_has_the_size_of_the_bucket_too() {
 
 #[test]
 fn groups_stay_listed_until_their_new_coordinator_answers() {
-    let view = first(answers(10, &[("a", &[4, 4])]));
+    let view = first(broker_samples(10, &[("a", &[4, 4])]));
     // Broker 2 is still loading, and broker 1 has not noticed the election.
-    let mut replaced = answers(10, &[("a", &[4, 4])]);
+    let mut replaced = broker_samples(10, &[("a", &[4, 4])]);
     replaced[1].sample.logs[2].leader_epoch = Some(2);
     let view = next(&view, replaced);
     let list = groups(&view, &cluster());
@@ -295,13 +298,13 @@ fn groups_stay_listed_until_their_new_coordinator_answers() {
         (false, "Unknown", None)
     );
     assert_eq!(view.sample.lag(), None);
-    let view = next(&view, answers(10, &[]));
+    let view = next(&view, broker_samples(10, &[]));
     assert_eq!((lags(&view), view.sample.lag()), (vec![], Some(0)));
 }
 
 #[test]
 fn a_new_topic_inherits_nothing_from_an_old_one_with_its_name() {
-    let view = first(answers(10, &[("a", &[4, 4])]));
+    let view = first(broker_samples(10, &[("a", &[4, 4])]));
     let (mut topic, mut later) = (topic_mut(&mut cluster()).clone(), ClusterImage::default());
     topic.topic_id = topic_id(3);
     later.put_topic(topic.into());
@@ -320,13 +323,13 @@ fn restarts_resets_and_first_commits_make_no_spikes() {
             view.rates.group_rate("a"),
         ]
     };
-    let view = first(answers(100, &[("a", &[0])]));
+    let view = first(broker_samples(100, &[("a", &[0])]));
     assert_eq!(rates(&view), [None; 3]);
-    let view = next(&view, answers(200, &[("a", &[50])]));
+    let view = next(&view, broker_samples(200, &[("a", &[50])]));
     assert_eq!(rates(&view), [20.0, 20.0, 5.0].map(Some));
-    let view = next(&view, answers(200, &[("a", &[0])]));
+    let view = next(&view, broker_samples(200, &[("a", &[0])]));
     assert_eq!(rates(&view), [Some(0.0); 3]);
-    let mut restarted = answers(300, &[("a", &[0, 300])]);
+    let mut restarted = broker_samples(300, &[("a", &[0, 300])]);
     restarted[1].sample.incarnation_id = vec![1; 16].into();
     let view = next(&view, restarted);
     assert_eq!(rates(&view), [Some(10.0), None, None]);
@@ -340,7 +343,7 @@ fn restarts_resets_and_first_commits_make_no_spikes() {
 fn metrics_keep_the_highest_lags_and_count_the_rest() {
     let long = "x".repeat(2000);
     let text = scraped(
-        &first(answers(
+        &first(broker_samples(
             10,
             &[("a", &[9]), ("b\"\\\n", &[1]), (&long, &[0])],
         )),
@@ -370,7 +373,7 @@ fn history_keeps_an_hour_and_drops_deleted_groups() {
         HistorySubject::Group("a".into()),
     );
     for step in 0..400 {
-        view = next(&view, answers(step / 7, &[("a", &[0])]));
+        view = next(&view, broker_samples(step / 7, &[("a", &[0])]));
         history.record(&view);
     }
     let points = history.read_and_watch_series(&group, None);
@@ -384,7 +387,7 @@ fn history_keeps_an_hour_and_drops_deleted_groups() {
         history.read_and_watch_series(&group, Some(points[357].time_ms)),
         points[358..]
     );
-    history.record(&next(&view, answers(0, &[])));
+    history.record(&next(&view, broker_samples(0, &[])));
     assert_eq!(history.read_and_watch_series(&group, None), []);
     assert_eq!(
         history
@@ -406,7 +409,7 @@ fn history_keeps_an_hour_and_drops_deleted_groups() {
 fn a_full_history_makes_room_for_lagging_and_watched_groups() {
     let ids: Vec<String> = (0..SERIES_MAX).map(|id| id.to_string()).collect();
     let mut all: Vec<(&str, &[i64])> = ids.iter().map(|id| (&**id, &[10][..])).collect();
-    let (mut history, view) = (SampleHistory::default(), first(answers(10, &all)));
+    let (mut history, view) = (SampleHistory::default(), first(broker_samples(10, &all)));
     history.record(&view);
     all.extend([("lagging", &[0][..]), ("idle", &[10])]);
     let mut record = |view: &SampleView| {
@@ -417,9 +420,9 @@ fn a_full_history_makes_room_for_lagging_and_watched_groups() {
                 .len()
         })
     };
-    let view = next(&view, answers(10, &all));
+    let view = next(&view, broker_samples(10, &all));
     assert_eq!(record(&view), [1, 0]);
-    assert_eq!(record(&next(&view, answers(10, &all))), [2, 1]);
+    assert_eq!(record(&next(&view, broker_samples(10, &all))), [2, 1]);
 }
 
 #[test]

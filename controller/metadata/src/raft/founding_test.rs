@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::*;
 use crate::identity::{CONTROLLER_ID_MAX, ControllerNodeId, INCARNATION_END};
 
-fn standing(disk: u128) -> BootstrapState {
+fn unfounded_state(disk: u128) -> BootstrapState {
     BootstrapState {
         identity: ControllerIdentity::for_new_disk(Uuid::from_u128(disk)),
         restored_backup: String::new(),
@@ -16,16 +16,16 @@ fn standing(disk: u128) -> BootstrapState {
 }
 
 fn member(disk: u128, node_id: ControllerNodeId, founders: &[(u64, u128)]) -> BootstrapState {
-    let mut standing = standing(disk);
-    standing.identity.node_id = Some(node_id);
-    standing.identity.founders = founders
+    let mut state = unfounded_state(disk);
+    state.identity.node_id = Some(node_id);
+    state.identity.founders = founders
         .iter()
         .map(|(controller_id, disk)| FoundingMember {
             controller_id: *controller_id,
             disk_id: Uuid::from_u128(*disk),
         })
         .collect();
-    standing
+    state
 }
 
 fn conflict_of(decision: BootstrapDecision) -> String {
@@ -57,14 +57,15 @@ fn a_node_id_contains_the_controller_id_and_incarnation() {
 
 #[test]
 fn a_group_is_founded_once_all_controllers_report_empty_disks() {
-    let mut responses = BTreeMap::from([(2, standing(2))]);
-    let missing = decide_bootstrap(1, &standing(1), &responses);
+    let mut responses = BTreeMap::from([(2, unfounded_state(2))]);
+    let missing = decide_bootstrap(1, &unfounded_state(1), &responses);
     assert_eq!(
         missing,
         BootstrapDecision::Wait(BootstrapBlocker::MissingPeers(vec![3]))
     );
-    responses.insert(3, standing(3));
-    let BootstrapDecision::FoundGroup(founders) = decide_bootstrap(1, &standing(1), &responses)
+    responses.insert(3, unfounded_state(3));
+    let BootstrapDecision::FoundGroup(founders) =
+        decide_bootstrap(1, &unfounded_state(1), &responses)
     else {
         panic!("all are there");
     };
@@ -82,16 +83,22 @@ fn a_founding_disk_founds_and_another_disk_joins_as_a_new_member() {
     let mut responses = BTreeMap::from([(1, member(1, ControllerNodeId::founder(1), &founders))]);
     let ours = responses[&1].identity.founders.clone();
     let replace = BootstrapDecision::JoinAsNewMember(ours.clone());
-    assert_eq!(decide_bootstrap(2, &standing(22), &responses), replace);
+    assert_eq!(
+        decide_bootstrap(2, &unfounded_state(22), &responses),
+        replace
+    );
     // Controller 3 may belong to another group, so it has to answer too.
     let missing = BootstrapDecision::Wait(BootstrapBlocker::MissingPeers(vec![3]));
-    assert_eq!(decide_bootstrap(2, &standing(2), &responses), missing);
+    assert_eq!(
+        decide_bootstrap(2, &unfounded_state(2), &responses),
+        missing
+    );
     let mut with_third = |third: BootstrapState| {
         responses.insert(3, third);
-        decide_bootstrap(2, &standing(2), &responses)
+        decide_bootstrap(2, &unfounded_state(2), &responses)
     };
     let found = BootstrapDecision::FoundGroup(ours);
-    assert_eq!(with_third(standing(3)), found);
+    assert_eq!(with_third(unfounded_state(3)), found);
     let let_in = member(33, ControllerNodeId::new(3, 9).unwrap(), &founders);
     assert_eq!(with_third(let_in), found);
     let others = member(3, ControllerNodeId::founder(3), &[(1, 1), (2, 20), (3, 3)]);
@@ -102,28 +109,28 @@ fn a_founding_disk_founds_and_another_disk_joins_as_a_new_member() {
     // A group that was founded before founders were recorded.
     let old = BTreeMap::from([(1, member(1, ControllerNodeId::founder(1), &[]))]);
     assert_eq!(
-        decide_bootstrap(2, &standing(2), &old),
+        decide_bootstrap(2, &unfounded_state(2), &old),
         BootstrapDecision::JoinAsNewMember(Vec::new())
     );
 }
 
 #[test]
 fn contradicting_answers_are_a_conflict() {
-    let mut other = standing(2);
+    let mut other = unfounded_state(2);
     other.configured_ids = [1, 2, 4].into();
     let why = conflict_of(decide_bootstrap(
         1,
-        &standing(1),
+        &unfounded_state(1),
         &BTreeMap::from([(2, other)]),
     ));
     assert!(
         why.contains("controller 2 has controllers {1, 2, 4}"),
         "{why}"
     );
-    let mut restored = standing(2);
+    let mut restored = unfounded_state(2);
     restored.restored_backup = "b".to_owned();
     let responses = BTreeMap::from([(2, restored.clone())]);
-    let why = conflict_of(decide_bootstrap(1, &standing(1), &responses));
+    let why = conflict_of(decide_bootstrap(1, &unfounded_state(1), &responses));
     assert!(
         why.contains("from nothing, controller 2 from backup b"),
         "{why}"
@@ -135,11 +142,11 @@ fn contradicting_answers_are_a_conflict() {
 
 /// A controller of the model: its disk, and the responses it has collected since its process started.
 struct Node {
-    standing: BootstrapState,
-    answers: BTreeMap<u64, BootstrapState>,
+    state: BootstrapState,
+    responses: BTreeMap<u64, BootstrapState>,
 }
 
-/// Answers may be arbitrarily old, processes may restart and disks may be lost at any moment.
+/// Responses may be arbitrarily old, processes may restart and disks may be lost at any moment.
 /// A commit is a majority of founders' disks. While fewer than a majority of disks are lost,
 /// any two commits share a disk, so every later leader has seen what was committed.
 #[test]
@@ -152,11 +159,11 @@ fn any_two_commits_share_a_disk() {
         let mut next_disk = 100_u128;
         let mut fresh = || {
             next_disk += 1;
-            let mut fresh = standing(next_disk);
+            let mut fresh = unfounded_state(next_disk);
             fresh.configured_ids = group.clone();
             Node {
-                standing: fresh,
-                answers: BTreeMap::new(),
+                state: fresh,
+                responses: BTreeMap::new(),
             }
         };
         let mut nodes: BTreeMap<u64, Node> = group.iter().map(|id| (*id, fresh())).collect();
@@ -170,16 +177,16 @@ fn any_two_commits_share_a_disk() {
                     lost += 1;
                     nodes.insert(id, fresh());
                 }
-                1 => nodes.get_mut(&id).unwrap().answers.clear(),
+                1 => nodes.get_mut(&id).unwrap().responses.clear(),
                 2..=6 if peer != id => {
-                    let response = nodes[&peer].standing.clone();
-                    nodes.get_mut(&id).unwrap().answers.insert(peer, response);
+                    let response = nodes[&peer].state.clone();
+                    nodes.get_mut(&id).unwrap().responses.insert(peer, response);
                 }
                 7..=8 => {
                     let node = nodes.get_mut(&id).unwrap();
-                    if node.standing.identity.node_id.is_none() {
+                    if node.state.identity.node_id.is_none() {
                         let (node_id, founders) =
-                            match decide_bootstrap(id, &node.standing, &node.answers) {
+                            match decide_bootstrap(id, &node.state, &node.responses) {
                                 BootstrapDecision::FoundGroup(founders) => {
                                     (ControllerNodeId::founder(id), founders)
                                 }
@@ -188,14 +195,14 @@ fn any_two_commits_share_a_disk() {
                                 }
                                 BootstrapDecision::Wait(_) => continue,
                             };
-                        node.standing.identity.node_id = Some(node_id);
-                        node.standing.identity.founders = founders;
+                        node.state.identity.node_id = Some(node_id);
+                        node.state.identity.founders = founders;
                     }
                 }
                 _ => {
                     let founders: Vec<Uuid> = nodes
                         .values()
-                        .map(|node| &node.standing.identity)
+                        .map(|node| &node.state.identity)
                         .filter(|identity| identity.node_id.is_some_and(|n| n.incarnation() == 0))
                         .map(|identity| identity.disk_id)
                         .collect();

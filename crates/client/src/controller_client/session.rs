@@ -285,7 +285,7 @@ mod tests {
     #[derive(Default)]
     struct BehindSilentControllers {
         waiting: Mutex<()>,
-        answered: CancellationToken,
+        responded: CancellationToken,
     }
 
     impl SessionMember for BehindSilentControllers {
@@ -305,7 +305,7 @@ mod tests {
             if let Ok(_waiting) = self.waiting.try_lock() {
                 std::future::pending::<()>().await;
             }
-            self.answered.cancel();
+            self.responded.cancel();
             Ok(true)
         }
     }
@@ -325,7 +325,7 @@ mod tests {
         let session = SessionHandle::default();
         session.subscribe.send_replace(Some(()));
         let heartbeats = session.send_heartbeats(&client, &member, (), RETRY_MIN);
-        let heartbeats = member.answered.run_until_cancelled(heartbeats);
+        let heartbeats = member.responded.run_until_cancelled(heartbeats);
         assert_eq!(timeout(Duration::from_secs(30), heartbeats).await, Ok(None));
     }
 }

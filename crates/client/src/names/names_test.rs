@@ -65,9 +65,9 @@ async fn name_server(zone: &Zone) -> SocketAddr {
 
 /// Only 127.0.0.9 answers. Attempts at other addresses hang.
 async fn connect(names: &NameResolver) -> IpAddr {
-    let attempt = async |place: ResolvedAddress| {
-        assert_eq!(place.host, "one.test");
-        if place.socket.ip() == ip(9) {
+    let attempt = async |resolved: ResolvedAddress| {
+        assert_eq!(resolved.host, "one.test");
+        if resolved.socket.ip() == ip(9) {
             Ok(())
         } else {
             pending().await
@@ -100,13 +100,16 @@ async fn srv_records_lead_to_both_kinds_of_address_past_a_silent_name_server() {
         name_server(&Zone::new(None)).await,
         name_server(&zone).await,
     ]);
-    let places = names.resolve("srv:_rpc._tcp.test").await.unwrap();
-    let places = Vec::from_iter(
-        places
+    let addresses = names.resolve("srv:_rpc._tcp.test").await.unwrap();
+    let addresses = Vec::from_iter(
+        addresses
             .iter()
-            .map(|place| format!("{} {}", place.host, place.socket)),
+            .map(|resolved| format!("{} {}", resolved.host, resolved.socket)),
     );
-    assert_eq!(places, ["one.test 127.0.0.1:7001", "two.test [::1]:7002"]);
+    assert_eq!(
+        addresses,
+        ["one.test 127.0.0.1:7001", "two.test [::1]:7002"]
+    );
     assert_eq!(
         names.resolve("gone.test:1").await.unwrap_err().to_string(),
         "the name server has no such record"

@@ -146,10 +146,10 @@ async fn a_connection_moves_to_its_shard_and_needs_the_first_one_no_longer() {
     assert_eq!(channel.peer_shard_count(), Some(3));
 
     // Blocks shard 0.
-    let (sender, answered) = std::sync::mpsc::channel();
+    let (sender, responded) = std::sync::mpsc::channel();
     shards.spawn(2, async move { sender.send(echo(&channel, 10).await) });
     assert_eq!(
-        answered.recv_timeout(Duration::from_secs(60)).unwrap(),
+        responded.recv_timeout(Duration::from_secs(60)).unwrap(),
         "shard-1"
     );
 }

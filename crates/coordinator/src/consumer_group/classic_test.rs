@@ -357,7 +357,7 @@ proptest! {
     ) {
         let mut scene = Scene::new();
         let mut calls = 0usize;
-        let mut answers = 0usize;
+        let mut response_count = 0usize;
         let mut generation = 0;
         for (at, (command, outcome)) in commands.iter().enumerate() {
             // New ids are unique, like those of the real coordinator.
@@ -368,7 +368,7 @@ proptest! {
             while !scene.stores.is_empty() {
                 lines.extend(scene.run(&format!("stored {outcome}")));
             }
-            answers += lines.iter().filter(|l| l.starts_with("call: ")).count();
+            response_count += lines.iter().filter(|l| l.starts_with("call: ")).count();
             prop_assert!(scene.group.generation() >= generation);
             generation = scene.group.generation();
             for (id, member) in scene.group.members() {
@@ -376,13 +376,13 @@ proptest! {
             }
         }
         for _ in 0..20 {
-            answers += scene.run("time 400").iter().filter(|l| l.starts_with("call: ")).count();
+            response_count += scene.run("time 400").iter().filter(|l| l.starts_with("call: ")).count();
             while !scene.stores.is_empty() {
                 let lines = scene.run("stored ok");
-                answers += lines.iter().filter(|l| l.starts_with("call: ")).count();
+                response_count += lines.iter().filter(|l| l.starts_with("call: ")).count();
             }
         }
-        prop_assert_eq!(answers, calls);
+        prop_assert_eq!(response_count, calls);
         prop_assert_eq!(scene.group.state(), ClassicGroupState::Empty);
         prop_assert_eq!(scene.group.next_deadline(), None);
     }

@@ -55,11 +55,11 @@ impl CoordinatorResources {
     pub(super) fn spawn(
         &self,
         tasks: &TaskTracker,
-        place: Arc<TaskAffinity>,
+        affinity: Arc<TaskAffinity>,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
         let (pool, task) = (self.serving.clone(), Box::pin(task));
-        tasks.spawn(async move { pool.run(|| place.begin_poll(), task).await });
+        tasks.spawn(async move { pool.run(|| affinity.begin_poll(), task).await });
     }
 
     pub(super) async fn run_in_loading_pool<T: Send + 'static>(

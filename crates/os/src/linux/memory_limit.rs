@@ -28,7 +28,7 @@ pub fn own_status(label: &str) -> Option<usize> {
 
 /// The least limit of the process's group and its parents, if `mount` is that of a hierarchy with limits.
 fn limit_in(root: &Path, mount: &str, groups: &str) -> Option<usize> {
-    let (place, kind) = mount.split_once(" - ")?;
+    let (mount_fields, kind) = mount.split_once(" - ")?;
     let has = |list: &str, wanted: &str| list.split(',').any(|one| one == wanted);
     let controller = match kind.split(' ').next()? {
         "cgroup2" => "",
@@ -39,7 +39,7 @@ fn limit_in(root: &Path, mount: &str, groups: &str) -> Option<usize> {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         has(controllers, controller).then_some(Path::new(path))
     })?;
-    let mut paths = place
+    let mut paths = mount_fields
         .split(' ')
         .skip(3)
         .map(|path| path.replace("\\040", " ").replace("\\134", "\\"));

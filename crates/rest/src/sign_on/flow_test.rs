@@ -111,8 +111,8 @@ async fn a_login_can_make_the_provider_show_its_page() {
 async fn a_refusal_names_the_settings_to_check_and_shows_no_free_text() {
     let provider = TestProvider::start().await;
     let (flow, _folder) = flow(&provider);
-    let detail = async |secret: &str, answer| {
-        let outcome = flow.finish(Some(Secret::new(secret)), answer).await;
+    let detail = async |secret: &str, callback| {
+        let outcome = flow.finish(Some(Secret::new(secret)), callback).await;
         outcome.err().unwrap().0.detail
     };
     let refusal = |error: &str| SignOnCode {

@@ -175,10 +175,10 @@ fn argument(random: &mut Random, keyword: &str, depth: usize) -> Value {
 
 /// Changes one subschema: it gains or loses a keyword, gets another argument, or becomes an alternative.
 fn change(random: &mut Random, root: &mut Value) {
-    let mut places = Vec::new();
-    find_subschemas(root, String::new(), &mut places);
-    let place = &places[random.index(places.len())];
-    let schema = root.pointer_mut(place).unwrap();
+    let mut pointers = Vec::new();
+    find_subschemas(root, String::new(), &mut pointers);
+    let pointer = &pointers[random.index(pointers.len())];
+    let schema = root.pointer_mut(pointer).unwrap();
     let keywords = schema
         .as_object()
         .unwrap()
@@ -196,7 +196,7 @@ fn change(random: &mut Random, root: &mut Value) {
                 (old, other) => *old = other,
             }
         }
-        (4, _) if !place.is_empty() => {
+        (4, _) if !pointer.is_empty() => {
             let keyword = pick(random, &["anyOf", "oneOf", "allOf"]);
             *schema = json!({keyword: [schema.take(), subschema(random, 1)]});
         }
@@ -209,7 +209,7 @@ fn change(random: &mut Random, root: &mut Value) {
     }
 }
 
-fn find_subschemas(schema: &Value, place: String, places: &mut Vec<String>) {
+fn find_subschemas(schema: &Value, pointer: String, pointers: &mut Vec<String>) {
     let Some(keywords) = schema.as_object() else {
         return;
     };
@@ -226,12 +226,12 @@ fn find_subschemas(schema: &Value, place: String, places: &mut Vec<String>) {
         for step in steps {
             find_subschemas(
                 argument.pointer(&step).unwrap(),
-                format!("{place}/{keyword}{step}"),
-                places,
+                format!("{pointer}/{keyword}{step}"),
+                pointers,
             );
         }
     }
-    places.push(place);
+    pointers.push(pointer);
 }
 
 /// A value that often fits the schema.

@@ -29,7 +29,7 @@ struct Model {
 #[derive(Clone)]
 struct Field {
     /// A label, `map`, or the name of a oneof.
-    place: &'static str,
+    label: &'static str,
     kind: String,
 }
 
@@ -273,12 +273,12 @@ impl Model {
     /// A message uses only later ones, so that values end.
     fn random_field(&self, random: &mut Random, message: usize) -> Field {
         let plain = if self.is_proto2 { "required" } else { "" };
-        let places = [
+        let labels = [
             plain, "optional", "optional", "repeated", "map", "first", "first", "second",
         ];
         let used = message + 1 + random.index(4);
         Field {
-            place: places[random.index(places.len())],
+            label: labels[random.index(labels.len())],
             kind: match used < MESSAGE_COUNT {
                 true => format!("M{used}"),
                 false => SCALARS[random.index(SCALARS.len())].into(),
@@ -292,12 +292,12 @@ impl Model {
         match (&mut new.messages[message][random.index(5)], random.below(4)) {
             (field @ None, _) => *field = Some(other),
             (field, 0) => *field = None,
-            (Some(field), 1) => field.place = other.place,
+            (Some(field), 1) => field.label = other.label,
             (Some(field), 2) => field.kind = other.kind,
             // Neighbours in the list often share their encoding.
             (Some(field), _) => match SCALARS.iter().position(|one| *one == field.kind) {
                 Some(index) => field.kind = SCALARS[index ^ 1].into(),
-                None => field.place = other.place,
+                None => field.label = other.label,
             },
         }
         new
@@ -309,11 +309,11 @@ impl Model {
         for (index, fields) in self.messages.iter().enumerate() {
             let (mut body, mut first, mut second) = <(String, String, String)>::default();
             for (field, number) in fields.iter().zip(1..) {
-                let Some(Field { place, kind }) = field else {
+                let Some(Field { label, kind }) = field else {
                     continue;
                 };
                 let rest = format!("f{number} = {number};");
-                match *place {
+                match *label {
                     "first" => first += &format!("{kind} {rest}"),
                     "second" => second += &format!("{kind} {rest}"),
                     "map" => body += &format!("map<string, {kind}> {rest}"),

@@ -23,7 +23,7 @@ const SHORT: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(600);
 
 /// All that the server sends until it closes the connection.
-async fn answer_to(request: &[u8], idle: Duration) -> String {
+async fn response_to(request: &[u8], idle: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap())
         .await
@@ -52,20 +52,20 @@ async fn answer_to(request: &[u8], idle: Duration) -> String {
 
 #[tokio::test]
 async fn an_idle_http2_connection_is_closed() {
-    let response = answer_to(&[PREFACE, GET].concat(), SHORT).await;
+    let response = response_to(&[PREFACE, GET].concat(), SHORT).await;
     assert!(response.contains("hello"), "{response}");
 }
 
 #[tokio::test]
 async fn a_body_that_does_not_end_gets_an_error() {
-    let response = answer_to(
+    let response = response_to(
         b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\nhalf",
         LONG,
     )
     .await;
     assert!(response.starts_with("HTTP/1.1 408"), "{response}");
     // The handler runs for longer than the connection may be idle.
-    let response = answer_to(&[PREFACE, POST].concat(), SHORT).await;
+    let response = response_to(&[PREFACE, POST].concat(), SHORT).await;
     assert!(
         response.contains("the request's body took more than"),
         "{response}"

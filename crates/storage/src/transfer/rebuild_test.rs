@@ -227,17 +227,17 @@ fn names_stay_in_order() {
 #[test]
 fn the_clean_offset_is_copied_only_with_the_front_of_the_log() {
     let own = of(&[0, 5, 10, 15]);
-    let check = |place: Range<usize>, clean: i64, theirs: i64, expected: Option<i64>| {
+    let check = |replaced: Range<usize>, clean: i64, theirs: i64, expected: Option<i64>| {
         let case = Case::new(&own, &[], &own).purged(14).cleaned(clean, theirs);
         let replacement = SegmentReplacement {
             old: Vec::new(),
-            new: own[place.clone()].to_vec(),
+            new: own[replaced.clone()].to_vec(),
             cleaned_offset: Offset(theirs),
             origin: ReplacementOrigin::Replica,
         };
         let cleaned = case
             .own
-            .cleaned_offset_after_replacement(&place, &replacement);
+            .cleaned_offset_after_replacement(&replaced, &replacement);
         assert_eq!(cleaned, expected.map(Offset));
     };
     check(0..2, 100, 30, Some(30));

@@ -180,7 +180,7 @@ pub fn callback() -> (OnDurable, DurableReceiver) {
     )
 }
 
-pub fn answer(receiver: &DurableReceiver) -> Result<(), StorageError> {
+pub fn wait_for_outcome(receiver: &DurableReceiver) -> Result<(), StorageError> {
     receiver
         .recv_timeout(Duration::from_secs(20))
         .expect("the callback must be called")
@@ -190,7 +190,7 @@ pub fn answer(receiver: &DurableReceiver) -> Result<(), StorageError> {
 fn durably(start: impl FnOnce(OnDurable) -> Result<(), StorageError>) -> Result<(), StorageError> {
     let (done, receiver) = callback();
     start(done)?;
-    answer(&receiver)
+    wait_for_outcome(&receiver)
 }
 
 pub fn append(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {

@@ -195,7 +195,7 @@ fn a_failed_write_or_fsync_poisons_the_storage_permanently() {
         assert!(!responses.is_empty());
         let poisoned = |result| matches!(result, Err(StorageError::Poisoned { .. }));
         for receiver in &responses {
-            assert!(poisoned(answer(receiver)));
+            assert!(poisoned(wait_for_outcome(receiver)));
         }
         // The disk works again; the storage must not.
         disk.clear_faults();

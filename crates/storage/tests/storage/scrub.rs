@@ -7,7 +7,7 @@ use chronik_storage::{SegmentState, Storage};
 
 use crate::common::*;
 
-const PLACE: &str = "scrub-place";
+const POSITION_FILE: &str = "scrub-place";
 const LOG_COUNT: u64 = 3;
 const SEGMENTS_PER_LOG: u64 = 10;
 /// One batch, and its slot in the sidecar.
@@ -44,9 +44,9 @@ fn scrubbing(disk: &FaultyDisk, bytes_per_second: Option<u64>) -> Storage {
 
 /// How many segments an unfinished round has checked, by the Raft group and the log index in its place.
 fn checked_count(disk: &FaultyDisk) -> u64 {
-    let place = disk.content(&in_dir(PLACE)).unwrap();
-    let number = |at: usize| u64::from_le_bytes(place[at..at + 8].try_into().unwrap());
-    let is_complete = place[32] != 0;
+    let position = disk.content(&in_dir(POSITION_FILE)).unwrap();
+    let number = |at: usize| u64::from_le_bytes(position[at..at + 8].try_into().unwrap());
+    let is_complete = position[32] != 0;
     match is_complete {
         true => 0,
         false => number(8).saturating_sub(1) * SEGMENTS_PER_LOG + number(24),
@@ -90,7 +90,7 @@ fn a_round_goes_on_after_a_kill_where_it_was() {
 #[test]
 fn a_lost_or_damaged_place_begins_a_new_round() {
     let (disk, _) = killed_in_a_round();
-    let (path, emptied) = (in_dir(PLACE), disk.copy());
+    let (path, emptied) = (in_dir(POSITION_FILE), disk.copy());
     emptied.set_content(&path, Vec::new());
     for disk in [filled(), emptied, with_flipped_bit(&disk, &path, 8 * 8)] {
         assert!(has_first_round_of(&disk, ROUND_BYTES));

@@ -14,7 +14,7 @@ use crate::range_check::{self, CheckedRange};
 struct Scene {
     folder: tempfile::TempDir,
     bucket: Bucket,
-    place: PartitionLocation,
+    location: PartitionLocation,
 }
 
 fn own(raft_group_id: u64, end_offset: i64) -> PartitionManifest {
@@ -58,7 +58,7 @@ impl Scene {
                 .unwrap()
                 .unwrap(),
             folder,
-            place: PartitionLocation::default(),
+            location: PartitionLocation::default(),
         };
         let mut writer = scene.open(own(1, 0)).await.unwrap();
         assert_eq!(scene.stored().await.end_offset, 0);
@@ -68,11 +68,11 @@ impl Scene {
     }
 
     async fn open(&self, own: PartitionManifest) -> Result<PartitionWriter> {
-        PartitionWriter::open(self.bucket.clone(), self.place, own).await
+        PartitionWriter::open(self.bucket.clone(), self.location, own).await
     }
 
     async fn stored(&self) -> PartitionManifest {
-        read_manifest(&self.bucket, self.place)
+        read_manifest(&self.bucket, self.location)
             .await
             .unwrap()
             .unwrap()
@@ -81,11 +81,15 @@ impl Scene {
 
     async fn presence(&self, offsets: Range<i64>, time: Duration) -> CheckedRange {
         let (manifest, stop_at) = (self.stored().await, Instant::now() + time);
-        range_check::check_readable(&self.bucket, self.place, &manifest, offsets, stop_at).await
+        range_check::check_readable(&self.bucket, self.location, &manifest, offsets, stop_at).await
     }
 
     async fn segment_count(&self) -> usize {
-        let listed = self.bucket.list(&self.place.prefix(), None).await.unwrap();
+        let listed = self
+            .bucket
+            .list(&self.location.prefix(), None)
+            .await
+            .unwrap();
         listed
             .iter()
             .filter(|one| one.key.ends_with(SEGMENT_SUFFIX))
@@ -96,20 +100,20 @@ impl Scene {
 #[tokio::test]
 async fn no_manifest_is_started_over_segments() {
     let scene = Scene::new(3).await;
-    let (bucket, place) = (&scene.bucket, scene.place);
-    bucket.delete(vec![place.manifest_key()]).await.unwrap();
+    let (bucket, location) = (&scene.bucket, scene.location);
+    bucket.delete(vec![location.manifest_key()]).await.unwrap();
     for error in [
-        PartitionWriter::take_over(bucket.clone(), place, "theirs", "t")
+        PartitionWriter::take_over(bucket.clone(), location, "theirs", "t")
             .await
             .err(),
         scene.open(own(2, 0)).await.err(),
-        PartitionWriter::replace_lost_manifest(bucket.clone(), place, own(2, 10))
+        PartitionWriter::replace_lost_manifest(bucket.clone(), location, own(2, 10))
             .await
             .err(),
     ] {
         assert!(error.unwrap().to_string().contains("chronik tier rebuild"));
     }
-    assert_eq!(read_manifest(bucket, place).await, Ok(None));
+    assert_eq!(read_manifest(bucket, location).await, Ok(None));
 }
 
 #[tokio::test]
@@ -121,7 +125,7 @@ async fn segments_that_an_old_manifest_lacks_stay_until_they_are_replaced() {
     scene
         .bucket
         .put(
-            &scene.place.manifest_key(),
+            &scene.location.manifest_key(),
             scene.bucket.encode(&old).unwrap(),
         )
         .await
@@ -164,7 +168,7 @@ async fn a_replacement_takes_effect_at_once_and_a_later_writer_finishes_its_dele
 async fn only_a_damaged_manifest_is_replaced() {
     let scene = Scene::new(1).await;
     let replace =
-        || PartitionWriter::replace_lost_manifest(scene.bucket.clone(), scene.place, own(1, 10));
+        || PartitionWriter::replace_lost_manifest(scene.bucket.clone(), scene.location, own(1, 10));
     assert!(replace().await.is_err());
     for (text, is_replaced) in [
         (r#"{"format":2,"crc32c":0,"content":{}}"#, false),
@@ -172,7 +176,7 @@ async fn only_a_damaged_manifest_is_replaced() {
     ] {
         scene
             .bucket
-            .put(&scene.place.manifest_key(), text.into())
+            .put(&scene.location.manifest_key(), text.into())
             .await
             .unwrap();
         assert_eq!(replace().await.is_ok(), is_replaced, "{text}");
@@ -189,7 +193,7 @@ async fn another_founding_with_the_same_cluster_id_neither_writes_nor_deletes() 
     let owner: OwnerCluster = second.owner();
     assert!(scene.open(second).await.is_err());
     assert_eq!(
-        PartitionWriter::mark_deleted(&scene.bucket, scene.place, owner).await,
+        PartitionWriter::mark_deleted(&scene.bucket, scene.location, owner).await,
         Ok(false)
     );
 }
@@ -215,13 +219,13 @@ fn a_cleaning_and_a_check_hold_one_page_of_keys_and_read_each_page_once() {
     });
     assert_eq!((page_count, gets() - before), (99, 99));
     let checked = runtime
-        .block_on(check_partition(&scene.bucket, scene.place))
+        .block_on(check_partition(&scene.bucket, scene.location))
         .unwrap();
     assert_eq!((checked.object_count, checked.problems.len()), (500, 0));
     assert_eq!(gets() - before, 2 * 99 + 1);
     let key_bytes = 500
         * scene
-            .place
+            .location
             .object_key(&writer.manifest.segments[0].name, SEGMENT_SUFFIX)
             .len();
     assert!(
@@ -239,7 +243,7 @@ async fn leftovers_go_in_portions_that_are_each_fenced_and_none_goes_while_a_pag
     writer.write_manifest().await.unwrap();
 
     let last_page = scene
-        .place
+        .location
         .object_key(&writer.manifest.pages[8].name, PAGE_SUFFIX);
     let bytes = scene.bucket.get(&last_page).await.unwrap().bytes;
     scene.bucket.delete(vec![last_page.clone()]).await.unwrap();
@@ -267,7 +271,9 @@ async fn leftovers_go_in_portions_that_are_each_fenced_and_none_goes_while_a_pag
         (4..=7).contains(&writes),
         "{writes} portions of 8 to 14 keys"
     );
-    let checked = check_partition(&scene.bucket, scene.place).await.unwrap();
+    let checked = check_partition(&scene.bucket, scene.location)
+        .await
+        .unwrap();
     assert_eq!((checked.problems, checked.orphans), (vec![], vec![]));
 }
 
@@ -275,7 +281,7 @@ async fn leftovers_go_in_portions_that_are_each_fenced_and_none_goes_while_a_pag
 async fn the_first_upload_is_that_of_the_first_named_segment() {
     let scene = Scene::new(9).await;
     let writer = scene.open(own(1, 90)).await.unwrap();
-    let key = scene.place.object_key(
+    let key = scene.location.object_key(
         &writer.segments_and_pages_oldest_first().await.unwrap()[0].name,
         SEGMENT_SUFFIX,
     );
@@ -300,13 +306,14 @@ async fn a_lost_segment_or_page_ends_the_proof_and_is_replaced_alone() {
         (PAGE_SUFFIX, 40..80),
     ] {
         let scene = Scene::new(13).await;
-        let (bucket, place) = (&scene.bucket, scene.place);
+        let (bucket, location) = (&scene.bucket, scene.location);
         assert_eq!(scene.presence(5..125, long).await.end_offset, 125);
         assert_eq!(scene.presence(5..125, Duration::ZERO).await.end_offset, 10);
-        let listed = bucket.list(&place.prefix(), None).await.unwrap();
+        let listed = bucket.list(&location.prefix(), None).await.unwrap();
         let mut keys = listed.into_iter().map(|one| one.key);
-        let key = keys
-            .find(|key| key.ends_with(ending) && place.parse_key_offset(key) == Some(lost.start));
+        let key = keys.find(|key| {
+            key.ends_with(ending) && location.parse_key_offset(key) == Some(lost.start)
+        });
         bucket.put(&key.unwrap(), "short".into()).await.unwrap();
         let found = scene.presence(0..130, long).await;
         assert_eq!(found.end_offset, lost.start);
@@ -347,7 +354,7 @@ async fn a_segment_without_its_index_is_not_present() {
     });
     let segment = upload.finish(0).await.unwrap();
     let key = scene
-        .place
+        .location
         .object_key(&segment.name, crate::layout::INDEX_SUFFIX);
     writer.commit_segment(segment).await.unwrap();
     assert_eq!(scene.presence(0..10, Duration::ZERO).await.end_offset, 10);

@@ -61,19 +61,19 @@ impl Denial {
 }
 
 /// For responses that repeat nothing of the request. They have the error code, and the fields that are listed.
-macro_rules! plain_answers {
-    ($denial:ident; $($request:ident => $answer:ident { $($field:ident: $value:expr),* };)*) => {
+macro_rules! plain_denials {
+    ($denial:ident; $($request:ident => $response:ident { $($field:ident: $value:expr),* };)*) => {
         $(impl Deniable for m::$request {
-            type Response = m::$answer;
+            type Response = m::$response;
 
-            fn denied(&self, $denial: &Denial) -> m::$answer {
-                message!(m::$answer { error_code: $denial.code, $($field: $value),* })
+            fn denied(&self, $denial: &Denial) -> m::$response {
+                message!(m::$response { error_code: $denial.code, $($field: $value),* })
             }
         })*
     };
 }
 
-plain_answers! {
+plain_denials! {
     denial;
     JoinGroupRequest => JoinGroupResponse {
         generation_id: -1, protocol_name: (denial.version < 7).then(StrBytes::default)

@@ -77,21 +77,21 @@ impl Running {
     }
 }
 
-/// Answers a fetch; `change` modifies the partitions of the response. Returns session id, error code, and the
+/// Responds to a fetch; `change` modifies the partitions of the response. Returns session id, error code, and the
 /// partitions that the client gets.
-fn answer(
+fn respond(
     sessions: &FetchSessions,
     Running { fetch, due }: Running,
     now: Instant,
     change: impl Fn(&mut FetchPartitionResponse),
 ) -> (i32, i16, Vec<i32>) {
     let responses = due.into_iter().map(|wanted| {
-        let mut answer = FetchPartitionResponse::failed(wanted.key.index, 0);
-        (answer.high_watermark, answer.log_start_offset) = (END, 0);
-        change(&mut answer);
+        let mut response = FetchPartitionResponse::failed(wanted.key.index, 0);
+        (response.high_watermark, response.log_start_offset) = (END, 0);
+        change(&mut response);
         CompletedPartition {
             requested: wanted,
-            response: answer,
+            response,
             reported: Some([END, -1, 0]),
         }
     });
@@ -105,7 +105,7 @@ fn answer(
 fn begin(sessions: &FetchSessions, count: i32, now: Instant) -> i32 {
     let partitions = (0..count).map(|index| wanted(index, 0)).collect();
     let fetch = running(sessions, request(0, 0, partitions), now);
-    let (session_id, error, returned) = answer(sessions, fetch, now, |_| {});
+    let (session_id, error, returned) = respond(sessions, fetch, now, |_| {});
     assert_eq!((error, returned.len()), (0, count as usize));
     session_id
 }
@@ -124,7 +124,10 @@ fn a_session_takes_changes_and_returns_only_changed_partitions() {
         2 => response.error_code = 6,
         _ => {}
     };
-    assert_eq!(answer(&sessions, fetch, now, moved), (id, 0, vec![0, 1, 2]));
+    assert_eq!(
+        respond(&sessions, fetch, now, moved),
+        (id, 0, vec![0, 1, 2])
+    );
 
     // The partition with records moves to the end. The one that failed is sent again once it works.
     let mut next = request(id, 2, vec![wanted(0, 5), wanted(7, 0)]);
@@ -135,7 +138,7 @@ fn a_session_takes_changes_and_returns_only_changed_partitions() {
     let same = |response: &mut FetchPartitionResponse| {
         response.high_watermark += i64::from(response.index == 1);
     };
-    assert_eq!(answer(&sessions, fetch, now, same), (id, 0, vec![2, 7]));
+    assert_eq!(respond(&sessions, fetch, now, same), (id, 0, vec![2, 7]));
 }
 
 #[test]
@@ -157,8 +160,11 @@ fn requests_with_a_wrong_epoch_are_rejected() {
     let first = running(&sessions, request(id, 1, Vec::new()), now);
     let second = running(&sessions, request(id, 2, Vec::new()), now);
     let invalid = ErrorCode::InvalidFetchSessionEpoch.code();
-    assert_eq!(answer(&sessions, first, now, |_| {}), (id, invalid, vec![]));
-    assert_eq!(answer(&sessions, second, now, |_| {}), (id, 0, vec![]));
+    assert_eq!(
+        respond(&sessions, first, now, |_| {}),
+        (id, invalid, vec![])
+    );
+    assert_eq!(respond(&sessions, second, now, |_| {}), (id, 0, vec![]));
 }
 
 #[test]
@@ -168,12 +174,12 @@ fn a_session_ends_with_its_last_partition_or_when_it_is_closed() {
     let mut empty = request(id, 1, Vec::new());
     empty.forgotten = vec![key(0)];
     let fetch = running(&sessions, empty, now);
-    assert_eq!(answer(&sessions, fetch, now, |_| {}), (0, 0, vec![]));
+    assert_eq!(respond(&sessions, fetch, now, |_| {}), (0, 0, vec![]));
 
     let id = begin(&sessions, 1, now);
     let last = request(id, FINAL_EPOCH, vec![wanted(0, 0)]);
     let fetch = running(&sessions, last, now);
-    assert_eq!(answer(&sessions, fetch, now, |_| {}), (0, 0, vec![0]));
+    assert_eq!(respond(&sessions, fetch, now, |_| {}), (0, 0, vec![0]));
     let ended = sessions.begin_fetch(request(id, 1, Vec::new()), now);
     assert_eq!(ended.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
     let inner = sessions.lock();
@@ -190,7 +196,7 @@ fn sessions_are_bounded_and_old_ones_are_evicted_for_larger_ones() {
     let later = start + EVICTION_AGE + Duration::from_secs(1);
     for id in [small, medium] {
         let fetch = running(&sessions, request(id, 1, Vec::new()), later);
-        answer(&sessions, fetch, later, |_| {});
+        respond(&sessions, fetch, later, |_| {});
     }
     assert_eq!(begin(&sessions, 1, later), 0, "none is smaller");
     assert_ne!(begin(&sessions, 5, later), 0);
@@ -212,7 +218,7 @@ fn sessions_are_bounded_and_old_ones_are_evicted_for_larger_ones() {
 fn another_principal_can_neither_use_nor_end_a_session() {
     let (sessions, now) = (FetchSessions::default(), Instant::now());
     let first = running(&sessions, request(0, 0, vec![wanted(0, 0)]), now);
-    let (id, ..) = answer(&sessions, first, now, |_| {});
+    let (id, ..) = respond(&sessions, first, now, |_| {});
     let foreign = |epoch| FetchSessionRequest {
         principal: Principal::user("reader"),
         ..request(id, epoch, Vec::new())
@@ -233,7 +239,7 @@ fn settled(sessions: &FetchSessions, count: i32, now: Instant) -> i32 {
     let id = begin(sessions, count, now);
     let at_end = (0..count).map(|index| wanted(index, END)).collect();
     let fetch = running(sessions, request(id, 1, at_end), now).with_broker();
-    assert_eq!(answer(sessions, fetch, now, |_| {}), (id, 0, vec![]));
+    assert_eq!(respond(sessions, fetch, now, |_| {}), (id, 0, vec![]));
     id
 }
 
@@ -246,7 +252,7 @@ fn a_partition_is_due_from_a_change_until_its_client_has_read_all_of_it() {
         let request = request(id, epochs.next().unwrap(), changed);
         let fetch = running(&sessions, request, now).with_broker();
         let due = fetch.indexes();
-        answer(&sessions, fetch, now, |_| {});
+        respond(&sessions, fetch, now, |_| {});
         due
     };
     assert!(due(vec![wanted(0, END)]).is_empty());
@@ -287,7 +293,7 @@ fn a_session_takes_memory_by_the_partitions_that_it_has_now() {
     let mut smaller = request(id, 2, Vec::new());
     smaller.forgotten = (2..COUNT).map(key).collect();
     let fetch = running(&sessions, smaller, now).with_broker();
-    answer(&sessions, fetch, now, |_| {});
+    respond(&sessions, fetch, now, |_| {});
     let left = held_bytes() - before;
     assert!(left < 8192, "{left} bytes for two partitions");
 }
@@ -301,7 +307,7 @@ fn a_session_forgets_the_denials_of_topics_that_it_no_longer_has() {
     let mut first = running(&sessions, request(id, 2, vec![other.clone()]), now);
     let denied = &mut first.fetch.broker_sessions.conditions.denied;
     denied.insert(other.key.topic.clone(), ErrorCode::TopicAuthorizationFailed);
-    answer(&sessions, first, now, |_| {});
+    respond(&sessions, first, now, |_| {});
 
     let mut smaller = request(id, 3, Vec::new());
     smaller.forgotten = vec![other.key];

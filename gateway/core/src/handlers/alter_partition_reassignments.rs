@@ -32,13 +32,13 @@ pub async fn handle(
         keep_replication_factor: !request.allow_replication_factor_change,
         ..Default::default()
     };
-    let answer = context.services.controllers.alter_reassignments(wire).await;
+    let altered = context.services.controllers.alter_reassignments(wire).await;
     let mut response = message!(m::AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
         error_message: None,
     });
-    let results = match answer {
-        Ok(answer) => answer.partitions,
+    let results = match altered {
+        Ok(altered) => altered.partitions,
         Err(error) => {
             let (code, message) = call_error_outcome(&error);
             response.error_code = code.code();

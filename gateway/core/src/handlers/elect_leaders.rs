@@ -38,9 +38,9 @@ pub async fn handle(
     if ![PREFERRED, UNCLEAN].contains(&request.election_type) {
         response.error_code = ErrorCode::InvalidRequest.code();
     }
-    let answer = context.services.controllers.elect_leaders(wire).await;
-    let topics = match answer {
-        Ok(answer) => group_by_topic(answer.partitions.into_iter().map(|one| {
+    let elected = context.services.controllers.elect_leaders(wire).await;
+    let topics = match elected {
+        Ok(elected) => group_by_topic(elected.partitions.into_iter().map(|one| {
             let outcome = admin_outcome(one.error(), &one.error_message);
             (one.topic, partition_result(one.partition, outcome))
         })),

@@ -33,7 +33,7 @@ pub async fn handle(
         partitions: named.unwrap_or_default(),
     };
     let listed = match context.services.controllers.list_reassignments(wire).await {
-        Ok(answer) => answer.reassignments,
+        Ok(response) => response.reassignments,
         Err(error) => {
             let (code, message) = call_error_outcome(&error);
             response.error_code = code.code();

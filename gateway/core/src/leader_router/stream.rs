@@ -50,7 +50,7 @@ pub trait StreamProtocol: Sized + Send + Sync + 'static {
         joiner: &mut Self::Joiner,
         message: Self::Response,
     ) -> Option<Self::Response>;
-    fn request_id(answer: &Self::Response) -> u64;
+    fn request_id(response: &Self::Response) -> u64;
     /// The request that makes the broker respond to `request_id` now, also if the response is no longer needed.
     fn early_finish_message(request_id: u64) -> Option<Self::Request>;
 }

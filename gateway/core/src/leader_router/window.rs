@@ -383,8 +383,8 @@ mod tests {
         for group in 1..=200 {
             // Otherwise tokio makes a task wait that has done a lot without a pause.
             let next = || unconstrained(enter(&window, REQUEST_BYTES_MIN, group)).now_or_never();
-            while let Some(place) = next() {
-                stopped.push(place.unwrap());
+            while let Some(entered) = next() {
+                stopped.push(entered.unwrap());
             }
         }
         assert!(stopped.len() * REQUEST_BYTES_MIN > 44 * MIB);

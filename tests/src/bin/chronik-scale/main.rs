@@ -1,7 +1,7 @@
 //! Measures three real controllers with simulated brokers and gateways. Exit code 1: a goal was missed.
 #![allow(clippy::print_stdout, reason = "a person or a script reads it")]
 
-mod answers;
+mod broker_service;
 mod controllers;
 mod members;
 mod partitions;

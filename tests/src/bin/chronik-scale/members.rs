@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 use uuid::Uuid;
 
-use crate::{answers, pause, watchers};
+use crate::{broker_service, pause, watchers};
 
 const HEARTBEAT_INTERVAL_MS: u64 = 1000;
 const RACK_COUNT: i32 = 3;
@@ -117,7 +117,7 @@ impl World {
             .lock()
             .insert(BrokerId(broker_id), member.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(answers::serve(
+        tasks.spawn(broker_service::serve(
             self.clone(),
             BrokerId(broker_id),
             member.incarnation_id.clone(),

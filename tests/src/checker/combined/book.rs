@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::Finding;
-use crate::checker::history::{CORRUPT, Event, History, KEYS, Keeps, Mode, Timed, WrittenValue};
+use crate::checker::history::{
+    CORRUPT, Event, History, KEYS, Mode, RetentionRule, TimedEvent, WrittenValue,
+};
 use crate::checker::judge::{Kind, judge};
 
 /// A topic and a partition.
@@ -19,7 +21,7 @@ pub type Logs = BTreeMap<TopicPartition, Vec<(u64, WrittenValue)>>;
 pub struct Topic {
     pub name: String,
     pub partitions: usize,
-    pub keeps: Keeps,
+    pub keeps: RetentionRule,
     /// How far in the past the timestamps of its records are.
     pub age_ms: u64,
     /// The size of a header that only takes room.
@@ -27,7 +29,7 @@ pub struct Topic {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum WriteOutcome {
     Acked(Option<u64>),
     Aborted,
     Unknown,
@@ -37,14 +39,14 @@ pub enum Fate {
 
 #[derive(Debug, Clone)]
 pub struct Entry {
-    pub place: TopicPartition,
+    pub topic_partition: TopicPartition,
     pub value: WrittenValue,
     pub transaction: Option<u64>,
-    pub fate: Fate,
+    pub fate: WriteOutcome,
 }
 
 #[derive(Debug, Default)]
-pub struct Book {
+pub struct SentRecords {
     pub topics: Vec<Topic>,
     pub entries: Vec<Entry>,
     /// The number of first entries that the standby was said to have.
@@ -62,7 +64,7 @@ pub fn value_of(text: &str) -> WrittenValue {
     text.split_once(':').and_then(parse).unwrap_or(CORRUPT)
 }
 
-impl Book {
+impl SentRecords {
     /// Checks that a cluster has each acknowledged value once at its offset, and no aborted or foreign one.
     pub fn judge(&self, logs: &Logs) -> Result<(), Finding> {
         let verdict = judge(&self.history(logs));
@@ -86,8 +88,8 @@ impl Book {
     pub fn give_up(&mut self, entries: Range<usize>) {
         for entry in &mut self.entries[entries] {
             entry.fate = match entry.fate {
-                Fate::Acked(offset) => Fate::GivenUp(offset),
-                Fate::Unknown => Fate::GivenUp(None),
+                WriteOutcome::Acked(offset) => WriteOutcome::GivenUp(offset),
+                WriteOutcome::Unknown => WriteOutcome::GivenUp(None),
                 other => other,
             };
         }
@@ -97,21 +99,23 @@ impl Book {
     /// that the old source must still have.
     pub fn fail_over(&mut self, logs: &Logs) -> Vec<Entry> {
         let is_there = |entry: &Entry| {
-            let mut log = logs.get(&entry.place).into_iter().flatten();
+            let mut log = logs.get(&entry.topic_partition).into_iter().flatten();
             log.any(|(_, value)| *value == entry.value)
         };
         let later = self.entries.split_off(self.copied);
         let is_replaced = |entry: &Entry| {
-            let is_compacted =
-                |it: &Topic| it.name == entry.place.0 && it.keeps == Keeps::LastOfKey;
+            let is_compacted = |it: &Topic| {
+                it.name == entry.topic_partition.0 && it.keeps == RetentionRule::LastOfKey
+            };
             let next = WrittenValue {
                 sequence: entry.value.sequence + KEYS,
                 ..entry.value
             };
             self.topics.iter().any(is_compacted) && later.iter().any(|it| it.value == next)
         };
-        let is_due =
-            |it: &&Entry| matches!(it.fate, Fate::Acked(_)) && !is_there(it) && !is_replaced(it);
+        let is_due = |it: &&Entry| {
+            matches!(it.fate, WriteOutcome::Acked(_)) && !is_there(it) && !is_replaced(it)
+        };
         let tail = later.iter().filter(is_due).cloned().collect();
         // All of a transaction stays if a part is there, so that the judge finds it torn.
         let whole = BTreeSet::from_iter(
@@ -129,8 +133,9 @@ impl Book {
     /// The judge notices a value that has moved only if another one has taken its offset.
     fn judge_offsets(&self, logs: &Logs) -> Result<(), Finding> {
         for entry in &self.entries {
-            let mut log = logs.get(&entry.place).into_iter().flatten();
-            if let Fate::Acked(Some(acked)) | Fate::GivenUp(Some(acked)) = entry.fate
+            let mut log = logs.get(&entry.topic_partition).into_iter().flatten();
+            if let WriteOutcome::Acked(Some(acked)) | WriteOutcome::GivenUp(Some(acked)) =
+                entry.fate
                 && let Some((offset, _)) =
                     log.find(|(offset, value)| *value == entry.value && *offset != acked)
             {
@@ -160,27 +165,27 @@ impl Book {
         // Any part of a transaction that was given up may remain, which the judge would call torn.
         let mut unjudged = BTreeSet::new();
         for entry in &self.entries {
-            if matches!(entry.fate, Fate::GivenUp(_)) && entry.transaction.is_some() {
-                unjudged.insert((&entry.place, entry.value));
+            if matches!(entry.fate, WriteOutcome::GivenUp(_)) && entry.transaction.is_some() {
+                unjudged.insert((&entry.topic_partition, entry.value));
             } else {
-                events.extend(entry.events(numbers[&entry.place]));
+                events.extend(entry.events(numbers[&entry.topic_partition]));
             }
         }
         let (reader, what) = (0, "all committed records".to_owned());
         events.push(Event::ReadBack { reader, what });
-        for (place, log) in logs {
+        for (topic_partition, log) in logs {
             let judged = log
                 .iter()
-                .filter(|(_, value)| !unjudged.contains(&(place, *value)));
+                .filter(|(_, value)| !unjudged.contains(&(topic_partition, *value)));
             events.extend(judged.map(|(offset, value)| Event::Poll {
                 reader,
-                partition: numbers[place],
+                partition: numbers[topic_partition],
                 offset: *offset,
                 values: vec![*value],
             }));
         }
         events.push(Event::Complete { reader });
-        let timed = |event| Timed { micros: 0, event };
+        let timed = |event| TimedEvent { micros: 0, event };
         events.into_iter().map(timed).collect()
     }
 }
@@ -201,24 +206,24 @@ impl Entry {
                 transaction,
             },
             match self.fate {
-                Fate::Acked(offset) => Event::Ok {
+                WriteOutcome::Acked(offset) => Event::Ok {
                     partition,
                     value,
                     offset,
                 },
-                Fate::Aborted => Event::Fail {
+                WriteOutcome::Aborted => Event::Fail {
                     partition,
                     value,
                     why,
                 },
-                Fate::Unknown | Fate::GivenUp(_) => Event::Unknown {
+                WriteOutcome::Unknown | WriteOutcome::GivenUp(_) => Event::Unknown {
                     partition,
                     value,
                     why,
                 },
             },
         ];
-        let commits = self.fate != Fate::Aborted;
+        let commits = self.fate != WriteOutcome::Aborted;
         events.extend(transaction.map(|transaction| Event::Ending {
             transaction,
             commits,
@@ -230,7 +235,7 @@ impl Entry {
 /// Checks that the records which a fail back has saved include the old source's tail.
 pub fn judge_saved(tail: &[Entry], saved: &Logs) -> Result<(), Finding> {
     let is_saved = |entry: &&Entry| {
-        let mut log = saved.get(&entry.place).into_iter().flatten();
+        let mut log = saved.get(&entry.topic_partition).into_iter().flatten();
         log.any(|(_, value)| *value == entry.value)
     };
     let missing = Vec::from_iter(tail.iter().filter(|entry| !is_saved(entry)));
@@ -249,24 +254,24 @@ pub fn judge_saved(tail: &[Entry], saved: &Logs) -> Result<(), Finding> {
 mod tests {
     use super::*;
 
-    fn place() -> TopicPartition {
+    fn topic_partition() -> TopicPartition {
         ("t".to_owned(), 0)
     }
 
     /// The values `1:0` and so on, each acknowledged at the offset of its sequence.
-    fn book(keeps: Keeps, count: u32, copied: usize) -> Book {
+    fn book(keeps: RetentionRule, count: u32, copied: usize) -> SentRecords {
         let entry = |sequence| Entry {
-            place: place(),
+            topic_partition: topic_partition(),
             value: WrittenValue {
                 client: 1,
                 sequence,
             },
-            transaction: (keeps == Keeps::Committed).then_some(u64::from(sequence / 2)),
-            fate: Fate::Acked(Some(sequence.into())),
+            transaction: (keeps == RetentionRule::Committed).then_some(u64::from(sequence / 2)),
+            fate: WriteOutcome::Acked(Some(sequence.into())),
         };
-        Book {
+        SentRecords {
             topics: vec![Topic {
-                name: place().0,
+                name: topic_partition().0,
                 partitions: 1,
                 keeps,
                 age_ms: 0,
@@ -283,7 +288,7 @@ mod tests {
             .zip(values.split(' '))
             .filter(|(_, text)| *text != "-");
         [(
-            place(),
+            topic_partition(),
             records
                 .map(|(offset, text)| (offset, value_of(text)))
                 .collect(),
@@ -291,24 +296,24 @@ mod tests {
         .into()
     }
 
-    fn kind(book: &Book, values: &str) -> Option<Kind> {
+    fn kind(book: &SentRecords, values: &str) -> Option<Kind> {
         book.judge(&logs(values)).err().map(|finding| finding.kind)
     }
 
     #[test]
     fn deleted_moved_foreign_and_aborted_values_are_found() {
-        let mut book = book(Keeps::All, 2, 0);
+        let mut book = book(RetentionRule::All, 2, 0);
         assert_eq!(kind(&book, "1:0 1:1"), None);
         assert_eq!(kind(&book, "- 1:1"), Some(Kind::Lost));
         assert_eq!(kind(&book, "- - 1:0 1:1"), Some(Kind::InconsistentOffset));
         assert_eq!(kind(&book, "1:0 1:1 2:0"), Some(Kind::Phantom));
-        book.entries[1].fate = Fate::Aborted;
+        book.entries[1].fate = WriteOutcome::Aborted;
         assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::FailedRead));
     }
 
     #[test]
     fn values_that_were_given_up_may_be_gone_but_may_not_move_or_replace_later_ones() {
-        let mut book = book(Keeps::All, 3, 0);
+        let mut book = book(RetentionRule::All, 3, 0);
         book.give_up(1..3);
         for kept in ["1:0", "1:0 1:1", "1:0 1:1 1:2"] {
             assert_eq!(kind(&book, kept), None);
@@ -316,26 +321,26 @@ mod tests {
         assert_eq!(kind(&book, "- 1:1 1:2"), Some(Kind::Lost));
         assert_eq!(kind(&book, "1:0 1:2"), Some(Kind::InconsistentOffset));
         book.entries.push(Entry {
-            place: place(),
+            topic_partition: topic_partition(),
             value: value_of("2:0"),
             transaction: None,
-            fate: Fate::Acked(Some(1)),
+            fate: WriteOutcome::Acked(Some(1)),
         });
         assert_eq!(kind(&book, "1:0 2:0"), None);
         assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::Lost));
         // The bucket has brought them back, and the next value follows them.
-        book.entries[3].fate = Fate::Acked(Some(3));
+        book.entries[3].fate = WriteOutcome::Acked(Some(3));
         assert_eq!(kind(&book, "1:0 1:1 1:2 2:0"), None);
         assert_eq!(kind(&book, "1:0 - 1:2 2:0"), Some(Kind::Skipped));
     }
 
     #[test]
     fn a_failover_may_lose_only_what_was_not_called_copied() {
-        let mut three_copied = book(Keeps::All, 4, 3);
+        let mut three_copied = book(RetentionRule::All, 4, 3);
         three_copied.fail_over(&logs("1:0 1:1"));
         assert_eq!(kind(&three_copied, "1:0 1:1"), Some(Kind::Lost));
 
-        let mut one_copied = book(Keeps::All, 4, 1);
+        let mut one_copied = book(RetentionRule::All, 4, 1);
         let tail = one_copied.fail_over(&logs("1:0 1:1"));
         assert_eq!(kind(&one_copied, "1:0 1:1"), None);
         assert_eq!(kind(&one_copied, "1:0 1:1 1:2"), Some(Kind::Phantom));
@@ -345,14 +350,14 @@ mod tests {
 
     #[test]
     fn a_failover_tears_no_transaction_of_one_partition() {
-        let mut book = book(Keeps::Committed, 4, 2);
+        let mut book = book(RetentionRule::Committed, 4, 2);
         book.fail_over(&logs("1:0 1:1 1:2"));
         assert_eq!(kind(&book, "1:0 1:1 1:2"), Some(Kind::Lost));
     }
 
     #[test]
     fn of_a_compacted_tail_only_the_last_value_of_each_key_must_be_saved() {
-        let tail = book(Keeps::LastOfKey, KEYS + 2, 0).fail_over(&Logs::new());
+        let tail = book(RetentionRule::LastOfKey, KEYS + 2, 0).fail_over(&Logs::new());
         assert!(tail.iter().map(|it| it.value.sequence).eq(2..KEYS + 2));
     }
 }

@@ -10,17 +10,17 @@ use crate::checker::fleet::Fleet;
 use crate::checker::judge::Kind;
 use crate::checker::mistakes::folders::QUIET;
 use crate::checker::schedule::{
-    Direction, Extent, Family, Fault, Scope, Step, Target, covering_plan,
+    Direction, Fault, FaultFamily, RunSize, Scope, Step, Target, covering_plan,
 };
 use crate::wait::{holds, measure_over, quietly_within};
 
-const FAMILIES: [Family; 6] = [
-    Family::Kill,
-    Family::Pause,
-    Family::Network,
-    Family::Disk,
-    Family::Move,
-    Family::Bucket,
+const FAMILIES: [FaultFamily; 6] = [
+    FaultFamily::Kill,
+    FaultFamily::Pause,
+    FaultFamily::Network,
+    FaultFamily::Disk,
+    FaultFamily::Move,
+    FaultFamily::Bucket,
 ];
 /// Long enough for about four faults.
 const FAULTS_FOR: Duration = Duration::from_secs(16);
@@ -32,7 +32,7 @@ impl Episode<'_> {
     pub fn faults(&mut self) -> Result<(), Finding> {
         let [large, small] = [0, 1].map(|at| {
             let count = |role| self.sites[at].fleet.names(role).len();
-            let extent = Extent {
+            let extent = RunSize {
                 controllers: count("controller"),
                 brokers: count("broker"),
                 gateways: count("gateway"),

@@ -8,12 +8,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Finding;
-use super::book::{Entry, Fate, Logs, Topic, TopicPartition, value_of};
+use super::book::{Entry, Logs, Topic, TopicPartition, WriteOutcome, value_of};
 use super::groups::Offsets;
 use super::site::Site;
-use crate::checker::history::{Keeps, WrittenValue};
+use crate::checker::history::{RetentionRule, WrittenValue};
 use crate::checker::judge::Kind;
-use crate::process::Talking;
+use crate::process::InteractiveProcess;
 use crate::tools::python;
 
 /// The user of the application. It gets its rights at the first source, and the mirror has to copy them.
@@ -23,7 +23,7 @@ const MARGIN: Duration = Duration::from_secs(120);
 
 /// A running client.
 pub struct Client {
-    process: Talking,
+    process: InteractiveProcess,
     limit: Duration,
     /// Only a client that ignores its limit takes longer.
     ends_within: Duration,
@@ -51,7 +51,7 @@ impl Client {
                 number(&line["offset"]),
                 value_of(line["value"].as_str().unwrap_or_default()),
             );
-            logs.entry(place(&line)).or_default().push(record);
+            logs.entry(topic_partition(&line)).or_default().push(record);
         }
         Ok(logs)
     }
@@ -105,7 +105,7 @@ impl Client {
         let errors = site.fleet.folder().join(format!("{verb}.log"));
         let _ = std::fs::remove_file(&errors);
         Self {
-            process: Talking::spawn(verb, &mut command, &errors),
+            process: InteractiveProcess::spawn(verb, &mut command, &errors),
             limit,
             ends_within: limit + MARGIN,
             errors,
@@ -123,7 +123,7 @@ impl Client {
     }
 }
 
-fn output(process: Talking, deadline: Duration) -> Vec<Value> {
+fn output(process: InteractiveProcess, deadline: Duration) -> Vec<Value> {
     let parse = |line: &String| serde_json::from_str(line).expect("the client prints JSON");
     process.finish(deadline).iter().map(parse).collect()
 }
@@ -132,7 +132,7 @@ fn described(topics: &[Topic], first_client: usize) -> String {
     let describe = |(client, topic): (usize, &Topic)| {
         json!({
             "name": topic.name, "partitions": topic.partitions, "client": client, "age_ms": topic.age_ms,
-            "padding_bytes": topic.padding_bytes, "transactional": topic.keeps == Keeps::Committed,
+            "padding_bytes": topic.padding_bytes, "transactional": topic.keeps == RetentionRule::Committed,
         })
     };
     Value::from_iter((first_client..).zip(topics).map(describe)).to_string()
@@ -143,14 +143,15 @@ fn number<T: TryFrom<u64>>(value: &Value) -> T {
     number.unwrap_or_else(|| panic!("not a number in range: {value}"))
 }
 
-fn place(line: &Value) -> TopicPartition {
+fn topic_partition(line: &Value) -> TopicPartition {
     let topic = line["topic"].as_str().unwrap_or_default();
     (topic.to_owned(), number(&line["partition"]))
 }
 
 /// The idempotent producer retries without limit, so it must get no error.
 fn served_entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
-    let is_refused = |entry: &&Entry| entry.transaction.is_none() && entry.fate == Fate::Unknown;
+    let is_refused =
+        |entry: &&Entry| entry.transaction.is_none() && entry.fate == WriteOutcome::Unknown;
     let entries = entries(lines);
     if let Some(entry) = entries.iter().find(is_refused) {
         let is_its_error =
@@ -178,17 +179,17 @@ fn entries(lines: &[Value]) -> Vec<Entry> {
         let of_transaction =
             |event| find(event, &["client", "transaction"]).map(|line| line["commits"] == true);
         let (ok, transaction) = (of_value("ok"), send["transaction"].as_u64());
-        let acked = Fate::Acked(ok.and_then(|line| line["offset"].as_u64()));
+        let acked = WriteOutcome::Acked(ok.and_then(|line| line["offset"].as_u64()));
         let fate = match transaction {
-            None if ok.is_none() => Fate::Unknown,
+            None if ok.is_none() => WriteOutcome::Unknown,
             None => acked,
             Some(_) if of_transaction("ended") == Some(true) => acked,
-            Some(_) if of_transaction("ending") == Some(true) => Fate::Unknown,
-            Some(_) => Fate::Aborted,
+            Some(_) if of_transaction("ending") == Some(true) => WriteOutcome::Unknown,
+            Some(_) => WriteOutcome::Aborted,
         };
         let (client, sequence) = (number(&send["client"]), number(&send["sequence"]));
         entries.push(Entry {
-            place: place(send),
+            topic_partition: topic_partition(send),
             value: WrittenValue { client, sequence },
             transaction: transaction.map(|number| (u64::from(client) << 32) + number),
             fate,
@@ -201,7 +202,7 @@ fn entries(lines: &[Value]) -> Vec<Entry> {
 mod tests {
     use super::*;
 
-    fn fate(transaction: Option<u64>, events: &[&str]) -> Result<Fate, Kind> {
+    fn fate(transaction: Option<u64>, events: &[&str]) -> Result<WriteOutcome, Kind> {
         let line = |event| {
             json!({
                 "event": event, "topic": "t", "partition": 0, "client": 1, "sequence": 0, "offset": 7,
@@ -214,11 +215,14 @@ mod tests {
 
     #[test]
     fn a_value_in_a_transaction_is_acknowledged_only_by_the_commit() {
-        assert_eq!(fate(None, &["send", "ok"]), Ok(Fate::Acked(Some(7))));
+        assert_eq!(
+            fate(None, &["send", "ok"]),
+            Ok(WriteOutcome::Acked(Some(7)))
+        );
         assert_eq!(fate(None, &["send", "error"]), Err(Kind::Refused));
         let events = ["send", "ok", "ending", "ended"];
-        assert_eq!(fate(Some(0), &events), Ok(Fate::Acked(Some(7))));
-        assert_eq!(fate(Some(0), &events[..3]), Ok(Fate::Unknown));
-        assert_eq!(fate(Some(0), &events[..2]), Ok(Fate::Aborted));
+        assert_eq!(fate(Some(0), &events), Ok(WriteOutcome::Acked(Some(7))));
+        assert_eq!(fate(Some(0), &events[..3]), Ok(WriteOutcome::Unknown));
+        assert_eq!(fate(Some(0), &events[..2]), Ok(WriteOutcome::Aborted));
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use chronik_fuzz::Random;
 
-use super::book::{Book, Topic};
+use super::book::{SentRecords, Topic};
 use super::clients::{APPLICATION, Client};
 use super::groups::Offsets;
 use super::site::{Site, shape};
 use super::{Finding, Options, Step};
 use crate::checker::fleet::{Fleet, MIRROR_CREDENTIALS};
-use crate::checker::history::Keeps;
+use crate::checker::history::RetentionRule;
 
 /// The cluster with three controllers and four brokers. The other has one of each.
 pub const LARGE: usize = 0;
@@ -35,7 +35,7 @@ pub struct Episode<'a> {
     pub sites: [Site; 2],
     /// The site that takes writes.
     pub source: usize,
-    pub book: Book,
+    pub book: SentRecords,
     /// What the old groups have committed.
     pub offsets: Offsets,
     pub random: Random,
@@ -57,7 +57,7 @@ impl<'a> Episode<'a> {
                 Site::new("small", small, options),
             ],
             source: usize::from(random.below(3) == 0),
-            book: Book::default(),
+            book: SentRecords::default(),
             offsets: Offsets::default(),
             random,
             bound: options.bound,
@@ -82,10 +82,11 @@ impl<'a> Episode<'a> {
         ))?;
         let tiered = format!("{TIERED} --config retention.ms={RETENTION_MS}");
         let brief = format!("--config retention.ms={HOUR_MS} --config segment.ms=4000");
-        self.add_topic(TIERED_TOPICS[0], 2, Keeps::All, &tiered)?;
-        self.add_topic(OLD_TOPIC, 4, Keeps::All, &brief)?.age_ms = 30 * HOUR_MS;
-        self.add_topic(COMPACTED_TOPIC, 1, Keeps::LastOfKey, COMPACTED)?;
-        self.add_topic(TIERED_TOPICS[1], 1, Keeps::Committed, &tiered)?;
+        self.add_topic(TIERED_TOPICS[0], 2, RetentionRule::All, &tiered)?;
+        self.add_topic(OLD_TOPIC, 4, RetentionRule::All, &brief)?
+            .age_ms = 30 * HOUR_MS;
+        self.add_topic(COMPACTED_TOPIC, 1, RetentionRule::LastOfKey, COMPACTED)?;
+        self.add_topic(TIERED_TOPICS[1], 1, RetentionRule::Committed, &tiered)?;
         self.create_mirror(self.standby_index())?;
         self.standby().succeed(&format!("mirror wait {MIRROR}"))?;
         for site in &mut self.sites {
@@ -186,7 +187,7 @@ impl<'a> Episode<'a> {
         &mut self,
         name: &str,
         partitions: usize,
-        keeps: Keeps,
+        keeps: RetentionRule,
         flags: &str,
     ) -> Result<&mut Topic, String> {
         self.source().create_topic(
@@ -213,7 +214,7 @@ impl<'a> Episode<'a> {
     /// A new topic with one round of records, and its name.
     pub fn add_plain_topic(&mut self) -> Result<String, Finding> {
         let name = self.new_name("checker-new");
-        self.add_topic(&name, 1, Keeps::All, "")?;
+        self.add_topic(&name, 1, RetentionRule::All, "")?;
         self.write_to_newest_topic()?;
         Ok(name)
     }

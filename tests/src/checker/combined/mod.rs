@@ -24,7 +24,7 @@ use chronik_fuzz::Random;
 
 use super::judge::Kind;
 use crate::bin_dir;
-use crate::turn::Turn;
+use crate::turn::ClusterPermit;
 use episode::Episode;
 
 const STEPS_PER_EPISODE: usize = 3;
@@ -174,7 +174,7 @@ impl std::fmt::Display for Outcome {
 
 /// Runs one episode, and reports what it does to `say`.
 pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
-    let (_turn, began, seed) = (Turn::shared(), Instant::now(), options.seed);
+    let (_turn, began, seed) = (ClusterPermit::shared(), Instant::now(), options.seed);
     let folder = tempfile::Builder::new()
         .prefix("chronik-checker-")
         .tempdir()

@@ -12,7 +12,7 @@ use super::site::UNNOTICED;
 use super::tier::until_left_disks;
 use super::words::despite;
 use crate::checker::fleet::MIRROR_CREDENTIALS;
-use crate::checker::history::Keeps;
+use crate::checker::history::RetentionRule;
 use crate::wait::measure_over;
 
 impl Episode<'_> {
@@ -49,10 +49,10 @@ impl Episode<'_> {
     /// records that the former policy would delete, and the standby takes over.
     pub fn policy(&mut self) -> Result<(), Finding> {
         let (keeps, of_copy, change) = [
-            (Keeps::LastOfKey, None, "cleanup.policy=compact"),
-            (Keeps::All, None, "retention.ms=-1"),
+            (RetentionRule::LastOfKey, None, "cleanup.policy=compact"),
+            (RetentionRule::All, None, "retention.ms=-1"),
             (
-                Keeps::All,
+                RetentionRule::All,
                 Some("local.retention.bytes=2000000000"),
                 "retention.ms=-1 --set retention.bytes=1000000000",
             ),
@@ -148,7 +148,7 @@ impl Episode<'_> {
         let name = self.new_name("checker-taken");
         (self.say)(&format!("  both clusters have a topic {name}"));
         self.standby().create_topic(&name, "--partitions 1")?;
-        self.add_topic(&name, 1, Keeps::All, "")?;
+        self.add_topic(&name, 1, RetentionRule::All, "")?;
         self.write()?;
         if self.standby().run(&format!("mirror wait {MIRROR}")).success {
             self.expect_copied("`mirror wait` says \"caught up\"")?;
@@ -185,12 +185,15 @@ impl Episode<'_> {
                     serde_json::from_str(line).map_err(|error| format!("{error}: {line}"))?;
                 let [partition, offset] =
                     ["partition", "offset"].map(|it| record[it].as_u64().unwrap_or(u64::MAX));
-                let place = (
+                let topic_partition = (
                     topic.name.clone(),
                     usize::try_from(partition).unwrap_or(usize::MAX),
                 );
                 let value = value_of(record["value"].as_str().unwrap_or_default());
-                saved.entry(place).or_default().push((offset, value));
+                saved
+                    .entry(topic_partition)
+                    .or_default()
+                    .push((offset, value));
             }
         }
         judge_saved(tail, &saved).map_err(despite("each command of the fail back exits with 0"))

@@ -4,7 +4,7 @@ use super::Finding;
 use super::clients::Client;
 use super::episode::{COMPACTED_TOPIC, Episode, LARGE, RETENTION_MS, TIERED, TIERED_TOPICS};
 use super::site::{Site, UNNOTICED};
-use crate::checker::history::Keeps;
+use crate::checker::history::RetentionRule;
 use crate::wait::{holds, measure_over};
 
 /// With this, one round of records exceeds `raft-keep-bytes`, so a new replica copies only what the bucket lacks.
@@ -75,7 +75,7 @@ impl Episode<'_> {
     pub fn tier(&mut self) -> Result<(), Finding> {
         let (at, name) = (self.any_site(), self.new_name("checker-tier"));
         let flags = format!("{TIERED} --config retention.ms={RETENTION_MS}");
-        self.add_topic(&name, 1, Keeps::All, &flags)?;
+        self.add_topic(&name, 1, RetentionRule::All, &flags)?;
         self.standby().get(&format!("/v1/topics/{name}"))?;
         self.sites[at].hold_still()?;
         // Records that have left all disks before the local retention is raised may go with the tier.
@@ -159,7 +159,7 @@ impl Episode<'_> {
     /// The copies have records that the source has lost. A mirror may not notice that in a compacted topic.
     fn copy_reset_source_again(&mut self) -> Result<(), String> {
         for topic in &self.book.topics {
-            if topic.keeps == Keeps::LastOfKey {
+            if topic.keeps == RetentionRule::LastOfKey {
                 let line = format!("topic delete {}", topic.name);
                 self.standby().succeed(&line)?;
             }

@@ -4,7 +4,9 @@ use std::io::BufRead;
 
 use serde_json::Value;
 
-use super::{Acknowledgement, Event, History, Keeps, Letter, Mode, Timed, WrittenValue};
+use super::{
+    Acknowledgement, Event, History, Letter, Mode, RetentionRule, TimedEvent, WrittenValue,
+};
 
 /// Reads a history to its end.
 pub fn read(lines: impl BufRead) -> anyhow::Result<History> {
@@ -15,7 +17,7 @@ pub fn read(lines: impl BufRead) -> anyhow::Result<History> {
             .map_err(|why| anyhow::anyhow!("line {number} of the history: {why}: {line:.200}"))?;
         if history
             .last()
-            .is_some_and(|before: &Timed| before.micros > parsed.micros)
+            .is_some_and(|before: &TimedEvent| before.micros > parsed.micros)
         {
             anyhow::bail!("line {number} of the history goes back in time: {line:.200}");
         }
@@ -24,11 +26,11 @@ pub fn read(lines: impl BufRead) -> anyhow::Result<History> {
     Ok(history)
 }
 
-fn parse(line: &str) -> Result<Timed, String> {
+fn parse(line: &str) -> Result<TimedEvent, String> {
     let fields: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
     let fields = Fields(&fields);
     let event = event(&fields)?;
-    Ok(Timed {
+    Ok(TimedEvent {
         micros: fields.number("t")?,
         event,
     })
@@ -98,15 +100,15 @@ fn mode(name: &str) -> Result<Mode, String> {
 }
 
 /// A partition without the field keeps everything.
-fn keeps(fields: &Fields<'_>) -> Result<Keeps, String> {
+fn keeps(fields: &Fields<'_>) -> Result<RetentionRule, String> {
     match fields.0["keeps"].as_str() {
-        None | Some("all") => Ok(Keeps::All),
-        Some("newest") => Ok(Keeps::Newest(fields.number("records")?)),
-        Some("last") => Ok(Keeps::LastOfKey),
-        Some("committed") => Ok(Keeps::Committed),
-        Some("copy") => Ok(Keeps::CopyOf(fields.number("of")?)),
-        Some("held") => Ok(Keeps::Held),
-        Some("letters") => Ok(Keeps::Letters {
+        None | Some("all") => Ok(RetentionRule::All),
+        Some("newest") => Ok(RetentionRule::Newest(fields.number("records")?)),
+        Some("last") => Ok(RetentionRule::LastOfKey),
+        Some("committed") => Ok(RetentionRule::Committed),
+        Some("copy") => Ok(RetentionRule::CopyOf(fields.number("of")?)),
+        Some("held") => Ok(RetentionRule::Held),
+        Some("letters") => Ok(RetentionRule::Letters {
             delivery_limit: fields.number("limit")?,
         }),
         Some(other) => Err(format!("unknown policy {other}")),
@@ -325,13 +327,13 @@ mod tests {
                     partition: 4,
                     name: "a-3".to_owned(),
                     followed: true,
-                    keeps: Keeps::All,
+                    keeps: RetentionRule::All,
                 },
                 Event::Partition {
                     partition: 5,
                     name: "b-0".to_owned(),
                     followed: false,
-                    keeps: Keeps::Newest(9),
+                    keeps: RetentionRule::Newest(9),
                 },
                 Event::Client {
                     client: 7,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::index::Index;
 use super::{Kind, Verdict};
-use crate::checker::history::{Event, PartitionNumber, Timed};
+use crate::checker::history::{Event, PartitionNumber, TimedEvent};
 
 /// The group's offset in one partition, as the history shows it.
 #[derive(Debug, Clone, Default)]
@@ -42,7 +42,7 @@ struct Groups<'a> {
     asked: HashMap<u64, Vec<Position>>,
 }
 
-pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
+pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
     let mut groups = Groups {
         index,
         positions: vec![Position::default(); index.names.len()],
@@ -51,25 +51,25 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
         asked: HashMap::new(),
     };
     // Only requests that got a response about the group are worth remembering.
-    let answered: std::collections::HashSet<u64> = history
+    let responded: std::collections::HashSet<u64> = history
         .iter()
         .filter_map(|timed| match timed.event {
             Event::Position { key, .. } => Some(key),
             _ => None,
         })
         .collect();
-    for (place, timed) in history.iter().enumerate() {
+    for (event_index, timed) in history.iter().enumerate() {
         if let Event::Ask { key } = timed.event
-            && !answered.contains(&key)
+            && !responded.contains(&key)
         {
             continue;
         }
-        groups.take(place, timed, verdict);
+        groups.take(event_index, timed, verdict);
     }
 }
 
 impl Groups<'_> {
-    fn take(&mut self, place: usize, timed: &Timed, verdict: &mut Verdict) {
+    fn take(&mut self, event_index: usize, timed: &TimedEvent, verdict: &mut Verdict) {
         let micros = timed.micros;
         match &timed.event {
             Event::Commit {
@@ -80,7 +80,7 @@ impl Groups<'_> {
             } => {
                 let position = &mut self.positions[*partition];
                 position.sent = position.sent.max(*offset);
-                position.last_sent.insert(*offset, place);
+                position.last_sent.insert(*offset, event_index);
                 let floor = position.acked;
                 self.commits.entry(*key).or_default().push(Commit {
                     partition: *partition,

@@ -3,10 +3,14 @@
 
 use super::index::{Index, Outcome};
 use super::{DELETED_BEHIND_HOLD, Kind, Verdict};
-use crate::checker::history::{Event, Keeps, PartitionNumber, Timed};
+use crate::checker::history::{Event, PartitionNumber, RetentionRule, TimedEvent};
 
-pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
-    if let Some(held) = index.keeps.iter().position(|keeps| *keeps == Keeps::Held) {
+pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
+    if let Some(held) = index
+        .keeps
+        .iter()
+        .position(|keeps| *keeps == RetentionRule::Held)
+    {
         let committed = follow_group(history, index, held, verdict);
         check_read_backs(index, held, committed, verdict);
     }
@@ -14,13 +18,13 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
 
 /// Returns the group's highest commit.
 fn follow_group(
-    history: &[Timed],
+    history: &[TimedEvent],
     index: &Index,
     held: PartitionNumber,
     verdict: &mut Verdict,
 ) -> u64 {
     let (mut next, mut committed) = (0, 0);
-    for Timed { micros, event } in history {
+    for TimedEvent { micros, event } in history {
         match *event {
             Event::Poll {
                 reader,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{Kind, Verdict};
-use crate::checker::history::{CORRUPT, Event, Keeps, Mode, PartitionNumber, Timed, WrittenValue};
+use crate::checker::history::{
+    CORRUPT, Event, Mode, PartitionNumber, RetentionRule, TimedEvent, WrittenValue,
+};
 
 /// The outcome of a send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +33,7 @@ pub struct Send {
 
 /// A value that a reader found.
 #[derive(Debug, Clone, Copy)]
-pub struct Sighting {
+pub struct ObservedValue {
     pub value: WrittenValue,
     pub reader: u32,
     pub micros: u64,
@@ -54,7 +56,7 @@ pub struct ReadBack {
 #[derive(Debug, Default)]
 pub struct Index {
     pub names: Vec<String>,
-    pub keeps: Vec<Keeps>,
+    pub keeps: Vec<RetentionRule>,
     /// Whether readers follow the partition.
     pub followed: Vec<bool>,
     pub modes: HashMap<u32, Mode>,
@@ -67,7 +69,7 @@ pub struct Index {
     /// By partition.
     pub sends: Vec<HashMap<WrittenValue, Send>>,
     /// By partition and offset: the first sighting.
-    pub log: Vec<BTreeMap<u64, Sighting>>,
+    pub log: Vec<BTreeMap<u64, ObservedValue>>,
     pub read_backs: Vec<ReadBack>,
     /// For each transaction that its client wanted to commit: when it first asked for that.
     pub commits: HashMap<u64, u64>,
@@ -75,7 +77,7 @@ pub struct Index {
 }
 
 impl Index {
-    pub fn of(history: &[Timed], verdict: &mut Verdict) -> Self {
+    pub fn of(history: &[TimedEvent], verdict: &mut Verdict) -> Self {
         let mut index = Self::default();
         let mut highest_acked: Vec<Option<u64>> = Vec::new();
         for timed in history {
@@ -105,7 +107,12 @@ impl Index {
         )
     }
 
-    fn take(&mut self, timed: &Timed, highest_acked: &mut Vec<Option<u64>>, verdict: &mut Verdict) {
+    fn take(
+        &mut self,
+        timed: &TimedEvent,
+        highest_acked: &mut Vec<Option<u64>>,
+        verdict: &mut Verdict,
+    ) {
         let micros = timed.micros;
         match &timed.event {
             Event::Partition {
@@ -194,7 +201,7 @@ impl Index {
             } => {
                 verdict.reads += values.len();
                 for (offset, value) in (*offset..).zip(values) {
-                    let sighting = Sighting {
+                    let sighting = ObservedValue {
                         value: *value,
                         reader: *reader,
                         micros,
@@ -220,15 +227,15 @@ impl Index {
         &mut self,
         partition: PartitionNumber,
         offset: u64,
-        sighting: Sighting,
+        sighting: ObservedValue,
         verdict: &mut Verdict,
     ) {
-        let Sighting {
+        let ObservedValue {
             value,
             reader,
             micros,
         } = sighting;
-        let is_copy = matches!(self.keeps[partition], Keeps::CopyOf(_));
+        let is_copy = matches!(self.keeps[partition], RetentionRule::CopyOf(_));
         if value != CORRUPT && !is_copy && !self.sends[partition].contains_key(&value) {
             let what = format!(
                 "reader {reader} found {} at offset {offset}, which no client had sent",
@@ -250,7 +257,7 @@ impl Index {
         }
     }
 
-    fn find_read_backs(&mut self, history: &[Timed]) {
+    fn find_read_backs(&mut self, history: &[TimedEvent]) {
         let mut open: HashMap<u32, ReadBack> = HashMap::new();
         for timed in history {
             match &timed.event {

@@ -9,7 +9,9 @@ mod shares_test;
 mod transactions_test;
 
 use super::*;
-use crate::checker::history::{Acknowledgement, CORRUPT, Event, Keeps, Letter, Mode, WrittenValue};
+use crate::checker::history::{
+    Acknowledgement, CORRUPT, Event, Letter, Mode, RetentionRule, WrittenValue,
+};
 
 fn value(text: &str) -> WrittenValue {
     if text == "?" {
@@ -190,18 +192,18 @@ fn read_by_all(log: &str) -> String {
 }
 
 fn verdict(partitions: usize, lines: &str) -> Verdict {
-    let partitions: Vec<Keeps> = vec![Keeps::All; partitions];
+    let partitions: Vec<RetentionRule> = vec![RetentionRule::All; partitions];
     verdict_of(&partitions, lines)
 }
 
 /// Partitions that do not keep everything are not followed.
-fn verdict_of(partitions: &[Keeps], lines: &str) -> Verdict {
+fn verdict_of(partitions: &[RetentionRule], lines: &str) -> Verdict {
     let names = (0..)
         .zip(partitions)
         .map(|(partition, keeps)| Event::Partition {
             partition,
             name: format!("t-{partition}"),
-            followed: *keeps == Keeps::All,
+            followed: *keeps == RetentionRule::All,
             keeps: *keeps,
         });
     let lines = format!("{CLIENTS}; {lines}");
@@ -210,9 +212,9 @@ fn verdict_of(partitions: &[Keeps], lines: &str) -> Verdict {
         .map(str::trim)
         .filter(|line| !line.is_empty())
         .map(event);
-    let history: Vec<Timed> = (0..)
+    let history: Vec<TimedEvent> = (0..)
         .zip(names.chain(events))
-        .map(|(micros, event)| Timed { micros, event })
+        .map(|(micros, event)| TimedEvent { micros, event })
         .collect();
     judge(&history)
 }
@@ -361,12 +363,18 @@ fn retention_and_compaction_delete_only_what_they_may() {
         let values: Vec<String> = range.map(|n| format!("1/{n}")).collect();
         values.join(" ")
     };
-    assert_eq!(judged(Keeps::Newest(5), &values(15..20), 15), []);
-    assert_eq!(judged(Keeps::Newest(5), &values(0..20), 0), []);
-    assert_eq!(judged(Keeps::Newest(5), &values(16..20), 16), [Kind::Lost]);
+    assert_eq!(judged(RetentionRule::Newest(5), &values(15..20), 15), []);
+    assert_eq!(judged(RetentionRule::Newest(5), &values(0..20), 0), []);
+    assert_eq!(
+        judged(RetentionRule::Newest(5), &values(16..20), 16),
+        [Kind::Lost]
+    );
     // There are eight keys, so the last eight values must be there.
-    assert_eq!(judged(Keeps::LastOfKey, &values(12..20), 12), []);
-    assert_eq!(judged(Keeps::LastOfKey, &values(13..20), 13), [Kind::Lost]);
+    assert_eq!(judged(RetentionRule::LastOfKey, &values(12..20), 12), []);
+    assert_eq!(
+        judged(RetentionRule::LastOfKey, &values(13..20), 13),
+        [Kind::Lost]
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::index::{Index, ReadBack};
 use super::shares::{PartitionOffset, Record};
 use super::{EXHAUSTED_LETTERS, Kind, REJECTED_LETTERS, Verdict};
-use crate::checker::history::{Event, Keeps, Letter, Timed};
+use crate::checker::history::{Event, Letter, RetentionRule, TimedEvent};
 
 /// The letters of a history. It is empty if the group has no dead-letter topic.
 #[derive(Default)]
@@ -28,12 +28,12 @@ struct Watermark {
 }
 
 impl Letters {
-    pub fn of(history: &[Timed], index: &Index) -> Self {
+    pub fn of(history: &[TimedEvent], index: &Index) -> Self {
         let (mut letters, mut asked) = (Self::default(), HashMap::new());
-        for Timed { micros, event } in history {
+        for TimedEvent { micros, event } in history {
             match *event {
                 Event::Partition {
-                    keeps: Keeps::Letters { delivery_limit },
+                    keeps: RetentionRule::Letters { delivery_limit },
                     ..
                 } => {
                     letters.delivery_limit = Some(delivery_limit);
@@ -53,7 +53,7 @@ impl Letters {
                     partition,
                     epoch,
                     offset,
-                } if matches!(index.keeps[partition], Keeps::Letters { .. }) => {
+                } if matches!(index.keeps[partition], RetentionRule::Letters { .. }) => {
                     let watermark = |asked_micros| Watermark {
                         asked_micros,
                         epoch,
@@ -67,10 +67,10 @@ impl Letters {
         letters
     }
 
-    pub fn has(&self, read_back: &ReadBack, place: PartitionOffset) -> bool {
+    pub fn has(&self, read_back: &ReadBack, partition_offset: PartitionOffset) -> bool {
         self.found
             .get(&read_back.reader)
-            .is_some_and(|found| found.contains_key(&place))
+            .is_some_and(|found| found.contains_key(&partition_offset))
     }
 
     /// Judges the letters of the first read back, and that the later ones have them too.
@@ -83,8 +83,8 @@ impl Letters {
         let Some((first, later)) = index.read_backs.split_first() else {
             return;
         };
-        for (place, letters) in self.found.get(&first.reader).into_iter().flatten() {
-            let record = records.get(place);
+        for (partition_offset, letters) in self.found.get(&first.reader).into_iter().flatten() {
+            let record = records.get(partition_offset);
             let mut faults = Vec::from_iter(
                 letters
                     .iter()
@@ -101,7 +101,10 @@ impl Letters {
                 Some(_) => verdict.note("acceptances that may have come after the dead letter"),
                 None => {}
             }
-            if let Some(other) = later.iter().find(|other| !self.has(other, *place)) {
+            if let Some(other) = later
+                .iter()
+                .find(|other| !self.has(other, *partition_offset))
+            {
                 faults.push((
                     Kind::Lost,
                     format!("is missing when read back ({})", other.what),
@@ -110,8 +113,8 @@ impl Letters {
             for (kind, why) in faults {
                 let what = format!(
                     "the dead letter of offset {} of {} {why}",
-                    place.1,
-                    index.name(place.0)
+                    partition_offset.1,
+                    index.name(partition_offset.0)
                 );
                 verdict.add(kind, first.micros, what);
             }

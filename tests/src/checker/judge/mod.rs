@@ -19,7 +19,7 @@ mod judge_test;
 
 use std::collections::BTreeMap;
 
-use super::history::Timed;
+use super::history::TimedEvent;
 use index::Index;
 
 /// The kinds of anomaly.
@@ -123,7 +123,7 @@ impl Verdict {
 }
 
 /// Judges a whole history.
-pub fn judge(history: &[Timed]) -> Verdict {
+pub fn judge(history: &[TimedEvent]) -> Verdict {
     let mut verdict = Verdict::default();
     let index = Index::of(history, &mut verdict);
     writes::check(&index, &mut verdict);

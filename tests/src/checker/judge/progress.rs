@@ -2,9 +2,9 @@
 
 use super::index::{Index, Outcome};
 use super::{Kind, Verdict};
-use crate::checker::history::{Event, Keeps, Timed};
+use crate::checker::history::{Event, RetentionRule, TimedEvent};
 
-pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
+pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
     let end = history.last().map_or(0, |timed| timed.micros);
     for timed in history {
         if let Event::Stuck { who, why } = &timed.event {
@@ -27,7 +27,7 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
         let acked = |send: &super::index::Send| matches!(send.outcome, Outcome::Acked { .. });
         let has_sends = !matches!(
             index.keeps[partition],
-            Keeps::CopyOf(_) | Keeps::Letters { .. }
+            RetentionRule::CopyOf(_) | RetentionRule::Letters { .. }
         );
         if has_sends && !sends.values().any(acked) {
             let what = format!("nothing was acknowledged in {}", index.name(partition));

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::index::Index;
 use super::{Kind, Verdict};
-use crate::checker::history::{Event, Keeps, Mode, PartitionNumber, Timed};
+use crate::checker::history::{Event, Mode, PartitionNumber, RetentionRule, TimedEvent};
 
 /// Errors that no client of these topics should get: all topics exist, all requested offsets were handed out before,
 /// and all sequence numbers were sent in order.
@@ -27,7 +27,7 @@ const REFUSALS: &[&str] = &[
     "shown without a leader",
 ];
 
-pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
+pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
     let mut expected: HashMap<(u32, PartitionNumber), u64> = HashMap::new();
     for timed in history {
         let micros = timed.micros;
@@ -54,7 +54,9 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
                 let kind = match before {
                     Some(before) if *offset < before => Kind::NonMonotonicRead,
                     // Retention and compaction leave gaps.
-                    Some(before) if *offset > before && index.keeps[*partition] == Keeps::All => {
+                    Some(before)
+                        if *offset > before && index.keeps[*partition] == RetentionRule::All =>
+                    {
                         Kind::Skipped
                     }
                     _ => continue,
@@ -105,7 +107,7 @@ fn told(who: &str, micros: u64, why: &str, verdict: &mut Verdict) {
 
 /// Checks that the readers of everything, the follower of the log and the group as a whole, got all records that the
 /// first read back found.
-fn unseen(history: &[Timed], index: &Index, verdict: &mut Verdict) {
+fn unseen(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
     let Some(read_back) = index.read_backs.first() else {
         return;
     };

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use super::index::Index;
 use super::letters::Letters;
 use super::{Kind, Verdict};
-use crate::checker::history::{Acknowledgement, Event, PartitionNumber, Timed};
+use crate::checker::history::{Acknowledgement, Event, PartitionNumber, TimedEvent};
 
 /// A partition and an offset.
 pub type PartitionOffset = (PartitionNumber, u64);
@@ -26,12 +26,12 @@ pub struct Record {
     pub is_rejected: bool,
 }
 
-pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
+pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
     let letters = Letters::of(history, index);
     let mut records: HashMap<PartitionOffset, Record> = HashMap::new();
     let mut awaited: HashMap<(u64, PartitionNumber), Vec<u64>> = HashMap::new();
     let mut shared = Vec::new();
-    for Timed { micros, event } in history {
+    for TimedEvent { micros, event } in history {
         match *event {
             Event::Shared { partition } => shared.push(partition),
             Event::Delivered {

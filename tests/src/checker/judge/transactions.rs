@@ -7,14 +7,14 @@ use std::collections::HashMap;
 
 use super::index::{Index, ReadBack};
 use super::{Kind, Verdict};
-use crate::checker::history::{Keeps, PartitionNumber, WrittenValue};
+use crate::checker::history::{PartitionNumber, RetentionRule, WrittenValue};
 
 pub fn check(index: &Index, verdict: &mut Verdict) {
     read_too_early(index, verdict);
     for read_back in &index.read_backs {
         torn(index, read_back, verdict);
         for (partition, keeps) in index.keeps.iter().enumerate() {
-            if let Keeps::CopyOf(source) = keeps {
+            if let RetentionRule::CopyOf(source) = keeps {
                 copied_once(index, read_back, (*source, partition), verdict);
             }
         }

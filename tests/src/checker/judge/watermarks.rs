@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::index::Index;
 use super::{Kind, Verdict};
-use crate::checker::history::{Event, Timed};
+use crate::checker::history::{Event, TimedEvent};
 
-pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
+pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
     // By partition and epoch: the highest answer, and its place in the history.
     let mut highest: Vec<BTreeMap<i64, (u64, usize)>> = vec![BTreeMap::new(); index.names.len()];
     let mut asked: HashMap<u64, usize> = HashMap::new();
-    for (place, timed) in history.iter().enumerate() {
+    for (position, timed) in history.iter().enumerate() {
         match &timed.event {
             Event::Ask { key } => {
-                asked.insert(*key, place);
+                asked.insert(*key, position);
             }
             Event::Watermark {
                 key,
@@ -27,7 +27,7 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
                 };
                 let before = highest[*partition]
                     .iter()
-                    .filter(|(_, (_, answered))| *answered < asked);
+                    .filter(|(_, (_, responded))| *responded < asked);
                 for (earlier, (known, _)) in before {
                     if offset >= known {
                         continue;
@@ -45,9 +45,9 @@ pub fn check(history: &[Timed], index: &Index, verdict: &mut Verdict) {
                 }
                 let entry = highest[*partition]
                     .entry(*epoch)
-                    .or_insert((*offset, place));
+                    .or_insert((*offset, position));
                 if *offset > entry.0 {
-                    *entry = (*offset, place);
+                    *entry = (*offset, position);
                 }
             }
             _ => {}

@@ -3,38 +3,38 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::index::{Index, Outcome, ReadBack, Sighting};
+use super::index::{Index, ObservedValue, Outcome, ReadBack};
 use super::{Kind, Verdict};
-use crate::checker::history::{CORRUPT, KEYS, Keeps, Mode, PartitionNumber, WrittenValue};
+use crate::checker::history::{CORRUPT, KEYS, Mode, PartitionNumber, RetentionRule, WrittenValue};
 
 /// The first offset of each value in a partition, and how often the value occurs.
-type Places = HashMap<WrittenValue, (u64, usize)>;
+type Occurrences = HashMap<WrittenValue, (u64, usize)>;
 
 pub fn check(index: &Index, verdict: &mut Verdict) {
     lost(index, verdict);
     for partition in 0..index.names.len() {
         // `copies` compares these with what they were copied from.
-        if let Keeps::CopyOf(_) = index.keeps[partition] {
+        if let RetentionRule::CopyOf(_) = index.keeps[partition] {
             continue;
         }
-        let places = places(&index.log[partition]);
+        let occurrences = occurrences(&index.log[partition]);
         duplicated(index, partition, verdict);
-        reordered(index, partition, &places, verdict);
+        reordered(index, partition, &occurrences, verdict);
         numbered_in_order(index, partition, verdict);
         pipelined_in_order(index, partition, verdict);
-        outcomes(index, partition, &places, verdict);
+        outcomes(index, partition, &occurrences, verdict);
         acknowledged_offsets(index, partition, verdict);
     }
 }
 
-fn places(log: &BTreeMap<u64, Sighting>) -> Places {
-    let mut places = Places::new();
+fn occurrences(log: &BTreeMap<u64, ObservedValue>) -> Occurrences {
+    let mut occurrences = Occurrences::new();
     for (offset, sighting) in log {
         if sighting.value != CORRUPT {
-            places.entry(sighting.value).or_insert((*offset, 0)).1 += 1;
+            occurrences.entry(sighting.value).or_insert((*offset, 0)).1 += 1;
         }
     }
-    places
+    occurrences
 }
 
 /// Every acknowledged value is in every read back, unless retention or compaction may have deleted it.
@@ -64,7 +64,7 @@ fn lost(index: &Index, verdict: &mut Verdict) {
 }
 
 fn may_be_deleted(
-    keeps: Keeps,
+    keeps: RetentionRule,
     read_back: &ReadBack,
     partition: PartitionNumber,
     value: WrittenValue,
@@ -72,15 +72,18 @@ fn may_be_deleted(
 ) -> bool {
     let there = &read_back.values[partition];
     match keeps {
-        Keeps::All | Keeps::Committed | Keeps::CopyOf(_) | Keeps::Letters { .. } => false,
+        RetentionRule::All
+        | RetentionRule::Committed
+        | RetentionRule::CopyOf(_)
+        | RetentionRule::Letters { .. } => false,
         // `holds` judges these by the group's commits.
-        Keeps::Held => true,
-        Keeps::Newest(records) => {
+        RetentionRule::Held => true,
+        RetentionRule::Newest(records) => {
             let first = there.values().min().copied().unwrap_or(u64::MAX);
             // Some clients get no offset for a record that an earlier attempt had written.
             offset.is_none_or(|it| it < first && it + records < read_back.ends[partition])
         }
-        Keeps::LastOfKey => there.keys().any(|other| {
+        RetentionRule::LastOfKey => there.keys().any(|other| {
             other.client == value.client
                 && other.sequence > value.sequence
                 && (other.sequence - value.sequence).is_multiple_of(KEYS)
@@ -114,8 +117,13 @@ fn duplicated(index: &Index, partition: PartitionNumber, verdict: &mut Verdict) 
 }
 
 /// A value that was sent after an acknowledgement is behind the acknowledged value, whichever clients sent them.
-fn reordered(index: &Index, partition: PartitionNumber, places: &Places, verdict: &mut Verdict) {
-    for (value, (offset, _)) in places {
+fn reordered(
+    index: &Index,
+    partition: PartitionNumber,
+    occurrences: &Occurrences,
+    verdict: &mut Verdict,
+) {
+    for (value, (offset, _)) in occurrences {
         let Some(send) = index.sends[partition].get(value) else {
             continue;
         };
@@ -142,7 +150,7 @@ fn numbered_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Ve
         }
         let next = expected.entry(value.client).or_default();
         // Retention or compaction may have deleted the values before it.
-        let keeps_all = index.keeps[partition] == Keeps::All;
+        let keeps_all = index.keeps[partition] == RetentionRule::All;
         let given_up = |missing| was_given_up(index, partition, value, missing);
         if keeps_all && value.sequence > *next && !(*next..value.sequence).all(given_up) {
             let what = format!(
@@ -222,8 +230,13 @@ fn was_given_up(
 }
 
 /// No value whose send certainly failed is in the log.
-fn outcomes(index: &Index, partition: PartitionNumber, places: &Places, verdict: &mut Verdict) {
-    for (value, (offset, _)) in places {
+fn outcomes(
+    index: &Index,
+    partition: PartitionNumber,
+    occurrences: &Occurrences,
+    verdict: &mut Verdict,
+) {
+    for (value, (offset, _)) in occurrences {
         let Some(send) = index.sends[partition].get(value) else {
             continue;
         };

@@ -1,10 +1,10 @@
 //! Controllers that are restored from a backup older than topics, moves and replaced disks.
 
-use super::{Aftermath, Incident, WHOLE_DEADLINE, succeed};
+use super::{Incident, LeftoverState, WHOLE_DEADLINE, succeed};
 use crate::checker::fleet::Fleet;
 use crate::wait::{holds, quietly_within};
 
-impl Aftermath {
+impl LeftoverState {
     /// Takes a backup that a later mistake may restore.
     pub fn back_up(&mut self, fleet: &Fleet) -> Result<(), String> {
         let file = fleet

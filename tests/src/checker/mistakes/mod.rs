@@ -72,7 +72,7 @@ impl Mistake {
 
 /// What one mistake of a run leaves for the next.
 #[derive(Default)]
-pub struct Aftermath {
+pub struct LeftoverState {
     /// Backups of the controllers, oldest first.
     backups: Vec<PathBuf>,
     /// The only broker that may have damage that nothing has read yet. That keeps damage on a minority of the disks.
@@ -83,7 +83,7 @@ pub struct Aftermath {
 pub struct Incident<'a> {
     pub fleet: &'a mut Fleet,
     pub workload: &'a mut Workload,
-    pub aftermath: &'a mut Aftermath,
+    pub aftermath: &'a mut LeftoverState,
     /// The number of the fault.
     pub number: usize,
     pub random: Random,

@@ -35,7 +35,7 @@ impl AgedCluster {
 
 #[test]
 fn a_restarted_follower_writes_only_what_it_missed() {
-    let mut aged = AgedCluster::start("aged-restart", Cleanup::Never, SEGMENTS);
+    let mut aged = AgedCluster::start("aged-restart", CleanupPolicy::Never, SEGMENTS);
     aged.cluster.stop_service(FOLLOWER);
     let missed = aged.write_without_follower(MISSED_SEGMENTS);
     aged.cluster.start_service(FOLLOWER);
@@ -55,7 +55,7 @@ fn a_follower_whose_disk_is_two_thirds_full_returns() {
     let mut cluster = Cluster::start_with("aged-two-thirds", options());
     let disk = SmallDisk::give_to(&mut cluster, FOLLOWER);
     // The free third has to hold what is missed, the reserve, and a WAL that grows by up to 12 files.
-    let mut aged = AgedCluster::fill(cluster, Cleanup::Never, 68);
+    let mut aged = AgedCluster::fill(cluster, CleanupPolicy::Never, 68);
     aged.cluster.stop_service(FOLLOWER);
     disk.leave_free(disk.used_bytes() / 2);
     let missed = aged.write_without_follower(12);
@@ -66,7 +66,7 @@ fn a_follower_whose_disk_is_two_thirds_full_returns() {
 
 #[test]
 fn a_slow_follower_gets_what_it_lacks_from_the_next_leader() {
-    let mut aged = AgedCluster::start("aged-slow", Cleanup::Never, SEGMENTS);
+    let mut aged = AgedCluster::start("aged-slow", CleanupPolicy::Never, SEGMENTS);
     let before = aged.written_bytes();
     let pid = aged.cluster.service(FOLLOWER).process.pid;
     let stall = Stall::begin(pid, LOG_THREAD).unwrap();
@@ -79,7 +79,7 @@ fn a_slow_follower_gets_what_it_lacks_from_the_next_leader() {
 
 #[test]
 fn a_paused_follower_writes_only_what_it_missed() {
-    let mut aged = AgedCluster::start("aged-pause", Cleanup::Never, SEGMENTS);
+    let mut aged = AgedCluster::start("aged-pause", CleanupPolicy::Never, SEGMENTS);
     let before = aged.written_bytes();
     let process = aged.cluster.service(FOLLOWER).process.clone();
     process.signal(libc::SIGSTOP);
@@ -94,7 +94,7 @@ fn a_voter_that_is_absent_when_a_move_starts_copies_nothing() {
     // A move starts only if the brokers of its target have their sessions.
     let options = options().with_setting("CHRONIK_CONTROLLER_SESSION_TIMEOUT_MS", 600_000);
     let cluster = Cluster::start_with("aged-absent", options);
-    let mut aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
+    let mut aged = AgedCluster::fill(cluster, CleanupPolicy::Never, SEGMENTS);
     aged.cluster.kill_9(FOLLOWER);
     let wal_bytes = log_files::wal_size(&aged.cluster, FOLLOWER);
     aged.log.write(100);

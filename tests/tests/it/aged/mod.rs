@@ -14,7 +14,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::report;
 use chronik_tests::kcat::Kcat;
-use chronik_tests::keyed::{Cleanup, KeyedLog, RECORD_BYTES, SEGMENT_BYTES, SEGMENT_RECORDS};
+use chronik_tests::keyed::{CleanupPolicy, KeyedLog, RECORD_BYTES, SEGMENT_BYTES, SEGMENT_RECORDS};
 use chronik_tests::log_files;
 use chronik_tests::operator::Operator;
 use chronik_tests::rest::Rest;
@@ -55,11 +55,11 @@ fn name(broker: i64) -> String {
 }
 
 impl AgedCluster {
-    fn start(test: &str, cleanup: Cleanup, segments: u64) -> Self {
+    fn start(test: &str, cleanup: CleanupPolicy, segments: u64) -> Self {
         Self::fill(Cluster::start_with(test, options()), cleanup, segments)
     }
 
-    fn fill(cluster: Cluster, cleanup: Cleanup, segments: u64) -> Self {
+    fn fill(cluster: Cluster, cleanup: CleanupPolicy, segments: u64) -> Self {
         let rest = cluster.rest();
         let body = json!({"name": TOPIC, "assignments": [[1, 2, 3]], "configs": cleanup.configs()});
         rest.create_topic_in_the_end(&body, DEADLINE);
@@ -76,9 +76,9 @@ impl AgedCluster {
     fn compacted(cluster: Cluster) -> Self {
         const SEGMENTS: u64 = 28;
         // With the policy from the start, each new segment would cost a compaction of the whole log.
-        let mut aged = Self::fill(cluster, Cleanup::Never, 0);
+        let mut aged = Self::fill(cluster, CleanupPolicy::Never, 0);
         let keys = SEGMENTS * SEGMENT_RECORDS;
-        aged.log.cleanup = Cleanup::Compaction { keys };
+        aged.log.cleanup = CleanupPolicy::Compaction { keys };
         aged.write_segments(SEGMENTS);
         aged.wait_until_stored(&[1, 2, 3]);
         let before = aged.size(1);

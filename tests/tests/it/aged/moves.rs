@@ -6,7 +6,7 @@ const SEGMENTS: u64 = 32;
 
 /// The partition is on brokers 4, 1 and 2. The first one leads, and the others divide the log differently.
 fn led_by_the_odd_replica(test: &str) -> AgedCluster {
-    let mut aged = AgedCluster::start(test, Cleanup::Never, 2);
+    let mut aged = AgedCluster::start(test, CleanupPolicy::Never, 2);
     aged.divide_differently(SEGMENTS);
     aged.make_leader(4);
     aged
@@ -59,7 +59,11 @@ fn a_move_continues_after_its_receiver_restarts_also_at_another_source() {
 #[test]
 fn retention_goes_on_during_a_throttled_move() {
     let bytes = 8 * SEGMENT_BYTES;
-    let mut aged = AgedCluster::start("aged-move-retention", Cleanup::Retention { bytes }, 10);
+    let mut aged = AgedCluster::start(
+        "aged-move-retention",
+        CleanupPolicy::Retention { bytes },
+        10,
+    );
     aged.throttle(HELD_BYTES_PER_SECOND);
     aged.start_move(&[1, 2, 4]);
     aged.wait_until_copied(4, 1);

@@ -13,7 +13,7 @@ fn scrubbing_cluster(test: &str) -> Cluster {
     Cluster::start_with(test, options)
 }
 
-fn divided_cluster(test: &str, cleanup: Cleanup) -> AgedCluster {
+fn divided_cluster(test: &str, cleanup: CleanupPolicy) -> AgedCluster {
     let mut aged = AgedCluster::fill(scrubbing_cluster(test), cleanup, 2);
     aged.divide_differently(SEGMENTS);
     aged
@@ -43,7 +43,7 @@ impl AgedCluster {
 
 #[test]
 fn one_bad_byte_costs_one_segment() {
-    let aged = divided_cluster("aged-bad-byte", Cleanup::Never);
+    let aged = divided_cluster("aged-bad-byte", CleanupPolicy::Never);
     let before = aged.flip_a_bit(4);
     let fetched = aged.wait_for_repair(4) - before;
     assert_at_most("fetched for one bad byte", fetched, REPAIR_BYTES_MAX);
@@ -71,7 +71,7 @@ fn one_bad_byte_in_a_compacted_log_costs_one_segment() {
 #[test]
 fn a_repair_completes_while_retention_deletes_older_segments() {
     let bytes = SEGMENTS * SEGMENT_BYTES;
-    let mut aged = divided_cluster("aged-repair-retention", Cleanup::Retention { bytes });
+    let mut aged = divided_cluster("aged-repair-retention", CleanupPolicy::Retention { bytes });
     aged.throttle(HELD_BYTES_PER_SECOND);
     let before = aged.flip_a_bit(4);
     aged.wait_until_copied(4, before + 1);

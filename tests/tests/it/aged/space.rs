@@ -11,7 +11,7 @@ impl AgedCluster {
     /// Sets a retention of this many segments, and returns it in bytes.
     fn lower_retention(&mut self, segments: u64) -> u64 {
         let bytes = segments * SEGMENT_BYTES;
-        self.log.cleanup = Cleanup::Retention { bytes };
+        self.log.cleanup = CleanupPolicy::Retention { bytes };
         self.alter(&format!("--set retention.bytes={bytes}"));
         bytes
     }
@@ -27,7 +27,7 @@ fn a_full_follower_returns(
 ) {
     let mut cluster = Cluster::start_with(test, options());
     let disk = SmallDisk::give_to(&mut cluster, &name(3));
-    let mut aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
+    let mut aged = AgedCluster::fill(cluster, CleanupPolicy::Never, SEGMENTS);
     disk.leave_free(RESERVE_BYTES);
     aged.write_segments(written_segments - SEGMENTS);
     aged.wait_until_stored(&[1, 2]);
@@ -60,7 +60,7 @@ fn a_full_follower_deletes_all_of_its_log_and_returns() {
 
 #[test]
 fn a_follower_outside_the_isr_holds_back_no_retention() {
-    let mut aged = AgedCluster::start("aged-stuck-follower", Cleanup::Never, 4);
+    let mut aged = AgedCluster::start("aged-stuck-follower", CleanupPolicy::Never, 4);
     let pid = aged.cluster.service(&name(3)).process.pid;
     let stall = Stall::begin(pid, LOG_THREAD).unwrap();
     aged.write_segments(SEGMENTS);
@@ -78,7 +78,7 @@ fn a_follower_outside_the_isr_holds_back_no_retention() {
 fn a_copy_that_cannot_fit_does_not_begin() {
     let mut cluster = Cluster::start_with("aged-no-room", options());
     let disk = SmallDisk::give_to(&mut cluster, &name(4));
-    let aged = AgedCluster::fill(cluster, Cleanup::Never, SEGMENTS);
+    let aged = AgedCluster::fill(cluster, CleanupPolicy::Never, SEGMENTS);
     let size = aged.written_size();
     disk.leave_free(RESERVE_BYTES + size / 2);
     aged.start_move(&[1, 2, 4]);

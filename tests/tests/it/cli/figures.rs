@@ -3,7 +3,7 @@
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::terminal::Terminal;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ fn figures_are_shown_once_and_live() {
     let mut cluster = start("cli-figures", Options::smallest());
     let operator = Operator::of(&cluster);
     let mut command = operator.command("topic list --watch=0.1 --output json");
-    let watch = Talking::spawn("watch", &mut command, &cluster.file("watch.log"));
+    let watch = InteractiveProcess::spawn("watch", &mut command, &cluster.file("watch.log"));
     watch.wait_for_line("the first round", DEADLINE, |_| Some(()));
     create(
         &cluster,

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::process::{OwnChild, Talking};
+use chronik_tests::process::{InteractiveProcess, OwnChild};
 use chronik_tests::terminal::Terminal;
 use chronik_tests::tools::{kcat, words};
 use serde_json::json;
@@ -255,10 +255,10 @@ fn a_tombstone_goes_where_librdkafka_has_put_its_key(cluster: &Cluster, operator
         produce(operator, &format!("keyed --key {key} --tombstone"), "");
     }
     let records = kcat.read(r"-o beginning -f %k@%p|%S\n");
-    let places =
+    let keys_with =
         |size| BTreeSet::from_iter(records.lines().filter_map(|line| line.strip_suffix(size)));
-    assert_eq!(places("|1").len(), 4, "{records}");
-    assert_eq!(places("|-1"), places("|1"));
+    assert_eq!(keys_with("|1").len(), 4, "{records}");
+    assert_eq!(keys_with("|-1"), keys_with("|1"));
     assert_eq!(
         produce(operator, "keyed --key new --tombstone", "")
             .lines()
@@ -282,7 +282,7 @@ fn following_outlasts_a_restart_of_the_gateway(cluster: &mut Cluster, operator: 
     );
     drop(unread.0.stdout.take());
     let talk = |line| {
-        Talking::spawn(
+        InteractiveProcess::spawn(
             line,
             &mut operator.command(line),
             &cluster.file("commands.log"),
@@ -292,7 +292,7 @@ fn following_outlasts_a_restart_of_the_gateway(cluster: &mut Cluster, operator: 
     let next = || reader.wait_for_line("a value", DEADLINE, |line| Some(line.to_owned()));
     assert_eq!(next(), "four");
     let mut writer = talk("topic produce live");
-    writer.say("five\n");
+    writer.write_input("five\n");
     assert_eq!(next(), "five");
     assert_eq!(writer.finish(DEADLINE), ["wrote 1 record"]);
     assert!(
@@ -311,7 +311,7 @@ fn a_group_with_members_is_refused(cluster: &Cluster, operator: &Operator) {
         "-b {} -u -X auto.offset.reset=earliest -G busy live",
         cluster.bootstrap()
     );
-    let member = Talking::spawn(
+    let member = InteractiveProcess::spawn(
         "member",
         &mut kcat(&words(&line)),
         &cluster.file("member.log"),

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use chronik_tests::certificates::Pair;
+use chronik_tests::certificates::CertificateAndKey;
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::login::Login;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{
     Finished, cached, franz_go, kafka_tool, kcat, node, python, run, run_ok,
 };
@@ -30,7 +30,7 @@ pub enum Library {
 /// How a client proves its name.
 pub enum Proof {
     Sasl(Login),
-    Certificate(Pair),
+    Certificate(CertificateAndKey),
 }
 
 pub struct Client<'a> {
@@ -114,9 +114,9 @@ impl Client<'_> {
         errors()
     }
 
-    pub fn start(&self) -> Talking {
+    pub fn start(&self) -> InteractiveProcess {
         self.write("log", "");
-        Talking::spawn(
+        InteractiveProcess::spawn(
             self.library.name(),
             &mut self.command(),
             self.file("log").as_ref(),

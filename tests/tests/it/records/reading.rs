@@ -1,7 +1,7 @@
 //! Where searches start, what they find, and how they go on.
 
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::python;
 
 use super::*;
@@ -95,15 +95,16 @@ fn only_committed_records_show_unless_asked_for() {
     let mut cluster = Cluster::start_with("records-transactions", options);
     let topic = Records::create(&cluster, "t", 1, json!({}));
     let mut script = python("transactions.py", &[&cluster.bootstrap()]);
-    let mut producer = Talking::spawn("producer", &mut script, &cluster.file("producer.log"));
-    producer.say("open p billing transaction.timeout.ms=600000\n");
+    let mut producer =
+        InteractiveProcess::spawn("producer", &mut script, &cluster.file("producer.log"));
+    producer.write_input("open p billing transaction.timeout.ms=600000\n");
     for (value, end) in [
         ("first", "commit"),
         ("aborted", "abort"),
         ("second", "commit"),
         ("open", "drop"),
     ] {
-        producer.say(&format!("begin p\nsend p t 0 {value}\n{end} p\n"));
+        producer.write_input(&format!("begin p\nsend p t 0 {value}\n{end} p\n"));
     }
     let lines = producer.finish(DEADLINE);
     assert!(

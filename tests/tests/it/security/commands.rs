@@ -135,19 +135,19 @@ fn log_in_with_a_token(cluster: &mut Cluster, shell: &Shell) {
     shell.assert_prints("user set-group-role staff read", "staff");
     let token = signer.token(serde_json::json!({"groups": ["staff"]}));
     std::fs::write(shell.0.join("token"), &token).expect("the folder is writable");
-    let place = format!(
+    let connection_flags = format!(
         "--rest-url {} --ca-file certs/ca.crt",
         cluster.console_url()
     );
     shell.assert_prints(
-        &format!("profile create tokens {place} --token-file token"),
+        &format!("profile create tokens {connection_flags} --token-file token"),
         "created",
     );
     for line in [
         "user whoami --login-token-file token".to_owned(),
         "user whoami --profile tokens".to_owned(),
-        format!("CHRONIK_TOKEN_FILE=token user whoami {place}"),
-        format!("CHRONIK_TOKEN={token} user whoami {place}"),
+        format!("CHRONIK_TOKEN_FILE=token user whoami {connection_flags}"),
+        format!("CHRONIK_TOKEN={token} user whoami {connection_flags}"),
     ] {
         shell.assert_prints(&line, "role read");
     }
@@ -157,7 +157,7 @@ fn log_in_with_a_token(cluster: &mut Cluster, shell: &Shell) {
     );
     let expired = signer.token(serde_json::json!({"exp": 1000}));
     shell.assert_fails(
-        &format!("CHRONIK_TOKEN={expired} topic list {place}"),
+        &format!("CHRONIK_TOKEN={expired} topic list {connection_flags}"),
         "the token has expired",
     );
 }

@@ -97,7 +97,7 @@ fn silent_connections_and_oversized_frames_take_little_memory_and_keep_no_client
             TlsConnection::open(&cluster.kafka()[0], &cluster.ca_file()).unwrap();
         }
     }
-    assert_eq!(held[0].answer("silence"), RawResponse::Closed);
+    assert_eq!(held[0].read_response("silence"), RawResponse::Closed);
     assert_bounded("10,000 silent connections");
 
     held.clear();
@@ -110,10 +110,13 @@ fn silent_connections_and_oversized_frames_take_little_memory_and_keep_no_client
         for size in [LOGIN_FRAME_MAX + 1, 100 << 20, LOGIN_FRAME_MAX] {
             let mut connection = RawConnection::open(&without_tls);
             connection.send_frame(&handshake);
-            assert_ne!(connection.answer("a handshake"), RawResponse::Closed);
+            assert_ne!(connection.read_response("a handshake"), RawResponse::Closed);
             connection.send(&[&size.to_be_bytes()[..], &[0; 2000]].concat());
             if size > LOGIN_FRAME_MAX {
-                assert_eq!(connection.answer("an oversized frame"), RawResponse::Closed);
+                assert_eq!(
+                    connection.read_response("an oversized frame"),
+                    RawResponse::Closed
+                );
             } else {
                 held.push(connection);
             }

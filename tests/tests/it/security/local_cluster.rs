@@ -10,7 +10,7 @@ use chronik_tests::cluster::{Cluster, Options, SMALL_RESERVE};
 use chronik_tests::kafka_tools::CONSOLE_CONSUMER;
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{kafka_tool, run, run_ok, words};
 use chronik_tests::{bin_dir, program};
 
@@ -24,8 +24,8 @@ fn dev(cluster: &Cluster) -> Command {
 }
 
 /// Starts the launcher, and returns it with the lines of its summary.
-fn start(cluster: &Cluster, flags: &[&str]) -> (Talking, Vec<String>) {
-    let launcher = Talking::spawn(
+fn start(cluster: &Cluster, flags: &[&str]) -> (InteractiveProcess, Vec<String>) {
+    let launcher = InteractiveProcess::spawn(
         "chronik dev",
         dev(cluster).args(flags),
         &cluster.file("dev.log"),
@@ -38,7 +38,7 @@ fn start(cluster: &Cluster, flags: &[&str]) -> (Talking, Vec<String>) {
     (launcher, lines)
 }
 
-fn stop(launcher: Talking) {
+fn stop(launcher: InteractiveProcess) {
     launcher.child().terminate();
     launcher.finish(DEADLINE);
 }

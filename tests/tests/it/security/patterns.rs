@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::python;
 use serde_json::json;
 
@@ -24,7 +24,8 @@ fn a_pattern_matches_only_what_its_user_may_describe() {
     }
     let mut command = python("pattern.py", &[&cluster.bootstrap(), "g", "^.*"]);
     command.envs(reader.environment());
-    let consumer = Talking::spawn("consumer", &mut command, &cluster.file("consumer.log"));
+    let consumer =
+        InteractiveProcess::spawn("consumer", &mut command, &cluster.file("consumer.log"));
     let wait_for = |topics: &str| {
         consumer.wait_for_line(topics, DEADLINE, |line| {
             assert!(!line.contains("salaries"), "{line}");

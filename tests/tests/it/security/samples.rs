@@ -22,13 +22,13 @@ fn assert_accepted(role: &str, pair: &str, config: &str, flags: &[&str]) {
     authority.issue("service", pair, &["--role", role, "--host", &hosts]);
     authority.listener("clients", "kafka.example.org");
     let mut config = config.to_owned();
-    for place in [
+    for path in [
         "/data",
         "/secrets",
         "/etc/chronik",
         &format!("/var/lib/chronik/{role}"),
     ] {
-        config = config.replace(&format!("\"{place}"), &format!("\"{}", folder.display()));
+        config = config.replace(&format!("\"{path}"), &format!("\"{}", folder.display()));
     }
     for (name, text) in [
         ("admin.password", "one password"),

@@ -2,7 +2,7 @@
 
 use chronik_tests::ledger::produce;
 use chronik_tests::log_files::{available, size};
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::s3::relay::Request;
 use chronik_tests::tools::{kcat, words};
 
@@ -13,12 +13,12 @@ const STEP: u64 = 100;
 const SHORT_TIMEOUT: (&str, &str) = ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "700");
 
 /// A consumer from the beginning, which prints offsets.
-fn start_consumer(tiered: &Tiered, count: u64) -> Talking {
+fn start_consumer(tiered: &TieredCluster, count: u64) -> InteractiveProcess {
     let (bootstrap, count) = (tiered.cluster.bootstrap(), count.to_string());
     let mut consume = kcat(&[
         "-C", "-b", &bootstrap, "-t", TOPIC, "-c", &count, "-q", "-u", "-f", "%o\n",
     ]);
-    Talking::spawn("kcat", &mut consume, &tiered.cluster.file("kcat.log"))
+    InteractiveProcess::spawn("kcat", &mut consume, &tiered.cluster.file("kcat.log"))
 }
 
 fn offsets(range: std::ops::Range<u64>) -> Vec<String> {
@@ -27,7 +27,7 @@ fn offsets(range: std::ops::Range<u64>) -> Vec<String> {
 
 #[test]
 fn consumers_wait_for_objects_that_cannot_be_read_and_never_get_wrong_records() {
-    let tiered = Tiered::start("tier-reads", &[AT_ONCE, SHORT_TIMEOUT]);
+    let tiered = TieredCluster::start("tier-reads", &[AT_ONCE, SHORT_TIMEOUT]);
     tiered.create(TOPIC, json!({}));
     (0..5).for_each(|round| tiered.fill(TOPIC, round * STEP, round * STEP + STEP));
     let segments = tiered.segments(TOPIC);
@@ -93,7 +93,7 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
     let free = available(disk.path());
     let room = (600 * MIB).min(free / 4 * 3);
     let reserve = (free - room).to_string();
-    let mut tiered = Tiered::start("tier-full", &[AT_ONCE]);
+    let mut tiered = TieredCluster::start("tier-full", &[AT_ONCE]);
     for broker in BROKERS {
         let folder = disk.path().join(broker).display().to_string();
         let settings = [
@@ -147,7 +147,7 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
 
 #[test]
 fn a_manifest_that_is_refused_keeps_no_other_partition_on_the_disks() {
-    let mut tiered = Tiered::start("tier-one-refused", &[AT_ONCE]);
+    let mut tiered = TieredCluster::start("tier-one-refused", &[AT_ONCE]);
     tiered.create("refused", json!({}));
     tiered.create(TOPIC, json!({"segment.ms": "100"}));
     let refused = tiered.prefix("refused");

@@ -10,13 +10,13 @@ use super::*;
 /// `jobs` is only on the disks, and the records of `archive` are only in the bucket.
 const TOPICS: [&str; 2] = ["jobs", "archive"];
 
-fn alter_both(tiered: &Tiered, flags: &str) {
+fn alter_both(tiered: &TieredCluster, flags: &str) {
     for topic in TOPICS {
         tiered.alter(topic, &format!("{flags} --yes"));
     }
 }
 
-fn wait_for_start(tiered: &Tiered, topic: &str, offset: i64) {
+fn wait_for_start(tiered: &TieredCluster, topic: &str, offset: i64) {
     wait_for(&format!("{topic} to start at {offset}"), DEADLINE, || {
         let start = tiered.kcat(topic).offset_at(-2)?;
         assert!(start <= offset, "{topic} starts at {start}, not {offset}");
@@ -25,7 +25,7 @@ fn wait_for_start(tiered: &Tiered, topic: &str, offset: i64) {
 }
 
 /// Waits until `cluster health` has this verdict, and prints all these parts.
-fn wait_for_health(tiered: &Tiered, is_healthy: bool, parts: &[&str]) {
+fn wait_for_health(tiered: &TieredCluster, is_healthy: bool, parts: &[&str]) {
     wait_for(&format!("health to show {parts:?}"), DEADLINE, || {
         let health = tiered.operator().run("cluster health");
         let text = format!("{}{}", health.stdout, health.stderr);
@@ -45,7 +45,7 @@ fn consume(tools: &KafkaTools, topic: &str, count: u64) {
 
 #[test]
 fn retention_waits_for_groups_up_to_the_limit() {
-    let tiered = Tiered::start("retention-holds", &[AT_ONCE]);
+    let tiered = TieredCluster::start("retention-holds", &[AT_ONCE]);
     let (cluster, tools) = (&tiered.cluster, KafkaTools::start(&tiered.cluster));
     let configs = json!({"segment.bytes": "1048576"});
     cluster.rest().create_topic("jobs", 1, 3, configs);

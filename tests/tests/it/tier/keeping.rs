@@ -10,7 +10,7 @@ use super::*;
 
 #[test]
 fn restored_controllers_delete_nothing_and_only_consent_empties_the_bucket() {
-    let mut tiered = Tiered::start("tier-consent", &[AT_ONCE]);
+    let mut tiered = TieredCluster::start("tier-consent", &[AT_ONCE]);
     tiered.create(
         "late",
         json!({"remote.storage.enable": "false", "retention.ms": "3000"}),
@@ -67,7 +67,7 @@ fn restored_controllers_delete_nothing_and_only_consent_empties_the_bucket() {
 
 #[test]
 fn records_go_on_waiting_through_a_restart_of_all_brokers() {
-    let mut tiered = Tiered::start("tier-waiting", &[]);
+    let mut tiered = TieredCluster::start("tier-waiting", &[]);
     tiered.create("slow", json!({}));
     write(&tiered.cluster, "slow", 0, 10);
     let waited = |state: &Value| state["waiting_ms"].as_u64();

@@ -7,8 +7,8 @@ use super::*;
 const TOPIC: &str = "partly";
 
 /// Only the bucket has the offsets below 50. The disks have those up to `end` too, in objects of 25 records or fewer.
-fn with_a_part_on_the_disks(name: &str, end: u64) -> Tiered {
-    let tiered = Tiered::start(name, &[AT_ONCE]);
+fn with_a_part_on_the_disks(name: &str, end: u64) -> TieredCluster {
+    let tiered = TieredCluster::start(name, &[AT_ONCE]);
     tiered.create(TOPIC, json!({"segment.ms": "100"}));
     tiered.fill(TOPIC, 0, 50);
     wait_for_empty_disks(&tiered);
@@ -21,14 +21,14 @@ fn with_a_part_on_the_disks(name: &str, end: u64) -> Tiered {
 }
 
 /// Removes the object that begins at this offset, and returns its key.
-fn lose_segment(tiered: &Tiered, first: u64) -> String {
+fn lose_segment(tiered: &TieredCluster, first: u64) -> String {
     let (mut keys, name) = (tiered.segments(TOPIC).into_iter(), format!("/{first:020}-"));
     let lost = keys.find(|key| key.contains(&name)).expect("a segment");
     tiered.s3.delete(&lost);
     lost
 }
 
-pub fn wait_for_empty_disks(tiered: &Tiered) {
+pub fn wait_for_empty_disks(tiered: &TieredCluster) {
     for broker in BROKERS {
         wait_for(&format!("{broker} to delete"), DEADLINE, || {
             let bytes = chronik_tests::log_files::size(&tiered.cluster, broker);
@@ -37,7 +37,7 @@ pub fn wait_for_empty_disks(tiered: &Tiered) {
     }
 }
 
-fn wait_until_all_keep_their_records(tiered: &Tiered) {
+fn wait_until_all_keep_their_records(tiered: &TieredCluster) {
     for broker in BROKERS {
         wait_for(&format!("{broker} to keep its records"), DEADLINE, || {
             let log = tiered.cluster.log(broker);
@@ -89,7 +89,7 @@ fn a_segment_that_is_lost_under_an_intact_manifest_is_uploaded_again() {
 }
 
 /// Waits until the move is complete.
-fn move_to(tiered: &Tiered, brokers: &[i64]) {
+fn move_to(tiered: &TieredCluster, brokers: &[i64]) {
     let rest = tiered.cluster.rest();
     assert_eq!(rest.reassign(TOPIC, brokers), Ok(()));
     assert_eq!(rest.settled_replicas(TOPIC, DEADLINE), Ok(brokers.to_vec()));

@@ -4,12 +4,12 @@ use chronik_tests::numbered::{read, write};
 use chronik_tests::s3::relay::error;
 use serde_json::json;
 
-use super::{AT_ONCE, DEADLINE, Tiered};
+use super::{AT_ONCE, DEADLINE, TieredCluster};
 
 #[test]
 fn metrics_show_what_is_uploaded_and_what_fails() {
     let limit = ("CHRONIK_BROKER_TELEMETRY__METRICS_SERIES_MAX", "1");
-    let tiered = Tiered::start("tier-metrics", &[AT_ONCE, limit]);
+    let tiered = TieredCluster::start("tier-metrics", &[AT_ONCE, limit]);
     let cluster = &tiered.cluster;
     for topic in ["idle", "orders"] {
         let configs = json!({"remote.storage.enable": "true", "local.retention.ms": "1"});

@@ -20,7 +20,7 @@ use chronik_tests::cluster::BROKERS;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::s3::{self, Platform, bucket_setting};
-use chronik_tests::tiered::{AT_ONCE, DEADLINE, Tiered, options};
+use chronik_tests::tiered::{AT_ONCE, DEADLINE, TieredCluster, options};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 

@@ -15,7 +15,7 @@ const RECORDS: u64 = 24_000;
 
 #[test]
 fn sealed_segments_leave_the_disks_and_are_read_from_the_bucket() {
-    let mut tiered = Tiered::start(
+    let mut tiered = TieredCluster::start(
         "tier-reading",
         &[("CHRONIK_CONTROLLER_SAMPLE_INTERVAL_MS", "1000")],
     );
@@ -107,7 +107,7 @@ fn the_topic_is_listed_with_its_mark_and_its_whole_size(operator: &Operator) {
     assert!(listed.contains("tiered"), "{listed}");
 }
 
-fn kafka_reads_the_objects(tiered: &Tiered) {
+fn kafka_reads_the_objects(tiered: &TieredCluster) {
     let file = tiered.cluster.file(&format!("{:020}.log", 0));
     let objects: Vec<_> = tiered
         .segments("old")
@@ -134,7 +134,7 @@ fn kafka_reads_the_objects(tiered: &Tiered) {
     assert_eq!(counts.sum::<u64>(), RECORDS, "{dumped}");
 }
 
-fn consumers_share_downloads(tiered: &Tiered) {
+fn consumers_share_downloads(tiered: &TieredCluster) {
     let downloaded = Arc::new(AtomicUsize::new(0));
     let counter = downloaded.clone();
     tiered.relay.set(move |request| {
@@ -154,7 +154,7 @@ fn consumers_share_downloads(tiered: &Tiered) {
     );
 }
 
-fn aborted_records_are_left_out(tiered: &Tiered) {
+fn aborted_records_are_left_out(tiered: &TieredCluster) {
     tiered.create("paid", json!({"segment.ms": "100"}));
     let bootstrap = tiered.cluster.bootstrap();
     let arguments = words("-topic paid -partitions 1 -transactions 6 -records 1");
@@ -185,7 +185,7 @@ fn aborted_records_are_left_out(tiered: &Tiered) {
     }
 }
 
-fn a_follower_reads_the_bucket(tiered: &mut Tiered, leader: &str) {
+fn a_follower_reads_the_bucket(tiered: &mut TieredCluster, leader: &str) {
     let near = BROKERS
         .into_iter()
         .find(|name| *name != leader)

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn an_empty_broker_copies_only_what_the_bucket_lacks() {
-    let mut tiered = Tiered::start(
+    let mut tiered = TieredCluster::start(
         "tier-replica",
         &[("CHRONIK_BROKER_LOG__RAFT_KEEP_BYTES", "1048576")],
     );

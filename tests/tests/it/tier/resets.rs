@@ -17,12 +17,12 @@ const COMPACTED: &str = "compacted";
 
 #[test]
 fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_history() {
-    let mut tiered = Tiered::start("tier-reset", &[AT_ONCE]);
+    let mut tiered = TieredCluster::start("tier-reset", &[AT_ONCE]);
     tiered.create(RECOVERED, json!({}));
     tiered.create(TAKEN_BACK, json!({}));
     let compact = json!({"remote.storage.enable": "false", "cleanup.policy": "compact"});
     tiered.create(COMPACTED, compact);
-    let grow = |tiered: &Tiered, first, end| {
+    let grow = |tiered: &TieredCluster, first, end| {
         tiered.fill(RECOVERED, first, end);
         tiered.fill(TAKEN_BACK, first, end);
         let keyed: String = (first..end).map(|n| format!("{n}:{n:08}\n")).collect();
@@ -72,7 +72,7 @@ fn a_log_that_is_behind_the_bucket_takes_no_writes_until_an_operator_chooses_a_h
 
 #[test]
 fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_by_older_ones() {
-    let mut tiered = Tiered::start("tier-reset-outage", &[AT_ONCE]);
+    let mut tiered = TieredCluster::start("tier-reset-outage", &[AT_ONCE]);
     tiered.create("forked", json!({}));
     tiered.fill("forked", 0, 100);
     // The bucket will have nothing to compare with this topic's new records.
@@ -120,7 +120,7 @@ fn records_that_were_accepted_while_the_bucket_was_unreachable_are_not_replaced_
     tiered.stop();
 }
 
-fn take_snapshots(tiered: &mut Tiered) {
+fn take_snapshots(tiered: &mut TieredCluster) {
     with_brokers_down(tiered, |folder| {
         let mut copy = Command::new("cp");
         copy.args(["--archive", "--sparse=always"]).arg(folder);
@@ -128,14 +128,14 @@ fn take_snapshots(tiered: &mut Tiered) {
     });
 }
 
-fn reset_disks(tiered: &mut Tiered) {
+fn reset_disks(tiered: &mut TieredCluster) {
     with_brokers_down(tiered, |folder| {
         fs::remove_dir_all(folder).expect("the broker's folder");
         fs::rename(folder.with_extension("snapshot"), folder).expect("its snapshot");
     });
 }
 
-fn with_brokers_down(tiered: &mut Tiered, change_folder: impl Fn(&std::path::Path)) {
+fn with_brokers_down(tiered: &mut TieredCluster, change_folder: impl Fn(&std::path::Path)) {
     let cluster = &mut tiered.cluster;
     BROKERS.iter().for_each(|broker| cluster.kill_9(broker));
     for broker in BROKERS {

@@ -7,7 +7,7 @@ use super::*;
 
 #[test]
 fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
-    let tiered = Tiered::start_with("tier-retention", |relay| {
+    let tiered = TieredCluster::start_with("tier-retention", |relay| {
         if Platform::chosen() != Platform::S3 {
             return options(relay, &[AT_ONCE]);
         }

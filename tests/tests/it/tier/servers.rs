@@ -21,7 +21,7 @@ fn the_tier_works_with_odd_servers_and_slow_links() {
         ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "2000"),
         ("AWS_DEFAULT_REGION", "eu-north-1"),
     ];
-    let tiered = Tiered::start("tier-servers", &settings);
+    let tiered = TieredCluster::start("tier-servers", &settings);
     tiered
         .relay
         .set(|request| match request.header("if-match") {
@@ -39,7 +39,7 @@ fn the_tier_works_with_odd_servers_and_slow_links() {
 }
 
 /// It refuses quoted ETags like Ceph, a second write to a key within a second like R2, and other regions.
-fn uploads_pass_a_strict_server(tiered: &Tiered) {
+fn uploads_pass_a_strict_server(tiered: &TieredCluster) {
     let written = Mutex::new(HashMap::<String, Instant>::new());
     tiered.relay.set(move |request| {
         let has = |header, text| {
@@ -70,7 +70,7 @@ fn uploads_pass_a_strict_server(tiered: &Tiered) {
 }
 
 /// The first segment takes about twice the time limit.
-fn slow_downloads_are_not_repeated(tiered: &Tiered) {
+fn slow_downloads_are_not_repeated(tiered: &TieredCluster) {
     let downloads = Arc::new(AtomicUsize::new(0));
     let counter = downloads.clone();
     tiered.relay.set(move |request| {
@@ -85,7 +85,7 @@ fn slow_downloads_are_not_repeated(tiered: &Tiered) {
 }
 
 /// A command fails with the first error that reaches it.
-fn closed_connections_are_retried(tiered: &Tiered) {
+fn closed_connections_are_retried(tiered: &TieredCluster) {
     let seen = Mutex::new(HashSet::new());
     tiered.relay.set(move |request| {
         let is_first = seen.lock().insert(request.line.clone());
@@ -101,7 +101,7 @@ fn closed_connections_are_retried(tiered: &Tiered) {
 
 #[test]
 fn a_bit_that_flips_in_an_upload_loses_nothing() {
-    let tiered = Tiered::start_with("tier-flipped-bit", |relay| small(relay, &[]));
+    let tiered = TieredCluster::start_with("tier-flipped-bit", |relay| small(relay, &[]));
     // The first attempt of each upload is damaged. The server's status shows whether it has noticed.
     let attempts = Arc::new(Mutex::new(HashMap::new()));
     let noted = attempts.clone();
@@ -198,7 +198,7 @@ fn health_reports_an_unfit_server_before_there_is_a_topic() {
             }
         }),
     ];
-    let mut tiered = Tiered::start_with("tier-unfit", |relay| small(relay, &[]));
+    let mut tiered = TieredCluster::start_with("tier-unfit", |relay| small(relay, &[]));
     for (cause, defect) in defects {
         // A process tries the server only until it has passed.
         tiered.cluster.kill_9("controller-1");
@@ -252,7 +252,7 @@ fn credentials_come_from_a_single_sign_on() {
 /// `profile` gets the home folder and the server's keys. The metadata service is off, so it is the only source.
 fn upload_with_profile(name: &str, profile: fn(&Path, [String; 2], &Relay) -> String) {
     let home = tempfile::tempdir().expect("a folder");
-    let tiered = Tiered::start_with(name, |relay| {
+    let tiered = TieredCluster::start_with(name, |relay| {
         let mut options = options(relay, &[AT_ONCE]);
         // The SDK ignores keys that are empty.
         let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| {

@@ -9,7 +9,7 @@ const OFF: &str = "--set remote.storage.enable=false --set remote.log.delete.on.
 #[test]
 fn records_stay_that_a_new_replica_has_never_copied() {
     let copies_files = ("CHRONIK_BROKER_LOG__RAFT_KEEP_BYTES", "1048576");
-    let mut tiered = Tiered::start("tier-off", &[AT_ONCE, copies_files]);
+    let mut tiered = TieredCluster::start("tier-off", &[AT_ONCE, copies_files]);
     let configs = json!({"segment.bytes": MIB.to_string(), "local.retention.ms": "-2"});
     tiered.create("kept", configs);
     write(&tiered.cluster, "kept", 0, 4_000);
@@ -20,7 +20,7 @@ fn records_stay_that_a_new_replica_has_never_copied() {
     tiered.wait_until("kept", "a leader without the records", |state| {
         state["local_start_offset"].as_i64() > Some(0)
     });
-    let turn_off = |tiered: &Tiered, more: &str| {
+    let turn_off = |tiered: &TieredCluster, more: &str| {
         let line = format!("topic alter-config kept {OFF}{more}");
         let done = tiered.operator().run(&line);
         assert!(
@@ -28,7 +28,7 @@ fn records_stay_that_a_new_replica_has_never_copied() {
             "{done:?}"
         );
     };
-    let assert_all_kept = |tiered: &Tiered| {
+    let assert_all_kept = |tiered: &TieredCluster| {
         wait_for("the tier to be off", DEADLINE, || {
             let log = tiered.cluster.log(&tiered.leader("kept"));
             holds(log.contains("the tier is off"), "it is not")

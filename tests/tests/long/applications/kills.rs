@@ -4,7 +4,7 @@
 //! process restarts, unless no other process can take its place.
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::python;
 use chronik_tests::wait::{holds, wait_for};
 
@@ -99,7 +99,8 @@ impl Kills<'_> {
 pub fn wait_for_transactions(cluster: &Cluster, clients: &mut [Client], topic: &str, step: &str) {
     let arguments = [&cluster.bootstrap(), topic, &PARTITIONS.to_string()];
     let mut command = python("progress.py", &arguments);
-    let progress = Talking::spawn("progress.py", &mut command, &cluster.file("progress.log"));
+    let progress =
+        InteractiveProcess::spawn("progress.py", &mut command, &cluster.file("progress.log"));
     let mut seen = Vec::new();
     wait_for(&format!("transactions {step}"), DEADLINE, || {
         clients.iter_mut().for_each(Client::assert_not_ended);

@@ -52,7 +52,7 @@ fn number(value: &Value) -> u64 {
     number.unwrap_or_else(|| panic!("{value} is not a number"))
 }
 
-fn place(event: &Value) -> PartitionOffset {
+fn partition_offset(event: &Value) -> PartitionOffset {
     (number(&event["partition"]), number(&event["offset"]))
 }
 
@@ -65,7 +65,7 @@ fn commits(event: &Value) -> impl Iterator<Item = PartitionOffset> {
     let is_commit = event["name"] == "offsets_committed" && event["success"] == true;
     list(&event["offsets"])
         .filter(move |_| is_commit)
-        .map(place)
+        .map(partition_offset)
 }
 
 /// Waits until, in each partition, a new record was acknowledged, and the group has committed an offset behind it.
@@ -83,7 +83,7 @@ fn wait_for_commits(_: &Cluster, clients: &mut [Client], step: &str) {
         for client in &mut running {
             for event in client.new_events() {
                 if event["name"] == "producer_send_success" {
-                    let (partition, offset) = place(&event);
+                    let (partition, offset) = partition_offset(&event);
                     first_acked.entry(partition).or_insert(offset);
                     idle.remove(&client.name);
                 }
@@ -104,7 +104,7 @@ fn wait_for_commits(_: &Cluster, clients: &mut [Client], step: &str) {
 }
 
 fn assert_is_in_log(log: &Topic, event: &Value) {
-    let (partition, offset) = place(event);
+    let (partition, offset) = partition_offset(event);
     // Without transactions, offsets have no gaps.
     let record = log[partition as usize].get(offset as usize);
     let found = record.map(|record| (record.offset, &*record.value));
@@ -146,13 +146,20 @@ fn check_producer(log: &Topic, producer: &Client) -> usize {
 /// Asserts that the group has read the whole log, and read nothing again that it had committed. `processes` are the
 /// events of each consumer's process. Returns the number of records that were read more than once.
 fn check_group(log: &Topic, processes: &[Vec<Value>]) -> usize {
-    let timed = |event| commits(event).map(|place| (number(&event["timestamp"]), place));
+    let timed = |event| {
+        commits(event).map(|partition_offset| (number(&event["timestamp"]), partition_offset))
+    };
     let all_commits: Vec<(u64, PartitionOffset)> =
         processes.iter().flatten().flat_map(timed).collect();
     let committed_before = |time_ms: u64, partition: u64| {
         let earlier = all_commits.iter();
-        let earlier = earlier.filter(|(at_ms, place)| *at_ms < time_ms && place.0 == partition);
-        earlier.map(|(_, place)| place.1).max().unwrap_or(0)
+        let earlier = earlier.filter(|(at_ms, partition_offset)| {
+            *at_ms < time_ms && partition_offset.0 == partition
+        });
+        earlier
+            .map(|(_, partition_offset)| partition_offset.1)
+            .max()
+            .unwrap_or(0)
     };
     let (mut read, mut read_again) = (HashSet::new(), 0);
     for events in processes {
@@ -172,7 +179,7 @@ fn check_group(log: &Topic, processes: &[Vec<Value>]) -> usize {
                 }
                 Some("record_data") => {
                     assert_is_in_log(log, event);
-                    let (partition, offset) = place(event);
+                    let (partition, offset) = partition_offset(event);
                     let allowed = owned.insert(partition, offset + 1..=offset + 1);
                     assert!(
                         allowed.as_ref().is_some_and(|all| all.contains(&offset)),

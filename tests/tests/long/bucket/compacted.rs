@@ -15,7 +15,7 @@ const SETTINGS: [(&str, &str); 2] = [
 
 #[test]
 fn a_compacted_topic_comes_back_in_a_drill_and_after_the_loss_of_its_cluster() {
-    let mut tiered = Tiered::start("tier-compacted", &SETTINGS);
+    let mut tiered = TieredCluster::start("tier-compacted", &SETTINGS);
     let configs = json!({"cleanup.policy": "compact", "segment.ms": "100", "delete.retention.ms": "1",
         "min.cleanable.dirty.ratio": "0.01"});
     tiered.cluster.rest().create_topic(TOPIC, 1, 3, configs);
@@ -78,7 +78,7 @@ fn a_compacted_topic_comes_back_in_a_drill_and_after_the_loss_of_its_cluster() {
 
 #[test]
 fn a_compacted_partition_is_recovered_in_place_with_its_log_start() {
-    let mut tiered = Tiered::start("tier-compacted-in-place", &SETTINGS);
+    let mut tiered = TieredCluster::start("tier-compacted-in-place", &SETTINGS);
     let (rest, operator) = (tiered.cluster.rest(), tiered.operator());
     rest.create_topic(TOPIC, 1, 3, json!({"cleanup.policy": "compact,delete"}));
     rest.wait_until_healthy(TOPIC, DEADLINE);
@@ -115,7 +115,7 @@ fn a_compacted_partition_is_recovered_in_place_with_its_log_start() {
 #[test]
 fn one_removed_value_stays_in_a_backup_for_28_cleanings_and_then_leaves_it() {
     // The cleanings are a second apart.
-    let tiered = Tiered::start("tier-compacted-kept", &SETTINGS);
+    let tiered = TieredCluster::start("tier-compacted-kept", &SETTINGS);
     let configs = json!({"cleanup.policy": "compact", "segment.ms": "100", "min.compaction.lag.ms": "3600000",
         "min.cleanable.dirty.ratio": "0.01"});
     tiered.cluster.rest().create_topic(TOPIC, 1, 3, configs);
@@ -141,7 +141,7 @@ fn one_removed_value_stays_in_a_backup_for_28_cleanings_and_then_leaves_it() {
     tiered.stop();
 }
 
-fn a_drill_follows_the_backup(tiered: &Tiered, restore: &str) {
+fn a_drill_follows_the_backup(tiered: &TieredCluster, restore: &str) {
     let options = Options {
         brokers: 1,
         ..options(&tiered.relay, &SETTINGS)
@@ -163,7 +163,7 @@ fn a_drill_follows_the_backup(tiered: &Tiered, restore: &str) {
     drill.stop();
 }
 
-fn a_load_outlasts_its_leader(tiered: &mut Tiered, restore: String, last_segment: String) {
+fn a_load_outlasts_its_leader(tiered: &mut TieredCluster, restore: String, last_segment: String) {
     tiered.relay.set(move |request| {
         if request.is("GET", &last_segment) {
             error(403, "AccessDenied", "")

@@ -1,6 +1,6 @@
 //! Kills or deposes the leader at each step of an upload: no gap and no duplicate may remain.
 
-use chronik_tests::s3::relay::Moment::{AfterServer, BeforeServer};
+use chronik_tests::s3::relay::HoldPoint::{AfterServer, BeforeServer};
 use chronik_tests::s3::relay::Request;
 
 use super::*;
@@ -17,7 +17,7 @@ const MANIFEST: Step = |request| request.is("PUT", "manifest.json");
 
 #[test]
 fn a_leader_is_killed_at_every_step_of_an_upload() {
-    let mut tiered = Tiered::start("tier-crashes", &[]);
+    let mut tiered = TieredCluster::start("tier-crashes", &[]);
     tiered.create(TOPIC, json!({}));
     let mut end = 0;
     // Azure's parts have no numbers, so there it is the request after them.
@@ -64,7 +64,7 @@ fn a_leader_is_killed_at_every_step_of_an_upload() {
     tiered.stop();
 }
 
-fn two_leaders_upload_at_once(tiered: &Tiered) {
+fn two_leaders_upload_at_once(tiered: &TieredCluster) {
     tiered.create("two", json!({"segment.ms": "100"}));
     tiered.fill("two", 0, STEP);
     let arrival = tiered.relay.hold(BeforeServer, MANIFEST);

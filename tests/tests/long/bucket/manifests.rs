@@ -10,7 +10,7 @@ use super::*;
 
 #[test]
 fn a_manifest_is_repaired_from_the_disk_or_its_segments_stay() {
-    let tiered = Tiered::start("tier-repair", &[AT_ONCE]);
+    let tiered = TieredCluster::start("tier-repair", &[AT_ONCE]);
     tiered.create("mended", json!({"local.retention.ms": "-2"}));
     let key = format!("{}manifest.json", tiered.prefix("mended"));
     let grow = |end| {
@@ -47,7 +47,7 @@ fn a_manifest_is_repaired_from_the_disk_or_its_segments_stay() {
     tiered.stop();
 }
 
-fn failed_writes_of_the_manifest_leave_one_segment(tiered: &Tiered) {
+fn failed_writes_of_the_manifest_leave_one_segment(tiered: &TieredCluster) {
     let (before, refused) = (
         tiered.segments("mended").len(),
         Arc::new(AtomicUsize::new(0)),
@@ -74,7 +74,7 @@ fn failed_writes_of_the_manifest_leave_one_segment(tiered: &Tiered) {
 /// Release 0.1 leaves such a segment if it is interrupted in a partition's first upload.
 #[test]
 fn a_segment_without_a_manifest_stops_uploads_only_if_the_log_lacks_its_records() {
-    let tiered = Tiered::start("tier-first-upload", &[AT_ONCE]);
+    let tiered = TieredCluster::start("tier-first-upload", &[AT_ONCE]);
     let has_segment = AtomicBool::new(false);
     tiered.relay.set(move |request| {
         let is_interrupted = has_segment.fetch_or(request.is("PUT", ".log"), Ordering::Relaxed);

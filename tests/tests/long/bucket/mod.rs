@@ -14,6 +14,6 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::s3::Platform;
-use chronik_tests::tiered::{AT_ONCE, DEADLINE, Tiered, options};
+use chronik_tests::tiered::{AT_ONCE, DEADLINE, TieredCluster, options};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};

@@ -16,8 +16,8 @@ const ONE_PARTITION: (&str, &str) = ("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS"
 const RECOVER_OFFSETS: &str = "partition recover __consumer_offsets --allow-empty";
 
 /// Only the bucket is left of `archive`, with 100 of its 150 records. The groups are in the backup.
-fn without_disks(name: &str) -> Tiered {
-    let mut tiered = Tiered::start_with(name, |relay| small(relay, &[ONE_PARTITION]));
+fn without_disks(name: &str) -> TieredCluster {
+    let mut tiered = TieredCluster::start_with(name, |relay| small(relay, &[ONE_PARTITION]));
     let cluster = &tiered.cluster;
     cluster
         .rest()
@@ -39,7 +39,7 @@ fn without_disks(name: &str) -> Tiered {
     tiered
 }
 
-fn commit(tiered: &Tiered, group: &str, kind: &str, offset: i64) {
+fn commit(tiered: &TieredCluster, group: &str, kind: &str, offset: i64) {
     let reset = json!({"to_offset": offset, "create": kind, "topics": [{"topic": "archive"}]});
     send(
         &tiered.cluster,
@@ -50,7 +50,7 @@ fn commit(tiered: &Tiered, group: &str, kind: &str, offset: i64) {
     );
 }
 
-fn replace_disks(tiered: &mut Tiered, brokers: &[&str]) {
+fn replace_disks(tiered: &mut TieredCluster, brokers: &[&str]) {
     for broker in brokers {
         tiered.cluster.kill_9(broker);
         std::fs::remove_dir_all(tiered.cluster.data_dir().join(broker))
@@ -63,7 +63,7 @@ fn replace_disks(tiered: &mut Tiered, brokers: &[&str]) {
 
 /// Waits until both partitions have lost their majority, and that of the offsets would continue from `source`. All
 /// brokers must be back, because a registration changes the partitions and voids an earlier plan.
-fn wait_for_plan(tiered: &Tiered, source: &str) {
+fn wait_for_plan(tiered: &TieredCluster, source: &str) {
     wait_for("the plan", DEADLINE, || {
         let plan = tiered.cluster.rest().get("/v1/recovery/partitions")?;
         let rows = plan["partitions"].as_array().into_iter().flatten();
@@ -77,7 +77,7 @@ fn wait_for_plan(tiered: &Tiered, source: &str) {
 }
 
 /// Returns once a backup has been written that began after now.
-fn wait_for_next_backup(tiered: &Tiered, new_topic: &str) {
+fn wait_for_next_backup(tiered: &TieredCluster, new_topic: &str) {
     tiered
         .cluster
         .rest()
@@ -86,7 +86,7 @@ fn wait_for_next_backup(tiered: &Tiered, new_topic: &str) {
 }
 
 #[track_caller]
-fn assert_offsets(tiered: &Tiered, expected: &[(&str, i64)]) {
+fn assert_offsets(tiered: &TieredCluster, expected: &[(&str, i64)]) {
     for (group, offset) in expected {
         let described = tiered.cluster.rest().text(&format!("/v1/groups/{group}"));
         let is_there = |text: &String| text.contains(&format!(r#""offset":{offset},"#));
@@ -115,7 +115,7 @@ fn a_recovery_gives_groups_the_offsets_of_the_newest_backup() {
 }
 
 /// Recovers `__consumer_offsets` alone, so its groups wait for `archive`.
-fn recover_offsets_first(tiered: &Tiered) {
+fn recover_offsets_first(tiered: &TieredCluster) {
     let line = format!("{RECOVER_OFFSETS} --yes");
     let shown = tiered.operator().run(&line).output_of_success(&line);
     assert!(
@@ -154,7 +154,7 @@ fn an_operator_can_end_the_wait_for_offsets() {
 
 #[test]
 fn the_bucket_supplies_the_offsets_that_a_survivor_lacks() {
-    let mut tiered = Tiered::start("recover-offsets-survivor", &[ONE_PARTITION]);
+    let mut tiered = TieredCluster::start("recover-offsets-survivor", &[ONE_PARTITION]);
     tiered
         .cluster
         .rest()

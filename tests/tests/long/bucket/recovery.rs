@@ -10,7 +10,7 @@ use super::*;
 
 #[test]
 fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
-    let mut tiered = Tiered::start_with("tier-restore", |relay| {
+    let mut tiered = TieredCluster::start_with("tier-restore", |relay| {
         super::options(relay, &[AT_ONCE]).with_service_tls()
     });
     let rest = tiered.cluster.rest();
@@ -124,7 +124,7 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
     tiered.stop();
 }
 
-fn another_cluster_mounts_a_topic(tiered: &Tiered) {
+fn another_cluster_mounts_a_topic(tiered: &TieredCluster) {
     let options = Options {
         brokers: 1,
         ..options(&tiered.relay, &[AT_ONCE])
@@ -156,7 +156,7 @@ fn another_cluster_mounts_a_topic(tiered: &Tiered) {
     other.stop();
 }
 
-fn a_restore_leaves_a_topic_to_its_new_owner(tiered: &Tiered) {
+fn a_restore_leaves_a_topic_to_its_new_owner(tiered: &TieredCluster) {
     let rest = tiered.cluster.rest();
     let id = rest.get("/v1/cluster").expect("an answer")["cluster_id"].take();
     wait_for("a backup with the topics", DEADLINE, || {

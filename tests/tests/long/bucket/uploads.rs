@@ -15,7 +15,7 @@ const SHORT_TIMEOUT: (&str, &str) = ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS"
 type Fault = fn(&Request) -> Vec<u8>;
 
 /// Asserts that new records are written and read while uploads fail with this cause, and that they stay on the disk.
-fn assert_tail_is_served(tiered: &Tiered, end: &mut u64, cause: &str) {
+fn assert_tail_is_served(tiered: &TieredCluster, end: &mut u64, cause: &str) {
     write(&tiered.cluster, TOPIC, *end, STEP);
     let state = tiered.wait_for_failure(TOPIC, cause);
     // After a restart, the leader may be a replica that was killed before it had deleted its older records.
@@ -31,7 +31,7 @@ fn assert_tail_is_served(tiered: &Tiered, end: &mut u64, cause: &str) {
 
 #[test]
 fn uploads_outlast_every_failure_of_the_bucket() {
-    let mut tiered = Tiered::start("tier-uploads", &[AT_ONCE, SHORT_TIMEOUT]);
+    let mut tiered = TieredCluster::start("tier-uploads", &[AT_ONCE, SHORT_TIMEOUT]);
     tiered.create(TOPIC, json!({}));
     let mut end = STEP;
     tiered.fill(TOPIC, 0, end);
@@ -98,7 +98,7 @@ fn uploads_outlast_every_failure_of_the_bucket() {
 }
 
 /// The server does every write, but the broker gets only every second answer.
-fn answers_to_writes_are_lost(tiered: &Tiered, end: &mut u64) {
+fn answers_to_writes_are_lost(tiered: &TieredCluster, end: &mut u64) {
     let writes = Arc::new(AtomicUsize::new(0));
     let counter = writes.clone();
     tiered.relay.set(move |request| {
@@ -120,7 +120,7 @@ fn answers_to_writes_are_lost(tiered: &Tiered, end: &mut u64) {
 }
 
 /// The relay's clock is ten minutes ahead, and it tolerates five.
-fn clocks_differ(tiered: &Tiered, end: &mut u64) {
+fn clocks_differ(tiered: &TieredCluster, end: &mut u64) {
     let refused = Arc::new(AtomicBool::new(false));
     let noted = refused.clone();
     tiered.relay.set(move |request| {
@@ -143,7 +143,7 @@ fn clocks_differ(tiered: &Tiered, end: &mut u64) {
     tiered.relay.heal();
 }
 
-fn orphans_fill_several_pages(tiered: &Tiered) {
+fn orphans_fill_several_pages(tiered: &TieredCluster) {
     // The random part of a name begins with the tag of its writer.
     let segment = tiered.segments(TOPIC).remove(0);
     let tag = &segment.rsplit_once('-').expect("a name").1[..8];
@@ -167,7 +167,7 @@ fn orphans_fill_several_pages(tiered: &Tiered) {
 
 #[test]
 fn a_heartbeat_that_comes_late_is_not_reported_as_a_wrong_bucket() {
-    let tiered = Tiered::start("tier-late-heartbeat", &[AT_ONCE]);
+    let tiered = TieredCluster::start("tier-late-heartbeat", &[AT_ONCE]);
     // The relay delays the heartbeat, so the test does not depend on how soon the server takes its first write.
     tiered.cluster.rest().create_topic("plain", 1, 1, json!({}));
     wait_for("the heartbeat", DEADLINE, || {
@@ -191,7 +191,7 @@ fn a_heartbeat_that_comes_late_is_not_reported_as_a_wrong_bucket() {
 
 #[test]
 fn a_take_back_fails_while_a_leader_is_unreachable() {
-    let mut tiered = Tiered::start("tier-take-back-offline", &[AT_ONCE]);
+    let mut tiered = TieredCluster::start("tier-take-back-offline", &[AT_ONCE]);
     tiered.create(TOPIC, json!({}));
     tiered.fill(TOPIC, 0, STEP);
     for broker in ["broker-1", "broker-2", "broker-3"] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::ports::Ports;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{cached, run_ok, words};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 pub struct Keycloak {
     /// Its host is `localhost`, so that for a browser it is another site than the console.
     pub url: String,
-    _process: Talking,
+    _process: InteractiveProcess,
     _ports: Ports,
 }
 
@@ -43,7 +43,8 @@ impl Keycloak {
             )))
             // Keycloak looks for the machine's own users on the system's D-Bus.
             .env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", cluster.file("no-bus").display()));
-        let process = Talking::spawn("Keycloak", &mut java, &cluster.file("keycloak.txt"));
+        let process =
+            InteractiveProcess::spawn("Keycloak", &mut java, &cluster.file("keycloak.txt"));
         // It may listen before it has its first realm.
         let mut missing = vec!["Listening on", "Bootstrap completed"];
         process.wait_for_line("the end of its start", START_DEADLINE, |line| {

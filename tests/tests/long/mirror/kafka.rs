@@ -11,11 +11,11 @@ use chronik_tests::kafka_tools::{CONFIGS, CONSUMER_GROUPS, KafkaTools, TOPICS};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::login::Login;
 use chronik_tests::mirror::{
-    Application, COMMITTED, DEADLINE, Log, assert_same, assert_takes_transactions, kcat, place,
-    quick, read, start_kafka,
+    Application, COMMITTED, DEADLINE, Log, assert_same, assert_takes_transactions, kcat,
+    partition_offset, quick, read, start_kafka,
 };
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{self, words};
 use chronik_tests::wait::{holds, wait_quietly_for};
 
@@ -213,7 +213,7 @@ fn mirror_maker_takes_records_and_a_group_back_to_apache_kafka() {
         "back.properties",
         &(printed + &factors + quick_start),
     );
-    let maker = Talking::spawn(
+    let maker = InteractiveProcess::spawn(
         "MirrorMaker 2",
         &mut guide.shell(blocks[1]),
         &cluster.file("maker.log"),
@@ -235,7 +235,7 @@ fn mirror_maker_takes_records_and_a_group_back_to_apache_kafka() {
         without_offsets(&original)
     );
     let rest = Application::start(&cluster, &["read", &old, "orders", "billing"]).stop_after(1);
-    let (_, first) = place(&rest[0]);
+    let (_, first) = partition_offset(&rest[0]);
     assert!(
         (1..=seen.len() as u64).contains(&first),
         "it has read {}, and continues at {first}",
@@ -281,8 +281,8 @@ fn kafkas_compaction_of_the_last_copied_batch_is_no_divergence() {
     run(&cluster, "mirror promote kafka --yes");
     let [original, copy] = [&old, &new].map(|cluster| {
         let records = kcat(cluster, "prices").read("-o beginning -f %k:%o,");
-        let places = records.split(',').filter_map(|one| one.split_once(':'));
-        BTreeMap::from_iter(places.map(|(key, offset)| (key.to_owned(), offset.to_owned())))
+        let offsets = records.split(',').filter_map(|one| one.split_once(':'));
+        BTreeMap::from_iter(offsets.map(|(key, offset)| (key.to_owned(), offset.to_owned())))
     });
     assert_eq!((copy.len(), copy), (5, original));
 }

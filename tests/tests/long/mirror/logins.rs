@@ -9,7 +9,7 @@ use aws_credential_types::Credentials;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
-use chronik_tests::certificates::Pair;
+use chronik_tests::certificates::CertificateAndKey;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::mirror::sync::{DEADLINE, MIRROR, quick, send, shows, write};
 use chronik_tests::tools::{cached, client_source, node, run_ok};
@@ -76,7 +76,7 @@ fn listen_for_tokens(source: &mut Cluster, keys: &Value) -> String {
     let jwks = source.file("jwks.json");
     std::fs::write(&jwks, keys.to_string()).expect("the folder is writable");
     let authority = source.authority();
-    let pair = Pair {
+    let pair = CertificateAndKey {
         cert_file: authority.folder.join("clients.crt"),
         key_file: authority.folder.join("clients.key"),
     };

@@ -5,7 +5,7 @@ use chronik_tests::mirror::sync::send;
 use chronik_tests::mirror::{Application, DEADLINE, assert_takes_transactions};
 use chronik_tests::numbered;
 use chronik_tests::operator::Operator;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::run_ok;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -18,9 +18,9 @@ use super::{
 const TOPIC_COUNT: usize = 2000;
 const PATIENTLY: &str = "--yes --timeout-ms 150000";
 
-fn begin(cluster: &Cluster, line: &str) -> Talking {
+fn begin(cluster: &Cluster, line: &str) -> InteractiveProcess {
     let mut command = Operator::of(cluster).command(&format!("{line} {PATIENTLY}"));
-    Talking::spawn(line, &mut command, &cluster.file("switch.log"))
+    InteractiveProcess::spawn(line, &mut command, &cluster.file("switch.log"))
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::operator::Operator;
-use chronik_tests::released::folders::{self, Outside};
+use chronik_tests::released::folders::{self, ExternalFolders};
 use chronik_tests::released::{content, folder, level_2};
 
 #[test]
 fn a_promotion_is_refused_until_the_upgrade_is_finalized() {
     let (outside, data) = (
-        Outside::create(),
+        ExternalFolders::create(),
         folders::unpack(&folder().join("2a4ab0a")),
     );
     let options = outside.with_wal(outside.with_bucket(content::options()));

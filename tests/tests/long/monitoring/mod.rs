@@ -6,9 +6,9 @@ mod dashboards;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::ledger::Production;
+use chronik_tests::ledger::RunningProducer;
 use chronik_tests::login::Login;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::s3::{self, relay::Relay};
 use chronik_tests::tools::{python, words};
 use serde_json::json;
@@ -30,13 +30,13 @@ fn with_bucket(mut options: Options, relay: &Relay) -> Options {
 }
 
 /// Creates the tiered topic `orders`, and keeps writing to it.
-fn start_producer(cluster: &Cluster) -> Production {
+fn start_producer(cluster: &Cluster) -> RunningProducer {
     let configs = json!({"remote.storage.enable": "true"});
     let topic = json!({"name": "orders", "partition_count": 3, "replication_factor": 3, "configs": configs});
     cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
     cluster.rest().wait_until_healthy("orders", DEADLINE);
     cluster.wait_until_spread();
-    Production::start(
+    RunningProducer::start(
         cluster,
         "orders",
         &words("-partitions 3 -rate 100 -until-told -timeout 30m"),
@@ -44,8 +44,8 @@ fn start_producer(cluster: &Cluster) -> Production {
 }
 
 /// Keeps reading `orders` in the group `billing`.
-fn start_consumer(cluster: &Cluster) -> Talking {
+fn start_consumer(cluster: &Cluster) -> InteractiveProcess {
     let mut command = python("follow.py", &[&cluster.bootstrap(), "billing", "orders"]);
     command.envs(cluster.login().into_iter().flat_map(Login::environment));
-    Talking::spawn("consumer", &mut command, &cluster.file("consumer.log"))
+    InteractiveProcess::spawn("consumer", &mut command, &cluster.file("consumer.log"))
 }

@@ -1,7 +1,7 @@
 //! Five clients use the registry with only its URL, and read each other's records.
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::serializers::{Client, Written, store};
+use chronik_tests::serializers::{Client, EncodedRecord, store};
 use chronik_tests::subjects::Subjects;
 use serde_json::json;
 
@@ -75,7 +75,7 @@ fn create_validated(cluster: &Cluster, topic: &str) {
     cluster.wait_until_spread();
 }
 
-fn can_read(client: Client, written: &Written) -> bool {
+fn can_read(client: Client, written: &EncodedRecord) -> bool {
     let text = |field: &str| written.record[field].as_str().unwrap_or_default();
     client.formats().contains(&text("format"))
         && (text("header").is_empty() || client.has_ids_in_headers())

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use chronik_tests::cluster::Cluster;
-use chronik_tests::serializers::{Client, Written, assert_stored, framed, produce};
+use chronik_tests::serializers::{Client, EncodedRecord, assert_stored, framed, produce};
 use chronik_tests::subjects::Subjects;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ pub struct Ledger {
     /// The same for ids that were deleted for good, or lost.
     gone: BTreeMap<i64, String>,
     /// The records of `TOPIC`, in their order.
-    written: Vec<Written>,
+    written: Vec<EncodedRecord>,
 }
 
 /// All these schemas are compatible with each other.
@@ -38,7 +38,7 @@ impl Ledger {
         let text = format!("record {}", self.written.len());
         let payload = [&[2 * text.len() as u8], text.as_bytes()].concat();
         let record = framed(TOPIC, id, &payload);
-        self.written.push(Written {
+        self.written.push(EncodedRecord {
             record: record.clone(),
             data: json!({field: text}),
         });

@@ -6,7 +6,7 @@ use chronik_tests::mirror::quick;
 use chronik_tests::operator::Operator;
 use chronik_tests::subjects::Subjects;
 use chronik_tests::tiered::runbooks::{refuse_writes, wait_for_backup};
-use chronik_tests::tiered::{AT_ONCE, Tiered, options, wait_for_upload};
+use chronik_tests::tiered::{AT_ONCE, TieredCluster, options, wait_for_upload};
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ fn ids_keep_their_meaning_through_kills_compaction_a_restore_and_a_failover() {
         ("CHRONIK_BROKER_TIER__BACKUP_AFTER_MS", "200"),
         ("CHRONIK_BROKER_LOG__COMPACTION_CHECK_INTERVAL_MS", "100"),
     ];
-    let mut tiered = Tiered::start_with("registry-east", |relay| Options {
+    let mut tiered = TieredCluster::start_with("registry-east", |relay| Options {
         gateways: 3,
         ..options(relay, &settings)
     });
@@ -163,7 +163,7 @@ fn assert_deletions_hold(cluster: &Cluster) {
     assert_eq!([&versions("")[0], &versions("?deleted=true")[0]], [2, 1]);
 }
 
-fn restore(tiered: &mut Tiered, ledger: &mut Ledger) {
+fn restore(tiered: &mut TieredCluster, ledger: &mut Ledger) {
     for topic in [SCHEMAS, TOPIC] {
         let end = wait_for("the log end offset", DEADLINE, || {
             tiered.kcat(topic).offset_at(-1)

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::serializers::start_producer;
 use chronik_tests::subjects::Subjects;
 use chronik_tests::wait::{holds, paced, wait_for};
@@ -34,7 +34,7 @@ struct Shared {
 struct Recorder<'a> {
     ledger: &'a mut Ledger,
     registered: Receiver<Registered>,
-    producer: Talking,
+    producer: InteractiveProcess,
 }
 
 pub fn register_through_kills(cluster: &mut Cluster, ledger: &mut Ledger) {
@@ -83,7 +83,7 @@ impl Recorder<'_> {
         let arrived = Vec::from_iter(self.registered.try_iter());
         for (id, field) in &arrived {
             let record = self.ledger.note_with_record(*id, field);
-            self.producer.say(&format!("{record}\n"));
+            self.producer.write_input(&format!("{record}\n"));
         }
         arrived.len()
     }

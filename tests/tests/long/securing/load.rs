@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::figures::report;
-use chronik_tests::ledger::{Production, verify_as};
+use chronik_tests::ledger::{RunningProducer, verify_as};
 use chronik_tests::login::Login;
-use chronik_tests::process::Talking;
+use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::{kcat, words};
 use serde_json::json;
 
@@ -18,8 +18,8 @@ pub struct Load {
     topic: &'static str,
     bootstrap: String,
     login: Option<Login>,
-    producer: Production,
-    consumer: Talking,
+    producer: RunningProducer,
+    consumer: InteractiveProcess,
 }
 
 impl Load {
@@ -42,14 +42,14 @@ impl Load {
             topic,
             bootstrap: bootstrap.to_owned(),
             login: login.cloned(),
-            producer: Production::start_as(
+            producer: RunningProducer::start_as(
                 login,
                 bootstrap,
                 &cluster.file(""),
                 topic,
                 &words(PRODUCER),
             ),
-            consumer: Talking::spawn(
+            consumer: InteractiveProcess::spawn(
                 "kcat",
                 &mut consumer,
                 &cluster.file(&format!("{topic}.kcat.log")),

@@ -5,7 +5,7 @@ mod load;
 use std::fs;
 use std::time::Duration;
 
-use chronik_tests::certificates::{Authority, Pair};
+use chronik_tests::certificates::{Authority, CertificateAndKey};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_quietly_for};
@@ -58,7 +58,7 @@ fn wait_until_healthy(cluster: &Cluster, load: &Load) {
     });
 }
 
-fn issue(authority: &Authority, service: &str) -> Pair {
+fn issue(authority: &Authority, service: &str) -> CertificateAndKey {
     authority.service(service.split('-').next().unwrap_or_default(), service)
 }
 

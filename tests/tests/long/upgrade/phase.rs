@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use chronik_tests::checker::conversions::Conversions;
-use chronik_tests::checker::history::{Event, Mode, Timed};
+use chronik_tests::checker::history::{Event, Mode, TimedEvent};
 use chronik_tests::figures::{goal_failure, report};
 
 const PAUSE_GOAL_SECONDS: f64 = 1.0;
@@ -27,9 +27,10 @@ pub struct Phase {
 
 impl Phase {
     /// `None` if the phase did not reach its end.
-    pub fn of(history: &[Timed], name: &str) -> Option<Self> {
-        let seconds = |timed: &Timed| timed.micros as f64 / 1e6;
-        let is_mark = |timed: &&Timed| matches!(&timed.event, Event::Note { what } if what == name);
+    pub fn of(history: &[TimedEvent], name: &str) -> Option<Self> {
+        let seconds = |timed: &TimedEvent| timed.micros as f64 / 1e6;
+        let is_mark =
+            |timed: &&TimedEvent| matches!(&timed.event, Event::Note { what } if what == name);
         let marks: Vec<f64> = history.iter().filter(is_mark).map(seconds).collect();
         let during = *marks.first()?..*marks.get(1)?;
         let mut phase = Self {

@@ -10,7 +10,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
 use chronik_tests::ports::Ports;
 use chronik_tests::tools::run;
-use chronik_tests::turn::Turn;
+use chronik_tests::turn::ClusterPermit;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -105,7 +105,7 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
 /// Release 0.1 founds this cluster: from level 3 on, it would refuse the checkpoint before it looks for the WAL.
 #[test]
 fn at_level_1_release_0_1_misses_a_wal_that_has_moved() {
-    let _turn = Turn::shared();
+    let _turn = ClusterPermit::shared();
     let folder = tempfile::tempdir().unwrap();
     let shape = Shape {
         controllers: 1,

@@ -26,7 +26,7 @@ use crate::testing::wait::within;
 
 /// The group of the replicas in `Cluster`.
 pub const GROUP: RaftGroupId = RaftGroupId(1);
-pub const PLACE: TopicIdPartition = TopicIdPartition {
+pub const PARTITION: TopicIdPartition = TopicIdPartition {
     topic_id: TopicId(Uuid::nil()),
     partition: PartitionIndex(0),
 };
@@ -37,7 +37,7 @@ const THIRD: BrokerId = BrokerId(3);
 /// A partition on these replicas. The first one leads, and the second one is asked to take over.
 pub fn partition(replicas: Vec<ReplicaId>) -> Partition {
     Partition {
-        partition: PLACE.partition,
+        partition: PARTITION.partition,
         raft_group_id: GROUP,
         isr: replicas.iter().map(|replica| replica.broker_id).collect(),
         replicas,
@@ -58,7 +58,7 @@ pub fn image(partition: Partition, drained: &[BrokerId]) -> ClusterImage {
         image.brokers.insert(broker_id, broker);
     }
     image.put_topic(Arc::new(Topic {
-        topic_id: PLACE.topic_id,
+        topic_id: PARTITION.topic_id,
         name: "t".into(),
         configs: Default::default(),
         partitions: vec![partition].into(),
@@ -96,8 +96,8 @@ impl Scene {
 
     /// Shows the image to the driver, and gives it the first replica.
     pub fn open(&mut self, image: ClusterImage) {
-        let partition = PLACE.find_in_image(&image, GROUP).unwrap();
-        let assigned = ReplicaAssignment::new(PLACE.topic_id, partition);
+        let partition = PARTITION.find_in_image(&image, GROUP).unwrap();
+        let assigned = ReplicaAssignment::new(PARTITION.topic_id, partition);
         let view = ClusterView {
             image: Arc::new(image),
             live: true,

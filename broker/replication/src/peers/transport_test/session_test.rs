@@ -116,7 +116,7 @@ async fn a_slow_group_gets_back_pressure_and_delays_no_other() {
     }
     assert!(slow.is_pending().await);
     assert_eq!(slow.unsent.len(), 1_000 - SESSION_APPENDS_MAX);
-    follower.answer_oldest();
+    follower.respond_to_oldest();
     assert_eq!(slow.next().await, Ok(0));
 }
 

@@ -94,7 +94,7 @@ async fn followers_whose_sessions_have_failed_give_no_lease_until_they_accept_an
     drop(enqueue().unwrap());
     let have_failed = || lines.iter().all(|line| line.session_count() == 0);
     until("the sessions fail", have_failed).await;
-    let delayed = cluster.router.append_answers().write_owned().await;
+    let delayed = cluster.router.append_responses().write_owned().await;
     cluster.heal();
     let mut response = enqueue().unwrap();
     let is_reported =
@@ -113,7 +113,7 @@ async fn followers_whose_sessions_have_failed_give_no_lease_until_they_accept_an
     );
 
     // Now the leader's disk is enough.
-    let _delayed = cluster.router.append_answers().write_owned().await;
+    let _delayed = cluster.router.append_responses().write_owned().await;
     let response = enqueue().unwrap().await_with_deadline(deadline).await;
     assert_eq!(response.unwrap().base_offset, Offset(2));
     cluster.stop_all().await;

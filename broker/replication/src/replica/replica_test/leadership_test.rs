@@ -108,7 +108,7 @@ async fn answers_to_earlier_appends_do_not_confirm_a_leader() {
     crate::testing::wait::wait_for("the leader is confirmed", confirmed).await;
     assert!(!leader.confirm_leadership(LeaderEpoch(epoch.0 + 1)).await);
     cluster.wait_for_followers(0).await;
-    let delayed = cluster.router.append_answers().write_owned().await;
+    let delayed = cluster.router.append_responses().write_owned().await;
     let question = async {
         let has_record = |n| cluster.replica(n).log().log_end_offset().0 == 1;
         crate::testing::wait::until("both followers have the record", || {

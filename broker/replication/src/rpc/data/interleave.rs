@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     /// A response with parts of these sizes in each partition.
-    fn answer(request_id: u64, sizes: &[&[usize]]) -> v1::FetchResponse {
+    fn fetch_response(request_id: u64, sizes: &[&[usize]]) -> v1::FetchResponse {
         let part = |size: &usize| Bytes::from(b"0123456".repeat(size / 7 + 1)).slice(..*size);
         let partition = |sizes: &&[usize]| v1::PartitionFetchResult {
             records: sizes.iter().map(part).collect(),
@@ -163,7 +163,9 @@ mod tests {
 
     /// The request id of each message, for responses of these sizes.
     async fn order(sizes: &[usize], pool_bytes: usize) -> String {
-        let responses = (0..).zip(sizes).map(|(id, size)| answer(id, &[&[*size]]));
+        let responses = (0..)
+            .zip(sizes)
+            .map(|(id, size)| fetch_response(id, &[&[*size]]));
         let messages = sent(responses.collect(), pool_bytes).await;
         messages
             .iter()
@@ -184,7 +186,7 @@ mod tests {
     #[tokio::test]
     async fn a_piece_lets_other_tasks_run_first_and_a_small_answer_does_not() {
         let is_sent_at_once = |size| {
-            sent(vec![answer(0, &[&[size]])], 8 * MIB)
+            sent(vec![fetch_response(0, &[&[size]])], 8 * MIB)
                 .now_or_never()
                 .is_some()
         };
@@ -194,12 +196,12 @@ mod tests {
 
     #[tokio::test]
     async fn joined_pieces_are_the_answer() {
-        let fetched = answer(0, &[&[3, MIB + 1, 70_000], &[], &[16_000; 40], &[300_000]]);
+        let fetched = fetch_response(0, &[&[3, MIB + 1, 70_000], &[], &[16_000; 40], &[300_000]]);
         let share = |one: &v1::PartitionFetchResult| v1::PartitionShareResult {
             records: one.records.clone(),
             ..Default::default()
         };
-        let mut shared = answer(1, &[]);
+        let mut shared = fetch_response(1, &[]);
         shared.share.get_or_insert_default().partitions =
             fetched.partitions.iter().map(share).collect();
         let expected = Vec::from_iter(fetched.partitions.iter().map(|one| one.records.concat()));

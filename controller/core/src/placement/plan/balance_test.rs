@@ -294,7 +294,7 @@ fn leaders_go_to_their_racks_also_those_of_internal_topics() {
     });
     settle(&mut image, &within(BalanceScope::Heal));
     assert_eq!(
-        [1, 2].map(|places| counts(&image, 1, places)),
+        [1, 2].map(|position_count| counts(&image, 1, position_count)),
         [[0, 0, 8, 0], [8, 0, 8, 0]]
     );
     assert_eq!(counts(&image, 2, 1), [1, 0, 0, 0]);

@@ -380,7 +380,7 @@ pub fn cluster(racks: &str, topics: &[Vec<Vec<i32>>]) -> ClusterImage {
 /// Partitions on brokers 1 to 3, which lead in turn.
 pub fn rotated(count: i32) -> Vec<Vec<i32>> {
     (0..count)
-        .map(|index| (0..3).map(|place| (index + place) % 3 + 1).collect())
+        .map(|index| (0..3).map(|position| (index + position) % 3 + 1).collect())
         .collect()
 }
 
@@ -394,13 +394,13 @@ pub fn fence(image: &mut ClusterImage, id: i32) {
     }
 }
 
-/// For each broker, the topic's replicas among the first `places` of their assignments.
-pub fn counts(image: &ClusterImage, topic: u128, places: usize) -> Vec<usize> {
+/// For each broker, the topic's replicas among the first `position_count` of their assignments.
+pub fn counts(image: &ClusterImage, topic: u128, position_count: usize) -> Vec<usize> {
     let partitions = &image.topic(topic_id(topic)).unwrap().partitions;
     let count = |id: &BrokerId| {
         partitions
             .iter()
-            .flat_map(|one| one.brokers().take(places))
+            .flat_map(|one| one.brokers().take(position_count))
             .filter(|other| other == id)
             .count()
     };

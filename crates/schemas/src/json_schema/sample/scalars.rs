@@ -45,13 +45,13 @@ pub fn number_candidates(
     constraints: &SampleConstraints,
     budget: &mut SampleBudget,
 ) -> Option<Vec<JsonNode>> {
-    let (mut step, mut places) = (1.0, 0);
+    let (mut step, mut decimal_places) = (1.0, 0);
     let (mut lower, mut upper) = (None, None);
     for rule in &constraints.rules {
         match rule {
             JsonSchemaRule::MultipleOf(divisor, text) => {
                 budget.spend(text.len())?;
-                (step, places) = (text.parse().unwrap_or(1.0), divisor.scale.clamp(0, 30));
+                (step, decimal_places) = (text.parse().unwrap_or(1.0), divisor.scale.clamp(0, 30));
             }
             JsonSchemaRule::Bound(bound) => {
                 budget.spend(bound.text.len())?;
@@ -79,7 +79,7 @@ pub fn number_candidates(
         let multiples =
             (0..4).map(|index| (start + direction * (variant + f64::from(index))) * step);
         let multiples = multiples.filter(|multiple| multiple.is_finite());
-        texts.extend(multiples.map(|it| format!("{:.*}", places as usize, it + 0.0)));
+        texts.extend(multiples.map(|it| format!("{:.*}", decimal_places as usize, it + 0.0)));
     }
     let middle = low.zip(high).map(|(low, high)| low.midpoint(high));
     texts.extend(middle.filter(|it| it.is_finite()).map(|it| it.to_string()));

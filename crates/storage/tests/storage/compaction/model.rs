@@ -188,7 +188,7 @@ impl World {
                 if log.set_log_start(offset, done).is_ok() {
                     // Durable or not, records below it may be missing.
                     self.model.log_start = self.model.log_start.max(offset.0);
-                    let _ = answer(&receiver);
+                    let _ = wait_for_outcome(&receiver);
                 }
             }
             Op::Compact(memory, is_cancelled) => {

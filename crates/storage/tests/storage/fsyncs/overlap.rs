@@ -168,7 +168,7 @@ fn the_files_of_several_logs_are_synced_at_once_and_only_synced_ones_are_confirm
         eventually("all logs take prewrites", || {
             let before = storage.stats().prewrite_syncs;
             for log in &logs {
-                answer(&start(log)).unwrap();
+                wait_for_outcome(&start(log)).unwrap();
                 // Waits for a checkpoint that is due.
                 log.export(next_index(log) - 1).unwrap();
             }
@@ -182,12 +182,16 @@ fn the_files_of_several_logs_are_synced_at_once_and_only_synced_ones_are_confirm
         stalled.disk.stall_syncs(Some("partitions/2"));
         let others: Vec<_> = logs[1..].iter().map(start).collect();
         eventually("all others hang", || stalled.disk.stalled_syncs() >= 5);
-        answer(&start(&logs[0])).unwrap();
+        wait_for_outcome(&start(&logs[0])).unwrap();
         if fails {
             inject(&stalled.disk, Operation::Sync, "/21/", 0, ErrorKind::Other);
         }
         stalled.disk.stall_syncs(None);
-        let has_failed = Vec::from_iter(others.iter().map(|durable| answer(durable).is_err()));
+        let has_failed = Vec::from_iter(
+            others
+                .iter()
+                .map(|durable| wait_for_outcome(durable).is_err()),
+        );
         assert_eq!((has_failed[1], has_failed.contains(&true)), (fails, fails));
         let found = open(&stalled.disk.crash_copy());
         for (log, has_failed) in logs[1..].iter().zip(has_failed) {

@@ -254,7 +254,7 @@ impl World {
 
     fn wait(&mut self) {
         for (group, number, receiver) in std::mem::take(&mut self.pending) {
-            if answer(&receiver).is_ok() {
+            if wait_for_outcome(&receiver).is_ok() {
                 self.models.entry(group).or_default().confirm(number);
             }
         }

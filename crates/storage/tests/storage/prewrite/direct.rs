@@ -44,7 +44,9 @@ fn appends_that_wait_together_share_one_direct_write() {
     let before = bench.disk.direct_bytes();
     receivers.extend((0..4).map(|_| submit(&mut bench)));
     bench.disk.stall_syncs(None);
-    receivers.iter().for_each(|one| answer(one).unwrap());
+    receivers
+        .iter()
+        .for_each(|one| wait_for_outcome(one).unwrap());
     // Only the two ends of a write go through the page cache, and each is less than a block.
     let all = bytes_of(&bench.written[bench.written.len() - 4..]).len() as u64;
     let cached = all - (bench.disk.direct_bytes() - before);

@@ -196,7 +196,7 @@ fn a_truncated_entry_is_overwritten_only_once_the_truncation_is_durable() {
         bench.log.truncate_after(Some(old.index - 1), done).unwrap();
         let new = bench.entry(2, LARGE);
         let is_confirmed = append(&bench.log, vec![new.clone()]).is_ok();
-        let is_truncated = answer(&truncated).is_ok();
+        let is_truncated = wait_for_outcome(&truncated).is_ok();
         let after = [&bench.written[..], &[new]].concat();
         for seed in 0..4 {
             let found = found_on(&lose_power(&bench.disk.copy(), seed));

@@ -78,7 +78,7 @@ impl Checked {
         let (done, receiver) = callback();
         // This may have to read the disk, and fail.
         if self.log.purge(upto, done).is_ok() {
-            answer(&receiver).unwrap();
+            wait_for_outcome(&receiver).unwrap();
         }
     }
 

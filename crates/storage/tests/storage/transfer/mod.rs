@@ -197,7 +197,7 @@ fn an_install_replaces_a_log_that_is_in_use_and_an_incomplete_one_changes_nothin
     let (done, receiver) = callback();
     old.append(vec![blank(14, 3)], done).unwrap();
     send(&export, &storage, 1).commit(Bytes::new()).unwrap();
-    answer(&receiver).unwrap();
+    wait_for_outcome(&receiver).unwrap();
     assert_eq!(old.last_entry_id(), Some((39, 6)));
     assert_eq!(read_all(&old), read_all(&log));
     storage.wait_for_removals();

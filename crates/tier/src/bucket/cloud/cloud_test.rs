@@ -38,7 +38,7 @@ fn serve(responses: Vec<String>) -> (String, Receiver<String>) {
     (url, requests)
 }
 
-fn answer(status: u16, body: &str) -> String {
+fn http_response(status: u16, body: &str) -> String {
     let headers = "connection: close\r\netag: \"e\"\r\nx-goog-generation: 8\r\n\
                    last-modified: Thu, 01 Jan 2026 00:00:00 GMT";
     let length = body.len();
@@ -80,7 +80,7 @@ async fn replace(cloud: &CloudBackend) -> Result<String> {
 async fn google_gets_a_generation_a_checksum_and_the_token_of_a_page() {
     let page =
         "<ListBucketResult><NextContinuationToken>two</NextContinuationToken></ListBucketResult>";
-    let (url, requests) = serve(vec![answer(200, ""), answer(200, page)]);
+    let (url, requests) = serve(vec![http_response(200, ""), http_response(200, page)]);
     let google = cloud(CloudPlatform::Google, &url, &[("GOOGLE_BEARER_TOKEN", "t")]);
     assert_eq!(replace(&google).await.unwrap(), "8");
     let listed = google.list("x/".to_owned(), Some("one".to_owned())).await;
@@ -100,9 +100,9 @@ async fn google_gets_a_generation_a_checksum_and_the_token_of_a_page() {
 #[tokio::test]
 async fn azure_gets_the_token_of_a_workload_identity_and_an_etag() {
     let (url, requests) = serve(vec![
-        answer(404, "no such tenant"),
-        answer(200, r#"{"access_token": "t", "expires_in": 3600}"#),
-        answer(201, ""),
+        http_response(404, "no such tenant"),
+        http_response(200, r#"{"access_token": "t", "expires_in": 3600}"#),
+        http_response(201, ""),
     ]);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "of-the-pod").unwrap();
@@ -151,9 +151,9 @@ async fn errors_name_their_cause_and_no_secret() {
     ];
     let responses = cases.map(|(status, code, _)| {
         let body = format!("<Error><Code>{code}</Code><Message>why\nTime: 1</Message></Error>");
-        answer(status, &body)
+        http_response(status, &body)
     });
-    let others = [answer(404, "of a proxy"), String::new()];
+    let others = [http_response(404, "of a proxy"), String::new()];
     let (url, _requests) = serve(responses.into_iter().chain(others).collect());
     let signed = cloud(azure(), &url, &[("AZURE_STORAGE_SAS_TOKEN", "sig=s3cret")]);
     let causes = cases.map(|case| case.2).into_iter();
@@ -170,7 +170,7 @@ async fn errors_name_their_cause_and_no_secret() {
 fn deleted(id: &str, status: u16) -> String {
     let body = format!("--b\r\ncontent-id: {id}\r\n\r\nHTTP/1.1 {status} Why\r\n\r\n\r\n--b--\r\n");
     let kind = "content-type: multipart/mixed; boundary=b\r\nconnection:";
-    answer(202, &body).replace("connection:", kind)
+    http_response(202, &body).replace("connection:", kind)
 }
 
 #[tokio::test]
@@ -194,9 +194,9 @@ async fn a_deletion_accepts_a_missing_object_but_no_missing_bucket_or_refusal() 
     for (platform, identity, id, empty, code) in platforms {
         let (url, _requests) = serve(vec![
             deleted(id, 404),
-            answer(200, empty),
+            http_response(200, empty),
             deleted(id, 404),
-            answer(404, &format!("<Error><Code>{code}</Code></Error>")),
+            http_response(404, &format!("<Error><Code>{code}</Code></Error>")),
             deleted(id, 403),
             deleted(id, 503),
             deleted(id, 429),
@@ -231,19 +231,19 @@ async fn a_deletion_accepts_a_missing_object_but_no_missing_bucket_or_refusal() 
 
 #[tokio::test]
 async fn a_probe_that_cannot_be_deleted_does_not_fail_the_trial() {
-    let accepted = || answer(200, "0");
-    let refused = || answer(412, "<Error><Code>PreconditionFailed</Code></Error>");
+    let accepted = || http_response(200, "0");
+    let refused = || http_response(412, "<Error><Code>PreconditionFailed</Code></Error>");
     let rivals = [accepted(), refused(), refused(), refused()];
     // The probe is read, and then replaced with its version and with an outdated one.
     let conditions = [accepted(), accepted(), refused()];
-    let range = answer(206, "ig").replace("etag:", "content-range: bytes 1-2/5\r\netag:");
+    let range = http_response(206, "ig").replace("etag:", "content-range: bytes 1-2/5\r\netag:");
     let listed = format!(
         "<ListBucketResult><Contents><Key>p/probes/{PROBE_NAME}/conditions</Key><Size>5</Size>\
          <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>"
     );
     let rest = [
         range,
-        answer(200, &listed),
+        http_response(200, &listed),
         deleted("<response-b+0>", 403),
         accepted(),
     ];

@@ -75,7 +75,7 @@ struct Connection {
     lane: PartitionPipeline,
     /// Read and not answered: record, request and number.
     taken: VecDeque<(i32, PipelineRequest, usize)>,
-    answers: VecDeque<(i32, ErrorCode)>,
+    responses: VecDeque<(i32, ErrorCode)>,
     is_ending: bool,
     in_flight: usize,
 }
@@ -132,8 +132,8 @@ impl World {
                 10..25 => world.produce(),
                 25..40 => world.read_request(),
                 40..70 => world.append(broker),
-                70..85 => world.write_answer(),
-                _ => world.read_answer(),
+                70..85 => world.write_response(),
+                _ => world.read_response(),
             }
             if world.first_unacknowledged() == RECORDS {
                 break;
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    fn write_answer(&mut self) {
+    fn write_response(&mut self) {
         let connection = &mut self.connection;
         if let Some(&(record, request, number)) = connection.taken.front()
             && let Some(mut code) = self.outcomes[number]
@@ -260,13 +260,13 @@ impl World {
             if self.address != Address::Unguarded {
                 code = connection.lane.leave(&request, code);
             }
-            connection.answers.push_back((record, code));
+            connection.responses.push_back((record, code));
         }
     }
 
-    fn read_answer(&mut self) {
+    fn read_response(&mut self) {
         let connection = &mut self.connection;
-        if let Some((record, code)) = connection.answers.pop_front() {
+        if let Some((record, code)) = connection.responses.pop_front() {
             connection.in_flight -= 1;
             self.acknowledged[record as usize] |= code == ErrorCode::None;
             self.is_backing_off |= code != ErrorCode::None;

@@ -26,7 +26,7 @@ pub const HIGH_WATERMARK: i64 = 10;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum ProduceMode {
     #[default]
-    Answer,
+    Respond,
     /// Answers once this many requests have arrived, the last one first.
     Reverse(usize),
     Silent,

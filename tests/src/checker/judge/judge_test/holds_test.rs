@@ -7,7 +7,7 @@ fn check_hold(lines: &str, kinds: &[Kind]) -> Verdict {
     let lines = format!(
         "reader 7 slow; {TWO}; send 1/2; ok 1/2 2; {lines}; readback 9; end 9 3; poll 9 2: 1/2; complete 9"
     );
-    let verdict = verdict_of(&[Keeps::Held], &lines);
+    let verdict = verdict_of(&[RetentionRule::Held], &lines);
     assert_eq!(
         Vec::from_iter(verdict.counts.keys().copied()),
         kinds,

@@ -9,7 +9,13 @@ fn check_letters(lines: &str, kinds: &[Kind]) -> Verdict {
         "shared; {TWO}; delivered 1 3 0 1 accept: 1/0; {}; {lines}",
         read_by_all("1/0 1/1")
     );
-    let verdict = verdict_of(&[Keeps::All, Keeps::Letters { delivery_limit: 3 }], &lines);
+    let verdict = verdict_of(
+        &[
+            RetentionRule::All,
+            RetentionRule::Letters { delivery_limit: 3 },
+        ],
+        &lines,
+    );
     assert_eq!(
         Vec::from_iter(verdict.counts.keys().copied()),
         kinds,

@@ -15,7 +15,7 @@ fn check_both(lines: &str, [first, second]: [&str; 2], kinds: &[Kind]) {
     };
     let (first, second) = (poll(first, ""), poll(second, " p1"));
     let lines = format!("{lines}; readback 9; {first}{second}complete 9");
-    let verdict = verdict_of(&[Keeps::Committed; 2], &lines);
+    let verdict = verdict_of(&[RetentionRule::Committed; 2], &lines);
     let found: Vec<Kind> = verdict.counts.keys().copied().collect();
     assert_eq!(found, kinds, "{verdict}");
 }
@@ -63,7 +63,7 @@ fn a_copy_has_every_value_once() {
             "{TWO}; seek 1 0; poll 1 {all}; poll 2 {all}; readback 9; seek 9 0; end 9 2; \
              poll 9 {all}; poll 9 0: {copy} p1; complete 9"
         );
-        let verdict = verdict_of(&[Keeps::All, Keeps::CopyOf(0)], &lines);
+        let verdict = verdict_of(&[RetentionRule::All, RetentionRule::CopyOf(0)], &lines);
         let found: Vec<Kind> = verdict.counts.keys().copied().collect();
         assert_eq!(found, kinds, "{verdict}");
     };

@@ -50,7 +50,7 @@ struct Peer {
 struct Wire {
     appends: VecDeque<PartitionAppendRequest>,
     responses: VecDeque<(AppendResponse, bool)>,
-    answering_since: Option<Instant>,
+    responding_since: Option<Instant>,
 }
 
 impl Bench {
@@ -153,8 +153,8 @@ impl Bench {
     }
 
     /// The peer's broker has responded to every ping since this time, or responds to none.
-    pub fn answer_pings_since(&self, since: Option<Instant>) {
-        self.peer.wire.lock().answering_since = since;
+    pub fn respond_to_pings_since(&self, since: Option<Instant>) {
+        self.peer.wire.lock().responding_since = since;
     }
 
     /// The peer confirms all appends.
@@ -250,7 +250,7 @@ impl RaftNetwork for Peer {
     fn report_lost_entries(&self, _: ReplicaId) {}
 
     fn responsive_since(&self, _: BrokerId, _: Duration) -> Option<Instant> {
-        self.wire.lock().answering_since
+        self.wire.lock().responding_since
     }
 }
 

@@ -53,7 +53,7 @@ async fn a_lease_needs_an_accepted_append_after_the_last_gap_in_the_pings() {
         (Some(resumed_at), true),
         (None, false),
     ] {
-        bench.answer_pings_since(pings_since);
+        bench.respond_to_pings_since(pings_since);
         let deadline = Instant::now() + LIMIT;
         let item = item(value("a"), RequiredAcks::Leader, deadline);
         let end = bench.replica.log().log_end_offset();

@@ -42,11 +42,11 @@ impl ProduceOperation {
     async fn collect_responses(&mut self, pending: Vec<InFlightProduce>) {
         for InFlightProduce {
             slot_indexes,
-            response: mut answer,
+            response: mut pending_response,
             deadline,
         } in pending
         {
-            let outcome = self.wait_unless_leader_replaced(&slot_indexes, answer.wait());
+            let outcome = self.wait_unless_leader_replaced(&slot_indexes, pending_response.wait());
             let outcome = timeout_at(deadline, outcome)
                 .await
                 .unwrap_or_else(|_| Err(CallError::UnknownOutcome("no answer in time".to_owned())));

@@ -44,7 +44,7 @@ impl BrokerService {
         let mut mode = self.state.mode.lock();
         let is_confirmed = request.partitions.iter().any(|p| p.confirmation.is_some());
         if is_confirmed && *mode == ProduceMode::Unconfirmed {
-            *mode = ProduceMode::Answer;
+            *mode = ProduceMode::Respond;
         }
         let mut epochs = request.partitions.iter().filter_map(|p| p.leader_epoch);
         let (error, leader) = match &*mode {
@@ -118,7 +118,7 @@ impl BrokerService {
         for ask in &change.partitions {
             let group = ask.raft_group_id;
             match kept.iter().position(|one| one.raft_group_id == group) {
-                Some(place) => kept[place] = *ask,
+                Some(position) => kept[position] = *ask,
                 None => kept.push(*ask),
             }
         }
@@ -187,7 +187,7 @@ impl v1::data_server::Data for BrokerService {
                 service.state.changed.notify_waiters();
                 match mode {
                     _ if request.acks == 0 => {}
-                    ProduceMode::Answer | ProduceMode::Refuse(..) | ProduceMode::Unconfirmed => {
+                    ProduceMode::Respond | ProduceMode::Refuse(..) | ProduceMode::Unconfirmed => {
                         let _ = sender.send(Ok(service.produced(&request))).await;
                     }
                     ProduceMode::HoldOnly(group)

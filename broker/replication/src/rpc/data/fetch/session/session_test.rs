@@ -48,7 +48,7 @@ impl Fixture {
     }
 
     /// Answers a fetch, and returns the groups that were read and those that the response names.
-    fn answer(
+    fn respond(
         &self,
         session: &mut ActiveFetchSession,
         replicas: &ReplicaRegistry,
@@ -85,7 +85,7 @@ async fn a_partition_is_due_only_while_it_may_have_news() {
     let [named, read, skipped]: [[Vec<u64>; 2]; 3] =
         [[vec![1], vec![1]], [vec![1], vec![]], [vec![], vec![]]];
     let mut response = |fixture: &Fixture, change: fn(&mut v1::PartitionFetchResult)| {
-        fixture.answer(&mut session, &replicas, change)
+        fixture.respond(&mut session, &replicas, change)
     };
     assert_eq!(response(&fixture, |_| {}), named);
     assert_eq!(response(&fixture, |_| {}), skipped);
@@ -132,8 +132,8 @@ async fn a_partition_is_due_only_while_it_may_have_news() {
     let mut session = fixture.open(start).unwrap();
     let open_transaction: Change = |one| one.high_watermark = 1;
     for expected in [&named, &skipped] {
-        let answered = fixture.answer(&mut session, &replicas, open_transaction);
-        assert_eq!(&answered, expected);
+        let returned = fixture.respond(&mut session, &replicas, open_transaction);
+        assert_eq!(&returned, expected);
     }
     replicas.remove(RaftGroupId(1));
     assert_eq!(fixture.due(&mut session, &replicas), [1]);

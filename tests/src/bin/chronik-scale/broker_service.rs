@@ -1,4 +1,4 @@
-//! What a simulated broker answers to controllers: the sample, with traffic in all topics that it leads, and health.
+//! The gRPC services of a simulated broker: its health, and a sample with traffic in all topics that it leads.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,7 +18,7 @@ use crate::members::World;
 const DISK_BYTES: u64 = 4 << 40;
 
 #[derive(Clone)]
-struct Answers {
+struct SimulatedBrokerService {
     world: Arc<World>,
     broker_id: BrokerId,
     incarnation_id: Bytes,
@@ -31,7 +31,7 @@ pub async fn serve(
     incarnation_id: Bytes,
     listener: TcpListener,
 ) {
-    let responses = Answers {
+    let responses = SimulatedBrokerService {
         world,
         broker_id,
         incarnation_id,
@@ -46,7 +46,7 @@ pub async fn serve(
 }
 
 #[tonic::async_trait]
-impl BrokerSamples for Answers {
+impl BrokerSamples for SimulatedBrokerService {
     async fn take_sample(
         &self,
         _: Request<v1::TakeSampleRequest>,
@@ -86,7 +86,7 @@ impl BrokerSamples for Answers {
 }
 
 #[tonic::async_trait]
-impl BrokerHealth for Answers {
+impl BrokerHealth for SimulatedBrokerService {
     async fn describe_health(
         &self,
         request: Request<v1::DescribeHealthRequest>,
