@@ -33,7 +33,9 @@ export function GatewayLinks({ of = "Records" }: { of?: string }) {
     return (
       <Empty>
         {of} never pass a controller.{" "}
-        {urls.length ? "Open this page at a gateway:" : "To see them, set rest-listen on a gateway."}
+        {urls.length
+          ? "Open this page at a gateway:"
+          : "No gateway's address is known: the controllers have no leader, or no gateway has rest-listen."}
         {urls.map((url) => (
           <a key={url} href={`${url}/${location.hash}`}>
             {url}

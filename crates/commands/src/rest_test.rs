@@ -91,7 +91,7 @@ async fn the_error_lists_every_failed_attempt() {
     for part in [&*urls[0], &*urls[1], "no leader", "try again later"] {
         assert!(error.contains(part), "'{part}' is not in: {error}");
     }
-    // The hint to check the address appears only if no controller answered at all.
+    // The hint to check the address appears only if no controller responded at all.
     assert!(!error.contains("--rest-url"), "{error}");
     let urls = [closed_port(), closed_port()];
     let error = client(&urls)

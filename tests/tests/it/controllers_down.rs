@@ -10,6 +10,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::{ProducerResult, RunningProducer, produce};
+use chronik_tests::operator::Operator;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{python, run, words};
 use chronik_tests::wait::{holds, wait_for};
@@ -265,16 +266,16 @@ fn a_controller_leader_that_dies_is_invisible_to_records() {
     rest.create_topic("steady", 6, 3, json!({}));
     rest.wait_until_healthy("steady", DEADLINE);
     let arguments = words("-partitions 6 -records 3000000 -until-told -rate 25000 -timeout 100s");
-    let production = RunningProducer::start(&cluster, "steady", &arguments);
-    production.wait_until_acked(25_000, DEADLINE);
+    let running_producer = RunningProducer::start(&cluster, "steady", &arguments);
+    running_producer.wait_until_acked(25_000, DEADLINE);
     let name = format!("controller-{}", rest.controller_leader(DEADLINE));
     cluster.kill_9(&name);
     // Metadata can soon be written again, because the other two elect a leader.
     let body = json!({"name": "later", "partition_count": 3, "replication_factor": 3});
     rest.create_topic_in_the_end(&body, DEADLINE);
     cluster.start_service(&name);
-    production.wait_until_acked_more(25_000, DEADLINE);
-    let produced = production.finish(DEADLINE);
+    running_producer.wait_until_acked_more(25_000, DEADLINE);
+    let produced = running_producer.finish(DEADLINE);
     produced.assert_at_least_acked(50_000);
     produced.verify(&cluster);
     rest.wait_until_healthy("later", DEADLINE);
@@ -368,5 +369,25 @@ fn a_leading_controller_killed_while_it_writes_agrees_with_the_others_after_its_
         assert!(acked > 0 && kept >= acked, "{topic}: {kept} of {acked}");
     }
     cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_command_for_records_names_the_missing_leader_of_the_controllers_as_a_cause() {
+    let mut cluster = Cluster::start("records-without-leader");
+    cluster.rest().create_topic("orders", 1, 3, json!({}));
+    cluster.wait_until_spread();
+    cluster.kill_9("controller-2");
+    cluster.kill_9("controller-3");
+    let operator = Operator::at(&cluster.rest_addresses()[..1], DEADLINE);
+    // Controller 1 may still lead for a moment.
+    let failure = wait_for("the command to fail", DEADLINE, || {
+        let done = operator.run("topic consume orders");
+        holds(!done.success, done.stdout).map(|()| done.stderr)
+    });
+    assert!(
+        failure.contains("the controllers have no leader"),
+        "{failure}"
+    );
     cluster.stop();
 }

@@ -111,7 +111,8 @@ async fn fetch_gateway_urls(controllers: &RestClient) -> anyhow::Result<Vec<Stri
 fn drop_remote_loopback_urls(mut urls: Vec<String>, is_local: bool) -> anyhow::Result<Vec<String>> {
     ensure!(
         !urls.is_empty(),
-        "no gateway with a REST port is registered; set rest-listen on one, or give its address with --rest-url"
+        "no gateway's REST address is known: the controllers have no leader, or no gateway has rest-listen; \
+         try again, or give a gateway's address with --rest-url"
     );
     urls.retain(|url| is_local || !is_loopback(url));
     ensure!(
