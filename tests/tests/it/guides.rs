@@ -98,6 +98,7 @@ fn the_opening_examples_with_failures_print_what_the_guides_show() {
 #[test]
 fn the_opening_example_with_a_lost_site_prints_what_the_guide_shows() {
     let mut cluster = Cluster::start("guides-lost-site");
-    follow(&[("data-centres.md", None)], &mut cluster, &[]);
+    let addresses = [("127.0.0.1:8090", cluster.console_url())];
+    follow(&[("data-centres.md", None)], &mut cluster, &addresses);
     cluster.stop();
 }
