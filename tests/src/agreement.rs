@@ -1,5 +1,5 @@
-//! Checks that all controllers hold the same state. Each controller answers reads from its own copy, so only copies of
-//! the same revision are compared.
+//! Checks that all controllers hold the same state. Each controller responds to reads from its own copy, so only copies
+//! of the same revision are compared.
 
 use std::time::Duration;
 

@@ -21,10 +21,10 @@ use serde_json::Value;
 use crate::agreement::controllers_agree;
 use crate::bin_dir;
 use crate::login::Login;
+use crate::permit::ClusterPermit;
 use crate::ports::Ports;
 use crate::process::{InteractiveProcess, OwnChild, ProcessId};
 use crate::rest::Rest;
-use crate::turn::ClusterPermit;
 use crate::wait::{holds, wait_for};
 
 const START_DEADLINE: Duration = Duration::from_secs(120);
@@ -194,7 +194,7 @@ pub struct Cluster {
     /// Reserves the ports of added listeners, and those of the services once the launcher has ended.
     ports: Ports,
     // The last field, so that it is dropped last: the next test may start when all processes have ended.
-    _turn: Option<ClusterPermit>,
+    _permit: Option<ClusterPermit>,
 }
 
 impl Cluster {
@@ -210,20 +210,20 @@ impl Cluster {
     }
 
     pub fn start_with(name: &str, options: Options) -> Self {
-        let turn = if options.alone {
+        let permit = if options.alone {
             ClusterPermit::alone()
         } else {
             ClusterPermit::shared()
         };
-        Self::start_in(Some(turn), name, options)
+        Self::start_in(Some(permit), name, options)
     }
 
-    /// A second cluster of the same test. It shares this one's turn.
+    /// A second cluster of the same test. It shares this one's permit.
     pub fn start_another(&self, name: &str, options: Options) -> Self {
         Self::start_in(None, name, options)
     }
 
-    fn start_in(turn: Option<ClusterPermit>, name: &str, options: Options) -> Self {
+    fn start_in(permit: Option<ClusterPermit>, name: &str, options: Options) -> Self {
         let folder = tempfile::Builder::new()
             .prefix(&format!("chronik-test-{name}-"))
             .tempdir()
@@ -241,7 +241,7 @@ impl Cluster {
             started_in: Duration::ZERO,
             login: None,
             ports: Ports::default(),
-            _turn: turn,
+            _permit: permit,
         };
         if cluster.options.service_tls {
             cluster.issue_service_certificates();

@@ -1,5 +1,5 @@
 //! Sends the same requests to Chronik and to a live Apache Kafka, and compares the responses field by field. The
-//! requests and the form in which answers are compared are in `tests/clients/franz-go/answers*.go`.
+//! requests and the form in which responses are compared are in `tests/clients/franz-go/answers*.go`.
 //!
 //! Invariant: `tests/kafka-differences.txt` lists exactly the differences that occur, each with its reason.
 

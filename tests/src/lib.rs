@@ -46,7 +46,7 @@ pub mod traces;
 pub mod transactions;
 
 pub mod figures;
-pub mod turn;
+pub mod permit;
 pub mod wait;
 pub mod wire;
 

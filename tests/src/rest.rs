@@ -16,7 +16,7 @@ pub use exchange::Reply;
 /// Longer than the controllers wait for leaders of a new topic.
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(70);
 
-/// Tries one controller after the other until one answers.
+/// Tries one controller after the other until one responds.
 pub struct Rest {
     runtime: tokio::runtime::Runtime,
     http: reqwest::Client,
@@ -94,7 +94,7 @@ impl Rest {
         }
     }
 
-    /// `None` if no controller answers.
+    /// `None` if no controller responds.
     pub fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Option<HttpResponse> {
         self.addresses
             .iter()

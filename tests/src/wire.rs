@@ -48,7 +48,7 @@ impl RawConnection {
         let _ = self.stream.shutdown(std::net::Shutdown::Write);
     }
 
-    /// Returns the next frame. Panics if the other side neither answers nor closes the connection.
+    /// Returns the next frame. Panics if the other side neither responds nor closes the connection.
     pub fn read_response(&mut self, after: &str) -> RawResponse {
         match self.size(after) {
             Some(size) => self.payload(size, after),

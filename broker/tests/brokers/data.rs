@@ -367,7 +367,7 @@ async fn a_fetch_below_min_bytes_ends_at_max_wait_or_on_request() {
         (2, vec![0])
     );
     stream.send(finish(1)).await;
-    // This one is already answered, so there is nothing to finish.
+    // This one is already complete, so there is nothing to finish.
     stream.send(finish(2)).await;
     let response = stream.next_response().await;
     assert_eq!(

@@ -1,5 +1,5 @@
 //! A mirror's source for faults that real clusters cannot be made to show: one broker with the topic `t`, whose logs a
-//! test sets freely. It answers as Apache Kafka does, but grants no fetch session and never waits.
+//! test sets freely. It responds as Apache Kafka does, but grants no fetch session and never waits.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub struct FakeSource {
     pub fetch_version: i16,
     /// Closes every connection.
     pub is_down: bool,
-    /// ListOffsets answers -1.
+    /// ListOffsets returns -1.
     pub hides_start: bool,
     /// Metadata lists no brokers.
     pub is_starting: bool,

@@ -75,7 +75,7 @@ pub struct Producer {
     next_sequence: i32,
     batch_count: u64,
     resume_at_ms: u64,
-    /// After an error, nothing is sent until all requests in flight are answered.
+    /// After an error, nothing is sent until all requests in flight have a response.
     is_draining: bool,
     pub is_stopped: bool,
     /// A batch was acknowledged since this flag was reset.

@@ -1,5 +1,5 @@
 //! Clients' requests, and how a broker's process serves them. Writes start in the order of their arrival, and each
-//! request is answered when it is done.
+//! request gets its response when it is done.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub enum RequestOutcome {
     Read(Result<ReadResult, ReplicaReadError>),
 }
 
-/// Records for a replica, and how to answer them.
+/// Records for a replica, and how to respond to them.
 type Write = (
     Arc<Replica>,
     ProduceItem,

@@ -1,4 +1,4 @@
-//! Tests of what a switch answers for, and of what a reversal does to a mirror that exists.
+//! Tests of what a switch is responsible for, and of what a reversal does to a mirror that exists.
 
 use chronik_kafka_client::{PartitionMetadata, SourceMetadata, TopicMetadata};
 use chronik_types::cluster_level::ClusterLevel;

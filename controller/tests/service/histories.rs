@@ -303,7 +303,7 @@ async fn controllers_with_discovery_are_restored_although_their_ids_have_a_gap()
     assert_eq!(ids, [1, 3].map(ControllerId));
 }
 
-/// The registered broker answers nothing here, like one that is slow or paused.
+/// The registered broker sends no response here, like one that is slow or paused.
 #[tokio::test]
 async fn a_clone_is_refused_until_the_session_of_the_registered_broker_has_ended() {
     let group = Group::start(1).await;

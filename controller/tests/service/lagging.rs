@@ -1,4 +1,4 @@
-//! A controller that has not applied the latest changes still answers requests correctly, and does not turn ready.
+//! A controller that has not applied the latest changes still responds to requests correctly, and does not turn ready.
 
 use std::sync::Arc;
 

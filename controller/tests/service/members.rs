@@ -70,7 +70,7 @@ async fn try_remove(group: &Group, to: usize, index: usize) -> String {
     response["detail"].as_str().unwrap_or_default().to_owned()
 }
 
-/// A slow answer of a voter counts as none, and gets the removal refused.
+/// A slow response of a voter counts as none, and gets the removal refused.
 async fn remove(group: &Group, to: usize, index: usize) {
     until("a removal", async || {
         try_remove(group, to, index).await.is_empty().then_some(())

@@ -41,7 +41,8 @@ fn with_file(
     .map_err(|error| error.to_string())
 }
 
-/// Answers one request after the other with these key sets, or with 403 if it lacks the paired text. Returns its URL.
+/// Responds to one request after the other with these key sets, or with 403 if it lacks the paired text. Returns its
+/// URL.
 async fn serve(responses: Vec<(&'static str, String)>) -> Option<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/keys", listener.local_addr().unwrap());

@@ -1,4 +1,4 @@
-//! The client against a small HTTPS server: login, references, the cache, and answers that no registry should give.
+//! The client against a small HTTPS server: login, references, the cache, and responses that no registry should give.
 
 use std::fs;
 use std::sync::Arc;

@@ -203,13 +203,13 @@ fn side_files(random: &mut Random) -> Vec<u8> {
     let mut out = Vec::new();
     match random.below(4) {
         0 => {
-            let checksum_field = sidecar::SlotFields {
+            let slot_fields = sidecar::SlotFields {
                 position: random.any(),
                 next_offset: Offset(random.number()),
                 max_timestamp: random.number(),
                 leader_epoch: LeaderEpoch(3),
             };
-            sidecar::encode(&mut out, &entry(random), checksum_field);
+            sidecar::encode(&mut out, &entry(random), slot_fields);
         }
         1 => offset_index::encode(&mut out, random.any() as u32, random.any() as u32),
         2 => time_index::encode(&mut out, random.number(), random.any() as u32),

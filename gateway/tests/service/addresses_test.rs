@@ -39,7 +39,7 @@ pub(super) async fn nodes(client: &mut KafkaClient) -> Vec<(i32, SocketAddr)> {
     brokers.iter().map(node).collect()
 }
 
-/// How many brokers a connection answers for.
+/// How many brokers a connection serves.
 async fn log_dirs(client: &mut KafkaClient) -> usize {
     let request = k::DescribeLogDirsRequest::default();
     client.call(&request, 1).await.results.len()

@@ -20,7 +20,7 @@ const PIECES: usize = 10;
 /// A topic that no random request can name.
 const SERVED: &str = "served";
 
-/// A client that does not read answers.
+/// A client that does not read responses.
 struct Sender {
     stream: TcpStream,
     left: Vec<u8>,

@@ -1,6 +1,6 @@
 //! Start without a controller, drain, and the limits on connections.
 //!
-//! Invariant: a stopping gateway answers the requests that it has read, unless the drain deadline comes first.
+//! Invariant: a stopping gateway responds to the requests that it has read, unless the drain deadline comes first.
 
 use chronik_types::facts::ClusterFact;
 use tokio::time::timeout;

@@ -108,7 +108,7 @@ impl GatewayPages for RunningGateway {
     }
 }
 
-/// False if the gateway closes the connection instead of answering.
+/// False if the gateway closes the connection instead of responding.
 async fn is_served(client: &mut KafkaClient) -> bool {
     let request = client.encode(&all_topics(), 1);
     client.send_raw(&request).await;

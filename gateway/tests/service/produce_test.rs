@@ -1,6 +1,6 @@
-//! Produce: the order of requests and answers, every version, and outcomes that stay unknown.
+//! Produce: the order of requests and responses, every version, and outcomes that stay unknown.
 //!
-//! Invariant: answers of a connection come in the order of its requests.
+//! Invariant: responses of a connection come in the order of its requests.
 
 use std::sync::Arc;
 

@@ -41,7 +41,7 @@ impl Cluster {
         self.brokers[0].state.coordinator.lock()
     }
 
-    /// Sets the errors that the coordinator answers next.
+    /// Sets the errors that the coordinator returns next.
     fn refuse(&self, errors: impl IntoIterator<Item = TransactionError>) {
         self.coordinator().errors.extend(errors);
     }

@@ -8,12 +8,12 @@ use std::process::ExitCode;
 use chronik_tests::comparison::{compare, record};
 use clap::Parser;
 
-/// Sends every API in every advertised version to Chronik and to Apache Kafka, and compares the answers. Needs the
+/// Sends every API in every advertised version to Chronik and to Apache Kafka, and compares the responses. Needs the
 /// product's binaries (CHRONIK_BIN_DIR) and `scripts/install-test-tools.sh`.
 #[derive(Parser)]
 #[command(name = "chronik-compare")]
 struct Arguments {
-    /// Start no cluster, and compare the answers that an earlier run left in this folder.
+    /// Start no cluster, and compare the responses that an earlier run left in this folder.
     #[arg(long)]
     recorded: Option<PathBuf>,
 }

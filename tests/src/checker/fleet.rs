@@ -31,7 +31,7 @@ use secured::Secrets;
 const READY_DEADLINE: Duration = Duration::from_secs(120);
 /// A service that has not exited this long after SIGTERM is killed and reported.
 const STOP_DEADLINE: Duration = Duration::from_secs(30);
-/// Time limit of requests while faults are active: a service answers soon or not at all.
+/// Time limit of requests while faults are active: a service responds soon or not at all.
 const ASK_DEADLINE: Duration = Duration::from_millis(700);
 /// The name of the S3 server in the rules of the network.
 pub const S3_SERVER: &str = "bucket";

@@ -17,7 +17,7 @@ const COUNTERS: [&str; 3] = [
     "chronik_broker_raft_rpc_calls_total",
     "chronik_controller_campaigns_total",
 ];
-/// Clients are still connected, and a coordinator asks a majority before it answers them.
+/// Clients are still connected, and a coordinator asks a majority before it responds to them.
 const HEARTBEATS_MAX: f64 = 16.0;
 /// These must be 0.
 const GAUGES: [&str; 3] = [

@@ -36,7 +36,7 @@ pub struct Nemesis<'a> {
     pub in_turn: Duration,
     /// The broker whose disk was wiped last, and its broker epoch before that.
     wiped: Option<(String, u64)>,
-    aftermath: LeftoverState,
+    leftover_state: LeftoverState,
     /// Why the repair of a mistake failed. That ends the schedule.
     unrepaired: Option<String>,
 }
@@ -52,7 +52,7 @@ impl<'a> Nemesis<'a> {
             active: BTreeMap::new(),
             in_turn: Duration::ZERO,
             wiped: None,
-            aftermath: LeftoverState::default(),
+            leftover_state: LeftoverState::default(),
             unrepaired: None,
         }
     }
@@ -63,7 +63,7 @@ impl<'a> Nemesis<'a> {
             .iter()
             .any(|step| matches!(step.fault, Fault::Mistake(..)))
         {
-            self.unrepaired = self.aftermath.back_up(self.fleet).err();
+            self.unrepaired = self.leftover_state.back_up(self.fleet).err();
         }
         self.set_balancer("full");
         let started = Instant::now();
@@ -162,7 +162,7 @@ impl<'a> Nemesis<'a> {
         let incident = Incident {
             fleet: self.fleet,
             workload: self.workload,
-            aftermath: &mut self.aftermath,
+            leftover_state: &mut self.leftover_state,
             number,
             random: Random(seed),
         };

@@ -19,7 +19,7 @@ use super::{balancer, features, liveness, tier};
 use crate::agreement::controllers_agree;
 use crate::history::{AgedLogs, BROKER_SETTINGS};
 use crate::kcat::Kcat;
-use crate::turn::ClusterPermit;
+use crate::permit::ClusterPermit;
 use crate::wait::{measure_over, within};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
@@ -154,7 +154,7 @@ impl std::fmt::Display for Outcome {
 /// Runs the checker once, and reports its progress to `say`.
 pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
     // The clients write at a fixed rate, so a run that other tests slow down has even more to read back.
-    let _turn = ClusterPermit::alone();
+    let _permit = ClusterPermit::alone();
     let began = Instant::now();
     let folder = tempfile::Builder::new()
         .prefix("chronik-checker-")
@@ -310,13 +310,13 @@ fn load(options: &Options, steps: &[Step]) -> Load {
 }
 
 fn schedule(options: &Options) -> Vec<Step> {
-    let extent = RunSize {
+    let run_size = RunSize {
         controllers: options.shape.controllers,
         brokers: options.shape.brokers,
         gateways: options.shape.gateways,
         partitions: TOPICS.iter().map(|(_, partitions)| partitions).sum(),
     };
-    let mut steps = covering_plan(options.seed, options.length, extent, &options.families);
+    let mut steps = covering_plan(options.seed, options.length, run_size, &options.families);
     add_mistakes(&mut steps, options.seed, options.length, &options.mistakes);
     steps
 }

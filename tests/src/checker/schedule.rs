@@ -196,13 +196,13 @@ pub struct RunSize {
 pub fn covering_plan(
     seed: u64,
     length: Duration,
-    extent: RunSize,
+    run_size: RunSize,
     families: &[FaultFamily],
 ) -> Vec<Step> {
     let must_cover = length >= COVERING_FROM && families == ALL_FAMILIES;
-    let (mut steps, mut further_seeds) = (plan(seed, length, extent, families), Random(seed));
+    let (mut steps, mut further_seeds) = (plan(seed, length, run_size, families), Random(seed));
     while must_cover && !has_all_kinds(&steps) {
-        steps = plan(further_seeds.below(u64::MAX), length, extent, families);
+        steps = plan(further_seeds.below(u64::MAX), length, run_size, families);
     }
     steps
 }
@@ -214,10 +214,10 @@ fn has_all_kinds(steps: &[Step]) -> bool {
 }
 
 /// The schedule of a seed.
-fn plan(seed: u64, length: Duration, extent: RunSize, families: &[FaultFamily]) -> Vec<Step> {
+fn plan(seed: u64, length: Duration, run_size: RunSize, families: &[FaultFamily]) -> Vec<Step> {
     let mut chooser = Chooser {
         random: Random(seed),
-        extent,
+        run_size,
     };
     let mut steps = Vec::new();
     let mut at = Duration::from_millis(1000 + chooser.below(1000));
@@ -270,7 +270,7 @@ pub fn add_mistakes(steps: &mut Vec<Step>, seed: u64, length: Duration, kinds: &
 
 struct Chooser {
     random: Random,
-    extent: RunSize,
+    run_size: RunSize,
 }
 
 impl Chooser {
@@ -289,24 +289,25 @@ impl Chooser {
     /// A broker, mostly one that leads a partition.
     fn broker(&mut self) -> Target {
         if self.below(3) > 0 {
-            Target::LeaderOf(self.index(self.extent.partitions))
+            Target::LeaderOf(self.index(self.run_size.partitions))
         } else {
-            Target::Named(self.named("broker", self.extent.brokers))
+            Target::Named(self.named("broker", self.run_size.brokers))
         }
     }
 
     fn anybody(&mut self) -> Target {
         match self.below(6) {
             0 => Target::LeadingController,
-            1 => Target::Named(self.named("controller", self.extent.controllers)),
-            2 => Target::Named(self.named("gateway", self.extent.gateways)),
+            1 => Target::Named(self.named("controller", self.run_size.controllers)),
+            2 => Target::Named(self.named("gateway", self.run_size.gateways)),
             _ => self.broker(),
         }
     }
 
     fn two_brokers(&mut self) -> (String, String) {
-        let one = self.index(self.extent.brokers);
-        let other = (one + 1 + self.index(self.extent.brokers.max(2) - 1)) % self.extent.brokers;
+        let one = self.index(self.run_size.brokers);
+        let other =
+            (one + 1 + self.index(self.run_size.brokers.max(2) - 1)) % self.run_size.brokers;
         let name = |index: usize| format!("broker-{}", index + 1);
         (name(one), name(other))
     }
@@ -345,7 +346,7 @@ impl Chooser {
                 };
                 // At least half of the long pauses hit a leader, which is replaced while its clients still wait for it.
                 let target = if lasts > Duration::from_secs(3) && self.below(2) == 0 {
-                    Target::LeaderOf(self.index(self.extent.partitions))
+                    Target::LeaderOf(self.index(self.run_size.partitions))
                 } else {
                     self.anybody()
                 };
@@ -355,7 +356,7 @@ impl Chooser {
             FaultFamily::Disk => (Fault::StallDisk(self.broker()), self.millis(200, 6000)),
             FaultFamily::Roll => (Fault::Roll, self.millis(500, 1000)),
             FaultFamily::Move => {
-                let partition = self.index(self.extent.partitions);
+                let partition = self.index(self.run_size.partitions);
                 let shift = self.index(64);
                 (Fault::Move { partition, shift }, self.millis(500, 2000))
             }

@@ -88,7 +88,7 @@ impl Relay {
     /// Holds the next request that `is_wanted` accepts, and passes all others on. Returns a function that waits for it.
     pub fn hold(
         &self,
-        moment: HoldPoint,
+        hold_point: HoldPoint,
         is_wanted: fn(&Request) -> bool,
     ) -> impl FnOnce() -> Held + use<> {
         let (arrived, arrival): (Sender<Held>, Receiver<Held>) = channel();
@@ -98,7 +98,7 @@ impl Relay {
             let Some(arrived) = is_wanted(request).then(take).flatten() else {
                 return request.forward();
             };
-            let early = (moment == HoldPoint::AfterServer).then(|| request.forward());
+            let early = (hold_point == HoldPoint::AfterServer).then(|| request.forward());
             let ((release, released), (responded, response)) = (channel(), channel());
             drop(arrived.send(Held { release, response }));
             let _ = released.recv();
@@ -240,7 +240,7 @@ impl Request {
 pub(super) fn exchange(server: &str, head: &str, body: &[u8]) -> Vec<u8> {
     let mut response = Vec::new();
     if let Ok(mut server) = TcpStream::connect(server) {
-        // A server that refuses a request may answer before it has all of it.
+        // A server that refuses a request may respond before it has all of it.
         let _ = server.write_all(&[head.as_bytes(), body].concat());
         let _ = server.read_to_end(&mut response);
     }

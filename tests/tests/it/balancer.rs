@@ -85,8 +85,8 @@ fn a_new_broker_gets_its_share_and_a_dead_one_is_replaced_without_a_command() {
     let arguments = chronik_tests::tools::words(
         "-partitions 4 -until-told -records 3000000 -rate 3000 -timeout 900s",
     );
-    let production = RunningProducer::start(&cluster, "orders", &arguments);
-    production.wait_until_acked(1_000, DEADLINE);
+    let producer = RunningProducer::start(&cluster, "orders", &arguments);
+    producer.wait_until_acked(1_000, DEADLINE);
 
     cluster.start_service("broker-4");
     wait_for_counts(&cluster, &TOPICS, [3; 4], Some([1; 4]));
@@ -120,7 +120,7 @@ fn a_new_broker_gets_its_share_and_a_dead_one_is_replaced_without_a_command() {
     cluster.start_service_with("broker-4", &[("CHRONIK_BROKER_RACK", "east")]);
     operator.chronik("balancer set --mode heal --leader-racks east,west");
     wait_for_counts(&cluster, &TOPICS, [4, 0, 4, 4], Some([0, 0, 0, 4]));
-    let produced = production.finish(DEADLINE);
+    let produced = producer.finish(DEADLINE);
     produced.assert_at_least_acked(1_000);
     produced.verify(&cluster);
 

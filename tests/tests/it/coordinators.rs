@@ -185,7 +185,7 @@ impl LoneMember {
         Ok(())
     }
 
-    /// Returns the size of the assignment that the coordinator answers with.
+    /// Returns the size of the assignment that the coordinator responds with.
     fn sync(&self, size_bytes: u32) -> Result<usize, String> {
         let (one, size) = (1_i32.to_be_bytes(), size_bytes.to_be_bytes());
         let assignment = vec![7; size_bytes as usize];

@@ -104,8 +104,8 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     let arguments = ["-partitions", "1", "-records", "800000", "-until-told"];
     let pace = ["-size", "1000", "-rate", "3000", "-timeout", "280s"];
     let arguments = [&arguments[..], &pace[..]].concat();
-    let production = RunningProducer::start(&cluster, "rot", &arguments);
-    production.wait_until_acked(12_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "rot", &arguments);
+    producer.wait_until_acked(12_000, PRODUCE_DEADLINE);
     let first = leader(&cluster, "rot");
     let brokers = ["broker-1", "broker-2", "broker-3"];
     let follower = brokers.into_iter().find(|broker| *broker != first);
@@ -139,8 +139,8 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     assert!(log.contains("partition hand-over starts: the log on this broker is damaged"));
 
     // The producer outlasts both repairs.
-    production.wait_until_acked_more(2_000, PRODUCE_DEADLINE);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(2_000, PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.assert_at_least_acked(14_000);
     produced.verify(&cluster);
 

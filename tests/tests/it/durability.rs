@@ -23,14 +23,14 @@ fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("kill-leader", 6, 3, CleanupPolicy::Never.configs());
-    let production = RunningProducer::start(&cluster, "kill-leader", &AT_FULL_SPEED);
-    production.wait_until_acked(RECORDS / 4, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "kill-leader", &AT_FULL_SPEED);
+    producer.wait_until_acked(RECORDS / 4, PRODUCE_DEADLINE);
     let leader = rest.wait_for_leader("kill-leader", 0);
     let broker = format!("broker-{leader}");
     cluster.kill_9(&broker);
-    production.wait_until_acked(RECORDS / 2, PRODUCE_DEADLINE);
+    producer.wait_until_acked(RECORDS / 2, PRODUCE_DEADLINE);
     cluster.start_service(&broker);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     let verdict = produced.verify(&cluster);
     report(&format!(
         "leader killed among {RECORDS} records, {:.0} records/s: {verdict}",
@@ -57,12 +57,12 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
     cluster
         .rest()
         .create_topic("kill-all", 6, 3, CleanupPolicy::Never.configs());
-    let production = RunningProducer::start(&cluster, "kill-all", &AT_FULL_SPEED);
-    production.wait_until_acked(RECORDS / 3, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "kill-all", &AT_FULL_SPEED);
+    producer.wait_until_acked(RECORDS / 3, PRODUCE_DEADLINE);
     cluster.kill_9_everything();
     cluster.launch();
     // The same producer continues, so its sequence numbers must survive the restart.
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     let verdict = produced.verify(&cluster);
     report(&format!(
         "all processes killed among {RECORDS} records: {verdict}"
@@ -84,13 +84,13 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
 fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
     let mut cluster = Cluster::start_with("gateway-kill", Options::one_controller());
     cluster.rest().create_topic("through", 6, 3, json!({}));
-    let production = RunningProducer::start(&cluster, "through", &AT_FULL_SPEED);
+    let producer = RunningProducer::start(&cluster, "through", &AT_FULL_SPEED);
     for stage in 1..=3 {
-        production.wait_until_acked(stage * 50_000, PRODUCE_DEADLINE);
+        producer.wait_until_acked(stage * 50_000, PRODUCE_DEADLINE);
         cluster.kill_9("gateway-1");
         cluster.start_service("gateway-1");
     }
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_all_acked(RECORDS);
     cluster.assert_no_panic();
@@ -105,8 +105,8 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
     rest.create_topic("handover", 12, 3, json!({}));
     rest.wait_until_healthy("handover", DEADLINE);
     let arguments = words("-partitions 12 -records 3000000 -until-told -rate 20000 -timeout 290s");
-    let production = RunningProducer::start(&cluster, "handover", &arguments);
-    production.wait_until_acked(20_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "handover", &arguments);
+    producer.wait_until_acked(20_000, PRODUCE_DEADLINE);
     let took = cluster.stop_service("broker-2");
     report(&format!(
         "orderly stop of a broker under load: {:.2} s",
@@ -128,8 +128,8 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
         "broker 2 has stopped but still leads {leads:?}"
     );
     cluster.start_service("broker-2");
-    production.wait_until_acked_more(20_000, PRODUCE_DEADLINE);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(20_000, PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_at_least_acked(40_000);
     rest.wait_until_healthy("handover", DEADLINE);

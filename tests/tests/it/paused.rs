@@ -37,8 +37,8 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     rest.wait_until_healthy("strict", DEADLINE);
     rest.wait_until_healthy("alone", DEADLINE);
     let arguments = words("-partitions 6 -records 3000000 -until-told -rate 8000 -timeout 290s");
-    let production = RunningProducer::start(&cluster, "paused", &arguments);
-    production.wait_until_acked(10_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "paused", &arguments);
+    producer.wait_until_acked(10_000, PRODUCE_DEADLINE);
 
     let paused = cluster.service("broker-1").process.clone();
     let began = Instant::now();
@@ -56,7 +56,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
         let broker = rest.get("/v1/brokers/1")?;
         holds(broker["fenced"] == true, broker.to_string())
     });
-    production.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
     wait_for("the missing replicas to be reported", DEADLINE, || {
         let lists = (
             rest.count_in_state("paused", "under-replicated")?,
@@ -87,8 +87,8 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     rest.wait_until_healthy("paused", DEADLINE);
     rest.wait_until_healthy("strict", DEADLINE);
     // Writes continue with the broker back in its place.
-    production.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_at_least_acked(30_000);
     wait_for("the lists to be empty", DEADLINE, || {
@@ -103,7 +103,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     cluster.stop();
 }
 
-/// The broker is reachable and answers, but its WAL makes no progress.
+/// The broker is reachable and responds, but its WAL makes no progress.
 #[test]
 fn a_broker_leads_nothing_while_its_disk_hangs() {
     let mut cluster = Cluster::start_with("stuck", Options::one_controller());
@@ -111,8 +111,8 @@ fn a_broker_leads_nothing_while_its_disk_hangs() {
     rest.create_topic("stuck", 6, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("stuck", DEADLINE);
     let arguments = words("-partitions 6 -records 3000000 -until-told -rate 2000 -timeout 290s");
-    let production = RunningProducer::start(&cluster, "stuck", &arguments);
-    production.wait_until_acked(2_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "stuck", &arguments);
+    producer.wait_until_acked(2_000, PRODUCE_DEADLINE);
     let leads_some = || {
         let partitions = rest.partitions("stuck")?;
         let leads = partitions.iter().any(|p| p.leader == Some(1));
@@ -134,7 +134,7 @@ fn a_broker_leads_nothing_while_its_disk_hangs() {
         holds(stuck == wanted, format!("{stuck}"))
     };
     wait_for("the metrics to show it", DEADLINE, || stuck(1.0));
-    production.wait_until_acked_more(2_000, PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(2_000, PRODUCE_DEADLINE);
     report(&format!(
         "a broker whose disk hangs had lost all its leadership after {:.1} s; its clients continued after {:.1} s",
         led.as_secs_f64(),
@@ -150,7 +150,7 @@ fn a_broker_leads_nothing_while_its_disk_hangs() {
     rest.wait_until_healthy("stuck", DEADLINE);
     wait_for("the broker to lead again", DEADLINE, leads_some);
     wait_for("the metrics to show it", DEADLINE, || stuck(0.0));
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_at_least_acked(4_000);
     cluster.assert_no_panic();

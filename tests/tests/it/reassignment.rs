@@ -93,12 +93,12 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
     let arguments = words("-until-told -records 3000000 -rate 8000 -timeout 290s");
     let with =
         |partitions: &'static str| [vec!["-partitions", partitions], arguments.clone()].concat();
-    let productions = [
+    let producers = [
         RunningProducer::start(&cluster, "moved", &with("6")),
         RunningProducer::start(&cluster, "disjoint", &with("2")),
     ];
-    for production in &productions {
-        production.wait_until_acked(10_000, PRODUCE_DEADLINE);
+    for producer in &producers {
+        producer.wait_until_acked(10_000, PRODUCE_DEADLINE);
     }
     let (moved, disjoint) = (rotated(&[4, 3, 2], 6, 3), rotated(&[3, 4], 2, 2));
     AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
@@ -111,11 +111,11 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
         holds(count == 0.0, format!("{count} replicas"))
     });
     // The producers outlast the moves.
-    for production in &productions {
-        production.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
+    for producer in &producers {
+        producer.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
     }
-    for production in productions {
-        let produced = production.finish(PRODUCE_DEADLINE);
+    for producer in producers {
+        let produced = producer.finish(PRODUCE_DEADLINE);
         produced.verify(&cluster);
         produced.assert_at_least_acked(20_000);
     }
@@ -131,8 +131,8 @@ fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     let rest = cluster.rest();
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     let arguments = ["-partitions", "6", "-records", "400000", "-timeout", "290s"];
-    let production = RunningProducer::start(&cluster, "moved", &arguments);
-    production.wait_until_acked(100_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "moved", &arguments);
+    producer.wait_until_acked(100_000, PRODUCE_DEADLINE);
     let targets = rotated(&[4, 3, 2], 6, 3);
     AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
     ask_to_move(&rest, "moved", &targets);
@@ -148,7 +148,7 @@ fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     cluster.start_service("controller-1");
     cluster.start_service("broker-1");
     wait_until_at(&rest, "moved", &targets);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_all_acked(400_000);
     history.verify(&cluster);
@@ -163,8 +163,8 @@ fn a_cancelled_move_returns_to_the_old_replicas() {
     let home = rotated(&[1, 2, 3], 4, 3);
     create_on(&rest, "home", &home);
     let arguments = ["-partitions", "4", "-records", "60000", "-timeout", "290s"];
-    let production = RunningProducer::start(&cluster, "home", &arguments);
-    production.wait_until_acked(10_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "home", &arguments);
+    producer.wait_until_acked(10_000, PRODUCE_DEADLINE);
     // The move cannot complete while its target is down.
     cluster.kill_9("broker-4");
     ask_to_move(&rest, "home", &rotated(&[4, 3, 2], 4, 3));
@@ -178,7 +178,7 @@ fn a_cancelled_move_returns_to_the_old_replicas() {
     assert_eq!(response.status, 200, "{response:?}");
     wait_until_at(&rest, "home", &home);
     cluster.start_service("broker-4");
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_all_acked(60_000);
     cluster.assert_no_panic();
@@ -272,8 +272,8 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
     rest.create_topic("drained", 12, 3, CleanupPolicy::Never.configs());
     rest.wait_until_healthy("drained", DEADLINE);
     let arguments = words("-partitions 12 -records 3000000 -until-told -rate 10000 -timeout 290s");
-    let production = RunningProducer::start(&cluster, "drained", &arguments);
-    production.wait_until_acked(20_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "drained", &arguments);
+    producer.wait_until_acked(20_000, PRODUCE_DEADLINE);
     let drain = |body: Value| {
         let response = rest.ask(Method::POST, "/v1/brokers/2/drain", Some(&body));
         response.expect("a controller answers")
@@ -315,8 +315,8 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
         holds(status == Some(204), format!("{status:?}"))
     });
     // The producer outlasts all of it.
-    production.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.verify(&cluster);
     produced.assert_at_least_acked(20_000);
     rest.wait_until_healthy("drained", DEADLINE);
@@ -332,8 +332,8 @@ fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     let rest = cluster.rest();
     rest.create_topic("refilled", 6, 3, CleanupPolicy::Never.configs());
     let arguments = ["-partitions", "6", "-records", "300000", "-timeout", "290s"];
-    let production = RunningProducer::start(&cluster, "refilled", &arguments);
-    production.wait_until_acked(50_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "refilled", &arguments);
+    producer.wait_until_acked(50_000, PRODUCE_DEADLINE);
     let epoch_of_3 = || -> Result<u64, String> {
         let brokers = rest.get("/v1/brokers")?;
         let all = brokers["brokers"].as_array().into_iter().flatten();
@@ -345,7 +345,7 @@ fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     cluster.kill_9("broker-3");
     std::fs::remove_dir_all(cluster.data_dir().join("broker-3")).expect("its data is there");
     cluster.start_service("broker-3");
-    let produced = production.finish(PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     produced.assert_all_acked(300_000);
     // Until the broker has registered again, the controllers may still show its old state.
     wait_for("the broker to register again", DEADLINE, || {

@@ -12,7 +12,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const RECORDS: u64 = 1000;
 const CONTROLLERS: [&str; 3] = ["controller-1", "controller-2", "controller-3"];
 
-/// Starts the services one after the other, each once the previous one answers, then checks that the cluster works.
+/// Starts the services one after the other, each once the previous one responds, then checks that the cluster works.
 fn start_and_use(cluster: &mut Cluster, order: &[&str], topic: &str) -> ProducerResult {
     for name in order {
         cluster.start_service(name);

@@ -102,7 +102,7 @@ fn nothing_unfinished_or_switched_off_is_left() {
 #[test]
 fn tests_sleep_only_between_two_checks() {
     // In each crate, the one place that waits for a condition, with a deadline.
-    let waiting_helpers = [
+    let may_sleep = [
         "broker/testing/src/wait.rs",
         "chronik/src/dev/process_test.rs",
         "controller/tests/service/common.rs",
@@ -125,9 +125,7 @@ fn tests_sleep_only_between_two_checks() {
     assert!(tests.len() > 50, "only {} files are tests", tests.len());
     let findings = tests
         .into_iter()
-        .filter(|path| {
-            *path != Path::new(SELF) && !waiting_helpers.iter().any(|p| *path == Path::new(p))
-        })
+        .filter(|path| *path != Path::new(SELF) && !may_sleep.iter().any(|p| *path == Path::new(p)))
         .flat_map(|path| lines_with(path, &["sleep("]))
         .chain(
             with_extension(&files, "go")

@@ -31,7 +31,7 @@ fn a_broker_that_leads_both_busy_topics_sheds_one() {
     }
     Operator::of(&cluster).chronik("balancer include a b c d");
     let arguments = words("-partitions 1 -until-told -records 3000000 -rate 1000 -timeout 600s");
-    let productions = ["a", "b"].map(|topic| RunningProducer::start(&cluster, topic, &arguments));
+    let producers = ["a", "b"].map(|topic| RunningProducer::start(&cluster, topic, &arguments));
     cluster.expect_metrics("controller", "balancer_moves_total{task=traffic} > 0");
     wait_for("two leaders", DEADLINE, || {
         let (a, b) = (rest.partition("a", 0)?, rest.partition("b", 0)?);
@@ -40,8 +40,8 @@ fn a_broker_that_leads_both_busy_topics_sheds_one() {
             format!("{a:?} {b:?}"),
         )
     });
-    for production in productions {
-        let produced = production.finish(DEADLINE);
+    for producer in producers {
+        let produced = producer.finish(DEADLINE);
         produced.assert_at_least_acked(1);
         produced.verify(&cluster);
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use chronik_tests::figures::report;
 use chronik_tests::ledger::{RunningProducer, verify, verify_as};
 use chronik_tests::login::Login;
+use chronik_tests::permit::ClusterPermit;
 use chronik_tests::process::OwnChild;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{kafka_topics, kcat, run, run_ok, words};
-use chronik_tests::turn::ClusterPermit;
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::{program, project_root};
 
@@ -161,7 +161,7 @@ fn wait_until_complete(rest: &Rest) {
 
 #[test]
 fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
-    let _turn = ClusterPermit::alone();
+    let _permit = ClusterPermit::alone();
     let engine = Engine::start(project_root().join("deploy/compose.yaml"));
     build_images(&engine);
     let mut up = vec!["up", "-d"];
@@ -213,19 +213,19 @@ fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
         "-timeout",
         "170s",
     ];
-    let production = RunningProducer::start_at(BOOTSTRAP, &folder, "load", &arguments);
-    production.wait_until_acked(50_000, DEADLINE);
+    let producer = RunningProducer::start_at(BOOTSTRAP, &folder, "load", &arguments);
+    producer.wait_until_acked(50_000, DEADLINE);
     run_ok(&mut engine.compose(&["stop", "broker-2"]), "", DEADLINE);
-    production.wait_until_acked(150_000, DEADLINE);
+    producer.wait_until_acked(150_000, DEADLINE);
     run_ok(&mut engine.compose(&["start", "broker-2"]), "", DEADLINE);
-    production.wait_until_acked(200_000, DEADLINE);
+    producer.wait_until_acked(200_000, DEADLINE);
     run_ok(
         &mut engine.compose(&["kill", "-s", "SIGKILL", "broker-3"]),
         "",
         DEADLINE,
     );
     run_ok(&mut engine.compose(&["start", "broker-3"]), "", DEADLINE);
-    let produced = production.finish(DEADLINE);
+    let produced = producer.finish(DEADLINE);
     produced.assert_all_acked(300_000);
     let verdict = verify(BOOTSTRAP, "load", &produced.ledger);
     report(&format!(
@@ -241,7 +241,7 @@ fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
 
 #[test]
 fn the_secured_compose_file_serves_clients_through_a_renewal_and_a_broker_restart() {
-    let _turn = ClusterPermit::alone();
+    let _permit = ClusterPermit::alone();
     // A copy, so that no secret is written into the tree.
     let folder = tempfile::tempdir().unwrap();
     for entry in std::fs::read_dir(project_root().join("deploy/secure"))
@@ -284,7 +284,7 @@ fn the_secured_compose_file_serves_clients_through_a_renewal_and_a_broker_restar
     assert!(status.contains("nothing is open"), "{status}");
 
     let arguments = words("-rate 2000 -until-told -timeout 10m");
-    let production =
+    let producer =
         RunningProducer::start_as(Some(&admin), BOOTSTRAP, folder.path(), "load", &arguments);
     run_ok(&mut make_secrets, "", DEADLINE);
     wait_for("gateway 2 to reload its certificate", DEADLINE, || {
@@ -292,8 +292,8 @@ fn the_secured_compose_file_serves_clients_through_a_renewal_and_a_broker_restar
         holds(log.contains("reloaded the TLS files"), "not yet")
     });
     run_ok(&mut engine.compose(&["restart", "broker-2"]), "", DEADLINE);
-    production.wait_until_acked_more(10_000, DEADLINE);
-    let produced = production.finish(DEADLINE);
+    producer.wait_until_acked_more(10_000, DEADLINE);
+    let produced = producer.finish(DEADLINE);
     produced.assert_at_least_acked(10_000);
     verify_as(Some(&admin), BOOTSTRAP, "load", &produced.ledger);
     rest.wait_until_healthy("load", DEADLINE);

@@ -11,12 +11,12 @@ use std::time::Duration;
 use chronik_tests::certificates::Authority;
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
+use chronik_tests::permit::ClusterPermit;
 use chronik_tests::ports::Ports;
 use chronik_tests::process::OwnChild;
 use chronik_tests::program;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{cached, run};
-use chronik_tests::turn::ClusterPermit;
 use chronik_tests::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(120);

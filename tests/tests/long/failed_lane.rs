@@ -2,7 +2,7 @@
 //!
 //! Broker 1 leads the topics `a` and `b`, so an idempotent producer writes to both over one connection:
 //!
-//! 1. `a1` is stored, and waits for a paused follower. All later answers wait behind it.
+//! 1. `a1` is stored, and waits for a paused follower. All later responses wait behind it.
 //! 2. `b1` is refused, because too few replicas are in sync.
 //! 3. That cause goes away, and the broker finds a gap at `b2`.
 //! 4. The follower dies, and `a1` gets NOT_ENOUGH_REPLICAS_AFTER_APPEND.

@@ -154,7 +154,7 @@ fn a_move_of_an_older_copy_does_not_delete_the_only_log_with_the_later_records()
 
     rest.wait_for_leader("single", 0);
     move_to(3);
-    // Broker 2 has acted on the end of the move when it answers.
+    // Broker 2 has acted on the end of the move when it responds.
     wait_for_plan(&cluster, Deletions::Paused, &[]);
     assert!(!cluster.log("broker-2").contains("deleting a replica log"));
     let kept = rest
@@ -388,7 +388,7 @@ fn recover_all(cluster: &Cluster) {
     operator.chronik("group recover --all --yes");
 }
 
-/// Returns the plan of `topic recover`. A broker answers for it only when it has acted on the newest metadata.
+/// Returns the plan of `topic recover`. A broker reports on it only when it has acted on the newest metadata.
 fn wait_for_plan(cluster: &Cluster, deletions: Deletions, unreachable: &[i32]) -> Value {
     wait_for("the brokers to answer for the plan", DEADLINE, || {
         let plan = cluster.rest().get("/v1/recovery/topics")?;

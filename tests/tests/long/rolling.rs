@@ -61,8 +61,8 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
     rest.wait_until_healthy("rolled", DEADLINE);
     let arguments = ["-partitions", "12", "-records", "5000000", "-until-told"];
     let arguments = [&arguments[..], &["-rate", "10000", "-timeout", "590s"]].concat();
-    let production = RunningProducer::start(&cluster, "rolled", &arguments);
-    production.wait_until_acked(50_000, PRODUCE_DEADLINE);
+    let producer = RunningProducer::start(&cluster, "rolled", &arguments);
+    producer.wait_until_acked(50_000, PRODUCE_DEADLINE);
 
     let stops: Vec<Duration> = BROKERS
         .iter()
@@ -74,9 +74,9 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
     AgedLogs::move_to(&rest, &[4, 3, 2]).unwrap();
     move_all(&rest, &targets);
     let moving = began.elapsed();
-    production.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
-    production.wait_until_acked(RECORDS, PRODUCE_DEADLINE);
-    let produced = production.finish(PRODUCE_DEADLINE);
+    producer.wait_until_acked_more(10_000, PRODUCE_DEADLINE);
+    producer.wait_until_acked(RECORDS, PRODUCE_DEADLINE);
+    let produced = producer.finish(PRODUCE_DEADLINE);
     let verdict = produced.verify(&cluster);
     let stops = DurationSummary::of(stops);
     report(&format!(

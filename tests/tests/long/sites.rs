@@ -25,7 +25,7 @@ const LOSS: usize = 1;
 /// A cluster of three sites, with a probe of each partition and a verified producer.
 struct Sites {
     probe: InteractiveProcess,
-    production: RunningProducer,
+    producer: RunningProducer,
     bootstrap: String,
     fleet: Fleet,
     folder: TempDir,
@@ -79,7 +79,7 @@ impl Sites {
         );
         Self {
             probe: probe::start_at(&bootstrap, folder.path(), "probed", PARTITIONS),
-            production: RunningProducer::start_at(
+            producer: RunningProducer::start_at(
                 &bootstrap,
                 folder.path(),
                 "verified",
@@ -139,7 +139,7 @@ impl Sites {
     /// Checks that every record was acknowledged, and is there once and in order.
     fn finish(mut self) {
         self.probe.finish(DEADLINE);
-        let produced = self.production.finish(DEADLINE);
+        let produced = self.producer.finish(DEADLINE);
         produced.assert_at_least_acked(1_000);
         let verdict = verify(&self.bootstrap, "verified", &produced.ledger);
         assert_eq!(verdict["acked"], produced.acked);
@@ -203,7 +203,7 @@ fn a_broker_that_stalls_again_and_again_keeps_its_partitions() {
         sites.fleet.pause(LOSS, "broker-1");
         measure_over(Duration::from_millis(stall_ms));
         sites.fleet.lift(LOSS);
-        sites.production.wait_until_acked_more(2_000, DEADLINE);
+        sites.producer.wait_until_acked_more(2_000, DEADLINE);
     }
     assert_eq!(sites.settle(), before);
     sites.finish();

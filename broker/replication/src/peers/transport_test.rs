@@ -64,20 +64,20 @@ fn vote(term: u64, broker: BrokerId) -> Vote {
 /// A session, and the end of its append that waits for a response.
 type PendingAppend = (Arc<dyn InboundSession>, Option<LogId>);
 
-/// Answers every append with a match.
+/// Responds to every append with a match.
 struct FakeReplica {
     id: ReplicaId,
-    /// The appends that it has not answered. `None`: it responds at once.
+    /// The appends that it has not responded to. `None`: it responds at once.
     held: Option<Mutex<VecDeque<PendingAppend>>>,
     /// The thread that handled each append.
     received: Mutex<Vec<std::thread::ThreadId>>,
     /// The followers that it was asked to contact.
     contacted: Mutex<Vec<ReplicaId>>,
     vote: Vote,
-    /// Stops with an error instead of answering this log index.
+    /// Stops with an error instead of responding to this log index.
     fails_at: Option<u64>,
     awaits_survey: bool,
-    /// It answers no request.
+    /// It responds to no request.
     is_stuck: bool,
 }
 
@@ -95,7 +95,7 @@ impl FakeReplica {
         }
     }
 
-    /// It answers an append only when `respond_to_oldest` is called.
+    /// It responds to an append only when `respond_to_oldest` is called.
     fn holding(id: ReplicaId) -> FakeReplica {
         FakeReplica {
             held: Some(Mutex::default()),

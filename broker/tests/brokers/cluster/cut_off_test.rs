@@ -1,5 +1,5 @@
 //! Network partitions between three real brokers, in one direction or both: a leader keeps leading only while a
-//! majority answers it, and a broker that returns causes no election.
+//! majority responds to it, and a broker that returns causes no election.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The links between the brokers, which a test can cut or refuse in either direction, on which it can delay answers,
+//! The links between the brokers, which a test can cut or refuse in either direction, on which it can delay responses,
 //! and whose messages it can count.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -71,7 +71,7 @@ impl Links {
         self.cut.send_modify(BTreeSet::clear);
     }
 
-    /// From now on, votes, heartbeats and appends take this long to be answered, as by busy brokers. Pings do not.
+    /// From now on, votes, heartbeats and appends wait this long for a response, as from busy brokers. Pings do not.
     pub fn delay_responses(&self, delay: Duration) {
         *self.response_delay.lock() = delay;
     }

@@ -1,4 +1,4 @@
-//! Brokers that are busy or answer late: they keep their sessions, elect leaders, and become quiet afterwards.
+//! Brokers that are busy or respond late: they keep their sessions, elect leaders, and become quiet afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -139,7 +139,7 @@ async fn slow_votes_and_appends_elect_leaders_for_partitions_in_use() {
     // Broker 1 led a third of the partitions.
     assert!(campaigns <= 6 * PARTITIONS, "{campaigns} campaigns");
 
-    // The partitions are handed back while answers are still slow.
+    // The partitions are handed back while responses are still slow.
     cluster.start_broker(1, Some(address));
     all_in_sync(&controller, "the restarted broker is in sync").await;
     preferred_leaders(&controller).await;

@@ -71,7 +71,7 @@ impl Consumer {
         self.next_response().await
     }
 
-    /// Starts a long poll, and returns once the broker has it: a later request on the stream has been answered.
+    /// Starts a long poll, and returns once the broker has it: a later request on the stream has its response.
     async fn wait(&mut self, partitions: &[v1::PartitionFetch]) {
         self.send(partitions, true).await;
         let empty = v1::FetchRequest {

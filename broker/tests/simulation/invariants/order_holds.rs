@@ -1,5 +1,5 @@
 //! Invariant: without idempotence too, one leader appends a producer's batches in the order in which they were sent. A
-//! batch that was answered with acks=1 may be lost, but is never committed at another offset.
+//! batch that was acknowledged with acks=1 may be lost, but is never committed at another offset.
 
 use std::collections::BTreeMap;
 

@@ -87,7 +87,7 @@ fn a_founding_disk_founds_and_another_disk_joins_as_a_new_member() {
         decide_bootstrap(2, &unfounded_state(22), &responses),
         replace
     );
-    // Controller 3 may belong to another group, so it has to answer too.
+    // Controller 3 may belong to another group, so it has to respond too.
     let missing = BootstrapDecision::Wait(BootstrapBlocker::MissingPeers(vec![3]));
     assert_eq!(
         decide_bootstrap(2, &unfounded_state(2), &responses),

@@ -63,7 +63,7 @@ async fn name_server(zone: &Zone) -> SocketAddr {
     address
 }
 
-/// Only 127.0.0.9 answers. Attempts at other addresses hang.
+/// Only 127.0.0.9 responds. Attempts at other addresses hang.
 async fn connect(names: &NameResolver) -> IpAddr {
     let attempt = async |resolved: ResolvedAddress| {
         assert_eq!(resolved.host, "one.test");

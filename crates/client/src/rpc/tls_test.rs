@@ -87,7 +87,7 @@ impl Process {
         self.context().reload().unwrap();
     }
 
-    /// Answers every call with the caller's role, and keeps its stream open. Returns the port.
+    /// Responds to every call with the caller's role, and keeps its stream open. Returns the port.
     async fn serve(&self) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

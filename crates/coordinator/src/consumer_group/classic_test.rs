@@ -349,8 +349,8 @@ impl Scene {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 
-    /// Whatever the clients do, every waiting call is answered in the end, the generation never falls, a member that
-    /// waits for no response can time out, and the group becomes empty once there are no more requests.
+    /// Whatever the clients do, every waiting call gets a response in the end, the generation never falls, a member
+    /// that waits for no response can time out, and the group becomes empty once there are no more requests.
     #[test]
     fn every_call_is_answered_and_the_group_becomes_empty(
         commands in proptest::collection::vec((command(), prop::sample::select(vec!["ok", "ok", "timeout", "large"])), 1..60),

@@ -65,7 +65,7 @@ enum Message {
     Replaced(MarkerWriteRequest, i32),
 }
 
-/// A successful answer, which waits for the log.
+/// A successful response, which waits for the log.
 enum Reply {
     Initialized(ProducerIdAndEpoch),
     Added(Message, Option<oneshot::Receiver<()>>),

@@ -29,7 +29,7 @@ struct Model {
 #[derive(Clone)]
 struct Field {
     /// A label, `map`, or the name of a oneof.
-    label: &'static str,
+    label_or_oneof: &'static str,
     kind: String,
 }
 
@@ -273,12 +273,12 @@ impl Model {
     /// A message uses only later ones, so that values end.
     fn random_field(&self, random: &mut Random, message: usize) -> Field {
         let plain = if self.is_proto2 { "required" } else { "" };
-        let labels = [
+        let labels_and_oneofs = [
             plain, "optional", "optional", "repeated", "map", "first", "first", "second",
         ];
         let used = message + 1 + random.index(4);
         Field {
-            label: labels[random.index(labels.len())],
+            label_or_oneof: labels_and_oneofs[random.index(labels_and_oneofs.len())],
             kind: match used < MESSAGE_COUNT {
                 true => format!("M{used}"),
                 false => SCALARS[random.index(SCALARS.len())].into(),
@@ -292,12 +292,12 @@ impl Model {
         match (&mut new.messages[message][random.index(5)], random.below(4)) {
             (field @ None, _) => *field = Some(other),
             (field, 0) => *field = None,
-            (Some(field), 1) => field.label = other.label,
+            (Some(field), 1) => field.label_or_oneof = other.label_or_oneof,
             (Some(field), 2) => field.kind = other.kind,
             // Neighbours in the list often share their encoding.
             (Some(field), _) => match SCALARS.iter().position(|one| *one == field.kind) {
                 Some(index) => field.kind = SCALARS[index ^ 1].into(),
-                None => field.label = other.label,
+                None => field.label_or_oneof = other.label_or_oneof,
             },
         }
         new
@@ -309,15 +309,19 @@ impl Model {
         for (index, fields) in self.messages.iter().enumerate() {
             let (mut body, mut first, mut second) = <(String, String, String)>::default();
             for (field, number) in fields.iter().zip(1..) {
-                let Some(Field { label, kind }) = field else {
+                let Some(Field {
+                    label_or_oneof,
+                    kind,
+                }) = field
+                else {
                     continue;
                 };
                 let rest = format!("f{number} = {number};");
-                match *label {
+                match *label_or_oneof {
                     "first" => first += &format!("{kind} {rest}"),
                     "second" => second += &format!("{kind} {rest}"),
                     "map" => body += &format!("map<string, {kind}> {rest}"),
-                    label => body += &format!("{label} {kind} {rest}"),
+                    label_or_oneof => body += &format!("{label_or_oneof} {kind} {rest}"),
                 }
             }
             for (name, members) in [("first", first), ("second", second)] {

@@ -54,7 +54,7 @@ fn a_transaction_opens_only_with_a_confirmation_from_after_the_last_marker() {
         assert_eq!(table.check_batch(&next, late), unconfirmed(13));
     }
     assert_eq!(table.check_batch(&next, since(13)), APPEND);
-    // A retry is answered even if nothing was confirmed.
+    // A retry gets a response even if nothing was confirmed.
     assert_eq!(
         table.check_batch(&in_transaction(0, 2, 1), None),
         duplicate(12)

@@ -156,7 +156,7 @@ fn requests_with_a_wrong_epoch_are_rejected() {
     by_id.uses_topic_ids = true;
     assert_eq!(refused(by_id), ErrorCode::FetchSessionTopicIdError);
 
-    // The second request arrives before the first is answered: only one of the two can be right.
+    // The second request arrives before the first has a response: only one of the two can be right.
     let first = running(&sessions, request(id, 1, Vec::new()), now);
     let second = running(&sessions, request(id, 2, Vec::new()), now);
     let invalid = ErrorCode::InvalidFetchSessionEpoch.code();

@@ -33,7 +33,7 @@ pub async fn handle(
         partitions: named.unwrap_or_default(),
     };
     let listed = match context.services.controllers.list_reassignments(wire).await {
-        Ok(response) => response.reassignments,
+        Ok(listed) => listed.reassignments,
         Err(error) => {
             let (code, message) = call_error_outcome(&error);
             response.error_code = code.code();

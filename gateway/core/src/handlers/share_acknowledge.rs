@@ -31,12 +31,12 @@ pub async fn handle(
         fetch: None,
     };
     let named: Vec<_> = request.partitions.keys().copied().collect();
-    let acknowledged = async {
+    let acknowledge = async {
         check_assigned_groups_supported(&context)?;
         let mut memory = FetchMemory::new(&context.services.memory.fetch);
         acknowledge_and_fetch(&context, request, &mut memory).await
     };
-    let mut response = match acknowledged.await {
+    let mut response = match acknowledge.await {
         Ok(response) => response,
         Err((code, error_message)) => {
             return message!(m::ShareAcknowledgeResponse {

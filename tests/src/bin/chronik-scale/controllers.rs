@@ -1,7 +1,7 @@
 //! The controllers' processes, measured from outside.
 //!
-//! A stall is the time that the worker thread takes to answer `/healthz`. The CPU time of that thread during the same
-//! request shows whether the controller or the machine was busy.
+//! A stall is the time that the worker thread takes to respond to `/healthz`. The CPU time of that thread during the
+//! same request shows whether the controller or the machine was busy.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

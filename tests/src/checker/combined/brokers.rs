@@ -32,11 +32,11 @@ impl Episode<'_> {
     pub fn faults(&mut self) -> Result<(), Finding> {
         let [large, small] = [0, 1].map(|at| {
             let count = |role| self.sites[at].fleet.names(role).len();
-            let extent = RunSize {
+            let run_size = RunSize {
                 controllers: count("controller"),
                 brokers: count("broker"),
                 gateways: count("gateway"),
-                partitions: self.book.topics[0].partitions,
+                partitions: self.sent_records.topics[0].partitions,
             };
             // Only the large cluster has a relay to the bucket, and brokers to move to.
             let families = if at == LARGE {
@@ -44,7 +44,7 @@ impl Episode<'_> {
             } else {
                 &FAMILIES[..4]
             };
-            covering_plan(self.random.any(), FAULTS_FOR, extent, families)
+            covering_plan(self.random.any(), FAULTS_FOR, run_size, families)
         });
         self.write_during(|this| {
             for (index, step) in large.iter().enumerate() {

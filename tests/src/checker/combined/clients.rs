@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Finding;
-use super::book::{Entry, Logs, Topic, TopicPartition, WriteOutcome, value_of};
 use super::groups::Offsets;
+use super::sent_records::{Entry, Logs, Topic, TopicPartition, WriteOutcome, value_of};
 use super::site::Site;
 use crate::checker::history::{RetentionRule, WrittenValue};
 use crate::checker::judge::Kind;
@@ -151,7 +151,7 @@ fn topic_partition(line: &Value) -> TopicPartition {
 /// The idempotent producer retries without limit, so it must get no error.
 fn served_entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
     let is_refused =
-        |entry: &&Entry| entry.transaction.is_none() && entry.fate == WriteOutcome::Unknown;
+        |entry: &&Entry| entry.transaction.is_none() && entry.outcome == WriteOutcome::Unknown;
     let entries = entries(lines);
     if let Some(entry) = entries.iter().find(is_refused) {
         let is_its_error =
@@ -180,7 +180,7 @@ fn entries(lines: &[Value]) -> Vec<Entry> {
             |event| find(event, &["client", "transaction"]).map(|line| line["commits"] == true);
         let (ok, transaction) = (of_value("ok"), send["transaction"].as_u64());
         let acked = WriteOutcome::Acked(ok.and_then(|line| line["offset"].as_u64()));
-        let fate = match transaction {
+        let outcome = match transaction {
             None if ok.is_none() => WriteOutcome::Unknown,
             None => acked,
             Some(_) if of_transaction("ended") == Some(true) => acked,
@@ -192,7 +192,7 @@ fn entries(lines: &[Value]) -> Vec<Entry> {
             topic_partition: topic_partition(send),
             value: WrittenValue { client, sequence },
             transaction: transaction.map(|number| (u64::from(client) << 32) + number),
-            fate,
+            outcome,
         });
     }
     entries
@@ -202,7 +202,7 @@ fn entries(lines: &[Value]) -> Vec<Entry> {
 mod tests {
     use super::*;
 
-    fn fate(transaction: Option<u64>, events: &[&str]) -> Result<WriteOutcome, Kind> {
+    fn outcome(transaction: Option<u64>, events: &[&str]) -> Result<WriteOutcome, Kind> {
         let line = |event| {
             json!({
                 "event": event, "topic": "t", "partition": 0, "client": 1, "sequence": 0, "offset": 7,
@@ -210,19 +210,21 @@ mod tests {
             })
         };
         let entries = served_entries(&Vec::from_iter(events.iter().map(line)));
-        entries.map(|all| all[0].fate).map_err(|found| found.kind)
+        entries
+            .map(|all| all[0].outcome)
+            .map_err(|found| found.kind)
     }
 
     #[test]
     fn a_value_in_a_transaction_is_acknowledged_only_by_the_commit() {
         assert_eq!(
-            fate(None, &["send", "ok"]),
+            outcome(None, &["send", "ok"]),
             Ok(WriteOutcome::Acked(Some(7)))
         );
-        assert_eq!(fate(None, &["send", "error"]), Err(Kind::Refused));
+        assert_eq!(outcome(None, &["send", "error"]), Err(Kind::Refused));
         let events = ["send", "ok", "ending", "ended"];
-        assert_eq!(fate(Some(0), &events), Ok(WriteOutcome::Acked(Some(7))));
-        assert_eq!(fate(Some(0), &events[..3]), Ok(WriteOutcome::Unknown));
-        assert_eq!(fate(Some(0), &events[..2]), Ok(WriteOutcome::Aborted));
+        assert_eq!(outcome(Some(0), &events), Ok(WriteOutcome::Acked(Some(7))));
+        assert_eq!(outcome(Some(0), &events[..3]), Ok(WriteOutcome::Unknown));
+        assert_eq!(outcome(Some(0), &events[..2]), Ok(WriteOutcome::Aborted));
     }
 }

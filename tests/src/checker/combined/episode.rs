@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use chronik_fuzz::Random;
 
-use super::book::{SentRecords, Topic};
 use super::clients::{APPLICATION, Client};
 use super::groups::Offsets;
+use super::sent_records::{SentRecords, Topic};
 use super::site::{Site, shape};
 use super::{Finding, Options, Step};
 use crate::checker::fleet::{Fleet, MIRROR_CREDENTIALS};
@@ -35,7 +35,7 @@ pub struct Episode<'a> {
     pub sites: [Site; 2],
     /// The site that takes writes.
     pub source: usize,
-    pub book: SentRecords,
+    pub sent_records: SentRecords,
     /// What the old groups have committed.
     pub offsets: Offsets,
     pub random: Random,
@@ -57,7 +57,7 @@ impl<'a> Episode<'a> {
                 Site::new("small", small, options),
             ],
             source: usize::from(random.below(3) == 0),
-            book: SentRecords::default(),
+            sent_records: SentRecords::default(),
             offsets: Offsets::default(),
             random,
             bound: options.bound,
@@ -197,7 +197,7 @@ impl<'a> Episode<'a> {
         self.source()
             .fleet
             .wait_until_spread(self.source().patience);
-        self.book.topics.push(Topic {
+        self.sent_records.topics.push(Topic {
             name: name.to_owned(),
             partitions,
             keeps,
@@ -208,7 +208,10 @@ impl<'a> Episode<'a> {
     }
 
     pub fn newest_topic(&mut self) -> &mut Topic {
-        self.book.topics.last_mut().expect("an episode has topics")
+        self.sent_records
+            .topics
+            .last_mut()
+            .expect("an episode has topics")
     }
 
     /// A new topic with one round of records, and its name.
@@ -220,7 +223,7 @@ impl<'a> Episode<'a> {
     }
 
     pub fn write_to_newest_topic(&mut self) -> Result<(), Finding> {
-        self.write_to(self.book.topics.len() - 1, |_| Ok(()))
+        self.write_to(self.sent_records.topics.len() - 1, |_| Ok(()))
     }
 
     pub fn write(&mut self) -> Result<(), Finding> {
@@ -240,11 +243,11 @@ impl<'a> Episode<'a> {
         first_topic: usize,
         work: impl FnOnce(&mut Self) -> Result<(), Finding>,
     ) -> Result<(), Finding> {
-        let first_client = self.new_clients(self.book.topics.len() - first_topic);
-        let (source, topics) = (self.source(), &self.book.topics[first_topic..]);
+        let first_client = self.new_clients(self.sent_records.topics.len() - first_topic);
+        let (source, topics) = (self.source(), &self.sent_records.topics[first_topic..]);
         let client = Client::write(source, topics, first_client, source.patience);
         work(self)?;
-        self.book.entries.extend(client.finish_writing()?);
+        self.sent_records.entries.extend(client.finish_writing()?);
         Ok(())
     }
 }

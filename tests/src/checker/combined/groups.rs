@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Finding;
-use super::book::Topic;
 use super::clients::Client;
 use super::episode::{Episode, OLD_TOPIC};
+use super::sent_records::Topic;
 use crate::checker::judge::Kind;
 
 /// By the number of a group, its offset in each partition of `OLD_TOPIC`. Numbers begin at 0 and have no gap.
@@ -57,7 +57,7 @@ impl Episode<'_> {
     }
 
     fn old_topic(&self) -> &Topic {
-        let mut topics = self.book.topics.iter();
+        let mut topics = self.sent_records.topics.iter();
         let topic = topics.find(|topic| topic.name == OLD_TOPIC);
         topic.expect("every episode has it")
     }

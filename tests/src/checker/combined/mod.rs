@@ -4,13 +4,13 @@
 //! Invariant: a step begins and ends with two healthy clusters, of which the standby has all that the source has. No
 //! verdict rests on speed: a deadline only ends the wait for something that must happen.
 
-mod book;
 mod brokers;
 mod clients;
 mod controllers;
 mod episode;
 mod groups;
 mod rights;
+mod sent_records;
 mod site;
 mod switches;
 mod tier;
@@ -24,7 +24,7 @@ use chronik_fuzz::Random;
 
 use super::judge::Kind;
 use crate::bin_dir;
-use crate::turn::ClusterPermit;
+use crate::permit::ClusterPermit;
 use episode::Episode;
 
 const STEPS_PER_EPISODE: usize = 3;
@@ -174,7 +174,7 @@ impl std::fmt::Display for Outcome {
 
 /// Runs one episode, and reports what it does to `say`.
 pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
-    let (_turn, began, seed) = (ClusterPermit::shared(), Instant::now(), options.seed);
+    let (_permit, began, seed) = (ClusterPermit::shared(), Instant::now(), options.seed);
     let folder = tempfile::Builder::new()
         .prefix("chronik-checker-")
         .tempdir()

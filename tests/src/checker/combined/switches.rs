@@ -5,9 +5,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::Finding;
-use super::book::{Entry, Logs, judge_saved, value_of};
 use super::clients::Client;
 use super::episode::{Episode, HOUR_MS, MIRROR};
+use super::sent_records::{Entry, Logs, judge_saved, value_of};
 use super::site::UNNOTICED;
 use super::tier::until_left_disks;
 use super::words::despite;
@@ -22,7 +22,7 @@ impl Episode<'_> {
 
     /// One topic goes to the standby and back. The mirror must go on as before, also with a later topic.
     pub fn drill(&mut self) -> Result<(), Finding> {
-        let topic = self.book.topics[self.random.index(self.book.topics.len())]
+        let topic = self.sent_records.topics[self.random.index(self.sent_records.topics.len())]
             .name
             .clone();
         for at in [self.standby_index(), self.source] {
@@ -80,7 +80,7 @@ impl Episode<'_> {
         // `mirror wait` may refuse because of the configs, but the records are copied all the same.
         self.standby()
             .insist(|| self.audit(self.standby_index()).map_err(|found| found.what))?;
-        self.book.mark_as_copied();
+        self.sent_records.mark_as_copied();
         let mut tail = Vec::new();
         let promote = format!("mirror promote {MIRROR} --yes");
         if self.random.below(2) == 0 && self.standby().run(&promote).success {
@@ -114,9 +114,13 @@ impl Episode<'_> {
         self.sites[new].succeed(&format!("mirror failover {MIRROR} --yes"))?;
         self.source = new;
         self.source().until_healthy()?;
-        let logs = Client::read(self.source(), &self.book.topics, self.source().patience)?;
-        let tail = self.book.fail_over(&logs);
-        self.book.judge(&logs)?;
+        let logs = Client::read(
+            self.source(),
+            &self.sent_records.topics,
+            self.source().patience,
+        )?;
+        let tail = self.sent_records.fail_over(&logs);
+        self.sent_records.judge(&logs)?;
         (self.say)(&format!("  only the old source has {} records", tail.len()));
         self.sites[old].start();
         Ok(tail)
@@ -178,7 +182,7 @@ impl Episode<'_> {
             self.fail_back_by_hand(&folder)?;
         }
         let mut saved = Logs::new();
-        for topic in &self.book.topics {
+        for topic in &self.sent_records.topics {
             let file = std::fs::read_to_string(folder.join(format!("{}.jsonl", topic.name)));
             for line in file.unwrap_or_default().lines() {
                 let record: Value =
@@ -203,7 +207,7 @@ impl Episode<'_> {
     fn fail_back_by_hand(&mut self, folder: &Path) -> Result<(), String> {
         let old = self.standby_index();
         std::fs::create_dir(folder).expect("the folder is writable");
-        for name in self.book.topics.iter().map(|topic| &topic.name) {
+        for name in self.sent_records.topics.iter().map(|topic| &topic.name) {
             let records = self.sites[old]
                 .succeed(&format!("topic consume {name} --since 1d --output json"))?;
             std::fs::write(folder.join(format!("{name}.jsonl")), records)

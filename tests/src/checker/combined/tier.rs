@@ -32,7 +32,7 @@ impl Episode<'_> {
         (self.say)(&format!("  {names:?} go back to {form}"));
         self.sites[at].hold_still()?;
         let copies = self.sites[at].copy_folders(&names)?;
-        let first_later = self.book.entries.len();
+        let first_later = self.sent_records.entries.len();
         self.write()?;
         self.catch_up()?;
         let site = &mut self.sites[at];
@@ -51,7 +51,8 @@ impl Episode<'_> {
         }
         site.start();
         if at == self.source {
-            self.book.give_up(first_later..self.book.entries.len());
+            self.sent_records
+                .give_up(first_later..self.sent_records.entries.len());
         }
         self.write_for_a_while();
         mend_tier(&self.sites[at])?;
@@ -79,13 +80,13 @@ impl Episode<'_> {
         self.standby().get(&format!("/v1/topics/{name}"))?;
         self.sites[at].hold_still()?;
         // Records that have left all disks before the local retention is raised may go with the tier.
-        let first = self.book.entries.len();
+        let first = self.sent_records.entries.len();
         if self.random.below(2) == 0 {
             self.write_to_newest_topic()?;
             self.catch_up()?;
             until_left_disks(&self.sites[at], &name)?;
         }
-        let only_in_bucket = first..self.book.entries.len();
+        let only_in_bucket = first..self.sent_records.entries.len();
         self.sites[at].alter_config(&name, "local.retention.ms=-2")?;
         self.newest_topic().padding_bytes = PADDING_BYTES;
         self.write_to_newest_topic()?;
@@ -95,7 +96,7 @@ impl Episode<'_> {
         if at == LARGE {
             self.replace_leader_of(&name)?;
         }
-        self.book.give_up(only_in_bucket);
+        self.sent_records.give_up(only_in_bucket);
         self.jolt();
         let off = "remote.storage.enable=false --set remote.log.delete.on.disable=true";
         self.sites[at].alter_config(&name, off)?;
@@ -145,20 +146,20 @@ impl Episode<'_> {
 
     /// The application writes for a limited time, and is then killed. It need not be served.
     fn write_for_a_while(&mut self) {
-        let first_client = self.new_clients(self.book.topics.len());
+        let first_client = self.new_clients(self.sent_records.topics.len());
         let client = Client::write(
             self.source(),
-            &self.book.topics,
+            &self.sent_records.topics,
             first_client,
             UNNOTICED / 2,
         );
         measure_over(UNNOTICED);
-        self.book.entries.extend(client.interrupt_writing());
+        self.sent_records.entries.extend(client.interrupt_writing());
     }
 
     /// The copies have records that the source has lost. A mirror may not notice that in a compacted topic.
     fn copy_reset_source_again(&mut self) -> Result<(), String> {
-        for topic in &self.book.topics {
+        for topic in &self.sent_records.topics {
             if topic.keeps == RetentionRule::LastOfKey {
                 let line = format!("topic delete {}", topic.name);
                 self.standby().succeed(&line)?;

@@ -43,8 +43,8 @@ impl Episode<'_> {
 
     fn audit_within(&self, at: usize, limit: Duration) -> Result<(), Finding> {
         let site = &self.sites[at];
-        let judged =
-            Client::read(site, &self.book.topics, limit).and_then(|logs| self.book.judge(&logs));
+        let judged = Client::read(site, &self.sent_records.topics, limit)
+            .and_then(|logs| self.sent_records.judge(&logs));
         judged.map_err(|Finding { kind, what }| Finding {
             kind,
             what: format!("in {}: {what}", site.name),
@@ -61,7 +61,7 @@ impl Episode<'_> {
                 let rest = site.fleet.rest();
                 controllers_agree(&rest, limit)?;
                 // Brokers and gateways go on serving a topic that the controllers have forgotten.
-                for topic in &self.book.topics {
+                for topic in &self.sent_records.topics {
                     rest.partitions(&topic.name)?;
                 }
                 self.audit_within(at, limit)
@@ -81,7 +81,7 @@ impl Episode<'_> {
             self.audit(self.source)?;
             return Err(despite(word)(finding));
         }
-        self.book.mark_as_copied();
+        self.sent_records.mark_as_copied();
         Ok(())
     }
 

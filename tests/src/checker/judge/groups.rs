@@ -18,7 +18,7 @@ struct Position {
     sent: u64,
     /// Highest offset that the coordinator reported to an observer.
     told: u64,
-    /// For each offset, the place in the history where a commit of it was last sent.
+    /// For each offset, the index of the event that last sent a commit of it.
     last_sent: BTreeMap<u64, usize>,
 }
 

@@ -201,12 +201,12 @@ impl Index {
             } => {
                 verdict.reads += values.len();
                 for (offset, value) in (*offset..).zip(values) {
-                    let sighting = ObservedValue {
+                    let observed = ObservedValue {
                         value: *value,
                         reader: *reader,
                         micros,
                     };
-                    self.see(*partition, offset, sighting, verdict);
+                    self.see(*partition, offset, observed, verdict);
                 }
             }
             _ => {}
@@ -227,14 +227,14 @@ impl Index {
         &mut self,
         partition: PartitionNumber,
         offset: u64,
-        sighting: ObservedValue,
+        observed: ObservedValue,
         verdict: &mut Verdict,
     ) {
         let ObservedValue {
             value,
             reader,
             micros,
-        } = sighting;
+        } = observed;
         let is_copy = matches!(self.keeps[partition], RetentionRule::CopyOf(_));
         if value != CORRUPT && !is_copy && !self.sends[partition].contains_key(&value) {
             let what = format!(
@@ -243,7 +243,7 @@ impl Index {
             );
             verdict.add(Kind::Phantom, micros, what);
         }
-        let first = *self.log[partition].entry(offset).or_insert(sighting);
+        let first = *self.log[partition].entry(offset).or_insert(observed);
         if first.value != value {
             let what = format!(
                 "offset {offset} of {}: reader {} found {} at {:.3} s, reader {reader} found {}",

@@ -486,7 +486,7 @@ fn a_high_watermark_that_falls_is_found() {
     check(&format!("{ask} 4 2; {all}"), &[]);
     check(&format!("{ask} 4 1; {all}"), &[Kind::WatermarkFell]);
     check(&format!("{ask} 5 1; {all}"), &[Kind::WatermarkFell]);
-    // A leader of an earlier epoch may lag, and answers to concurrent requests arrive in any order.
+    // A leader of an earlier epoch may lag, and responses to concurrent requests arrive in any order.
     check(&format!("{ask} 3 1; {all}"), &[]);
     check(
         &format!("ask 1; ask 2; watermark 1 4 2; watermark 2 4 1; {all}"),

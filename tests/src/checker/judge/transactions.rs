@@ -24,20 +24,20 @@ pub fn check(index: &Index, verdict: &mut Verdict) {
 /// No value was read before its client had asked for the commit.
 fn read_too_early(index: &Index, verdict: &mut Verdict) {
     for (partition, log) in index.log.iter().enumerate() {
-        for (offset, sighting) in log {
-            let send = index.sends[partition].get(&sighting.value);
+        for (offset, observed) in log {
+            let send = index.sends[partition].get(&observed.value);
             let Some(transaction) = send.and_then(|send| send.transaction) else {
                 continue;
             };
             let asked = index.commits.get(&transaction);
-            if asked.is_none_or(|asked| sighting.micros < *asked) {
+            if asked.is_none_or(|asked| observed.micros < *asked) {
                 let what = format!(
                     "reader {} found {} at offset {offset}, before its client asked for the commit \
                      of transaction {transaction}",
-                    sighting.reader,
-                    index.describe(partition, sighting.value),
+                    observed.reader,
+                    index.describe(partition, observed.value),
                 );
-                verdict.add(Kind::ReadTooEarly, sighting.micros, what);
+                verdict.add(Kind::ReadTooEarly, observed.micros, what);
             }
         }
     }

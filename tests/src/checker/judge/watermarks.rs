@@ -8,13 +8,13 @@ use super::{Kind, Verdict};
 use crate::checker::history::{Event, TimedEvent};
 
 pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
-    // By partition and epoch: the highest answer, and its place in the history.
+    // By partition and epoch: the highest watermark in a response, and the index of its event.
     let mut highest: Vec<BTreeMap<i64, (u64, usize)>> = vec![BTreeMap::new(); index.names.len()];
     let mut asked: HashMap<u64, usize> = HashMap::new();
-    for (position, timed) in history.iter().enumerate() {
+    for (event_index, timed) in history.iter().enumerate() {
         match &timed.event {
             Event::Ask { key } => {
-                asked.insert(*key, position);
+                asked.insert(*key, event_index);
             }
             Event::Watermark {
                 key,
@@ -45,9 +45,9 @@ pub fn check(history: &[TimedEvent], index: &Index, verdict: &mut Verdict) {
                 }
                 let entry = highest[*partition]
                     .entry(*epoch)
-                    .or_insert((*offset, position));
+                    .or_insert((*offset, event_index));
                 if *offset > entry.0 {
-                    *entry = (*offset, position);
+                    *entry = (*offset, event_index);
                 }
             }
             _ => {}

@@ -29,9 +29,9 @@ pub fn check(index: &Index, verdict: &mut Verdict) {
 
 fn occurrences(log: &BTreeMap<u64, ObservedValue>) -> Occurrences {
     let mut occurrences = Occurrences::new();
-    for (offset, sighting) in log {
-        if sighting.value != CORRUPT {
-            occurrences.entry(sighting.value).or_insert((*offset, 0)).1 += 1;
+    for (offset, observed) in log {
+        if observed.value != CORRUPT {
+            occurrences.entry(observed.value).or_insert((*offset, 0)).1 += 1;
         }
     }
     occurrences
@@ -93,8 +93,8 @@ fn may_be_deleted(
 
 fn duplicated(index: &Index, partition: PartitionNumber, verdict: &mut Verdict) {
     let mut first: HashMap<WrittenValue, u64> = HashMap::new();
-    for (offset, sighting) in &index.log[partition] {
-        let value = sighting.value;
+    for (offset, observed) in &index.log[partition] {
+        let value = observed.value;
         if value == CORRUPT {
             continue;
         }
@@ -110,7 +110,7 @@ fn duplicated(index: &Index, partition: PartitionNumber, verdict: &mut Verdict) 
                     "{} is at offset {before} and at offset {offset}",
                     index.describe(partition, value)
                 );
-                verdict.add(Kind::Duplicated, sighting.micros, what);
+                verdict.add(Kind::Duplicated, observed.micros, what);
             }
         }
     }
@@ -142,8 +142,8 @@ fn reordered(
 fn numbered_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Verdict) {
     // Next sequence number expected of each client.
     let mut expected: HashMap<u32, u32> = HashMap::new();
-    for (offset, sighting) in &index.log[partition] {
-        let value = sighting.value;
+    for (offset, observed) in &index.log[partition] {
+        let value = observed.value;
         let mode = index.modes.get(&value.client);
         if !matches!(mode, Some(Mode::Idempotent | Mode::Transactional)) {
             continue;
@@ -159,7 +159,7 @@ fn numbered_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Ve
                 next,
                 value.sequence - 1
             );
-            verdict.add(Kind::Hole, sighting.micros, what);
+            verdict.add(Kind::Hole, observed.micros, what);
         } else if value.sequence < *next {
             // This includes duplicates, which `duplicated` reports as well.
             let what = format!(
@@ -167,7 +167,7 @@ fn numbered_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Ve
                 index.describe(partition, value),
                 *next - 1
             );
-            verdict.add(Kind::Reordered, sighting.micros, what);
+            verdict.add(Kind::Reordered, observed.micros, what);
         }
         *next = (*next).max(value.sequence.saturating_add(1));
     }
@@ -180,8 +180,8 @@ fn numbered_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Ve
 fn pipelined_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Verdict) {
     let mut latest: HashMap<u32, WrittenValue> = HashMap::new();
     let mut seen: HashSet<WrittenValue> = HashSet::new();
-    for (offset, sighting) in &index.log[partition] {
-        let value = sighting.value;
+    for (offset, observed) in &index.log[partition] {
+        let value = observed.value;
         let outcome = index.sends[partition].get(&value).map(|send| send.outcome);
         let is_bound = match index.modes.get(&value.client) {
             Some(Mode::Retry) => index.undisturbed.contains(&value.client),
@@ -201,7 +201,7 @@ fn pipelined_in_order(index: &Index, partition: PartitionNumber, verdict: &mut V
                 index.describe(partition, value),
                 before.sequence
             );
-            verdict.add(Kind::Reordered, sighting.micros, what);
+            verdict.add(Kind::Reordered, observed.micros, what);
         }
         *before = value.max(*before);
     }

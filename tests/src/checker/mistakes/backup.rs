@@ -19,7 +19,7 @@ impl LeftoverState {
 impl Incident<'_> {
     /// The operator restores any earlier backup, then recovers the rest from the brokers.
     pub(super) fn old_backup(&mut self) -> Result<(), String> {
-        let backups = &self.aftermath.backups;
+        let backups = &self.leftover_state.backups;
         let backup = backups[self.random.index(backups.len())].clone();
         self.note(&format!(
             "the controllers are restored from {}",

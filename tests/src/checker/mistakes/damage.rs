@@ -27,7 +27,7 @@ impl Incident<'_> {
     /// The broker repairs itself, or refuses to start. Then the operator sets its folder aside and starts it empty.
     pub(super) fn damage(&mut self, harm: Harm) -> Result<(), String> {
         let chosen = self.choose("broker", 1).remove(0);
-        let broker = self.aftermath.bad_disk.get_or_insert(chosen).clone();
+        let broker = self.leftover_state.bad_disk.get_or_insert(chosen).clone();
         // After a crash, the WAL replaces the ends of the segments, and damage there has no effect.
         if self.random.below(2) == 0 {
             self.fleet.terminate(self.number, &broker);
@@ -43,7 +43,7 @@ impl Incident<'_> {
             this.note(&format!(
                 "{broker} refuses its folder and starts empty: {log}"
             ));
-            this.aftermath.bad_disk = None;
+            this.leftover_state.bad_disk = None;
             this.set_aside(&broker, "damaged")
         })
     }

@@ -73,7 +73,7 @@ impl Incident<'_> {
     pub(super) fn lost_disks(&mut self) -> Result<(), String> {
         let mut brokers = self.choose("broker", 2);
         if let Some(bad) = self
-            .aftermath
+            .leftover_state
             .bad_disk
             .take()
             .filter(|bad| !brokers.contains(bad))

@@ -83,7 +83,7 @@ pub struct LeftoverState {
 pub struct Incident<'a> {
     pub fleet: &'a mut Fleet,
     pub workload: &'a mut Workload,
-    pub aftermath: &'a mut LeftoverState,
+    pub leftover_state: &'a mut LeftoverState,
     /// The number of the fault.
     pub number: usize,
     pub random: Random,
@@ -118,7 +118,7 @@ impl Incident<'_> {
             Mistake::ClockStep => self.clock_step(),
         }?;
         self.until_whole()?;
-        self.aftermath.back_up(self.fleet)
+        self.leftover_state.back_up(self.fleet)
     }
 
     /// Waits until every producer is served, and then until all replicas are in sync. Without new records, a replica

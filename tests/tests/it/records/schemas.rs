@@ -1,4 +1,4 @@
-//! Decoding and encoding, with records of Confluent's serializers and a real registry's recorded answers.
+//! Decoding and encoding, with records of Confluent's serializers and a real registry's recorded responses.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -58,7 +58,7 @@ fn consumers_wait_for_objects_that_cannot_be_read_and_never_get_wrong_records() 
     let consumer = start_consumer(&tiered, 5 * STEP);
     tiered.wait_for_failure(TOPIC, "no answer within");
     tiered.fill(TOPIC, 5 * STEP, 6 * STEP);
-    // Answers break off.
+    // Responses break off.
     tiered.relay.set(|request| {
         let mut response = request.forward();
         response.truncate(response.len() - usize::from(request.reads_records()));

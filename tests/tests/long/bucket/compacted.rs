@@ -95,7 +95,7 @@ fn a_compacted_partition_is_recovered_in_place_with_its_log_start() {
         tiered.cluster.start_service(broker);
     }
     wait_for("the plan", DEADLINE, || {
-        // A broker answers before it is registered, which waits until the session of its last process has expired.
+        // A broker responds before it is registered, which waits until the session of its last process has expired.
         let log = tiered.cluster.log("controller-1");
         let registered = log.matches("with another data folder").count();
         holds(registered == BROKERS.len(), registered)?;

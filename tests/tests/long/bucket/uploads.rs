@@ -97,7 +97,7 @@ fn uploads_outlast_every_failure_of_the_bucket() {
     tiered.stop();
 }
 
-/// The server does every write, but the broker gets only every second answer.
+/// The server does every write, but the broker gets only every second response.
 fn answers_to_writes_are_lost(tiered: &TieredCluster, end: &mut u64) {
     let writes = Arc::new(AtomicUsize::new(0));
     let counter = writes.clone();

@@ -24,7 +24,7 @@ use chronik_tests::checker::run::{create_topics, seed_from_environment};
 use chronik_tests::checker::workload::{Load, Workload};
 use chronik_tests::cluster::ONLY_HEALING;
 use chronik_tests::figures::report;
-use chronik_tests::turn::ClusterPermit;
+use chronik_tests::permit::ClusterPermit;
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
@@ -79,7 +79,7 @@ fn a_cluster_of_0_2_goes_up_and_back_under_load_until_it_is_finalized() {
 
 #[test]
 fn a_cluster_of_0_1_goes_up_and_back_under_load_until_it_is_finalized() {
-    let _turn = ClusterPermit::alone();
+    let _permit = ClusterPermit::alone();
     let mut upgrade = Upgrade::start(V0_1, seed_from_environment());
     upgrade.go_up_and_back_until_finalized();
     upgrade.judge(&["up", "back", "up again", "finalize"]);
@@ -87,7 +87,7 @@ fn a_cluster_of_0_1_goes_up_and_back_under_load_until_it_is_finalized() {
 
 /// Before the upgrade, leaders and replicas pass between the two releases.
 fn mix_and_upgrade(previous: Release) {
-    let _turn = ClusterPermit::alone();
+    let _permit = ClusterPermit::alone();
     let mut upgrade = Upgrade::start(previous, seed_from_environment());
     upgrade.step("mixed", |run| run.hand_over_and_move("mixed"));
     upgrade.step("kills", Upgrade::kill_leaders_of_mixed_groups);
@@ -97,7 +97,7 @@ fn mix_and_upgrade(previous: Release) {
 }
 
 fn move_and_upgrade(previous: Release) {
-    let _turn = ClusterPermit::alone();
+    let _permit = ClusterPermit::alone();
     let mut upgrade = Upgrade::start(previous, seed_from_environment());
     upgrade.hold_moves_through(&[Current, previous, Current]);
     upgrade.judge(&[]);

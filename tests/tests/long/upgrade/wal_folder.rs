@@ -8,9 +8,9 @@ use chronik_tests::checker::fleet::{Fleet, Shape};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
+use chronik_tests::permit::ClusterPermit;
 use chronik_tests::ports::Ports;
 use chronik_tests::tools::run;
-use chronik_tests::turn::ClusterPermit;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -105,7 +105,7 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
 /// Release 0.1 founds this cluster: from level 3 on, it would refuse the checkpoint before it looks for the WAL.
 #[test]
 fn at_level_1_release_0_1_misses_a_wal_that_has_moved() {
-    let _turn = ClusterPermit::shared();
+    let _permit = ClusterPermit::shared();
     let folder = tempfile::tempdir().unwrap();
     let shape = Shape {
         controllers: 1,

@@ -93,7 +93,7 @@ fn a_peer_that_never_reads_is_given_up() {
     assert_eq!(pushed.count(), MESSAGES_MAX + 1);
 }
 
-/// A link on which each group sends its next append when the last one is answered.
+/// A link on which each group sends its next append when the last one has a response.
 struct Model {
     connections: Vec<(FrameQueue, AppendAssembler)>,
     appends_split: Counter,

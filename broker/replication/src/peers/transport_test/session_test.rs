@@ -142,7 +142,7 @@ async fn messages_without_records_pass_an_exhausted_budget() {
     let mut held = Vec::new();
     // More than enough sessions to use up the link's budget.
     for group in 1..=(2 * LINK_BYTES_MAX / SESSION_BYTES_MIN) as u64 {
-        // Like a follower with a full disk, it answers nothing.
+        // Like a follower with a full disk, it sends no response.
         two.groups.add(group, FakeReplica::holding(replica(TWO)));
         let mut client = one.session(group, replica(TWO)).await;
         (0..4).for_each(|index| client.send(append(index, MIB)));

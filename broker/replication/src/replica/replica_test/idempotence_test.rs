@@ -1,5 +1,5 @@
-//! Tests of idempotent producers: a retry is answered like the first attempt, and only a confirmed leader rejects a
-//! batch for good.
+//! Tests of idempotent producers: a retry gets the same response as the first attempt, and only a confirmed leader
+//! rejects a batch for good.
 
 use chronik_records::edit;
 use chronik_storage::producer_state::ProducerError;

@@ -1,4 +1,4 @@
-//! Clients of both protocols start, stop and lose answers in random order, while the coordinator fails over with a
+//! Clients of both protocols start, stop and lose responses in random order, while the coordinator fails over with a
 //! compacted log. No partition may have two owners, and in the end each has one.
 
 use rand::rngs::StdRng;

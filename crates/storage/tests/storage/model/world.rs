@@ -278,7 +278,7 @@ impl World {
         let Some(installer) = self.send(&export, to) else {
             return;
         };
-        // Wait for all pending answers before the content changes.
+        // Wait for all pending outcomes before the content changes.
         self.wait();
         let model = self.models.entry(to).or_default();
         let before = model.last();

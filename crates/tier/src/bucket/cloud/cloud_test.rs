@@ -1,4 +1,4 @@
-//! What is sent to Google and Azure, and what their responses mean. A listener on loopback gives prepared answers.
+//! What is sent to Google and Azure, and what their responses mean. A listener on loopback gives prepared responses.
 //! `make test-buckets` runs the tier against emulators.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -11,7 +11,7 @@ use crate::{Bucket, BucketConfig};
 /// In a prepared response, it stands for the random name of the probe that the request names.
 const PROBE_NAME: &str = "the-probe-s-name";
 
-/// Answers one request with each of these. Returns its URL, and the requests in lower case.
+/// Responds to one request with each of these. Returns its URL, and the requests in lower case.
 fn serve(responses: Vec<String>) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -1,7 +1,7 @@
-//! Runs a lane between a pipelining producer and brokers that act as Kafka's do, through elections, broken streams and
-//! outdated metadata. Each seed is one order of events.
+//! Runs a pipeline between a pipelining producer and brokers that act as Kafka's do, through elections, broken streams
+//! and outdated metadata. Each seed is one order of events.
 //!
-//! Invariant: the producer never reports to the lane what it has seen, and no step takes any time.
+//! Invariant: the producer never reports to the pipeline what it has seen, and no step takes any time.
 
 use std::collections::VecDeque;
 
@@ -26,7 +26,7 @@ enum Address {
     OfBroker,
     OneNode,
     Bootstrap,
-    /// A gateway without lanes, which shows that the model can swap and lose records.
+    /// A gateway without pipelines, which shows that the model can swap and lose records.
     Unguarded,
 }
 
@@ -72,8 +72,8 @@ struct Batch {
 struct Connection {
     broker: usize,
     unread: VecDeque<i32>,
-    lane: PartitionPipeline,
-    /// Read and not answered: record, request and number.
+    pipeline: PartitionPipeline,
+    /// Read, but without a response: record, request and number.
     taken: VecDeque<(i32, PipelineRequest, usize)>,
     responses: VecDeque<(i32, ErrorCode)>,
     is_ending: bool,
@@ -97,7 +97,7 @@ struct World {
     connection: Connection,
     acknowledged: Vec<bool>,
     next_record: i32,
-    /// The producer has seen an error, and sends nothing until it has all answers.
+    /// The producer has seen an error, and sends nothing until it has all responses.
     is_backing_off: bool,
 }
 
@@ -219,7 +219,7 @@ impl World {
         };
         let step = match self.address {
             Address::Unguarded => PipelineDecision::Send { leader_epoch: None },
-            _ => connection.lane.enter(&request),
+            _ => connection.pipeline.enter(&request),
         };
         let number = self.outcomes.len();
         self.outcomes.push(match step {
@@ -258,7 +258,7 @@ impl World {
         {
             connection.taken.pop_front();
             if self.address != Address::Unguarded {
-                code = connection.lane.leave(&request, code);
+                code = connection.pipeline.leave(&request, code);
             }
             connection.responses.push_back((record, code));
         }
@@ -381,10 +381,10 @@ fn what_follows_a_failure_depends_on_the_error_and_the_batch() {
         ),
         (MessageTooLarge, first, second, Some(1), send),
     ] {
-        let (mut lane, failed) = (PartitionPipeline::default(), request(failed, Some(1)));
-        assert_eq!(lane.enter(&failed), send);
-        lane.leave(&failed, code);
-        let step = lane.enter(&request(next, leader_epoch));
+        let (mut pipeline, failed) = (PartitionPipeline::default(), request(failed, Some(1)));
+        assert_eq!(pipeline.enter(&failed), send);
+        pipeline.leave(&failed, code);
+        let step = pipeline.enter(&request(next, leader_epoch));
         assert_eq!(step, expected, "{code:?}, then {next:?}");
     }
 }
@@ -407,18 +407,24 @@ fn no_batch_of_a_shared_producer_id_is_acknowledged_behind_one_that_is_sent_agai
             };
             request(Some(at), Some(1))
         });
-        let mut lane = PartitionPipeline::default();
+        let mut pipeline = PartitionPipeline::default();
         for batch in &batches {
-            assert!(matches!(lane.enter(batch), PipelineDecision::Send { .. }));
-        }
-        assert_eq!(lane.leave(&batches[0], failure), failure);
-        assert_eq!(lane.leave(&batches[1], ErrorCode::None), expected);
-        if failure == RequestTimedOut {
             assert!(matches!(
-                lane.enter(&batches[0]),
+                pipeline.enter(batch),
                 PipelineDecision::Send { .. }
             ));
-            assert_eq!(lane.leave(&batches[0], ErrorCode::None), ErrorCode::None);
+        }
+        assert_eq!(pipeline.leave(&batches[0], failure), failure);
+        assert_eq!(pipeline.leave(&batches[1], ErrorCode::None), expected);
+        if failure == RequestTimedOut {
+            assert!(matches!(
+                pipeline.enter(&batches[0]),
+                PipelineDecision::Send { .. }
+            ));
+            assert_eq!(
+                pipeline.leave(&batches[0], ErrorCode::None),
+                ErrorCode::None
+            );
         }
     }
 }
@@ -443,12 +449,15 @@ fn a_gap_is_reported_only_if_no_earlier_batch_has_failed() {
         (ErrorCode::None, gap),
         (gap, gap),
     ] {
-        let mut lane = PartitionPipeline::default();
+        let mut pipeline = PartitionPipeline::default();
         for batch in &batches {
-            assert!(matches!(lane.enter(batch), PipelineDecision::Send { .. }));
+            assert!(matches!(
+                pipeline.enter(batch),
+                PipelineDecision::Send { .. }
+            ));
         }
-        assert_eq!(lane.leave(&batches[0], first), first);
-        assert_eq!(lane.leave(&batches[1], gap), expected, "{first:?}");
+        assert_eq!(pipeline.leave(&batches[0], first), first);
+        assert_eq!(pipeline.leave(&batches[1], gap), expected, "{first:?}");
     }
 }
 
@@ -466,45 +475,48 @@ fn after_a_gap_no_later_batch_of_a_shared_producer_id_is_sent() {
         (i32::MAX, position(0, 0), refuse),
         (0, position(0, i32::MAX), send),
     ] {
-        let (mut lane, failed) = (
+        let (mut pipeline, failed) = (
             PartitionPipeline::default(),
             request(Some(position(0, refused)), Some(1)),
         );
-        lane.enter(&failed);
-        lane.leave(&failed, ErrorCode::OutOfOrderSequenceNumber);
-        let step = lane.enter(&request(Some(next), Some(1)));
+        pipeline.enter(&failed);
+        pipeline.leave(&failed, ErrorCode::OutOfOrderSequenceNumber);
+        let step = pipeline.enter(&request(Some(next), Some(1)));
         assert_eq!(step, expected, "{refused}, then {next:?}");
     }
 }
 
 #[test]
 fn with_acks_1_no_batch_passes_one_that_kafka_would_have_taken() {
-    let (mut lane, code) = (PartitionPipeline::default(), ErrorCode::NotEnoughReplicas);
+    let (mut pipeline, code) = (PartitionPipeline::default(), ErrorCode::NotEnoughReplicas);
     let batch = PipelineRequest {
         is_acks_all: false,
         ..request(None, Some(1))
     };
-    lane.enter(&batch);
-    lane.leave(&batch, code);
-    assert_eq!(lane.enter(&batch), PipelineDecision::RefuseAndClose(code));
+    pipeline.enter(&batch);
+    pipeline.leave(&batch, code);
+    assert_eq!(
+        pipeline.enter(&batch),
+        PipelineDecision::RefuseAndClose(code)
+    );
 }
 
 #[test]
 fn a_pinned_batch_does_not_follow_the_leader_to_another_node() {
-    let (mut lane, mut batch) = (PartitionPipeline::default(), request(None, Some(1)));
+    let (mut pipeline, mut batch) = (PartitionPipeline::default(), request(None, Some(1)));
     batch.is_pinned = true;
-    lane.enter(&batch);
-    lane.leave(&batch, ErrorCode::None);
+    pipeline.enter(&batch);
+    pipeline.leave(&batch, ErrorCode::None);
     batch.route.as_mut().unwrap().node_id = BrokerId(2);
-    assert_eq!(lane.enter(&batch), PipelineDecision::Refuse(NOT_LEADER));
+    assert_eq!(pipeline.enter(&batch), PipelineDecision::Refuse(NOT_LEADER));
 }
 
 #[test]
 fn a_gateway_that_does_not_know_of_the_leader_refuses_only_so_often() {
-    let (mut lane, doubted) = (PartitionPipeline::default(), request(None, None));
+    let (mut pipeline, doubted) = (PartitionPipeline::default(), request(None, None));
     let steps = (0..=REFUSALS_MAX).map(|_| {
-        let step = lane.enter(&doubted);
-        lane.leave(&doubted, NOT_LEADER);
+        let step = pipeline.enter(&doubted);
+        pipeline.leave(&doubted, NOT_LEADER);
         step
     });
     let ends: Vec<_> = steps

@@ -27,12 +27,12 @@ pub const HIGH_WATERMARK: i64 = 10;
 pub enum ProduceMode {
     #[default]
     Respond,
-    /// Answers once this many requests have arrived, the last one first.
+    /// Responds once this many requests have arrived, the last one first.
     Reverse(usize),
     Silent,
-    /// Answers when `BrokerState::released` is cancelled.
+    /// Responds when `BrokerState::released` is cancelled.
     Hold,
-    /// Like `Hold` for this Raft group; answers requests for others at once.
+    /// Like `Hold` for this Raft group; responds to requests for others at once.
     HoldOnly(u64),
     /// Ends the stream at the first request.
     Break,
@@ -71,7 +71,7 @@ pub struct BrokerState {
     /// Whether committed offsets may be replaced by an open transaction.
     pub has_unstable_offsets: AtomicBool,
     pub offset_fetches: Mutex<Vec<v1::GroupOffsetsRequest>>,
-    /// Fetches are answered when `released` is cancelled.
+    /// Fetches get their response when `released` is cancelled.
     pub holds_fetches: Mutex<bool>,
     pub not_leader_of: Mutex<HashMap<u64, v1::Leader>>,
     pub finished: Mutex<usize>,
@@ -146,7 +146,7 @@ impl FakeBroker {
         all.insert(raft_group_id, records);
     }
 
-    /// Answers NOT_LEADER for this Raft group from now on, except to produce requests.
+    /// Returns NOT_LEADER for this Raft group from now on, except to produce requests.
     pub fn set_not_leader(&self, raft_group_id: u64, hint: v1::Leader) {
         let mut all = self.state.not_leader_of.lock();
         all.insert(raft_group_id, hint);

@@ -1,4 +1,4 @@
-//! A fake broker's `Data` service: answers produce requests according to its mode, and
+//! A fake broker's `Data` service: responds to produce requests according to its mode, and
 //! fetches from the records it was given.
 
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use tonic::{Request, Response};
 use super::BrokerService;
 use crate::testing::fakes::RpcResult;
 
-/// What the fake coordinator was asked, and what it answers.
+/// What the fake coordinator was asked, and what it returns.
 #[derive(Default)]
 pub struct Coordinator {
     /// Errors of the next requests, apart from those that only need the time.

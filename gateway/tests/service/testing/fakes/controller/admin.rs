@@ -1,5 +1,5 @@
 //! A fake controller's `Admin` service. It creates, deletes and configures topics in its
-//! image. All other answers depend only on the request.
+//! image. All other responses depend only on the request.
 
 use std::sync::Arc;
 

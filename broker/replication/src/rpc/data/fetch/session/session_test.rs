@@ -47,7 +47,7 @@ impl Fixture {
         due.iter().map(|ask| ask.raft_group_id).collect()
     }
 
-    /// Answers a fetch, and returns the groups that were read and those that the response names.
+    /// Responds to a fetch, and returns the groups that were read and those that the response names.
     fn respond(
         &self,
         session: &mut ActiveFetchSession,

@@ -1,5 +1,5 @@
-//! Shares the machine between tests: they run in parallel, but a test that measures runs alone. The turns are locks on
-//! files, because each test may have a process of its own.
+//! Shares the machine between tests: they run in parallel, but a test that measures runs alone. The permits are locks
+//! on files, because each test may have a process of its own.
 
 use std::fs::File;
 use std::io;

@@ -42,7 +42,7 @@ pub struct Entry {
     pub topic_partition: TopicPartition,
     pub value: WrittenValue,
     pub transaction: Option<u64>,
-    pub fate: WriteOutcome,
+    pub outcome: WriteOutcome,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +87,7 @@ impl SentRecords {
     /// From now on, these entries may be missing. An aborted value must still never be read.
     pub fn give_up(&mut self, entries: Range<usize>) {
         for entry in &mut self.entries[entries] {
-            entry.fate = match entry.fate {
+            entry.outcome = match entry.outcome {
                 WriteOutcome::Acked(offset) => WriteOutcome::GivenUp(offset),
                 WriteOutcome::Unknown => WriteOutcome::GivenUp(None),
                 other => other,
@@ -114,7 +114,7 @@ impl SentRecords {
             self.topics.iter().any(is_compacted) && later.iter().any(|it| it.value == next)
         };
         let is_due = |it: &&Entry| {
-            matches!(it.fate, WriteOutcome::Acked(_)) && !is_there(it) && !is_replaced(it)
+            matches!(it.outcome, WriteOutcome::Acked(_)) && !is_there(it) && !is_replaced(it)
         };
         let tail = later.iter().filter(is_due).cloned().collect();
         // All of a transaction stays if a part is there, so that the judge finds it torn.
@@ -135,7 +135,7 @@ impl SentRecords {
         for entry in &self.entries {
             let mut log = logs.get(&entry.topic_partition).into_iter().flatten();
             if let WriteOutcome::Acked(Some(acked)) | WriteOutcome::GivenUp(Some(acked)) =
-                entry.fate
+                entry.outcome
                 && let Some((offset, _)) =
                     log.find(|(offset, value)| *value == entry.value && *offset != acked)
             {
@@ -165,7 +165,7 @@ impl SentRecords {
         // Any part of a transaction that was given up may remain, which the judge would call torn.
         let mut unjudged = BTreeSet::new();
         for entry in &self.entries {
-            if matches!(entry.fate, WriteOutcome::GivenUp(_)) && entry.transaction.is_some() {
+            if matches!(entry.outcome, WriteOutcome::GivenUp(_)) && entry.transaction.is_some() {
                 unjudged.insert((&entry.topic_partition, entry.value));
             } else {
                 events.extend(entry.events(numbers[&entry.topic_partition]));
@@ -205,7 +205,7 @@ impl Entry {
                 value,
                 transaction,
             },
-            match self.fate {
+            match self.outcome {
                 WriteOutcome::Acked(offset) => Event::Ok {
                     partition,
                     value,
@@ -223,7 +223,7 @@ impl Entry {
                 },
             },
         ];
-        let commits = self.fate != WriteOutcome::Aborted;
+        let commits = self.outcome != WriteOutcome::Aborted;
         events.extend(transaction.map(|transaction| Event::Ending {
             transaction,
             commits,
@@ -259,7 +259,7 @@ mod tests {
     }
 
     /// The values `1:0` and so on, each acknowledged at the offset of its sequence.
-    fn book(keeps: RetentionRule, count: u32, copied: usize) -> SentRecords {
+    fn sent_records(keeps: RetentionRule, count: u32, copied: usize) -> SentRecords {
         let entry = |sequence| Entry {
             topic_partition: topic_partition(),
             value: WrittenValue {
@@ -267,7 +267,7 @@ mod tests {
                 sequence,
             },
             transaction: (keeps == RetentionRule::Committed).then_some(u64::from(sequence / 2)),
-            fate: WriteOutcome::Acked(Some(sequence.into())),
+            outcome: WriteOutcome::Acked(Some(sequence.into())),
         };
         SentRecords {
             topics: vec![Topic {
@@ -296,51 +296,60 @@ mod tests {
         .into()
     }
 
-    fn kind(book: &SentRecords, values: &str) -> Option<Kind> {
-        book.judge(&logs(values)).err().map(|finding| finding.kind)
+    fn kind(sent_records: &SentRecords, values: &str) -> Option<Kind> {
+        sent_records
+            .judge(&logs(values))
+            .err()
+            .map(|finding| finding.kind)
     }
 
     #[test]
     fn deleted_moved_foreign_and_aborted_values_are_found() {
-        let mut book = book(RetentionRule::All, 2, 0);
-        assert_eq!(kind(&book, "1:0 1:1"), None);
-        assert_eq!(kind(&book, "- 1:1"), Some(Kind::Lost));
-        assert_eq!(kind(&book, "- - 1:0 1:1"), Some(Kind::InconsistentOffset));
-        assert_eq!(kind(&book, "1:0 1:1 2:0"), Some(Kind::Phantom));
-        book.entries[1].fate = WriteOutcome::Aborted;
-        assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::FailedRead));
+        let mut sent_records = sent_records(RetentionRule::All, 2, 0);
+        assert_eq!(kind(&sent_records, "1:0 1:1"), None);
+        assert_eq!(kind(&sent_records, "- 1:1"), Some(Kind::Lost));
+        assert_eq!(
+            kind(&sent_records, "- - 1:0 1:1"),
+            Some(Kind::InconsistentOffset)
+        );
+        assert_eq!(kind(&sent_records, "1:0 1:1 2:0"), Some(Kind::Phantom));
+        sent_records.entries[1].outcome = WriteOutcome::Aborted;
+        assert_eq!(kind(&sent_records, "1:0 1:1"), Some(Kind::FailedRead));
     }
 
     #[test]
     fn values_that_were_given_up_may_be_gone_but_may_not_move_or_replace_later_ones() {
-        let mut book = book(RetentionRule::All, 3, 0);
-        book.give_up(1..3);
+        let mut sent_records = sent_records(RetentionRule::All, 3, 0);
+        sent_records.give_up(1..3);
         for kept in ["1:0", "1:0 1:1", "1:0 1:1 1:2"] {
-            assert_eq!(kind(&book, kept), None);
+            assert_eq!(kind(&sent_records, kept), None);
         }
-        assert_eq!(kind(&book, "- 1:1 1:2"), Some(Kind::Lost));
-        assert_eq!(kind(&book, "1:0 1:2"), Some(Kind::InconsistentOffset));
-        book.entries.push(Entry {
+        assert_eq!(kind(&sent_records, "- 1:1 1:2"), Some(Kind::Lost));
+        assert_eq!(
+            kind(&sent_records, "1:0 1:2"),
+            Some(Kind::InconsistentOffset)
+        );
+        sent_records.entries.push(Entry {
             topic_partition: topic_partition(),
             value: value_of("2:0"),
             transaction: None,
-            fate: WriteOutcome::Acked(Some(1)),
+            outcome: WriteOutcome::Acked(Some(1)),
         });
-        assert_eq!(kind(&book, "1:0 2:0"), None);
-        assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::Lost));
+        assert_eq!(kind(&sent_records, "1:0 2:0"), None);
+        assert_eq!(kind(&sent_records, "1:0 1:1"), Some(Kind::Lost));
         // The bucket has brought them back, and the next value follows them.
-        book.entries[3].fate = WriteOutcome::Acked(Some(3));
-        assert_eq!(kind(&book, "1:0 1:1 1:2 2:0"), None);
-        assert_eq!(kind(&book, "1:0 - 1:2 2:0"), Some(Kind::Skipped));
+        sent_records.entries[3].outcome = WriteOutcome::Acked(Some(3));
+        assert_eq!(kind(&sent_records, "1:0 1:1 1:2 2:0"), None);
+        assert_eq!(kind(&sent_records, "1:0 - 1:2 2:0"), Some(Kind::Skipped));
     }
 
     #[test]
     fn a_failover_may_lose_only_what_was_not_called_copied() {
-        let mut three_copied = book(RetentionRule::All, 4, 3);
+        let mut three_copied = sent_records(RetentionRule::All, 4, 3);
         three_copied.fail_over(&logs("1:0 1:1"));
         assert_eq!(kind(&three_copied, "1:0 1:1"), Some(Kind::Lost));
 
-        let mut one_copied = book(RetentionRule::All, 4, 1);
+        let mut one_copied = sent_records(RetentionRule::All, 4, 1);
         let tail = one_copied.fail_over(&logs("1:0 1:1"));
         assert_eq!(kind(&one_copied, "1:0 1:1"), None);
         assert_eq!(kind(&one_copied, "1:0 1:1 1:2"), Some(Kind::Phantom));
@@ -350,14 +359,14 @@ mod tests {
 
     #[test]
     fn a_failover_tears_no_transaction_of_one_partition() {
-        let mut book = book(RetentionRule::Committed, 4, 2);
-        book.fail_over(&logs("1:0 1:1 1:2"));
-        assert_eq!(kind(&book, "1:0 1:1 1:2"), Some(Kind::Lost));
+        let mut sent_records = sent_records(RetentionRule::Committed, 4, 2);
+        sent_records.fail_over(&logs("1:0 1:1 1:2"));
+        assert_eq!(kind(&sent_records, "1:0 1:1 1:2"), Some(Kind::Lost));
     }
 
     #[test]
     fn of_a_compacted_tail_only_the_last_value_of_each_key_must_be_saved() {
-        let tail = book(RetentionRule::LastOfKey, KEYS + 2, 0).fail_over(&Logs::new());
+        let tail = sent_records(RetentionRule::LastOfKey, KEYS + 2, 0).fail_over(&Logs::new());
         assert!(tail.iter().map(|it| it.value.sequence).eq(2..KEYS + 2));
     }
 }
