@@ -10,7 +10,7 @@ const COMMAND_AND_OUTPUT = /```sh\nchronik (.+)\n```\n\n```text\n(.+)\n```/;
 export async function guideStep() {
   await step("follow the guide's example", async () => {
     const guide = readFileSync("../docs/console.md", "utf8");
-    await visit("");
+    await visit("topics");
     for (const [, opener = "", value = "", label = "", submitter = ""] of guide.matchAll(DIALOG_STEP)) {
       await button(opener).click();
       await submit(submitter, { [label]: value });

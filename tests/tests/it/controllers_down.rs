@@ -375,19 +375,13 @@ fn a_leading_controller_killed_while_it_writes_agrees_with_the_others_after_its_
 #[test]
 fn a_command_for_records_names_the_missing_leader_of_the_controllers_as_a_cause() {
     let mut cluster = Cluster::start("records-without-leader");
-    cluster.rest().create_topic("orders", 1, 3, json!({}));
-    cluster.wait_until_spread();
-    cluster.kill_9("controller-2");
-    cluster.kill_9("controller-3");
-    let operator = Operator::at(&cluster.rest_addresses()[..1], DEADLINE);
-    // Controller 1 may still lead for a moment.
-    let failure = wait_for("the command to fail", DEADLINE, || {
-        let done = operator.run("topic consume orders");
-        holds(!done.success, done.stdout).map(|()| done.stderr)
-    });
-    assert!(
-        failure.contains("the controllers have no leader"),
-        "{failure}"
-    );
+    let leader = cluster.rest().controller_leader(DEADLINE);
+    let survivor = leader % 3 + 1;
+    for id in [survivor % 3 + 1, leader] {
+        cluster.kill_9(&format!("controller-{id}"));
+    }
+    let address = cluster.rest_addresses()[survivor as usize - 1].clone();
+    Operator::at(&[address], DEADLINE)
+        .assert_fails("topic consume orders", "the controllers have no leader");
     cluster.stop();
 }
