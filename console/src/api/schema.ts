@@ -976,65 +976,64 @@ export interface components {
     };
     Routes: {
       "DELETE /v1/brokers/{broker_id}/drain": {
-        response: components["schemas"]["Drain"];
         path: {
           broker_id: number;
         };
+        response: components["schemas"]["Drain"];
       };
       "DELETE /v1/group-roles/{name}": {
-        response: null;
         path: {
           name: string;
         };
+        response: null;
       };
       "DELETE /v1/groups/{group_id}": {
-        response: null;
         path: {
           group_id: string;
         };
         query?: {
           id?: string;
         };
+        response: null;
       };
       "DELETE /v1/mirrors/{name}": {
-        response: null;
         path: {
           name: string;
         };
+        response: null;
       };
       "DELETE /v1/reassignments": {
-        response: components["schemas"]["PartitionResults"];
         query?: {
           partition?: number;
           topic?: string;
         };
+        response: components["schemas"]["PartitionResults"];
       };
       "DELETE /v1/session": {
         response: null;
       };
       "DELETE /v1/topics/{name}": {
-        response: null;
         path: {
           name: string;
         };
         query?: {
           topic_id?: string;
         };
+        response: null;
       };
       "DELETE /v1/users/{name}": {
-        response: null;
         path: {
           name: string;
         };
+        response: null;
       };
       "DELETE /v1/users/{name}/sessions": {
-        response: null;
         path: {
           name: string;
         };
+        response: null;
       };
       "GET /v1/acls": {
-        response: components["schemas"]["Acls"];
         query?: {
           page_size?: number;
           page_token?: string;
@@ -1042,9 +1041,9 @@ export interface components {
           resource_name?: string;
           resource_type?: string;
         };
+        response: components["schemas"]["Acls"];
       };
       "GET /v1/acls/explain": {
-        response: components["schemas"]["AclExplanation"];
         query: {
           groups?: string;
           host?: string;
@@ -1054,34 +1053,35 @@ export interface components {
           resource_type: string;
           source?: string;
         };
+        response: components["schemas"]["AclExplanation"];
       };
       "GET /v1/balancer": {
         response: components["schemas"]["Balancer"];
       };
       "GET /v1/brokers": {
-        response: components["schemas"]["Brokers"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Brokers"];
       };
       "GET /v1/brokers/{broker_id}": {
-        response: components["schemas"]["Broker"];
         path: {
           broker_id: number;
         };
+        response: components["schemas"]["Broker"];
       };
       "GET /v1/brokers/{broker_id}/drain": {
-        response: components["schemas"]["Drain"];
         path: {
           broker_id: number;
         };
+        response: components["schemas"]["Drain"];
       };
       "GET /v1/brokers/{broker_id}/may-stop": {
-        response: components["schemas"]["MayStop"];
         path: {
           broker_id: number;
         };
+        response: components["schemas"]["MayStop"];
       };
       "GET /v1/cluster": {
         response: components["schemas"]["Cluster"];
@@ -1096,14 +1096,13 @@ export interface components {
         response: components["schemas"]["ClusterSettings"];
       };
       "GET /v1/controllers": {
-        response: components["schemas"]["Controllers"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Controllers"];
       };
       "GET /v1/events": {
-        response: components["schemas"]["Events"];
         query?: {
           after_revision?: Int;
           category?: string;
@@ -1114,23 +1113,23 @@ export interface components {
           since_ms?: Int;
           subject?: string;
         };
+        response: components["schemas"]["Events"];
       };
       "GET /v1/gateways": {
-        response: components["schemas"]["Gateways"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Gateways"];
       };
       "GET /v1/group-roles": {
-        response: components["schemas"]["GroupRoles"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["GroupRoles"];
       };
       "GET /v1/groups": {
-        response: components["schemas"]["Groups"];
         query?: {
           fresh?: boolean;
           group_type?: string;
@@ -1142,45 +1141,45 @@ export interface components {
           state?: string;
           topic?: string;
         };
+        response: components["schemas"]["Groups"];
       };
       "GET /v1/groups/{group_id}": {
-        response: components["schemas"]["GroupDetails"];
         path: {
           group_id: string;
         };
         query?: {
           id?: string;
         };
+        response: components["schemas"]["GroupDetails"];
       };
       "GET /v1/groups/{group_id}/configs": {
-        response: components["schemas"]["GroupConfigList"];
         path: {
           group_id: string;
         };
         query?: {
           id?: string;
         };
+        response: components["schemas"]["GroupConfigList"];
       };
       "GET /v1/hanging-transactions": {
-        response: components["schemas"]["HangingTransactions"];
         query?: {
           idle_ms_min?: Int;
           page_size?: number;
           page_token?: string;
           topic?: string;
         };
+        response: components["schemas"]["HangingTransactions"];
       };
       "GET /v1/mirrors": {
         response: components["schemas"]["Mirrors"];
       };
       "GET /v1/mirrors/{name}": {
-        response: components["schemas"]["Mirror"];
         path: {
           name: string;
         };
+        response: components["schemas"]["Mirror"];
       };
       "GET /v1/mirrors/{name}/topics": {
-        response: components["schemas"]["MirrorTopics"];
         path: {
           name: string;
         };
@@ -1189,9 +1188,9 @@ export interface components {
           page_token?: string;
           topic?: string;
         };
+        response: components["schemas"]["MirrorTopics"];
       };
       "GET /v1/partitions": {
-        response: components["schemas"]["Partitions"];
         query?: {
           broker?: number;
           internal?: boolean;
@@ -1200,23 +1199,24 @@ export interface components {
           state?: components["schemas"]["PartitionState"];
           topic?: string;
         };
+        response: components["schemas"]["Partitions"];
       };
       "GET /v1/quotas": {
-        response: components["schemas"]["Quotas"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Quotas"];
       };
       "GET /v1/readable-topics": {
         response: components["schemas"]["ReadableTopics"];
       };
       "GET /v1/reassignments": {
-        response: components["schemas"]["Reassignments"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Reassignments"];
       };
       "GET /v1/recovery/topics": {
         response: components["schemas"]["ForgottenTopics"];
@@ -1228,16 +1228,15 @@ export interface components {
         response: components["schemas"]["Stats"];
       };
       "GET /v1/stats/history": {
-        response: components["schemas"]["History"];
         query?: {
           after_ms?: Int;
           broker?: number;
           group?: string;
           topic?: string;
         };
+        response: components["schemas"]["History"];
       };
       "GET /v1/stats/topics": {
-        response: components["schemas"]["TopicStatsList"];
         query?: {
           fresh?: boolean;
           holds_schemas?: boolean;
@@ -1249,28 +1248,28 @@ export interface components {
           sort?: "name" | "partitions" | "size" | "records-in" | "bytes-in" | "bytes-out" | "lag";
           topic?: string;
         };
+        response: components["schemas"]["TopicStatsList"];
       };
       "GET /v1/tier": {
-        response: components["schemas"]["TierStatus"];
         query?: {
           topic?: string;
         };
+        response: components["schemas"]["TierStatus"];
       };
       "GET /v1/topics": {
-        response: components["schemas"]["Topics"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Topics"];
       };
       "GET /v1/topics/{name}/configs": {
-        response: components["schemas"]["TopicConfigList"];
         path: {
           name: string;
         };
+        response: components["schemas"]["TopicConfigList"];
       };
       "GET /v1/topics/{name}/offsets": {
-        response: components["schemas"]["TopicOffsets"];
         path: {
           name: string;
         };
@@ -1278,9 +1277,9 @@ export interface components {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["TopicOffsets"];
       };
       "GET /v1/topics/{name}/records/{partition}/{offset}": {
-        response: null;
         path: {
           name: string;
           offset: Int;
@@ -1311,18 +1310,18 @@ export interface components {
           part?: "value" | "key" | "header";
           read_uncommitted?: boolean;
         };
+        response: null;
       };
       "GET /v1/topics/{name}/records/dead-letters": {
-        response: components["schemas"]["WaitingLetters"];
         path: {
           name: string;
         };
         query?: {
           group?: string;
         };
+        response: components["schemas"]["WaitingLetters"];
       };
       "GET /v1/topics/{name}/schemas": {
-        response: components["schemas"]["TopicSchemas"];
         path: {
           name: string;
         };
@@ -1330,9 +1329,9 @@ export interface components {
           key_version?: number;
           value_version?: number;
         };
+        response: components["schemas"]["TopicSchemas"];
       };
       "GET /v1/topics/{name}/schemas/sample": {
-        response: components["schemas"]["SchemaSample"];
         path: {
           name: string;
         };
@@ -1341,9 +1340,9 @@ export interface components {
           message?: string;
           part?: "key" | "value";
         };
+        response: components["schemas"]["SchemaSample"];
       };
       "GET /v1/transactions": {
-        response: components["schemas"]["Transactions"];
         query?: {
           open_ms_min?: Int;
           page_size?: number;
@@ -1352,36 +1351,36 @@ export interface components {
           sort?: string;
           state?: string;
         };
+        response: components["schemas"]["Transactions"];
       };
       "GET /v1/transactions/{transactional_id}": {
-        response: components["schemas"]["Transaction"];
         path: {
           transactional_id: string;
         };
         query?: {
           id?: string;
         };
+        response: components["schemas"]["Transaction"];
       };
       "GET /v1/users": {
-        response: components["schemas"]["Users"];
         query?: {
           page_size?: number;
           page_token?: string;
         };
+        response: components["schemas"]["Users"];
       };
       "GET /v1/whoami": {
         response: components["schemas"]["Identity"];
       };
       "PATCH /v1/balancer": {
-        response: components["schemas"]["Balancer"];
         body: components["schemas"]["BalancerChange"];
+        response: components["schemas"]["Balancer"];
       };
       "PATCH /v1/cluster/settings": {
-        response: components["schemas"]["ClusterSettings"];
         body: components["schemas"]["ClusterSettingsChange"];
+        response: components["schemas"]["ClusterSettings"];
       };
       "PATCH /v1/groups/{group_id}/configs": {
-        response: components["schemas"]["GroupConfigList"];
         body: components["schemas"]["ConfigChanges"];
         path: {
           group_id: string;
@@ -1389,49 +1388,49 @@ export interface components {
         query?: {
           id?: string;
         };
+        response: components["schemas"]["GroupConfigList"];
       };
       "PATCH /v1/mirrors/{name}": {
-        response: components["schemas"]["Mirror"];
         body: components["schemas"]["MirrorChange"];
         path: {
           name: string;
         };
+        response: components["schemas"]["Mirror"];
       };
       "PATCH /v1/quotas": {
-        response: components["schemas"]["AlteredQuota"];
         body: components["schemas"]["QuotaChange"];
+        response: components["schemas"]["AlteredQuota"];
       };
       "PATCH /v1/topics/{name}/configs": {
-        response: components["schemas"]["Topic"];
         body: components["schemas"]["ConfigChanges"];
         path: {
           name: string;
         };
+        response: components["schemas"]["Topic"];
       };
       "PATCH /v1/users/{name}": {
-        response: components["schemas"]["User"];
         body: components["schemas"]["UserChange"];
         path: {
           name: string;
         };
+        response: components["schemas"]["User"];
       };
       "POST /v1/acls": {
-        response: components["schemas"]["Acls"];
         body: components["schemas"]["AclChanges"];
+        response: components["schemas"]["Acls"];
       };
       "POST /v1/acls/delete": {
-        response: components["schemas"]["Acls"];
         body: components["schemas"]["AclChanges"];
+        response: components["schemas"]["Acls"];
       };
       "POST /v1/brokers/{broker_id}/drain": {
-        response: components["schemas"]["Drain"];
         body: components["schemas"]["NewDrain"];
         path: {
           broker_id: number;
         };
+        response: components["schemas"]["Drain"];
       };
       "POST /v1/groups/{group_id}/offsets/delete": {
-        response: components["schemas"]["DeletedOffsets"];
         body: components["schemas"]["OffsetDeletion"];
         path: {
           group_id: string;
@@ -1439,9 +1438,9 @@ export interface components {
         query?: {
           id?: string;
         };
+        response: components["schemas"]["DeletedOffsets"];
       };
       "POST /v1/groups/{group_id}/reset": {
-        response: components["schemas"]["OffsetReset"];
         body: components["schemas"]["NewOffsetReset"];
         path: {
           group_id: string;
@@ -1449,102 +1448,102 @@ export interface components {
         query?: {
           id?: string;
         };
+        response: components["schemas"]["OffsetReset"];
       };
       "POST /v1/hanging-transactions/abort": {
-        response: components["schemas"]["HangingTransaction"];
         body: components["schemas"]["NewHangingAbort"];
+        response: components["schemas"]["HangingTransaction"];
       };
       "POST /v1/leader-elections": {
-        response: components["schemas"]["PartitionResults"];
         body: components["schemas"]["NewElections"];
+        response: components["schemas"]["PartitionResults"];
       };
       "POST /v1/mirror-checks": {
-        response: components["schemas"]["MirrorCheck"];
         body: components["schemas"]["NewMirrorCheck"];
+        response: components["schemas"]["MirrorCheck"];
       };
       "POST /v1/mirrors": {
-        response: components["schemas"]["Mirror"];
         body: components["schemas"]["NewMirror"];
+        response: components["schemas"]["Mirror"];
       };
       "POST /v1/mirrors/{name}/failover": {
-        response: components["schemas"]["MirrorSwitch"];
         body: components["schemas"]["NewMirrorSwitch"];
         path: {
           name: string;
         };
+        response: components["schemas"]["MirrorSwitch"];
       };
       "POST /v1/mirrors/{name}/promote": {
-        response: components["schemas"]["MirrorSwitch"];
         body: components["schemas"]["NewMirrorSwitch"];
         path: {
           name: string;
         };
+        response: components["schemas"]["MirrorSwitch"];
       };
       "POST /v1/reassignments": {
-        response: components["schemas"]["PartitionResults"];
         body: components["schemas"]["NewReassignments"];
+        response: components["schemas"]["PartitionResults"];
       };
       "POST /v1/rebalance": {
-        response: components["schemas"]["Rebalance"];
         body: components["schemas"]["NewRebalance"];
+        response: components["schemas"]["Rebalance"];
       };
       "POST /v1/recovery/topics": {
-        response: components["schemas"]["ForgottenTopics"];
         body: components["schemas"]["NewTopicRecoveries"];
+        response: components["schemas"]["ForgottenTopics"];
       };
       "POST /v1/session": {
-        response: components["schemas"]["Identity"];
         body: components["schemas"]["NewSession"];
+        response: components["schemas"]["Identity"];
       };
       "POST /v1/sso/finish": {
-        response: components["schemas"]["Identity"];
         body: components["schemas"]["SignOnCode"];
+        response: components["schemas"]["Identity"];
       };
       "POST /v1/sso/start": {
-        response: components["schemas"]["SignOnRedirect"];
         body: components["schemas"]["NewSignOn"];
+        response: components["schemas"]["SignOnRedirect"];
       };
       "POST /v1/topics": {
-        response: components["schemas"]["Topic"];
         body: components["schemas"]["NewTopic"];
+        response: components["schemas"]["Topic"];
       };
       "POST /v1/topics/{name}/partitions": {
-        response: components["schemas"]["Topic"];
         body: components["schemas"]["NewPartitions"];
         path: {
           name: string;
         };
+        response: components["schemas"]["Topic"];
       };
       "POST /v1/topics/{name}/records": {
-        response: components["schemas"]["ProducedRecords"];
         body: components["schemas"]["NewRecords"];
         path: {
           name: string;
         };
+        response: components["schemas"]["ProducedRecords"];
       };
       "POST /v1/topics/{name}/records/dead-letters": {
-        response: components["schemas"]["ResentLetters"];
         body: components["schemas"]["NewResend"];
         path: {
           name: string;
         };
+        response: components["schemas"]["ResentLetters"];
       };
       "POST /v1/topics/{name}/records/delete": {
-        response: components["schemas"]["DeletedRecords"];
         body: components["schemas"]["RecordDeletion"];
         path: {
           name: string;
         };
+        response: components["schemas"]["DeletedRecords"];
       };
       "POST /v1/topics/{name}/records/search": {
-        response: components["schemas"]["FoundRecords"];
         body: components["schemas"]["RecordSearch"];
         path: {
           name: string;
         };
+        response: components["schemas"]["FoundRecords"];
       };
       "POST /v1/transactions/{transactional_id}/abort": {
-        response: components["schemas"]["Transaction"];
         body: components["schemas"]["NewAbort"];
         path: {
           transactional_id: string;
@@ -1552,17 +1551,18 @@ export interface components {
         query?: {
           id?: string;
         };
+        response: components["schemas"]["Transaction"];
       };
       "POST /v1/users": {
-        response: components["schemas"]["User"];
         body: components["schemas"]["NewUser"];
+        response: components["schemas"]["User"];
       };
       "PUT /v1/group-roles/{name}": {
-        response: components["schemas"]["GroupRole"];
         body: components["schemas"]["NewGroupRole"];
         path: {
           name: string;
         };
+        response: components["schemas"]["GroupRole"];
       };
     };
     SchemaChoice: {
