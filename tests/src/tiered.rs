@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::cluster::{BROKERS, Cluster, Options};
 use crate::kafka_tools::KafkaTools;
 use crate::kcat::Kcat;
+use crate::log_files;
 use crate::numbered::{read, write};
 use crate::operator::Operator;
 use crate::s3::relay::Relay;
@@ -169,6 +170,30 @@ impl TieredCluster {
             &format!("records below {end} to be only in the bucket"),
             is_there,
         );
+    }
+
+    /// Waits until each replica has received all records of the only topic, and has deleted them again. The files alone
+    /// do not show that, because a replica may have its records only in the WAL.
+    pub fn wait_for_empty_disks(&self, topic: &str) {
+        wait_for("all replicas to delete their records", DEADLINE, || {
+            let offsets = self
+                .cluster
+                .rest()
+                .get(&format!("/v1/topics/{topic}/offsets"))?;
+            let replicas = offsets["partitions"][0]["replicas"].as_array();
+            let is_empty = |replica: &Value| replica["lag"] == 0 && replica["size_bytes"] == 0;
+            let empty_count = replicas
+                .into_iter()
+                .flatten()
+                .filter(|replica| is_empty(replica))
+                .count();
+            holds(empty_count == BROKERS.len(), &offsets)?;
+            let file_bytes = BROKERS.map(|broker| log_files::size(&self.cluster, broker));
+            holds(
+                file_bytes == [0; 3],
+                format!("the files have {file_bytes:?} bytes"),
+            )
+        });
     }
 
     /// Writes the records from `first` to `end`, and waits until only the bucket has them.

@@ -11,7 +11,7 @@ fn with_a_part_on_the_disks(name: &str, end: u64) -> TieredCluster {
     let tiered = TieredCluster::start(name, &[AT_ONCE]);
     tiered.create(TOPIC, json!({"segment.ms": "100"}));
     tiered.fill(TOPIC, 0, 50);
-    wait_for_empty_disks(&tiered);
+    tiered.wait_for_empty_disks(TOPIC);
     tiered.alter(TOPIC, "--set local.retention.ms=-2");
     for first in (50..end).step_by(25) {
         write(&tiered.cluster, TOPIC, first, 25);
@@ -26,15 +26,6 @@ fn lose_segment(tiered: &TieredCluster, first: u64) -> String {
     let lost = keys.find(|key| key.contains(&name)).expect("a segment");
     tiered.s3.delete(&lost);
     lost
-}
-
-pub fn wait_for_empty_disks(tiered: &TieredCluster) {
-    for broker in BROKERS {
-        wait_for(&format!("{broker} to delete"), DEADLINE, || {
-            let bytes = chronik_tests::log_files::size(&tiered.cluster, broker);
-            holds(bytes == 0, format!("{bytes} bytes"))
-        });
-    }
 }
 
 fn wait_until_all_keep_their_records(tiered: &TieredCluster) {
@@ -60,7 +51,7 @@ fn the_disks_keep_the_records_of_a_partition_that_the_bucket_has_lost() {
     assert!(!tiered.operator().run("cluster health").success);
 
     delete_records(&tiered, TOPIC, 50);
-    wait_for_empty_disks(&tiered);
+    tiered.wait_for_empty_disks(TOPIC);
     assert_eq!(read(&tiered.cluster, TOPIC), Vec::from_iter(50..100));
     tiered.operator().chronik("tier check");
     tiered.stop();
@@ -80,7 +71,7 @@ fn a_segment_that_is_lost_under_an_intact_manifest_is_uploaded_again() {
     assert_eq!(state["local_start_offset"], 75);
 
     tiered.relay.heal();
-    wait_for_empty_disks(&tiered);
+    tiered.wait_for_empty_disks(TOPIC);
     tiered.assert_whole(TOPIC, 125);
     let after = tiered.segments(TOPIC);
     let replaced = Vec::from_iter(before.iter().filter(|key| !after.contains(key)));
@@ -124,7 +115,7 @@ fn health_names_a_follower_that_has_the_last_copy() {
     assert!(!tiered.operator().run("cluster health").success);
 
     rest.make_leader(TOPIC, 1, DEADLINE).unwrap();
-    wait_for_empty_disks(&tiered);
+    tiered.wait_for_empty_disks(TOPIC);
     tiered.assert_whole(TOPIC, 100);
     tiered.stop();
 }

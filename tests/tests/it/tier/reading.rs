@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chronik_tests::kafka_tools::KafkaTools;
-use chronik_tests::log_files;
 use chronik_tests::records::{Records, offsets};
 use chronik_tests::tools::{kafka_tool, kcat, run_franz_go, run_ok, words};
 
@@ -64,12 +63,7 @@ fn sealed_segments_leave_the_disks_and_are_read_from_the_bucket() {
     // The topic is quiet now.
     tiered.alter("old", "--set segment.ms=100");
     tiered.wait_until_only_in_bucket("old", RECORDS);
-    for broker in BROKERS {
-        wait_for(&format!("{broker} to delete"), DEADLINE, || {
-            let bytes = log_files::size(&tiered.cluster, broker);
-            holds(bytes == 0, format!("{bytes} bytes"))
-        });
-    }
+    tiered.wait_for_empty_disks("old");
     kafka_reads_the_objects(&tiered);
     the_topic_is_listed_with_its_mark_and_its_whole_size(&tiered.operator());
     tiered.restart_brokers(&[]);

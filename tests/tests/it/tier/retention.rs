@@ -87,7 +87,7 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
     operator.chronik("topic alter-config kept --delete retention.ms --delete retention.bytes");
     tiered.fill("kept", 400, 500);
     // Records that a follower still has would stay.
-    super::losses::wait_for_empty_disks(&tiered);
+    tiered.wait_for_empty_disks("kept");
     let off = "topic alter-config kept --set remote.storage.enable=false";
     operator.assert_fails(off, "remote.log.delete.on.disable=true");
     operator.assert_fails(off, "disks lack offsets 400 to 499 of partition 0");
