@@ -1,5 +1,5 @@
 //! Simulated time and randomness. All code in this binary gets both from two functions of the C library, which are
-//! replaced here: a simulating thread gets simulated responses, every other thread the real ones. So map orders,
+//! replaced here: a simulating thread gets simulated values, every other thread the real ones. So map orders,
 //! `rand::rng()`, new UUIDs, tokio's timers and its `select!` depend on the seed alone.
 //!
 //! Invariant: on a simulating thread, only `set_time` moves the clock.

@@ -109,7 +109,7 @@ async fn a_new_topic_is_shown_with_its_leaders() {
     })
     .await;
     client.send(&all_topics(), 1).await;
-    // By then the gateway has responded to all that it can at once.
+    // By then the gateway has sent every response that need not wait.
     other.call(&describe, 1).await;
     change(1, Some(2));
     let (_, metadata) = client.receive::<k::MetadataRequest>(1).await;
@@ -205,7 +205,7 @@ async fn a_gateway_that_knows_no_brokers_yet_waits_for_them() {
     let address = gateway.kafka_addresses[0];
     let mut client = KafkaClient::connect(address).await;
     client.send(&all_topics(), 1).await;
-    // By then the gateway has responded to all that it can at once.
+    // By then the gateway has sent every response that need not wait.
     let mut other = KafkaClient::connect(address).await;
     other.call(&k::ApiVersionsRequest::default(), 0).await;
     controller.change_image(|image| image.brokers = brokers);

@@ -465,7 +465,7 @@ mod tests {
     use super::*;
     use crate::checker::mistakes::ALL_MISTAKES;
 
-    const EXTENT: RunSize = RunSize {
+    const RUN_SIZE: RunSize = RunSize {
         controllers: 3,
         brokers: 4,
         gateways: 2,
@@ -475,9 +475,9 @@ mod tests {
     #[test]
     fn a_seed_gives_the_same_schedule_every_time_and_another_seed_another() {
         let length = Duration::from_secs(600);
-        let once = plan(7, length, EXTENT, ALL_FAMILIES);
-        assert_eq!(once, plan(7, length, EXTENT, ALL_FAMILIES));
-        assert_ne!(once, plan(8, length, EXTENT, ALL_FAMILIES));
+        let once = plan(7, length, RUN_SIZE, ALL_FAMILIES);
+        assert_eq!(once, plan(7, length, RUN_SIZE, ALL_FAMILIES));
+        assert_ne!(once, plan(8, length, RUN_SIZE, ALL_FAMILIES));
         assert!(once.len() > 60, "{}", once.len());
         assert!(
             once.iter()
@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn every_kind_is_named_and_chosen() {
         let length = Duration::from_secs(180);
-        let steps = (0..20).flat_map(|seed| plan(seed, length, EXTENT, ALL_FAMILIES));
+        let steps = (0..20).flat_map(|seed| plan(seed, length, RUN_SIZE, ALL_FAMILIES));
         let chosen: BTreeSet<String> = steps.map(|step| step.fault.kind()).collect();
         assert_eq!(chosen, ALL_KINDS.map(str::to_owned).into());
     }
@@ -501,7 +501,7 @@ mod tests {
     fn five_minutes_have_every_mistake_once() {
         let length = Duration::from_secs(300);
         for seed in 0..20 {
-            let mut steps = plan(seed, length, EXTENT, ALL_FAMILIES);
+            let mut steps = plan(seed, length, RUN_SIZE, ALL_FAMILIES);
             add_mistakes(&mut steps, seed, length, ALL_MISTAKES);
             assert!(steps.is_sorted_by_key(|step| step.begin));
             for mistake in ALL_MISTAKES {
@@ -515,7 +515,7 @@ mod tests {
     #[test]
     fn even_a_short_schedule_has_real_faults() {
         for seed in 0..2000 {
-            let steps = plan(seed, Duration::from_secs(25), EXTENT, ALL_FAMILIES);
+            let steps = plan(seed, Duration::from_secs(25), RUN_SIZE, ALL_FAMILIES);
             let harmful = steps
                 .iter()
                 .filter(|s| !matches!(s.fault, Fault::Move { .. }));
@@ -526,14 +526,14 @@ mod tests {
     #[test]
     fn a_long_run_has_every_kind_of_fault() {
         let all_cover = |plan: fn(u64, Duration, RunSize, &[FaultFamily]) -> Vec<Step>| {
-            (0..20).all(|seed| has_all_kinds(&plan(seed, COVERING_FROM, EXTENT, ALL_FAMILIES)))
+            (0..20).all(|seed| has_all_kinds(&plan(seed, COVERING_FROM, RUN_SIZE, ALL_FAMILIES)))
         };
         assert!(!all_cover(plan) && all_cover(covering_plan));
     }
 
     #[test]
     fn only_allowed_fault_families_are_chosen() {
-        let steps = plan(1, Duration::from_secs(3600), EXTENT, ALL_FAMILIES);
+        let steps = plan(1, Duration::from_secs(3600), RUN_SIZE, ALL_FAMILIES);
         for wanted in [
             "Kill(",
             "KillInTurn",
@@ -553,7 +553,7 @@ mod tests {
                 .any(|step| format!("{:?}", step.fault).starts_with(wanted));
             assert!(found, "no {wanted} in an hour");
         }
-        let steps = plan(1, Duration::from_secs(600), EXTENT, &[FaultFamily::Pause]);
+        let steps = plan(1, Duration::from_secs(600), RUN_SIZE, &[FaultFamily::Pause]);
         assert!(
             steps
                 .iter()

@@ -16,7 +16,7 @@ mod containers;
 mod copies;
 mod dead_letters;
 mod discovery;
-mod failed_lane;
+mod failed_pipeline;
 mod failover;
 mod figures;
 mod import;

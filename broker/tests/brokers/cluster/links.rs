@@ -71,7 +71,7 @@ impl Links {
         self.cut.send_modify(BTreeSet::clear);
     }
 
-    /// From now on, votes, heartbeats and appends wait this long for a response, as from busy brokers. Pings do not.
+    /// From now on, responses to votes, heartbeats and appends take this long, as with busy brokers. Pings are fast.
     pub fn delay_responses(&self, delay: Duration) {
         *self.response_delay.lock() = delay;
     }

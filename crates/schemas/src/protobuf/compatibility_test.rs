@@ -321,7 +321,7 @@ impl Model {
                     "first" => first += &format!("{kind} {rest}"),
                     "second" => second += &format!("{kind} {rest}"),
                     "map" => body += &format!("map<string, {kind}> {rest}"),
-                    label_or_oneof => body += &format!("{label_or_oneof} {kind} {rest}"),
+                    label => body += &format!("{label} {kind} {rest}"),
                 }
             }
             for (name, members) in [("first", first), ("second", second)] {

@@ -1,7 +1,7 @@
 //! What was written in an episode, and so must be in both clusters. Each read is turned into a history for the judge.
 //!
-//! Invariant: an acknowledged value leaves the book only by a failover, and only if no command had called it copied. It
-//! is given up only if the operator has reset the disks that had it, or has asked for its deletion.
+//! Invariant: an acknowledged value leaves `SentRecords` only by a failover, and only if no command had called it
+//! copied. It is given up only if the operator has reset the disks that had it, or has asked for its deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -36,7 +36,7 @@ fn judge_health(
 }
 
 impl Episode<'_> {
-    /// Reads everything at a site, and compares it with the book.
+    /// Reads everything at a site, and compares it with the sent records.
     pub fn audit(&self, at: usize) -> Result<(), Finding> {
         self.audit_within(at, self.sites[at].patience)
     }

@@ -68,7 +68,7 @@ pub struct Index {
     pub resent: HashSet<(PartitionNumber, WrittenValue)>,
     /// By partition.
     pub sends: Vec<HashMap<WrittenValue, Send>>,
-    /// By partition and offset: the first sighting.
+    /// By partition and offset: the first observed value.
     pub log: Vec<BTreeMap<u64, ObservedValue>>,
     pub read_backs: Vec<ReadBack>,
     /// For each transaction that its client wanted to commit: when it first asked for that.

@@ -88,7 +88,7 @@ fn start_with_topics() -> Cluster {
         "CHRONIK_BROKER_REPLICATION__REPLICA_LAG_TIME_MAX_MS",
         PATIENCE_MS,
     );
-    let cluster = Cluster::start_with("failed-lane", options);
+    let cluster = Cluster::start_with("failed-pipeline", options);
     for (topic, replicas) in [("a", [1, 2, 3]), ("b", [1, 2, 4])] {
         let configs = json!({"min.insync.replicas": "3"});
         let body = json!({"name": topic, "assignments": [replicas], "configs": configs});
