@@ -182,12 +182,10 @@ impl TieredCluster {
                 .get(&format!("/v1/topics/{topic}/offsets"))?;
             let replicas = offsets["partitions"][0]["replicas"].as_array();
             let is_empty = |replica: &Value| replica["lag"] == 0 && replica["size_bytes"] == 0;
-            let empty_count = replicas
-                .into_iter()
-                .flatten()
-                .filter(|replica| is_empty(replica))
-                .count();
-            holds(empty_count == BROKERS.len(), &offsets)?;
+            holds(
+                replicas.is_some_and(|all| all.iter().all(is_empty)),
+                &offsets,
+            )?;
             let file_bytes = BROKERS.map(|broker| log_files::size(&self.cluster, broker));
             holds(
                 file_bytes == [0; 3],
