@@ -330,11 +330,11 @@ impl SharePartition {
         self.update_window(|_| (), |()| true);
     }
 
-    pub(super) fn take_abandoned_count(&self) -> u64 {
+    pub(super) fn take_given_up_count(&self) -> u64 {
         self.lock()
             .window
             .as_mut()
-            .map_or(0, DeliveryWindow::take_abandoned_count)
+            .map_or(0, DeliveryWindow::take_given_up_count)
     }
 
     /// The state, if the coordinator lacks a change.

@@ -206,7 +206,7 @@ impl SharePartitionRegistry {
         loop {
             let rules = self.delivery_rules(&key.group);
             let expiry = partition.expire_locks_and_delays(&rules);
-            self.given_up.inc_by(partition.take_abandoned_count());
+            self.given_up.inc_by(partition.take_given_up_count());
             if let Some((sequence, progress)) = partition.unstored_progress(&rules) {
                 #[cfg(feature = "sabotage")]
                 if chronik_broker_replication::sabotage::is_active(

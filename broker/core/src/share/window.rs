@@ -343,7 +343,7 @@ impl DeliveryWindow {
     }
 
     /// The number of records that were given up since the last call.
-    pub fn take_abandoned_count(&mut self) -> u64 {
+    pub fn take_given_up_count(&mut self) -> u64 {
         std::mem::take(&mut self.given_up_count)
     }
 
@@ -373,7 +373,7 @@ impl DeliveryWindow {
                 assert_eq!(
                     run.state,
                     RecordState::Dead(one.cause),
-                    "{:?} are buried, but were not dead",
+                    "{:?} are finished as dead records, but were not dead",
                     one.offsets
                 );
                 run.state = match one.cause {

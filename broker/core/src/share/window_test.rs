@@ -190,7 +190,7 @@ fn records_that_keep_coming_back_come_in_smaller_parts_and_are_given_up() {
         deliveries,
         ["0..10 x1", "0..10 x2", "0..10 x3", "0..5 x4", "0..1 x5"]
     );
-    assert_eq!((queue.start(), queue.window.take_abandoned_count()), (1, 1));
+    assert_eq!((queue.start(), queue.window.take_given_up_count()), (1, 1));
 }
 
 #[test]
@@ -396,10 +396,7 @@ fn dead_records_outlast_leaders_and_retention_and_hold_the_group_back() {
         (1, true)
     );
     queue.window.finish_dead_records(&dead, i64::MAX);
-    assert_eq!(
-        (queue.start(), queue.window.take_abandoned_count()),
-        (20, 1)
-    );
+    assert_eq!((queue.start(), queue.window.take_given_up_count()), (20, 1));
     assert_eq!(queue.fetch("a", 10), "20..30 x1");
 }
 
