@@ -26,8 +26,10 @@ impl ClusterLevel {
     pub const V0_4: Self = Self(4);
     /// Everything that release 0.4 cannot read.
     pub const V0_5: Self = Self(5);
+    /// Everything that release 0.5 cannot read.
+    pub const V0_6: Self = Self(6);
     /// The highest level that this program supports.
-    pub const TOP: Self = Self::V0_5;
+    pub const TOP: Self = Self::V0_6;
 
     /// The highest level that a member supports. Releases without levels report 0.
     pub fn from_reported(number: u32) -> Self {
