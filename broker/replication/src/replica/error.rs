@@ -111,7 +111,17 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// Whether producers send the same batch again after this error.
+    /// Whether producers send the same sequence numbers again after this error, in whatever form. Java's producer
+    /// splits a batch that is too large, and repeats one that was damaged on its way.
+    pub fn are_sequences_sent_again(&self) -> bool {
+        match self {
+            AppendError::TooLarge { .. } | AppendError::RecordsTooLarge { .. } => true,
+            AppendError::InvalidBatch(InvalidBatch::ChecksumMismatch { .. }) => true,
+            other => other.is_retriable(),
+        }
+    }
+
+    /// Whether the cause is temporary, so that producers send the same batch again.
     pub fn is_retriable(&self) -> bool {
         matches!(
             self,

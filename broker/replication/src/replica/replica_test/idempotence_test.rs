@@ -237,3 +237,34 @@ async fn a_retry_waits_for_memory_until_its_deadline_and_holds_up_no_other() {
     assert_eq!(waiting.await, Ok(()));
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn no_batch_overtakes_a_first_one_whose_sequence_numbers_come_again() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let mut damaged = idempotent(8, 0, 0, 250);
+    *damaged.last_mut().unwrap() ^= 1;
+    let too_large = Spec {
+        record_count: 250,
+        producer_id: 9,
+        producer_epoch: 0,
+        base_sequence: 0,
+        ..Spec::default()
+    };
+    let too_large = batch(too_large, &vec![0; 3 << 20]);
+    for (producer, first, offset) in [(8, damaged, 0), (9, too_large, 300)] {
+        assert!(!cluster.refusal(0, first).await.is_retriable());
+        let second = cluster.refusal(0, idempotent(producer, 0, 250, 50)).await;
+        let is_held_back = matches!(
+            second,
+            AppendError::Producer(ProducerError::OutOfOrderSequence { expected: 0, .. })
+        );
+        assert!(is_held_back, "{second:?}");
+        for (sequence, count) in [(0, 125), (125, 125), (250, 50)] {
+            let stored = cluster
+                .ack(0, idempotent(producer, 0, sequence, count))
+                .await;
+            assert_eq!(stored, offset + i64::from(sequence));
+        }
+    }
+    cluster.stop_all().await;
+}

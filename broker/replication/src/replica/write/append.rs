@@ -39,7 +39,7 @@ impl Replica {
             .and_then(|()| self.check_majority_has_disk_space())
             .and_then(|()| self.check_and_enqueue(admission::check_producer_batch, item));
         if let Err(error) = &queued
-            && error.is_retriable()
+            && error.are_sequences_sent_again()
             && let Ok(header) = header
             && let Some(batch) = ProducerBatchSequence::from_header(&header)
         {

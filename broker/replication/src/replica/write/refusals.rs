@@ -1,4 +1,4 @@
-//! Remembers the batches of idempotent producers that were refused and will be sent again.
+//! Remembers the batches of idempotent producers that were refused, and whose sequence numbers may be sent again.
 //!
 //! Invariant: while a partition has no state for a producer, no later batch of that producer overtakes a refused one. A
 //! partition accepts any first sequence number from an unknown producer, since its earlier records may have been
