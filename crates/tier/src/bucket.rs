@@ -1,7 +1,8 @@
 //! A bucket, on an S3 server, at Google or Azure, or in a folder. Keys are relative to the configured prefix.
 //!
 //! Invariant: every request has a time limit, and runs on the bucket's own thread, so that neither TLS nor checksums
-//! delay the caller's other tasks. Only `Missing` means that an object does not exist.
+//! delay the caller's other tasks. Only `Missing` means that an object does not exist. A server may list its keys in any
+//! order, as Amazon's directory buckets do, so only this module makes use of that order.
 
 mod attempts;
 mod checksums;
@@ -120,7 +121,7 @@ pub struct ObjectListing {
     has_ended: bool,
 }
 
-/// Some of the objects under a prefix, in the order of their keys, and the token for the next page.
+/// Some of the objects under a prefix, in any order, and the token for the next page.
 type ListingPage = (Vec<ListedObject>, Option<String>);
 type PendingResponse<'a, T> = BoxFuture<'a, Result<T>>;
 
@@ -291,12 +292,13 @@ impl Bucket {
         self.try_put(key, bytes, PutCondition::None).await.map(drop)
     }
 
-    /// The objects under a prefix, in the order of their keys. Stops after a page whose last key is above `until`.
+    /// The objects under a prefix, in the order of their keys. Those above `until` may be left out.
     pub async fn list(&self, prefix: &str, until: Option<&str>) -> Result<Vec<ListedObject>> {
         let (mut all, mut listing) = (Vec::new(), self.paged_listing(prefix, until));
         while let Some(page) = listing.next_page().await? {
             all.extend(page);
         }
+        sort_by_key(&mut all);
         Ok(all)
     }
 
@@ -310,10 +312,12 @@ impl Bucket {
         while let Some(page) = listing.next_page().await? {
             all.extend(page.into_iter().filter(is_match));
         }
+        sort_by_key(&mut all);
         Ok(all)
     }
 
     /// Like `list`, one page at a time. Routine work uses this, because a partition may have millions of objects.
+    /// Each page is in the order of its keys, but a later page may have earlier ones.
     pub fn paged_listing(&self, prefix: &str, until: Option<&str>) -> ObjectListing {
         ObjectListing {
             bucket: self.clone(),
@@ -324,7 +328,7 @@ impl Bucket {
         }
     }
 
-    /// Names of the folders directly under a prefix that ends with a slash.
+    /// Names of the folders directly under a prefix that ends with a slash, in their order.
     pub async fn list_folders(&self, prefix: &str) -> Result<Vec<String>> {
         let (mut all, mut token) = (Vec::new(), None);
         loop {
@@ -334,6 +338,7 @@ impl Bucket {
                 .await?;
             all.extend(page);
             if next.is_none() {
+                all.sort_unstable();
                 return Ok(all);
             }
             token = next;
@@ -545,12 +550,21 @@ impl ObjectListing {
         let listed = self
             .bucket
             .request_with_retries("list", 0, call!(list(prefix, token)));
-        let (page, next) = listed.await?;
+        let (mut page, next) = listed.await?;
+        // A server that lists in no order has to be read to the end.
+        if !page.is_sorted_by(|one, other| one.key < other.key) {
+            self.until = None;
+            sort_by_key(&mut page);
+        }
         let last = page.last().zip(self.until.as_ref());
         self.has_ended = next.is_none() || last.is_some_and(|(last, until)| last.key > *until);
         self.token = next;
         Ok(Some(page))
     }
+}
+
+fn sort_by_key(objects: &mut [ListedObject]) {
+    objects.sort_unstable_by(|one, other| one.key.cmp(&other.key));
 }
 
 impl Drop for BucketInner {

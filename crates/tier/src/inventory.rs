@@ -237,18 +237,17 @@ async fn delete_objects(
     let mut has_objects = false;
     for location in locations {
         let mut listing = bucket.paged_listing(&location.prefix(), None);
+        let mut manifest = Vec::new();
         while let Some(page) = listing.next_page().await? {
-            // The manifest sorts last.
-            let own: Vec<String> = page
-                .into_iter()
-                .map(|listed| listed.key)
-                .filter(|key| {
-                    location.parse_key_offset(key).is_some() || *key == location.manifest_key()
-                })
-                .collect();
+            let mut own = Vec::from_iter(page.into_iter().map(|listed| listed.key));
+            manifest.extend(own.extract_if(.., |key| *key == location.manifest_key()));
+            own.retain(|key| location.parse_key_offset(key).is_some());
             has_objects |= !own.is_empty();
             bucket.delete(own).await?;
         }
+        // The manifest goes last, because it records the deletion for a later attempt.
+        has_objects |= !manifest.is_empty();
+        bucket.delete(manifest).await?;
     }
     bucket
         .abort_uploads_before(&topic_prefix(topic_id), i64::MAX)

@@ -13,6 +13,8 @@
 //! the manifest records that it was discarded (`given_up`), or this Raft group uploaded it and the manifest has all
 //! that the group relies on.
 
+#[cfg(test)]
+mod listing_order_test;
 mod open;
 mod referenced;
 mod upload;

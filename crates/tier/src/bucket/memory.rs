@@ -59,6 +59,7 @@ struct MemoryContents {
     /// Requests on their way, by the time of their arrival and their number.
     in_transit: BTreeMap<(Instant, u64), RequestEffect>,
     last_number: u64,
+    lists_in_no_order: bool,
 }
 
 type RequestEffect = Box<dyn FnOnce(&mut MemoryContents) + Send>;
@@ -95,6 +96,11 @@ impl MemoryBucket {
         };
         let requests = BucketRequestCounters::default();
         Bucket::new(Arc::new(connection), config, requests, level, None)
+    }
+
+    /// From now on, the server lists its keys in an arbitrary but stable order, like Amazon's directory buckets.
+    pub fn list_in_no_order(&self) {
+        self.current_contents().lists_in_no_order = true;
     }
 
     /// The keys under a prefix, in their order.
@@ -301,14 +307,21 @@ impl BucketBackend for MemoryBackend {
 
     fn list(&self, prefix: String, after: Option<String>) -> PendingResponse<'_, ListingPage> {
         self.send(RequestKind::List, &prefix.clone(), move |contents| {
-            let later = contents
-                .objects_under(&prefix)
-                .filter(|(key, _)| Some(*key) > after.as_ref());
+            let position = |key: &String| match contents.lists_in_no_order {
+                true => (crc32c(key.as_bytes()), key.clone()),
+                false => (0, key.clone()),
+            };
+            let after = after.as_ref().map(position);
+            let mut later = Vec::from_iter(contents.objects_under(&prefix));
+            later.retain(|(key, _)| Some(position(key)) > after);
+            later.sort_by_cached_key(|(key, _)| position(key));
             let page =
-                Vec::from_iter(later.take(PAGE_KEYS_MAX).map(|(key, stored)| ListedObject {
-                    key: key.clone(),
-                    size_bytes: stored.object.bytes.len() as u64,
-                    modified_ms: stored.modified_ms,
+                Vec::from_iter(later.into_iter().take(PAGE_KEYS_MAX).map(|(key, stored)| {
+                    ListedObject {
+                        key: key.clone(),
+                        size_bytes: stored.object.bytes.len() as u64,
+                        modified_ms: stored.modified_ms,
+                    }
                 }));
             let next = page.get(PAGE_KEYS_MAX - 1).map(|last| last.key.clone());
             Ok((page, next))
@@ -326,6 +339,9 @@ impl BucketBackend for MemoryBackend {
                 .filter_map(|(key, _)| Some(key[prefix.len()..].split_once('/')?.0.to_owned()));
             let mut names = Vec::from_iter(names);
             names.dedup();
+            if contents.lists_in_no_order {
+                names.reverse();
+            }
             Ok((names, None))
         })
     }

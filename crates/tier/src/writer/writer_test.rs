@@ -17,7 +17,7 @@ struct Scene {
     location: PartitionLocation,
 }
 
-fn own(raft_group_id: u64, end_offset: i64) -> PartitionManifest {
+pub(super) fn own(raft_group_id: u64, end_offset: i64) -> PartitionManifest {
     PartitionManifest {
         cluster_id: "ours".to_owned(),
         founding_id: Some("first".to_owned()),
@@ -29,7 +29,7 @@ fn own(raft_group_id: u64, end_offset: i64) -> PartitionManifest {
 }
 
 /// Adds segments of ten offsets each.
-async fn add(writer: &mut PartitionWriter, count: usize) {
+pub(super) async fn add(writer: &mut PartitionWriter, count: usize) {
     for _ in 0..count {
         let mut upload = writer.begin_upload();
         upload.add_chunk(ChunkBatches {
