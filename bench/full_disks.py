@@ -23,20 +23,18 @@ from counting import Count, administer, proc_io, rounded, variables
 from report import table, table_line
 from scripted import PAUSE, TOPIC, Pace, ScriptedPartition, scripted_partition
 
-PREVIOUS_RELEASE = "66078562"
+PREVIOUS_RELEASE = "d8ded916"
 FULL_PERCENT = 80
 VOLUME = Volume(requests_per_second=float("inf"))
 BROKERS = (1, 2, 3)
 PACE = Pace(size=50_000, rate=400)
 SEGMENT_BYTES = 32_000_000
-# What is produced while a broker is stopped. A leader of 0.4 keeps at most 128 MiB for it.
+# What is produced while a broker is stopped.
 ABSENT_BYTES = 200e6
 # A step of a roll fails after this long.
 STEP_SECONDS = 180
 # With the default of five minutes, this load would fill such small disks between two checks.
 SETTINGS = {"log.retention-check-interval-ms": 1_000}
-# docs/upgrade.md asks for this on the way back. Without it, a follower of 0.4 copies its whole log, and has no room.
-WAY_BACK_SETTINGS = {**SETTINGS, "log.raft-keep-bytes": 1 << 44}
 
 
 @dataclass
@@ -147,7 +145,7 @@ def upgrade(args: argparse.Namespace) -> Iterator[tuple[str, Count]]:
     previous = Path(subprocess.check_output(build, text=True).strip())
     with full_cluster(previous, args) as full:
         yield from (("upgrade", count) for count in full.roll(BIN, SETTINGS))
-        yield from (("way back", count) for count in full.roll(previous, WAY_BACK_SETTINGS))
+        yield from (("way back", count) for count in full.roll(previous, SETTINGS))
 
 
 SCENARIOS: dict[str, Callable[[argparse.Namespace], Iterator[tuple[str, Count]]]] = {

@@ -60,6 +60,7 @@ if is_chosen "$long"; then
     stage "release 0.2" check scripts/build-release.sh 2a4ab0a
     stage "release 0.3" check scripts/build-release.sh 66bfa4e3
     stage "release 0.4" check scripts/build-release.sh 66078562
+    stage "release 0.5" check scripts/build-release.sh d8ded916
 fi
 if is_chosen "$container" "$long"; then
     stage "container engine" check scripts/install-test-tools.sh containers

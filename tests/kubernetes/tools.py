@@ -16,7 +16,7 @@ PROGRAM = Path(os.environ.get("CHRONIK_BIN_DIR") or TARGET / "release").resolve(
 # As `make iceberg` builds it.
 ICEBERG_PROGRAM = TARGET / "iceberg/debug/chronik-iceberg"
 # The last release, and where run.py puts its chart and its image.
-PREVIOUS_COMMIT = "66078562"
+PREVIOUS_COMMIT = "d8ded916"
 PREVIOUS = WORK / f"previous-{PREVIOUS_COMMIT}"
 HELM = CACHE / "helm/bin/helm"
 

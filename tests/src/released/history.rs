@@ -1,5 +1,5 @@
-//! Writes and checks the old logs that fixtures have from release 66078562 on: logs of many segments, which Raft has
-//! purged by size, retention has shortened, and compaction has rewritten.
+//! Writes and checks the old logs that fixtures have from release 66078562 on: logs of many segments, of which
+//! retention has shortened one, and compaction has rewritten another.
 //!
 //! Invariant: the logs do not change until a test writes to them, or lets compaction go on.
 
@@ -16,7 +16,7 @@ use super::requests::{Sequence, batch, produce};
 use crate::cluster::Cluster;
 use crate::wait::{holds, wait_for};
 
-/// Raft has purged entries whose segments still exist.
+/// In the data of 0.4, Raft has purged entries whose segments still exist. Later releases keep them.
 pub const PURGED: &str = "old-purged";
 /// Retention has deleted the first segments, and deletes another one for each that is written.
 pub const RETAINED: &str = "old-retained";
@@ -121,19 +121,14 @@ fn fill_compacted(cluster: &Cluster) {
     write(ROUNDS / 2..ROUNDS);
 }
 
-/// Writes 16 MB, which is many times the `raft-keep-bytes` of the recording cluster. No other log is purged meanwhile.
+/// Writes 16 MB, which is many times the `raft-keep-bytes` of the recording cluster.
 fn fill_purged(cluster: &Cluster) {
     create(cluster, PURGED, 1, json!({"segment.bytes": "1048576"}));
-    let purges = || cluster.metric(BROKER, "chronik_broker_raft_log_purges_total");
-    let before = purges().expect("the broker has the metric");
     for round in 0..ROUNDS {
         let value = format!("round {round:02} {}", "x".repeat(40_000));
         let values = vec![value; RECORDS_PER_ROUND as usize];
         append(cluster, PURGED, &batch_of(&values));
     }
-    wait_for("a purge by size", DEADLINE, || {
-        holds(purges()? > before, "there was none")
-    });
 }
 
 /// Waits until the log has only the last value of each key, after so many rounds.

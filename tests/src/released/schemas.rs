@@ -20,7 +20,8 @@ const VALIDATED_ID: u8 = 7;
 /// Kafka's INVALID_RECORD.
 const INVALID: Refused = Refused(87);
 
-/// Registers schemas of all formats, a reference, and an imported id. Sets levels and a mode, and deletes in both ways.
+/// Registers schemas of all formats, a reference, an imported id, and one with metadata in a context. Sets levels and a
+/// mode, and deletes in both ways.
 pub fn fill(cluster: &Cluster) {
     let subjects = Subjects::of(cluster);
     let send = |line: &str, body: Value| subjects.ok(line, Some(&body));
@@ -51,6 +52,11 @@ pub fn fill(cluster: &Cluster) {
         "POST /subjects/events-value/versions",
         json!({"schemaType": "PROTOBUF", "schema": message}),
     );
+    let metadata = json!({"properties": {"owner": "shop"}});
+    send(
+        "POST /subjects/:.eu:orders-value/versions",
+        json!({"schema": order(2).to_string(), "metadata": metadata}),
+    );
     subjects.register("erased-value", &json!("string"));
     subjects.ok("DELETE /subjects/erased-value", None);
     subjects.ok("DELETE /subjects/erased-value?permanent=true", None);
@@ -67,7 +73,7 @@ pub fn describe(cluster: &Cluster) -> BTreeSet<String> {
          /subjects/orders-value/versions/1/schema /subjects/orders-value/versions/1/referencedby /schemas \
          /schemas/types /schemas/guids/{guid} /schemas/ids/{id} /schemas/ids/{id}/schema /schemas/ids/{id}/subjects \
          /schemas/ids/{id}/versions /config /config/orders-value /mode /mode/validated-value \
-         /associations/resources/orders"
+         /associations/resources/orders /schemas?subjectPrefix=:.eu:"
     );
     let mut lines = BTreeSet::new();
     for path in paths.split(' ') {

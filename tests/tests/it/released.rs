@@ -17,7 +17,7 @@ use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-const TOP_LEVEL: u32 = 5;
+const TOP_LEVEL: u32 = 6;
 /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER.
 const OUT_OF_ORDER: Refused = Refused(45);
 /// Topics that refuse an arbitrary record, or whose description would not gain just its line. Other tests cover them.
@@ -88,6 +88,7 @@ fn level(release: &Path) -> u32 {
         Some("2a4ab0a") => 2,
         Some("66bfa4e3") => 3,
         Some("66078562") => 4,
+        Some("d8ded916") => 5,
         _ => panic!("add the level of {}", release.display()),
     }
 }

@@ -483,7 +483,13 @@ fn migrations_are_numbered_without_gaps_and_never_edited() {
 #[test]
 fn the_formats_of_released_levels_are_never_edited() {
     // The CRC-32C of each file, from level 1 on. A release adds that of its level.
-    let released = [0x2230_ab15, 0x2fad_cd79, 0x8364_4149, 0xf9bf_392a];
+    let released = [
+        0x2230_ab15,
+        0x2fad_cd79,
+        0x8364_4149,
+        0xf9bf_392a,
+        0x5473_861f,
+    ];
     for (level, checksum) in (1..).zip(released) {
         let file = format!("tests/formats/level-{level}.txt");
         let found = crc32c(text(Path::new(&file)).unwrap().as_bytes());

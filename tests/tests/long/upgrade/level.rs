@@ -102,7 +102,7 @@ impl Upgrade {
                 // This gateway may serve from its saved image until a controller sends it the level.
                 let log = self.fleet.run_until_exit(&name);
                 assert!(
-                    matches!(&log, Ok(log) if log.contains("level 5, which needs a later release")),
+                    matches!(&log, Ok(log) if log.contains("level 6, which needs a later release")),
                     "{name}: {log:?}"
                 );
             } else {

@@ -30,7 +30,7 @@ use serde_json::json;
 
 use self::history::UpgradeLogs;
 use self::phase::Phase;
-use self::release::Release::{self, Current, V0_1, V0_2, V0_3, V0_4};
+use self::release::Release::{self, Current, V0_1, V0_2, V0_3, V0_4, V0_5};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The number of the one fault by which this test keeps services down.
@@ -50,6 +50,16 @@ struct Upgrade {
     /// In the order of the last rolling restart.
     roles: [&'static str; 3],
     failures: Vec<String>,
+}
+
+#[test]
+fn a_cluster_of_0_5_with_history_goes_up_and_back_under_load_until_it_is_finalized() {
+    mix_and_upgrade(V0_5);
+}
+
+#[test]
+fn a_move_that_begins_in_0_5_survives_kills_up_back_up_and_finalize() {
+    move_and_upgrade(V0_5);
 }
 
 #[test]

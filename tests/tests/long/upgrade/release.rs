@@ -12,6 +12,7 @@ pub enum Release {
     V0_2,
     V0_3,
     V0_4,
+    V0_5,
     Current,
 }
 
@@ -22,6 +23,7 @@ impl Release {
             Self::V0_2 => "2a4ab0a",
             Self::V0_3 => "66bfa4e3",
             Self::V0_4 => "66078562",
+            Self::V0_5 => "d8ded916",
             Self::Current => return bin_dir().join("chronik"),
         };
         let binary = cache_dir().join(format!("releases/{commit}/chronik"));
@@ -35,6 +37,7 @@ impl Release {
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
+            Self::V0_5 => "0.5.0",
             Self::Current => env!("CARGO_PKG_VERSION"),
         }
     }
@@ -46,7 +49,8 @@ impl Release {
             Self::V0_2 => 2,
             Self::V0_3 => 3,
             Self::V0_4 => 4,
-            Self::Current => 5,
+            Self::V0_5 => 5,
+            Self::Current => 6,
         }
     }
 
@@ -59,7 +63,7 @@ impl Release {
             (Self::V0_1 | Self::V0_2, "broker") => {
                 Some("the checkpoint was written by another version")
             }
-            _ => Some("cluster level 5, which needs a later release"),
+            _ => Some("cluster level 6, which needs a later release"),
         }
     }
 }
