@@ -38,6 +38,7 @@ mod poison;
 mod space;
 mod thread_pool;
 mod throttle;
+mod timestamp_window;
 pub mod versioned;
 mod wakers;
 
@@ -76,6 +77,7 @@ pub use storage::Storage;
 pub use thread_pool::simulate_threads;
 pub use thread_pool::{ThreadPool, map_in_parallel, spawn_blocking};
 pub use throttle::ThreadPriority;
+pub use timestamp_window::TimestampWindow;
 pub use transfer::{
     DecoderStep, EntryDecoder, LogCopyInstaller, RequestedSegment, SegmentRebuild, SegmentSource,
 };

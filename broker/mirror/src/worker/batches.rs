@@ -9,6 +9,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use chronik_broker_replication::replica::{MirrorFailure, MirroredBatches, SourceEpochs, filler};
 use chronik_records::{DecompressionLimit, marker};
+use chronik_storage::TimestampWindow;
 use chronik_storage::producer_state::TRANSACTIONS_MAX;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::ProducerId;
@@ -30,6 +31,8 @@ pub struct SourceBatches {
     /// The producers with an open transaction.
     pub open_transactions: HashSet<ProducerId>,
     pub entry_max_bytes: usize,
+    /// The empty window for the timestamps of one entry. A segment cannot end within an entry.
+    pub entry_window: TimestampWindow,
 }
 
 #[derive(Debug, Default)]
@@ -58,9 +61,12 @@ impl SourceBatches {
         let fault = self.collect_valid(limit, &mut found).err();
         let (mut entries, mut rest) = (Vec::new(), &found[..]);
         while let Some(first) = rest.first() {
+            let mut window = self.entry_window;
+            window.try_add(first.header.max_timestamp);
             let fits = |next: &&ValidBatch| {
                 next.header.leader_epoch == first.header.leader_epoch
                     && next.byte_range().end - first.at <= self.entry_max_bytes
+                    && window.try_add(next.header.max_timestamp)
             };
             let (entry, later) = rest.split_at(1 + rest[1..].iter().take_while(fits).count());
             entries.push((
@@ -248,7 +254,7 @@ pub fn broken_batch_fault(cause: impl ToString) -> SourceFault {
 #[cfg(test)]
 mod tests {
     use chronik_broker_testing::batches::{
-        Spec, batch, commit_marker, idempotent, transactional, value,
+        Spec, batch, commit_marker, idempotent, transactional, value, with_records,
     };
     use chronik_fuzz::{Random, Subject};
     use chronik_records::codec;
@@ -268,6 +274,7 @@ mod tests {
             missing: Offset(10)..Offset(100_000),
             open_transactions: HashSet::new(),
             entry_max_bytes: 200,
+            entry_window: TimestampWindow::new(Some(1000)),
         };
         let (checked, mut end, mut offsets) = (
             input.validate_into_entries(DecompressionLimit::USUAL),
@@ -285,6 +292,24 @@ mod tests {
             assert_eq!(entry.next_offset, end);
         }
         (offsets, checked.fault.map(|fault| fault.0))
+    }
+
+    #[test]
+    fn an_entry_covers_no_more_time_than_a_segment() {
+        let batches = [(0, 100), (1, 110), (2, 111)]
+            .map(|(offset, time)| at(offset, with_records(&[(time, b"v")])));
+        let input = SourceBatches {
+            bytes: batches.concat().into(),
+            missing: Offset(0)..Offset(3),
+            open_transactions: HashSet::new(),
+            entry_max_bytes: usize::MAX,
+            entry_window: TimestampWindow::new(Some(10)),
+        };
+        let entries = input
+            .validate_into_entries(DecompressionLimit::USUAL)
+            .entries;
+        let ends = entries.iter().map(|(_, entry)| entry.next_offset.0);
+        assert_eq!(Vec::from_iter(ends), [2, 3]);
     }
 
     #[test]

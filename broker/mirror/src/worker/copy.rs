@@ -12,6 +12,7 @@ use chronik_broker_replication::replica::{
     SourceEpochs, filler,
 };
 use chronik_kafka_client::SourceRecords;
+use chronik_storage::TimestampWindow;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
@@ -180,6 +181,7 @@ impl FetchedPartition {
                 .map(|open| open.producer_id)
                 .collect(),
             entry_max_bytes: ENTRY_SIZE_MAX,
+            entry_window: TimestampWindow::new(Some(replica.log_config().segment_window_ms())),
         };
         let check = move |_: &_, limit| input.validate_into_entries(limit);
         let checked = run_decoder(replica.log(), bytes, check, |one| one.fault.is_some());

@@ -150,6 +150,26 @@ impl LogConfig {
             .is_some_and(|goal| goal.state != MirrorState::Stopped)
     }
 
+    /// How much time a segment may cover. Only sealed segments are compacted, so the longest lag limits it too.
+    pub fn segment_window_ms(&self) -> i64 {
+        match self.compacts {
+            true => self.segment_ms.min(self.max_compaction_lag_ms),
+            false => self.segment_ms,
+        }
+    }
+
+    /// How much time segments may cover that a compaction merges, or that an upload puts into one object. Their records
+    /// expire together, and so at most this much later. `None` if records do not expire.
+    pub fn merge_window_ms(&self) -> Option<i64> {
+        (self.deletes && self.retention_ms >= 0).then_some(self.retention_ms / 10)
+    }
+
+    /// Lets the log seal its segments by these settings from now on.
+    pub fn apply_segment_limits(&self, log: &PartitionLog) {
+        log.set_segment_bytes(self.segment_bytes);
+        log.set_segment_ms(self.segment_window_ms());
+    }
+
     fn new(topic: &Topic, partition: &Partition) -> LogConfig {
         let configs = &topic.configs;
         let number = |name| topic_config::effective_number(configs, name);
@@ -254,7 +274,7 @@ impl Replica {
         if let Some(vote) = log.vote() {
             codec::decode_vote(&vote)?;
         }
-        log.set_segment_bytes(partition.borrow().log.segment_bytes);
+        partition.borrow().log.apply_segment_limits(&log);
         let topic_id = partition.borrow().log.topic_partition.topic_id;
         let state = Arc::new(ReplicaStateMachine::load(
             log.clone(),

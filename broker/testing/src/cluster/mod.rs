@@ -113,6 +113,8 @@ impl Cluster {
             records: RecordConfig::default(),
             log: LogConfig {
                 segment_bytes: 1 << 30,
+                segment_ms: i64::MAX,
+                max_compaction_lag_ms: i64::MAX,
                 ..LogConfig::default()
             },
         };

@@ -4,7 +4,7 @@
 //! Invariant: the batches are read as for a consumer, with their checksums verified.
 
 use chronik_broker_replication::replica::{Replica, filler};
-use chronik_storage::PartitionLog;
+use chronik_storage::{PartitionLog, SegmentSummary, TimestampWindow};
 use chronik_telemetry::step::ControlPlaneSpan;
 use chronik_tier::writer::{CHUNK_BYTES, ChunkBatches, PartitionWriter, SegmentUpload};
 use chronik_types::clock::now_ms;
@@ -26,6 +26,9 @@ pub async fn upload_next_segment(
     until: Offset,
 ) -> Result<bool, TierPassError> {
     let mut upload = writer.begin_upload();
+    let segments = replica.log().segments_above(Offset(upload.end_offset()));
+    let window = TimestampWindow::new(replica.log_config().merge_window_ms());
+    let until = end_of_window(&segments, window).map_or(until, |end| end.min(until));
     let mut borrowed_permits = Vec::new();
     let step = ControlPlaneSpan::child("tier.write_segment");
     step.set_number_attribute("base_offset", upload.end_offset());
@@ -93,6 +96,19 @@ pub async fn upload_all(
         .await
 }
 
+/// Where an object has to end so that its records do not expire much later than their segments would. `None` if all
+/// fit. It never ends with a compacted segment, whose last offsets may have no batch.
+fn end_of_window(segments: &[SegmentSummary], mut window: TimestampWindow) -> Option<Offset> {
+    let mut end = None;
+    for segment in segments.iter().filter(|segment| segment.size_bytes > 0) {
+        if !window.try_add(segment.newest_ms) && end.is_some() {
+            return end;
+        }
+        end = (!segment.is_compacted).then_some(segment.next_offset);
+    }
+    None
+}
+
 fn add_chunk(
     log: &PartitionLog,
     mut upload: SegmentUpload,
@@ -134,4 +150,28 @@ fn add_chunk(
         });
     }
     Ok(upload)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_broker_testing::values::segments;
+    use chronik_storage::SegmentState::{Active, Sealed};
+
+    use super::*;
+
+    #[test]
+    fn an_object_ends_before_a_segment_that_would_make_its_records_younger() {
+        let mut log = segments(&[
+            (Sealed, 9, 50),
+            (Sealed, 9, 60),
+            (Sealed, 9, 61),
+            (Active, 9, 99),
+        ]);
+        let end = |log: &[SegmentSummary], length| end_of_window(log, TimestampWindow::new(length));
+        assert_eq!(end(&log, Some(10)), Some(Offset(200)));
+        assert_eq!(end(&log, Some(0)), Some(Offset(100)));
+        assert_eq!((end(&log, Some(49)), end(&log, None)), (None, None));
+        log[1].is_compacted = true;
+        assert_eq!(end(&log, Some(10)), Some(Offset(300)));
+    }
 }

@@ -23,6 +23,7 @@ use crate::partition_log::state::CompactionBlocker;
 use crate::partition_log::{PartitionLog, ReplacementOrigin, SegmentReplacement, SharedLog};
 use crate::segment::Segment;
 use crate::segment::verify::IoThrottleFn;
+use crate::timestamp_window::TimestampWindow;
 use crate::transfer::UnfinishedFilesGuard;
 
 /// What to compact, and how.
@@ -37,6 +38,8 @@ pub struct CompactionRequest {
     pub active_producers: HashMap<ProducerId, Offset>,
     /// Memory for the keys. If they need more, they are sorted on the disk.
     pub map_max_bytes: usize,
+    /// How far the timestamps of merged segments may lie apart. `None`: no limit.
+    pub merge_window_ms: Option<i64>,
 }
 
 /// What a compaction did.
@@ -279,7 +282,12 @@ impl<'a> CompactionRun<'a> {
         let segment_bytes = self.log.lock().segment_bytes;
         next.is_some_and(|next| {
             let bytes = group.log_bytes.saturating_add(next.log_bytes);
-            group.may_grow_to(bytes, next.next_offset, segment_bytes)
+            // Measured from the oldest record, so that repeated merges do not add up.
+            let mut window = TimestampWindow::new(self.request.merge_window_ms);
+            let is_close_in_time = group.log_bytes == 0
+                || window.try_add(group.oldest_ms()) && window.try_add(next.newest_ms());
+            is_close_in_time
+                && group.may_grow_to(bytes, next.next_offset, segment_bytes)
                 && self.job.has_space_to_merge(bytes)
         })
     }

@@ -112,7 +112,8 @@ impl<'a> CompactedSegmentWriter<'a> {
     pub fn finish_source_segment(&mut self, old: &Segment) {
         self.segment.next_offset = old.next_offset;
         self.segment.next_index = old.next_index;
-        self.segment.appended_ms = old.appended_ms;
+        // If no record with a timestamp is left, this time counts for retention.
+        self.segment.appended_ms = old.appended_ms.min(old.newest_ms());
         self.replaced_segments.push(old.id());
     }
 

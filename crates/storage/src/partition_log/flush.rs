@@ -6,9 +6,10 @@
 use chronik_types::id::RaftGroupId;
 
 use super::state::LogState;
-use crate::segment::appender::SegmentAppender;
+use crate::segment::appender::{SegmentAppender, SegmentLimits};
 use crate::segment::open_files::SegmentFileCache;
 use crate::segment::{PrewrittenSegment, Segment, SegmentFileKind, SegmentId};
+use crate::timestamp_window::TimestampWindow;
 
 impl LogState {
     /// Continues the active segment, or starts a new one.
@@ -18,15 +19,27 @@ impl LogState {
         group: RaftGroupId,
         now_ms: i64,
     ) -> SegmentAppender<'a> {
+        let segment = self.segment_to_fill(now_ms);
+        let limits = SegmentLimits {
+            size_bytes: self.segment_bytes,
+            timestamps: self.timestamp_window(&segment),
+        };
         SegmentAppender::new(
             files,
             group,
-            self.segment_bytes,
+            limits,
             self.prewritten.clone(),
-            self.segment_to_fill(now_ms),
+            segment,
             self.generation,
             now_ms,
         )
+    }
+
+    /// The timestamps that may still be added to the segment.
+    pub(super) fn timestamp_window(&self, segment: &Segment) -> TimestampWindow {
+        let mut window = TimestampWindow::new(self.segment_ms);
+        window.try_add(segment.first_timestamp);
+        window
     }
 
     /// The active segment, or the one that the next flush starts.

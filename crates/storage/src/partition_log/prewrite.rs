@@ -149,7 +149,11 @@ impl LogState {
             .prewritten
             .iter()
             .all(|one| one.segment == segment.id());
-        let fits = segment.may_grow_to(position + size, next_offset, self.segment_bytes);
+        let unflushed = self
+            .tail
+            .range((self.flushed_next - self.tail_first) as usize..);
+        let fits = segment.may_grow_to(position + size, next_offset, self.segment_bytes)
+            && self.do_timestamps_fit(&segment, unflushed.chain(entries));
         (is_last && fits).then(|| PrewriteRequest {
             group: log.group,
             segment: segment.id(),
@@ -183,6 +187,16 @@ impl LogState {
             .map_or(segment.next_offset, |last| last.next_offset);
         (segment.log_bytes == 0 && !self.segment_has_prewrites(segment.id()))
             || !segment.may_grow_to(log_bytes, next_offset, self.segment_bytes)
+            || !self.do_timestamps_fit(&segment, entries.iter())
+    }
+
+    fn do_timestamps_fit<'a>(
+        &self,
+        segment: &Segment,
+        mut entries: impl Iterator<Item = &'a TailEntry>,
+    ) -> bool {
+        let mut window = self.timestamp_window(segment);
+        entries.all(|entry| window.try_add_entry(entry.timestamps))
     }
 
     pub fn segment_has_prewrites(&self, segment: SegmentId) -> bool {

@@ -17,6 +17,7 @@ use super::write::check_batches;
 use crate::checkpoint::GroupCheckpoint;
 use crate::entry::{LastPurgedEntry, LogEntry, LogEntryPayload, SavedReplicaState};
 use crate::segment::SegmentId;
+use crate::timestamp_window::EntryTimestamps;
 use crate::wal::recovery::RecoveredFrame;
 use crate::wal::{PrewriteReference, WalOperation};
 
@@ -328,6 +329,7 @@ impl LogReplay {
             payload,
         };
         let entry = TailEntry {
+            timestamps: EntryTimestamps::from_entry(&entry),
             entry,
             next_offset,
             is_prewritten: false,

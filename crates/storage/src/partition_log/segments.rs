@@ -1,11 +1,11 @@
 //! Describes a log as a list of segments, for decisions about deletion and compaction. What is not in a segment file
-//! yet is listed as one more segment.
+//! yet is listed too, and divided where a flush will divide it by its timestamps.
 
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batch_headers;
 
 use super::PartitionLog;
-use super::state::LogState;
+use super::state::{LogState, TailEntry};
 use crate::entry::LogEntryPayload;
 use crate::error::StorageError;
 use crate::segment::Segment;
@@ -50,7 +50,7 @@ impl PartitionLog {
             .iter()
             .map(|segment| state.segment_summary(segment));
         let mut summaries: Vec<_> = summaries.collect();
-        summaries.extend(state.unflushed_summary());
+        summaries.extend(state.unflushed_summaries());
         summaries
     }
 
@@ -108,6 +108,11 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// From now on, a segment is sealed before an entry whose timestamps lie more than this past its first one.
+    pub fn set_segment_ms(&self, segment_ms: i64) {
+        self.log.lock().segment_ms = Some(segment_ms);
+    }
+
     /// Moves all committed entries to segments, and seals the last one. Waits for the disk.
     pub fn roll(&self) -> Result<(), StorageError> {
         self.log.core.poison.check()?;
@@ -124,8 +129,8 @@ impl LogState {
         let flushed = self.segments[at..]
             .iter()
             .map(|segment| self.segment_summary(segment));
-        let unflushed = std::iter::once_with(|| self.unflushed_summary()).flatten();
-        flushed.chain(unflushed.filter(move |last| last.next_offset > offset))
+        let unflushed = std::iter::once_with(|| self.unflushed_summaries()).flatten();
+        flushed.chain(unflushed.filter(move |part| part.next_offset > offset))
     }
 
     /// Bytes of the batches that are in no segment, from entry `index` on.
@@ -156,38 +161,62 @@ impl LogState {
         }
     }
 
-    fn unflushed_summary(&self) -> Option<SegmentSummary> {
+    fn unflushed_summaries(&self) -> Vec<SegmentSummary> {
         let from = (self.flushed_next - self.tail_first) as usize;
-        let (first, last) = (self.tail.get(from)?, self.tail.back()?);
-        let mut summary = SegmentSummary {
+        let mut window = self.timestamp_window(&self.segment_to_fill(0));
+        let mut parts: Vec<SegmentSummary> = Vec::new();
+        for entry in self.tail.range(from..) {
+            let fits = window.try_add_entry(entry.timestamps);
+            if !fits {
+                window.restart_at(entry.timestamps);
+            }
+            let mut part = parts
+                .pop_if(|last| fits || last.size_bytes == 0)
+                .unwrap_or_else(|| self.begin_unflushed_summary(entry, parts.last()));
+            self.extend_unflushed_summary(&mut part, entry);
+            parts.push(part);
+        }
+        if let Some(last) = parts.last_mut().filter(|last| last.size_bytes == 0) {
+            last.newest_ms = self.appended_ms;
+        }
+        parts
+    }
+
+    /// The part that begins with `first`, while it is still empty.
+    fn begin_unflushed_summary(
+        &self,
+        first: &TailEntry,
+        previous: Option<&SegmentSummary>,
+    ) -> SegmentSummary {
+        let base_offset = previous.map_or(self.flushed_offset(), |part| part.next_offset);
+        SegmentSummary {
             state: SegmentState::Unflushed,
-            base_offset: self.flushed_offset(),
-            next_offset: last.next_offset,
+            base_offset,
+            next_offset: base_offset,
             first_index: first.entry.index,
-            last_index: last.entry.index,
-            last_term: last.entry.term,
+            last_index: first.entry.index,
+            last_term: first.entry.term,
             size_bytes: 0,
             newest_ms: i64::MIN,
             created_ms: self.unflushed_since_ms,
             appended_ms: self.appended_ms,
             is_compacted: false,
-        };
-        for entry in self.tail.range(from..) {
-            if let LogEntryPayload::Batches { bytes, .. } = &entry.entry.payload {
-                summary.size_bytes += bytes.len() as u64;
-                // The batches were checked when they were appended.
-                for (_, header) in batch_headers(bytes).flatten() {
-                    let newest_ms = match header.max_timestamp {
-                        ..0 => self.appended_ms,
-                        timestamp => timestamp,
-                    };
-                    summary.newest_ms = summary.newest_ms.max(newest_ms);
-                }
+        }
+    }
+
+    fn extend_unflushed_summary(&self, part: &mut SegmentSummary, entry: &TailEntry) {
+        part.next_offset = entry.next_offset;
+        (part.last_index, part.last_term) = (entry.entry.index, entry.entry.term);
+        if let LogEntryPayload::Batches { bytes, .. } = &entry.entry.payload {
+            part.size_bytes += bytes.len() as u64;
+            // The batches were checked when they were appended.
+            for (_, header) in batch_headers(bytes).flatten() {
+                let newest_ms = match header.max_timestamp {
+                    ..0 => self.appended_ms,
+                    timestamp => timestamp,
+                };
+                part.newest_ms = part.newest_ms.max(newest_ms);
             }
         }
-        if summary.size_bytes == 0 {
-            summary.newest_ms = self.appended_ms;
-        }
-        Some(summary)
     }
 }

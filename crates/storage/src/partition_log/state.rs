@@ -23,6 +23,7 @@ use super::segment_list::SegmentList;
 use crate::entry::{LastPurgedEntry, LogEntry, SavedReplicaState, TermStart};
 use crate::memory::entry_memory_bytes;
 use crate::segment::{PrewrittenSegment, SegmentId};
+use crate::timestamp_window::EntryTimestamps;
 
 /// An entry in memory.
 #[derive(Debug, Clone)]
@@ -30,6 +31,7 @@ pub struct TailEntry {
     pub entry: LogEntry,
     /// Log end offset after it.
     pub next_offset: Offset,
+    pub timestamps: EntryTimestamps,
     /// Once it is durable, its batches are in its segment's file.
     pub is_prewritten: bool,
 }
@@ -96,6 +98,8 @@ pub struct LogState {
     /// have later records about the removed entries, but not the entries before them.
     pub was_truncated: bool,
     pub segment_bytes: u64,
+    /// How far a segment's timestamps may lie past its first one. `None`: no limit.
+    pub segment_ms: Option<i64>,
     /// Generation of the segments that the flusher writes.
     pub generation: u32,
     /// Generation of the next segments that are written beside others.
@@ -434,6 +438,7 @@ impl LogState {
         let old = std::mem::take(self);
         *self = LogState {
             name: old.name,
+            segment_ms: old.segment_ms,
             vote: old.vote,
             pending_votes: old.pending_votes,
             replay_from_record: old.replay_from_record,

@@ -15,6 +15,7 @@ use super::state::{LogState, TailEntry};
 use crate::entry::{LastPurgedEntry, LogEntry, LogEntryPayload, OnDurable};
 use crate::error::StorageError;
 use crate::memory::entry_memory_bytes;
+use crate::timestamp_window::EntryTimestamps;
 use crate::wal::{PrewriteRequest, WalRecord, WalWriteCallback, WriteBatch};
 
 const VOTE_MAX_BYTES: usize = 128;
@@ -183,6 +184,7 @@ impl PartitionLog {
                 expected_offset = Some(next);
             }
             prepared.push(TailEntry {
+                timestamps: EntryTimestamps::from_entry(&entry),
                 entry,
                 next_offset: next,
                 is_prewritten: false,

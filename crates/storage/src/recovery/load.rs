@@ -23,6 +23,7 @@ use crate::partition_log::replay::{BatchFile, BatchLocation, ReplayedLog};
 use crate::partition_log::state::LogState;
 use crate::segment::open_files::SegmentFileCache;
 use crate::segment::{PrewrittenSegment, SegmentFileKind, SegmentId, log_dir};
+use crate::timestamp_window::EntryTimestamps;
 use crate::wal::files::wal_file_path;
 
 pub struct ReplayedBatchLoader<'a> {
@@ -312,4 +313,5 @@ fn attach_batches(state: &mut LogState, location: &BatchLocation, batches: Bytes
     if let LogEntryPayload::Batches { bytes, .. } = &mut one.entry.payload {
         *bytes = batches;
     }
+    one.timestamps = EntryTimestamps::from_entry(&one.entry);
 }

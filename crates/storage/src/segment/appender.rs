@@ -19,13 +19,21 @@ use super::{
 use crate::disk::write_back_full_pieces;
 use crate::entry::{LogEntry, LogEntryPayload};
 use crate::error::{CANNOT_SYNC, StorageError};
+use crate::timestamp_window::{EntryTimestamps, TimestampWindow};
+
+/// A segment is sealed before an entry that would exceed one of these.
+pub struct SegmentLimits {
+    pub size_bytes: u64,
+    /// That of the segment which is being written.
+    pub timestamps: TimestampWindow,
+}
 
 /// Appends to the segments of one log.
 pub struct SegmentAppender<'a> {
     files: &'a SegmentFileCache,
     group: RaftGroupId,
-    segment_bytes: u64,
-    /// These segments begin at their offsets, and keep their entries whatever their size.
+    limits: SegmentLimits,
+    /// These segments begin at their offsets, and keep their entries whatever the limits.
     prewritten: Vec<PrewrittenSegment>,
     generation: u32,
     now_ms: i64,
@@ -48,7 +56,7 @@ impl<'a> SegmentAppender<'a> {
     pub fn new(
         files: &'a SegmentFileCache,
         group: RaftGroupId,
-        segment_bytes: u64,
+        limits: SegmentLimits,
         prewritten: Vec<PrewrittenSegment>,
         segment: Segment,
         generation: u32,
@@ -57,7 +65,7 @@ impl<'a> SegmentAppender<'a> {
         SegmentAppender {
             files,
             group,
-            segment_bytes,
+            limits,
             prewritten,
             generation,
             now_ms,
@@ -75,7 +83,10 @@ impl<'a> SegmentAppender<'a> {
     /// With `is_prewritten`, the entry's batches are in the file already.
     pub fn append(&mut self, entry: &LogEntry, is_prewritten: bool) -> Result<(), StorageError> {
         let size = entry.batches().map_or(0, |bytes| bytes.len() as u64);
-        if self.must_roll(size, entry) {
+        let timestamps = EntryTimestamps::from_entry(entry);
+        let is_in_window = self.limits.timestamps.try_add_entry(timestamps);
+        if self.must_roll(size, is_in_window, entry) {
+            self.limits.timestamps.restart_at(timestamps);
             self.flush_buffers()?;
             let (old, log_bytes) = (self.segment.id(), self.segment.log_bytes);
             if log_bytes > 0 {
@@ -141,14 +152,15 @@ impl<'a> SegmentAppender<'a> {
         Ok(self.sealed_segments)
     }
 
-    fn must_roll(&self, size: u64, entry: &LogEntry) -> bool {
+    fn must_roll(&self, size: u64, is_in_window: bool, entry: &LogEntry) -> bool {
         let LogEntryPayload::Batches { next_offset, .. } = &entry.payload else {
             return false;
         };
         let log_bytes = self.segment.log_bytes + size;
-        let fits = self
-            .segment
-            .may_grow_to(log_bytes, *next_offset, self.segment_bytes);
+        let fits = is_in_window
+            && self
+                .segment
+                .may_grow_to(log_bytes, *next_offset, self.limits.size_bytes);
         let must_stay = self
             .current_segment_prewrites()
             .is_some_and(|own| entry.index < own.next_index);

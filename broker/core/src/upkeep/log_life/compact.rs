@@ -89,6 +89,7 @@ pub async fn compact_if_due(shared: &Arc<MaintenanceContext>, replica: &Arc<Repl
         limit: replica.read_limits().last_stable_offset,
         active_producers: replica.active_producers().collect::<HashMap<_, _>>(),
         map_max_bytes: shared.limits.map_max_bytes / COMPACTIONS_MAX,
+        merge_window_ms: config.merge_window_ms(),
     };
     let log = replica.log().clone();
     let (limits, own, runtime) = (shared.limits, shared.clone(), Handle::current());

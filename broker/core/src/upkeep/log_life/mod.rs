@@ -233,7 +233,7 @@ async fn maintain_replica(
     replica.expire_producers(&shared.image.load().resource_configs, now_ms());
     let config = replica.log_config();
     let log = replica.log();
-    log.set_segment_bytes(config.segment_bytes);
+    config.apply_segment_limits(log);
     let segments = log.segments();
     let frees_space = rules::is_roll_due_on_full_disk(&segments, &config) && log.is_disk_full();
     if frees_space || rules::is_roll_due(&segments, &config, now_ms()) {

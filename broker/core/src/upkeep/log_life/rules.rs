@@ -12,13 +12,10 @@ const FULL_DISK_PARTS: u64 = 100;
 /// How long a compaction waits for a replica that is behind. It covers a restart, and the replacement of a machine.
 const MEMBER_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Whether the active segment is old enough to be sealed: by `segment.ms`, and for compacted topics also by
-/// `max.compaction.lag.ms`, since only sealed segments are compacted.
+/// Whether the active segment is old enough to be sealed by this broker's clock. A flush seals it by the timestamps of
+/// later records, which a quiet partition does not get.
 pub fn is_roll_due(segments: &[SegmentSummary], config: &LogConfig, now_ms: i64) -> bool {
-    let mut limit = config.segment_ms;
-    if config.compacts {
-        limit = limit.min(config.max_compaction_lag_ms);
-    }
+    let limit = config.segment_window_ms();
     // The active segment may have only entries without records, while the records after them are not flushed yet.
     let growing = segments
         .iter()

@@ -174,3 +174,28 @@ async fn of_two_writers_that_expect_one_offset_only_the_first_appends() {
     let refused = || Err(AppendError::OtherLogEnd(Offset(2)));
     assert_eq!(outcomes, [Ok(1), refused(), refused(), refused(), Ok(2)]);
 }
+
+#[tokio::test]
+async fn batches_that_wait_together_share_an_entry_only_within_the_time_of_a_segment() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let replica = cluster.replica(0).clone();
+    cluster
+        .state
+        .send_modify(|settings| settings.log.segment_ms = 10);
+    replica.log_config().apply_segment_limits(replica.log());
+    let deadline = Instant::now() + LIMIT;
+    let appends = [100, 110, 111, 300].map(|time| {
+        let item = item(with_records(&[(time, b"v")]), RequiredAcks::All, deadline);
+        replica.enqueue(item).unwrap()
+    });
+    for append in appends {
+        append.await_with_deadline(deadline).await.unwrap();
+    }
+    let times = replica
+        .log()
+        .segments()
+        .into_iter()
+        .map(|part| part.newest_ms);
+    assert_eq!(Vec::from_iter(times), [110, 111, 300]);
+    cluster.stop_all().await;
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use chronik_storage::TimestampWindow;
 use chronik_types::leadership::PartitionLeadership;
 use tokio::time::Instant;
 
@@ -24,8 +25,10 @@ pub(in crate::replica) async fn run_sequencer(replica: Arc<Replica>) {
             return;
         }
         let items = queue.take(ENTRY_SIZE_MAX);
+        let window = TimestampWindow::new(Some(replica.log_config().segment_window_ms()));
+        let validating = validation::validate_batches(log, queue, items, window);
         let mut items = pipeline
-            .complete_proposals_while_preparing(validation::validate_batches(log, queue, items))
+            .complete_proposals_while_preparing(validating)
             .await;
         if pipeline.is_empty() {
             let Some(leadership) = wait_until_writable(&replica, &mut items).await else {

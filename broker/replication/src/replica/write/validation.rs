@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use chronik_records::DecompressionLimit;
-use chronik_storage::PartitionLog;
+use chronik_storage::{PartitionLog, TimestampWindow};
 use chronik_types::record_batch::{BatchHeader, CompressionType};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
@@ -149,12 +149,13 @@ fn shutdown_error<T>(_: JoinError) -> Result<T, AppendError> {
     Err(AppendError::NotLeader { leader: None })
 }
 
-/// Waits until the records of `items` are checked. Fails the invalid items and returns the others. Items that no longer
-/// fit into one entry go back to the queue.
+/// Waits until the records of `items` are checked. Fails the invalid items and returns the others. Items that do not fit
+/// into one entry, by their size or by `window`, go back to the queue. A segment cannot end within an entry.
 pub async fn validate_batches(
     log: &PartitionLog,
     queue: &ProduceQueue,
     mut items: Vec<QueuedItem>,
+    mut window: TimestampWindow,
 ) -> Vec<QueuedItem> {
     let mut size = 0;
     for at in 0..items.len() {
@@ -167,7 +168,11 @@ pub async fn validate_batches(
             queued.respond(Err(error));
             continue;
         }
-        if size > 0 && size + queued.item.records.len() > ENTRY_SIZE_MAX {
+        let timestamp = queued
+            .log_append_time_ms
+            .unwrap_or(validation.max_timestamp());
+        let is_too_large = size > 0 && size + queued.item.records.len() > ENTRY_SIZE_MAX;
+        if is_too_large || !window.try_add(timestamp) {
             queue.requeue_front(items.split_off(at));
             break;
         }

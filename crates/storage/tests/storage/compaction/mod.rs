@@ -1,8 +1,9 @@
 //! Compaction. `kept` tests the rules case by case. `model` checks that after any writes, compactions, copies and power
 //! failures, the last committed value of each key is found at its own offset, and nothing is invented. `committed`
-//! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, `room` a full disk, and
-//! `repair` damage. This file has shared helpers.
+//! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, `room` a full disk, `age`
+//! the times of segments, and `repair` damage. This file has shared helpers.
 
+mod age;
 mod checkpoints;
 mod committed;
 mod growth;
@@ -117,6 +118,7 @@ fn request_at(log: &PartitionLog, now_ms: i64, map_max_bytes: usize) -> Compacti
         limit: log.log_end_offset(),
         active_producers: HashMap::new(),
         map_max_bytes,
+        merge_window_ms: None,
     }
 }
 

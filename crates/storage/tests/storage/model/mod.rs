@@ -33,7 +33,7 @@ enum Op {
     /// This many offsets before the end of what is committed.
     LogStart(u64, u8),
     Roll(u64),
-    /// Sets the size of segments. Larger ones take more prewrites.
+    /// Sets the size of segments, and the time that they may cover. Larger ones take more prewrites.
     SegmentBytes(u64, u8),
     /// Replaces the second log's content by that of the first, up to this many entries before the
     /// last committed one.

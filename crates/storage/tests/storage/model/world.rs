@@ -84,6 +84,7 @@ impl World {
             Op::SegmentBytes(group, size) => {
                 if let Some(log) = self.log(*group) {
                     log.set_segment_bytes([1_500, 4_000, 50_000, 50_000][usize::from(size % 4)]);
+                    log.set_segment_ms([i64::MAX, 3, 20][usize::from(size / 4 % 3)]);
                 }
             }
             Op::Copy(from, to, back) => self.copy(*from, *to, *back),
@@ -159,7 +160,7 @@ impl World {
                     index,
                     model.term,
                     offset,
-                    &[(1, 5, &body), (2, 6, b"second")],
+                    &[(1, index as i64, &body), (2, index as i64 + 1, b"second")],
                 ),
             };
             if let LogEntryPayload::Batches { next_offset, .. } = &entry.payload {

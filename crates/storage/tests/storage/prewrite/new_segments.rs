@@ -206,3 +206,25 @@ fn a_new_segment_takes_no_prewrite_until_the_checkpoint_stops_release_0_2() {
     append_once(&mut bench);
     bench.assert_survives();
 }
+
+#[test]
+fn an_entry_past_the_time_of_its_segment_is_not_prewritten_into_it() {
+    let mut bench = open_on(FaultyDisk::new(), level_3());
+    // The timestamp of each entry is its offset.
+    bench.log.set_segment_ms(3);
+    for _ in 0..2 {
+        for _ in 0..5 {
+            bench.append(1, LARGE).unwrap();
+            bench.assert_survives();
+        }
+        bench.flush();
+    }
+    assert!(bench.prewritten() > 0);
+    let ends = bench
+        .log
+        .segments()
+        .into_iter()
+        .map(|part| part.next_offset.0);
+    assert_eq!(Vec::from_iter(ends), [4, 8, 11]);
+    bench.assert_plain();
+}
