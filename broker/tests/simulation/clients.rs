@@ -1,13 +1,11 @@
 //! The producers and consumers of a run, whose responses go to the invariants.
 
-use chronik_broker_replication::replica::{
-    AppendError, AppendedOffset, ReadResult, ReplicaReadError, RequiredAcks,
-};
+use chronik_broker_replication::replica::{AppendError, AppendedOffset, RequiredAcks};
 use chronik_types::id::RaftGroupId;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::invariants::Invariants;
+use crate::invariants::{Invariants, times_find_first_record};
 use crate::plan::{Plan, Sabotage};
 use crate::producer::{Kind, Outcome, Producer};
 use crate::reader::{Reader, Reads};
@@ -44,8 +42,8 @@ impl Clients {
             for reads in [Reads::FromLeader, Reads::FromAnyReplica] {
                 readers.push(Reader::new(next_client(), group, plan, reads));
             }
-            // Sabotaged runs are about other promises. The checks know only of compaction that removes whole batches.
-            if plan.sabotage == Sabotage::None && !group.is_compacted() {
+            // Sabotaged runs are about other promises.
+            if plan.sabotage == Sabotage::None {
                 for _ in 0..2 {
                     transactions.push(Transactions::new(next_client(), group, plan, random));
                 }
@@ -123,7 +121,7 @@ impl Clients {
                 RequestOutcome::Produced(result) => {
                     self.produced(request, result, world, invariants)?
                 }
-                RequestOutcome::Read(result) => self.read(request, result, world, invariants)?,
+                read => self.read(request, read, world, invariants)?,
             }
         }
         let (transit, random) = (&mut self.transit, &mut world.random);
@@ -177,7 +175,7 @@ impl Clients {
     fn read(
         &mut self,
         request: u64,
-        result: Result<ReadResult, ReplicaReadError>,
+        outcome: RequestOutcome,
         world: &mut World,
         invariants: &mut Invariants,
     ) -> Result<(), String> {
@@ -188,13 +186,23 @@ impl Clients {
         else {
             return Ok(());
         };
-        if let Some(got) = reader.handle_response(result, world)? {
-            let (group, batches) = (reader.group, &got.batches);
-            invariants.watermarks.served(group, batches, got.end)?;
-            invariants.reads.read(group, got.from, batches);
-            if let Some(aborted) = &got.aborted {
-                invariants.transactions.read(batches, aborted)?;
+        let (group, log_start) = (reader.group, invariants.replicas.log_start(reader.group));
+        match outcome {
+            RequestOutcome::Read(result) => {
+                if let Some(got) = reader.handle_response(result, log_start, world)? {
+                    invariants.watermarks.served(group, &got.batches, got.end)?;
+                    if let Some(aborted) = &got.aborted {
+                        invariants.transactions.read(&got.batches, aborted)?;
+                    }
+                    invariants.reads.read(group, got.from..got.end, got.batches);
+                }
             }
+            RequestOutcome::Searched(result) => {
+                if let Some(search) = reader.handle_search(result, log_start, world)? {
+                    times_find_first_record::check(group, &search, &invariants.replicas)?;
+                }
+            }
+            RequestOutcome::Produced(_) => unreachable!("a reader writes nothing"),
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
     reason = "tests may panic and print"
 )]
 
+mod batches;
 mod boot;
 mod bucket;
 mod clients;
@@ -28,6 +29,7 @@ mod overload;
 mod plan;
 mod process;
 mod producer;
+mod reached;
 mod reader;
 mod regressions;
 mod requests;
@@ -38,6 +40,7 @@ mod session;
 mod trace;
 mod transactions;
 mod transit;
+mod workload;
 mod world;
 
 use std::collections::HashMap;
@@ -257,7 +260,7 @@ fn is_caught(sabotage: Sabotage, found: &[&str]) {
 
 #[test]
 fn seeds_reach_the_rare_paths() {
-    let mut missing = coverage::EVENTS.to_vec();
+    let mut missing = [&coverage::EVENTS[..], &reached::EVENTS].concat();
     search(Sabotage::None, |result| {
         let summary = result.as_ref().unwrap();
         missing.retain(|event| !summary.contains(&format!("{event:?}")));
@@ -285,8 +288,8 @@ fn acks_before_the_commit_are_detected() {
         "an acknowledged batch is lost",
         "two batches were acknowledged at offset",
         "but another batch was committed there",
-        // A producer goes on behind a batch that is lost, and is out of order for ever.
-        "cannot write to group",
+        // A producer goes on behind a batch that is lost.
+        "is out of order, although",
     ];
     is_caught(Sabotage::AckBeforeCommit, &found);
 }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: it changes nothing, except that its reads find damaged segments, as the scrub would.
 
+mod log_reads;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
@@ -12,10 +14,12 @@ use chronik_types::offset::Offset;
 use crate::controller::partition_of;
 use crate::host::Host;
 use crate::invariants::{
-    Invariants, copies_fetch_what_is_missing, last_copies_stay, retention_keeps_enough, stored,
-    surveys_hear_every_voter, voters_are_assigned, whole_folders_are_not_stale,
+    Invariants, copies_fetch_what_is_missing, kept_offsets_are_in_range, last_copies_stay,
+    producer_state_follows_log, retention_keeps_enough, surveys_hear_every_voter,
+    voters_are_assigned, whole_folders_are_not_stale,
 };
 use crate::plan::Sabotage;
+use crate::requests::RequestOutcome;
 use crate::trace::event;
 use crate::world::World;
 
@@ -28,6 +32,7 @@ pub struct Observer {
     pub fetched_segment_count: u64,
     replicas: BTreeMap<(BrokerId, RaftGroupId), ObservedReplica>,
     opened_count: u64,
+    image_revision: Option<u64>,
     /// The leaders of each group so far.
     pub elections: BTreeMap<RaftGroupId, usize>,
     /// Set for the last check of the logs, which must get past all damage.
@@ -42,8 +47,11 @@ struct ObservedReplica {
     checked: Offset,
     /// For the trace: the index and the term of its last entry, its durable index, and its committed index.
     ends: (Option<(u64, u64)>, Option<u64>, Option<u64>),
-    log_start: Offset,
     local_start: Offset,
+    /// The compactions and the repairs that its process had done at the last step.
+    rewrite_counts: (u64, u64),
+    /// The high watermark at which its producers were last checked, and the index of the last saved state that was.
+    producers_checked: (Option<Offset>, Option<u64>),
     /// When it was found incomplete, while it still is.
     incomplete_since_ms: Option<u64>,
 }
@@ -60,6 +68,9 @@ impl Observer {
 
     pub fn observe(&mut self, world: &World, invariants: &mut Invariants) -> Result<(), String> {
         let (plan, image) = (&world.cluster.plan, world.image());
+        if self.image_revision.replace(image.revision) != Some(image.revision) {
+            invariants.replicas.follow_configs(&image);
+        }
         for host in world.hosts.values() {
             for (group, replica) in host
                 .running
@@ -67,17 +78,19 @@ impl Observer {
                 .flat_map(|running| running.replicas.all())
             {
                 if partition_of(&image, group).is_some() {
-                    self.observe_replica(world, host, &replica, invariants)?;
+                    self.observe_replica(world, host, &replica, invariants)
+                        .map_err(|why| format!("broker {}, group {group}: {why}", host.id))?;
                 }
             }
         }
         if plan.sabotage != Sabotage::None {
             return Ok(());
         }
-        world
-            .hosts
-            .values()
-            .try_for_each(whole_folders_are_not_stale::check)?;
+        for host in world.hosts.values() {
+            whole_folders_are_not_stale::check(host)?;
+            invariants.acks.follow_image(host, world.now_ms);
+            check_acks(host, invariants)?;
+        }
         for fetched in world.cluster.segment_servers.fetched.lock().drain(..) {
             copies_fetch_what_is_missing::check(plan, &fetched)?;
             self.fetched_segment_count += 1;
@@ -104,34 +117,20 @@ impl Observer {
         invariants: &mut Invariants,
     ) -> Result<(), String> {
         let (broker, group) = (host.id, replica.group_id());
+        // A sabotage is to be found by the promise that it breaks for clients.
+        let is_honest = world.cluster.plan.sabotage == Sabotage::None;
         let known = self.replicas.get(&(broker, group));
         if known.is_none_or(|known| known.replica.as_ptr() != Arc::as_ptr(replica)) {
+            if is_honest {
+                invariants.durable.opened(host, replica)?;
+            }
             invariants.ids.opened(host, replica)?;
             self.opened_count += 1;
-            let opened = ObservedReplica {
-                replica: Arc::downgrade(replica),
-                number: self.opened_count,
-                checked: Offset::ZERO,
-                ends: Default::default(),
-                log_start: Offset::ZERO,
-                local_start: replica.local_start_offset(),
-                incomplete_since_ms: None,
-            };
+            let opened = ObservedReplica::new(host, replica, self.opened_count);
             self.replicas.insert((broker, group), opened);
         }
         let observed = self.replicas.get_mut(&(broker, group)).unwrap();
-        let ends = (
-            replica.log().last_entry_id(),
-            replica.log().durable_index(),
-            replica.log().committed_index(),
-        );
-        // Only a copy brings entries that are purged already.
-        let is_copy =
-            replica.log().first_index() > observed.ends.0.map_or(0, |(index, _)| index + 1);
-        if std::mem::replace(&mut observed.ends, ends) != ends {
-            let (last, durable, committed) = ends;
-            tracing::debug!(%broker, %group, ?last, ?durable, ?committed, "a log has changed");
-        }
+        let is_copy = observed.follow_ends(host, replica);
         let leadership = *replica.watch_leadership().borrow();
         let epoch = leadership.leader_epoch;
         if leadership.is_leader
@@ -158,22 +157,104 @@ impl Observer {
             }
             observed.local_start = local_start;
         }
+        if observed.is_rewritten(host, replica) || is_copy {
+            (observed.checked, observed.producers_checked) = Default::default();
+        }
         observed.checked = observed.checked.max(local_start);
         observed.read_committed(host, replica, self.waits_for_repairs, invariants)?;
-        let log_start = replica.log_start_offset();
-        // Other replicas may not have applied the entries about the bucket yet.
-        if leadership.ready && log_start > std::mem::replace(&mut observed.log_start, log_start) {
-            retention_keeps_enough::check(
-                world.cluster.plan.group(group),
-                log_start,
-                &invariants.replicas,
-            )?;
+        if is_honest {
+            let committed = invariants.replicas.log(group);
+            invariants.durable.observe(replica, committed)?;
+            observed.check_producers(world, replica, invariants)?;
         }
-        Ok(())
+        check_log_start(world, replica, invariants)
     }
 }
 
+/// Checks the acknowledgements that a broker has given in this step.
+fn check_acks(host: &Host, invariants: &mut Invariants) -> Result<(), String> {
+    let Some(running) = &host.running else {
+        return Ok(());
+    };
+    for response in running.responses.lock().iter() {
+        // A batch that no replica could read yet is compared with its acknowledgement later.
+        if let (Some(group), RequestOutcome::Produced(Ok(appended))) =
+            (response.replicated_in, &response.outcome)
+            && let Some(leader) = running.replicas.get(group)
+            && let [batch, ..] = invariants.replicas.log_from(group, appended.base_offset)
+        {
+            invariants.acks.check(&leader, batch, &invariants.durable)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_log_start(
+    world: &World,
+    replica: &Replica,
+    invariants: &mut Invariants,
+) -> Result<(), String> {
+    let (group, log_start) = (replica.group_id(), replica.log_start_offset());
+    // A replica of a tiered log may not have applied the entries about the bucket yet.
+    let is_known = || {
+        replica.watch_leadership().borrow().ready
+            || replica.tier_state().is_some()
+            || !world.cluster.plan.group(group).is_tiered()
+    };
+    if log_start > invariants.replicas.log_start(group) && is_known() {
+        retention_keeps_enough::check(
+            world.cluster.plan.group(group),
+            log_start,
+            &invariants.replicas,
+        )?;
+        invariants.replicas.raise_log_start(group, log_start);
+    }
+    kept_offsets_are_in_range::probe(replica, invariants.replicas.log_start(group))
+}
+
+fn rewrite_counts(host: &Host) -> (u64, u64) {
+    let metrics = &host.running.as_ref().unwrap().metrics;
+    (metrics.compactions.get(), metrics.rebuilds.get())
+}
+
 impl ObservedReplica {
+    fn new(host: &Host, replica: &Arc<Replica>, number: u64) -> ObservedReplica {
+        ObservedReplica {
+            replica: Arc::downgrade(replica),
+            number,
+            checked: Offset::ZERO,
+            ends: Default::default(),
+            local_start: replica.local_start_offset(),
+            rewrite_counts: rewrite_counts(host),
+            producers_checked: Default::default(),
+            incomplete_since_ms: None,
+        }
+    }
+
+    /// Returns whether the replica has installed a copy.
+    fn follow_ends(&mut self, host: &Host, replica: &Replica) -> bool {
+        let (broker, group, log) = (host.id, replica.group_id(), replica.log());
+        let ends = (
+            log.last_entry_id(),
+            log.durable_index(),
+            log.committed_index(),
+        );
+        // Only a copy brings entries that are purged already.
+        let is_copy = log.first_index() > self.ends.0.map_or(0, |(index, _)| index + 1);
+        if std::mem::replace(&mut self.ends, ends) != ends {
+            let (last, durable, committed) = ends;
+            tracing::debug!(%broker, %group, ?last, ?durable, ?committed, "a log has changed");
+        }
+        is_copy
+    }
+
+    /// Whether a compaction or a repair may have changed the log in this step.
+    fn is_rewritten(&mut self, host: &Host, replica: &Replica) -> bool {
+        let (compactions, repairs) = rewrite_counts(host);
+        let before = std::mem::replace(&mut self.rewrite_counts, (compactions, repairs));
+        repairs > before.1 || (compactions > before.0 && replica.log_config().compacts)
+    }
+
     fn read_committed(
         &mut self,
         host: &Host,
@@ -181,46 +262,46 @@ impl ObservedReplica {
         waits_for_repairs: bool,
         invariants: &mut Invariants,
     ) -> Result<(), String> {
-        let (broker, group, end) = (host.id, replica.group_id(), replica.high_watermark());
-        while self.checked < end {
-            let read = match replica.log().read(self.checked, end, 1 << 20) {
-                Ok(read) => read,
-                // The process is about to die.
-                Err(_) if host.is_dying => break,
-                Err(error) if (host.cannot_read || host.has_flipped_bit) && error.is_damage() => {
-                    if !waits_for_repairs {
-                        // No other replica may see the next batches before retention does.
-                        self.checked = self.checked.max(invariants.replicas.end(group).min(end));
-                    }
-                    break;
-                }
-                Err(error) => {
-                    return Err(format!(
-                        "broker {broker} cannot read group {group}: {error}"
-                    ));
-                }
-            };
-            let mut batches = Vec::new();
-            for bytes in &read {
-                batches.extend(stored(bytes)?);
-            }
-            let Some(last) = batches.last() else {
-                let at = self.checked;
-                // A repair may bring segments that a peer has compacted for records which this replica has yet to get.
-                if invariants.replicas.are_replaced(group, at..end) {
-                    self.checked = end;
-                    break;
-                }
-                return Err(format!(
-                    "broker {broker}: group {group} has nothing at {at} below its high watermark {end}"
-                ));
-            };
-            let new = invariants.replicas.committed(group, self.checked, &batches);
-            for batch in new.map_err(|why| format!("broker {broker}: {why}"))? {
-                invariants.committed(group, &batch)?;
-            }
-            self.checked = last.next_offset;
+        let end = replica.high_watermark();
+        if self.checked >= end {
+            return Ok(());
         }
-        Ok(())
+        let read = log_reads::check_committed(host, replica, self.checked, invariants)?;
+        self.checked = read.offset;
+        let committed = invariants.replicas.log(replica.group_id());
+        if read.has_met_damage && !waits_for_repairs {
+            // No other replica may see the next batches before retention does.
+            self.checked = self.checked.max(committed.end().min(end));
+        }
+        match end <= committed.end() {
+            true => producer_state_follows_log::check_stable_offset(replica, committed),
+            false => Ok(()),
+        }
+    }
+
+    fn check_producers(
+        &mut self,
+        world: &World,
+        replica: &Replica,
+        invariants: &Invariants,
+    ) -> Result<(), String> {
+        let (checked_end, checked_index) = &mut self.producers_checked;
+        let (log, end) = (
+            invariants.replicas.log(replica.group_id()),
+            replica.high_watermark(),
+        );
+        let is_due = checked_end.is_none() || world.now_ms.is_multiple_of(SLOW_CHECK_INTERVAL_MS);
+        if !is_due || end > log.end() {
+            return Ok(());
+        }
+        if checked_end.replace(end) != Some(end) {
+            producer_state_follows_log::check_producers(replica, log)?;
+        }
+        match replica.log().replica_state() {
+            Some((index, state)) if checked_index.replace(index) != Some(index) => {
+                producer_state_follows_log::check_saved(&state, log)
+            }
+            _ => Ok(()),
+        }
     }
 }

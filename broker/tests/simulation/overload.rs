@@ -7,8 +7,8 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::RequiredAcks;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
+use crate::batches::{encode, record};
 use crate::plan::{GroupPlan, LARGE_RESERVE_BYTES, Plan, Pools};
-use crate::producer::{encode, record};
 use crate::requests::{Ask, Request, RequestOutcome};
 use crate::rig::Rig;
 

@@ -1,5 +1,5 @@
 //! A producer of one partition. An idempotent one has several batches in flight and retries each, in order, until it is
-//! acknowledged. A plain one sends every batch once.
+//! acknowledged. After an error it may also send an acknowledged one again. A plain one sends every batch once.
 //!
 //! Invariant: each batch is reported as acknowledged, as refused, or as neither.
 
@@ -9,18 +9,20 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::{AppendError, AppendedOffset, RequiredAcks};
 use chronik_storage::producer_state::ProducerError;
 use chronik_types::id::{BrokerId, ProducerId, RaftGroupId};
-use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
-use chronik_types::varint::put_varint;
+use chronik_types::offset::Offset;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
+use crate::batches::Numbers;
 use crate::invariants::BatchKey;
 use crate::invariants::order_holds::OrderHolds;
-use crate::plan::{GroupPlan, Plan, Sabotage, TINY_LOG_BYTES};
+use crate::plan::{GroupPlan, Plan, Sabotage};
+use crate::reached;
 use crate::requests::Ask;
 use crate::trace::event;
 use crate::transit::Transit;
+use crate::workload::Workload;
 
 /// How long a client waits for a response.
 pub const RESPONSE_TIMEOUT_MS: u64 = 3_000;
@@ -28,9 +30,8 @@ pub const RESPONSE_TIMEOUT_MS: u64 = 3_000;
 /// How often an idempotent producer repeats a batch that is in flight, in each millisecond.
 const REPEATS: f64 = 0.002;
 
-/// In a compacted topic, this share of the records has a key of its own. The others share a few.
-const UNIQUE_KEYS: f64 = 0.1;
-const COMMON_KEYS: u64 = 4;
+/// The most batches that an idempotent producer has in flight, and so the number that a partition must recognize.
+pub const IN_FLIGHT_MAX: usize = 5;
 
 /// Length of a quiet period.
 const QUIET_MS: u64 = 1_500;
@@ -62,6 +63,9 @@ struct Batch {
     bytes: Bytes,
     key: BatchKey,
     state: State,
+    acked_at: Option<Offset>,
+    /// All earlier batches were acknowledged when it was last sent, so it cannot be out of order.
+    is_next: bool,
 }
 
 pub struct Producer {
@@ -71,9 +75,10 @@ pub struct Producer {
     brokers: Vec<BrokerId>,
     target: BrokerId,
     batches: VecDeque<Batch>,
+    /// The acknowledged batches before those, of an idempotent producer.
+    acked: VecDeque<Batch>,
     in_flight_max: usize,
     next_sequence: i32,
-    batch_count: u64,
     resume_at_ms: u64,
     /// After an error, nothing is sent until all requests in flight have a response.
     is_draining: bool,
@@ -82,14 +87,10 @@ pub struct Producer {
     pub has_succeeded: bool,
     /// The partition has state of this producer, because a batch was acknowledged.
     is_known: bool,
-    records_max: usize,
-    record_bytes_max: usize,
-    large_share: f64,
+    workload: Workload,
     pace_ms: u64,
     pub has_quiet_times: bool,
     sent_acks: RequiredAcks,
-    /// Each batch has one record with a key, for a compacted topic.
-    has_keys: bool,
 }
 
 impl Producer {
@@ -112,21 +113,18 @@ impl Producer {
             target: group.brokers[0],
             brokers: plan.brokers.clone(),
             batches: VecDeque::new(),
-            in_flight_max: random.random_range(1..=5),
+            acked: VecDeque::new(),
+            in_flight_max: random.random_range(1..=IN_FLIGHT_MAX),
             next_sequence: 0,
-            batch_count: 0,
             resume_at_ms: 0,
             is_draining: false,
             is_stopped: false,
             has_succeeded: false,
             is_known: kind != Kind::Idempotent,
-            records_max: plan.records_max,
-            record_bytes_max: plan.record_bytes_max,
-            large_share: plan.large_share,
+            workload: Workload::new(client, group, plan, random),
             pace_ms: plan.pace_ms,
             has_quiet_times: plan.has_quiet_times,
             sent_acks,
-            has_keys: group.is_compacted(),
         }
     }
 
@@ -151,7 +149,7 @@ impl Producer {
             if let State::Sent { until_ms, .. } = batch.state
                 && until_ms <= now_ms
             {
-                batch.state = self.kind.after_unknown();
+                batch.state = batch.after_unknown(self.kind);
                 has_timed_out = true;
             }
         }
@@ -164,6 +162,7 @@ impl Producer {
         if self.is_draining && in_flight == 0 {
             self.is_draining = false;
             self.resume_at_ms = now_ms + random.random_range(10..100);
+            self.resend_acked(random);
         }
         let is_quiet = self.has_quiet_times && is_quiet(now_ms, self.group);
         if self.is_draining || now_ms < self.resume_at_ms || (is_quiet && !self.is_stopped) {
@@ -183,7 +182,12 @@ impl Producer {
             self.batches.push_back(batch);
             self.resume_at_ms = now_ms + self.pace_ms;
         }
+        self.send_waiting(now_ms, transit, random);
+    }
+
+    fn send_waiting(&mut self, now_ms: u64, transit: &mut Transit, random: &mut StdRng) {
         let (client, target, group, acks) = (self.client, self.target, self.group, self.sent_acks);
+        let mut is_next = true;
         for batch in &mut self.batches {
             // As after a lost connection: only the response to the copy arrives.
             let repeats = self.kind == Kind::Idempotent
@@ -196,8 +200,20 @@ impl Producer {
                     State::Sent { until_ms, .. } => until_ms,
                     _ => now_ms + RESPONSE_TIMEOUT_MS,
                 };
-                batch.state = State::Sent { request, until_ms };
+                (batch.state, batch.is_next) = (State::Sent { request, until_ms }, is_next);
             }
+            is_next &= batch.acked_at.is_some();
+        }
+    }
+
+    /// Sends the oldest of the last five batches again, as if its response had been lost with the previous leader.
+    fn resend_acked(&mut self, random: &mut StdRng) {
+        let count = (IN_FLIGHT_MAX - self.batches.len()).min(self.acked.len());
+        if count > 0 && random.random_bool(0.5) {
+            for batch in self.acked.drain(..).rev().take(count) {
+                self.batches.push_front(batch);
+            }
+            self.batches[0].state = State::Waiting;
         }
     }
 
@@ -218,7 +234,11 @@ impl Producer {
         let error = match result {
             Ok(appended) => {
                 batch.state = State::Done;
-                self.has_succeeded = true;
+                match batch.acked_at.replace(appended.base_offset) {
+                    None => self.has_succeeded = true,
+                    Some(at) if at == appended.base_offset => reached::note("batch sent again"),
+                    Some(at) => return Err(format!("{key:?} had {at}, and gets {appended:?}")),
+                }
                 self.is_known = true;
                 return Ok(Some(match self.kind {
                     Kind::Plain(RequiredAcks::Leader) => Outcome::OnLeader(appended, key),
@@ -233,8 +253,11 @@ impl Producer {
             self.group,
             self.target
         );
-        check_error(&error)?;
-        batch.state = self.kind.after_unknown();
+        check_error(&error, batch.is_next)?;
+        batch.state = match error {
+            AppendError::NotLeader { .. } if self.kind == Kind::Idempotent => State::Waiting,
+            _ => batch.after_unknown(self.kind),
+        };
         let hint = match &error {
             AppendError::NotLeader { leader } => leader.map(|hint| hint.broker_id),
             _ => Some(self.target),
@@ -258,8 +281,11 @@ impl Producer {
         match self.kind {
             // In order, so that batches that are sent again follow those that were sent before them.
             Kind::Idempotent => {
-                while self.batches.front().is_some_and(|b| b.state == State::Done) {
-                    self.batches.pop_front();
+                while let Some(done) = self.batches.pop_front_if(|b| b.state == State::Done) {
+                    self.acked.push_back(done);
+                    if self.acked.len() > IN_FLIGHT_MAX {
+                        self.acked.pop_front();
+                    }
                 }
             }
             Kind::Plain(_) => self.batches.retain(|batch| batch.state != State::Done),
@@ -267,26 +293,7 @@ impl Producer {
     }
 
     fn make_batch(&mut self, random: &mut StdRng) -> Batch {
-        self.batch_count += 1;
-        let count = if self.has_keys {
-            1
-        } else {
-            random.random_range(1..=self.records_max)
-        };
-        let size = match random.random_bool(self.large_share) {
-            true => random.random_range(TINY_LOG_BYTES / 4..TINY_LOG_BYTES * 2) as usize / count,
-            false => random.random_range(1..=self.record_bytes_max),
-        };
-        // The same value in each record is enough to distinguish batches.
-        let mut value = format!("{} {} ", self.client, self.batch_count).into_bytes();
-        // A key that never comes again stays for ever, so its record is small.
-        let is_only_use = self.has_keys && random.random_bool(UNIQUE_KEYS);
-        value.resize(value.len() + if is_only_use { 0 } else { size }, b'x');
-        let body: Vec<u8> = match (self.has_keys, is_only_use) {
-            (false, _) => (0..count).flat_map(|at| record(at, &value)).collect(),
-            (true, true) => keyed_record(0, Some(random.random()), &value),
-            (true, false) => keyed_record(0, Some(random.random_range(0..COMMON_KEYS)), &value),
-        };
+        let records = self.workload.next_records(random);
         let numbers = match self.kind {
             Kind::Idempotent => Some(Numbers {
                 producer_id: producer_id(self.client).0,
@@ -295,22 +302,24 @@ impl Producer {
             }),
             Kind::Plain(_) => None,
         };
-        let bytes = encode(&body, count, 0, numbers);
-        self.next_sequence += count as i32;
+        self.next_sequence += records.count as i32;
+        let bytes = records.into_batch(0, numbers);
         Batch {
             key: BatchKey::of(&bytes),
-            bytes: bytes.into(),
+            bytes,
             state: State::Waiting,
+            acked_at: None,
+            is_next: false,
         }
     }
 }
 
-impl Kind {
-    /// What to do with a batch whose outcome is unknown.
-    fn after_unknown(self) -> State {
-        match self {
-            Kind::Idempotent => State::Waiting,
-            Kind::Plain(_) => State::Done,
+impl Batch {
+    /// What to do after a request whose outcome is unknown.
+    fn after_unknown(&self, kind: Kind) -> State {
+        match kind == Kind::Idempotent && self.acked_at.is_none() {
+            true => State::Waiting,
+            false => State::Done,
         }
     }
 }
@@ -326,8 +335,11 @@ pub fn is_quiet(now_ms: u64, group: RaftGroupId) -> bool {
 }
 
 /// Fails for errors that a correct producer never gets.
-fn check_error(error: &AppendError) -> Result<(), String> {
+fn check_error(error: &AppendError, is_next: bool) -> Result<(), String> {
     match error {
+        AppendError::Producer(ProducerError::OutOfOrderSequence { .. }) if is_next => Err(format!(
+            "a batch is out of order, although all before it were acknowledged: {error}"
+        )),
         AppendError::NotLeader { .. }
         | AppendError::TimedOut
         | AppendError::NotEnoughReplicas { .. }
@@ -337,54 +349,4 @@ fn check_error(error: &AppendError) -> Result<(), String> {
         | AppendError::Storage => Ok(()),
         other => Err(format!("a producer got an unexpected error: {other}")),
     }
-}
-
-/// A record without a key, with the offset delta `at`.
-pub fn record(at: usize, value: &[u8]) -> Vec<u8> {
-    keyed_record(at, None, value)
-}
-
-pub fn keyed_record(at: usize, key: Option<u64>, value: &[u8]) -> Vec<u8> {
-    let mut record = vec![0, 0];
-    put_varint(&mut record, at as i64);
-    put_varint(&mut record, key.map_or(-1, |_| 8));
-    record.extend(key.iter().flat_map(|key| key.to_be_bytes()));
-    put_varint(&mut record, value.len() as i64);
-    record.extend_from_slice(value);
-    record.push(0);
-    let mut out = Vec::new();
-    put_varint(&mut out, record.len() as i64);
-    out.extend(record);
-    out
-}
-
-/// What identifies a batch of an idempotent producer.
-pub struct Numbers {
-    pub producer_id: i64,
-    pub epoch: i16,
-    pub sequence: i32,
-}
-
-/// A record batch v2 as a client sends it.
-pub fn encode(body: &[u8], count: usize, attributes: i16, numbers: Option<Numbers>) -> Vec<u8> {
-    let mut bytes = vec![0; HEADER_SIZE];
-    bytes.extend_from_slice(body);
-    let length = (bytes.len() - LENGTH_PREFIX_SIZE) as i32;
-    let count = count as i32;
-    bytes[8..12].copy_from_slice(&length.to_be_bytes());
-    bytes[16] = 2;
-    bytes[21..23].copy_from_slice(&attributes.to_be_bytes());
-    bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    let numbers = numbers.unwrap_or(Numbers {
-        producer_id: -1,
-        epoch: -1,
-        sequence: -1,
-    });
-    bytes[43..51].copy_from_slice(&numbers.producer_id.to_be_bytes());
-    bytes[51..53].copy_from_slice(&numbers.epoch.to_be_bytes());
-    bytes[53..57].copy_from_slice(&numbers.sequence.to_be_bytes());
-    bytes[57..61].copy_from_slice(&count.to_be_bytes());
-    let crc = crc32c(&bytes[21..]);
-    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-    bytes
 }

@@ -1,7 +1,8 @@
 //! A consumer of one partition: reads from its position to the end, from the leader or from any replica.
 
-use chronik_broker_replication::replica::{ReadResult, ReplicaReadError};
+use chronik_broker_replication::replica::{ReadIsolation, ReadResult, ReplicaReadError};
 use chronik_storage::AbortedTransaction;
+use chronik_types::clock;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -9,15 +10,18 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::invariants::{Stored, stored};
+use crate::invariants::{Stored, kept_offsets_are_in_range, stored};
 use crate::plan::{GroupPlan, Plan};
-use crate::requests::Ask;
+use crate::reached;
+use crate::requests::{Ask, TimeSearch};
 use crate::transit::Transit;
 use crate::world::World;
 
 const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 /// How often it reads earlier records again, which may no longer be in any broker's memory.
-const LOOKS_BACK: f64 = 0.02;
+const LOOKS_BACK: f64 = 0.04;
+/// The share of those for which a reader of the leader searches by time instead.
+const SEARCHES: f64 = 0.5;
 
 pub struct Reader {
     client: usize,
@@ -88,8 +92,11 @@ impl Reader {
             false => self.next,
         };
         let ask = match self.reads {
-            Reads::FromAnyReplica => Ask::ReadAny(from),
-            Reads::Committed => Ask::ReadStable(from),
+            Reads::FromAnyReplica => Ask::ReadAny(from, ReadIsolation::ReadUncommitted),
+            Reads::Committed => Ask::ReadAny(from, ReadIsolation::ReadCommitted),
+            Reads::FromLeader if looks_back && random.random_bool(SEARCHES) => {
+                Ask::SearchTime(clock::now_ms() - random.random_range(0..=now_ms) as i64)
+            }
             Reads::FromLeader if looks_back => Ask::Read(from, LeaderEpoch(-1)),
             Reads::FromLeader => Ask::Read(from, self.last_epoch),
         };
@@ -115,62 +122,75 @@ impl Reader {
             .is_some_and(|asked| asked.request == request)
     }
 
-    /// Handles the response that it waits for.
+    /// Handles the response to a search. `log_start` is where retention has left the log.
+    pub fn handle_search(
+        &mut self,
+        result: Result<TimeSearch, ReplicaReadError>,
+        log_start: Offset,
+        world: &mut World,
+    ) -> Result<Option<TimeSearch>, String> {
+        self.asked = None;
+        match result {
+            Ok(search) => Ok(Some(search)),
+            Err(error) => self.handle_error(&error, log_start, world).map(|()| None),
+        }
+    }
+
+    fn handle_error(
+        &mut self,
+        error: &ReplicaReadError,
+        log_start: Offset,
+        world: &mut World,
+    ) -> Result<(), String> {
+        let (group, now_ms, host) = (self.group, world.now_ms, &world.hosts[&self.target]);
+        // The response may have been in flight when the process ended.
+        let is_recent = |at: Option<u64>| at.is_some_and(|at| at + 1_000 > now_ms);
+        let mut hint = None;
+        match error {
+            ReplicaReadError::NotLeader { leader } => hint = leader.map(|hint| hint.broker_id),
+            ReplicaReadError::OffsetOutOfRange {
+                log_start_offset, ..
+            } => {
+                kept_offsets_are_in_range::check(error, log_start)
+                    .map_err(|why| format!("broker {}: group {group}: {why}", host.id))?;
+                reached::note("reader passed by retention");
+                self.skip_to(*log_start_offset);
+            }
+            ReplicaReadError::Tier(_) => {
+                // An operator would delete what the bucket has lost.
+                let faults = world.cluster.bucket.faults.lock();
+                if let Some(replica) = world.replica(host.id, group)
+                    && faults.lost_at_ms.contains_key(&group)
+                {
+                    self.skip_to(replica.local_start_offset());
+                }
+            }
+            // Only a broker that cannot read its disk may return this error.
+            ReplicaReadError::Corrupt(_)
+                if is_recent(host.unreadable_at) || host.has_flipped_bit => {}
+            // Its disk has lost its power, and the process is about to notice.
+            ReplicaReadError::Storage(_) if is_recent(host.dying_at) => {}
+            _ => return Err(format!("a reader got an unexpected error: {error}")),
+        }
+        self.resume_at_ms = now_ms + world.random.random_range(5..50);
+        let somewhere = *self.brokers.choose(&mut world.random).unwrap();
+        self.target = hint.unwrap_or(somewhere);
+        Ok(())
+    }
+
+    /// Handles the response to a read.
     pub fn handle_response(
         &mut self,
         result: Result<ReadResult, ReplicaReadError>,
+        log_start: Offset,
         world: &mut World,
     ) -> Result<Option<Got>, String> {
         let asked = self.asked.take().unwrap();
-        let (now_ms, host, random) = (world.now_ms, &world.hosts[&self.target], &mut world.random);
         let result = match result {
             Ok(result) => result,
-            Err(error) => {
-                // The response may have been in flight when the process ended.
-                let is_recent = |at: Option<u64>| at.is_some_and(|at| at + 1_000 > now_ms);
-                let hint = match &error {
-                    ReplicaReadError::NotLeader { leader } => leader.map(|hint| hint.broker_id),
-                    // Retention has passed this reader, or the replica is behind one from which it has read.
-                    ReplicaReadError::OffsetOutOfRange {
-                        log_start_offset, ..
-                    } => {
-                        self.skip_to(*log_start_offset);
-                        None
-                    }
-                    ReplicaReadError::Tier(_) => {
-                        // An operator would delete what the bucket has lost.
-                        let has_lost = world
-                            .cluster
-                            .bucket
-                            .faults
-                            .lock()
-                            .lost_at_ms
-                            .contains_key(&self.group);
-                        let replica = host
-                            .running
-                            .as_ref()
-                            .and_then(|running| running.replicas.get(self.group));
-                        if let Some(replica) = replica.filter(|_| has_lost) {
-                            self.skip_to(replica.local_start_offset());
-                        }
-                        None
-                    }
-                    // Only a broker that cannot read its disk may return this error.
-                    ReplicaReadError::Corrupt(_)
-                        if is_recent(host.unreadable_at) || host.has_flipped_bit =>
-                    {
-                        None
-                    }
-                    // Its disk has lost its power, and the process is about to notice.
-                    ReplicaReadError::Storage(_) if is_recent(host.dying_at) => None,
-                    _ => return Err(format!("a reader got an unexpected error: {error}")),
-                };
-                self.resume_at_ms = now_ms + random.random_range(5..50);
-                let somewhere = *self.brokers.choose(random).unwrap();
-                self.target = hint.unwrap_or(somewhere);
-                return Ok(None);
-            }
+            Err(error) => return self.handle_error(&error, log_start, world).map(|()| None),
         };
+        let (now_ms, random) = (world.now_ms, &mut world.random);
         if let Some(end) = result.diverging {
             return Err(format!(
                 "group {}: diverging records reported to a reader at {} with records of epoch {}: {end:?}",

@@ -9,9 +9,9 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 
+use crate::batches::{encode, keyed_record};
 use crate::controller::partition_of;
 use crate::plan::{CleanupPolicy, GroupPlan, LARGE_RESERVE_BYTES, Plan, Pools};
-use crate::producer::{encode, keyed_record};
 use crate::requests::{Ask, Request, RequestOutcome, read_request};
 use crate::rig::Rig;
 

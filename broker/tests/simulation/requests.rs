@@ -1,13 +1,14 @@
 //! Clients' requests, and how a broker's process serves them. Writes start in the order of their arrival, and each
 //! request gets its response when it is done.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_broker_replication::replica::{
     AppendError, AppendedOffset, ProduceItem, ReadIsolation, ReadRequest, ReadResult, Replica,
-    ReplicaReadError, RequiredAcks,
+    ReplicaReadError, RequiredAcks, TimestampOffset,
 };
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_storage::producer_state::{CoordinatorConfirmation, MarkerWriteRequest};
@@ -17,6 +18,8 @@ use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
+
+use crate::reached;
 
 /// How long a broker may take for a produce request.
 pub const PRODUCE_LIMIT: Duration = Duration::from_millis(2_000);
@@ -35,20 +38,31 @@ pub enum Ask {
     End(MarkerWriteRequest),
     /// As a consumer reads: from the leader, with the epoch of the last record it has.
     Read(Offset, LeaderEpoch),
-    /// Committed records from any replica.
-    ReadAny(Offset),
-    /// As a consumer with `read_committed` reads, from a leader or a follower.
-    ReadStable(Offset),
+    /// From a leader or a follower.
+    ReadAny(Offset, ReadIsolation),
+    /// ListOffsets with a timestamp.
+    SearchTime(i64),
 }
 
 pub struct Response {
     pub id: u64,
     pub outcome: RequestOutcome,
+    /// The group, if a success promises that the records are replicated.
+    pub replicated_in: Option<RaftGroupId>,
 }
 
 pub enum RequestOutcome {
     Produced(Result<AppendedOffset, AppendError>),
     Read(Result<ReadResult, ReplicaReadError>),
+    Searched(Result<TimeSearch, ReplicaReadError>),
+}
+
+#[derive(Debug)]
+pub struct TimeSearch {
+    pub time_ms: i64,
+    /// The offsets that were in the log throughout the search.
+    pub offsets: Range<Offset>,
+    pub found: Option<TimestampOffset>,
 }
 
 /// Records for a replica, and how to respond to them.
@@ -68,24 +82,24 @@ pub async fn serve(
     let (writes, waiting) = mpsc::unbounded_channel();
     tokio::spawn(serve_writes(memory_bytes, waiting));
     while let Some(Request { id, group, ask }) = requests.recv().await {
-        let respond = {
-            let responses = responses.clone();
-            move |response| {
-                responses.lock().push(Response {
-                    id,
-                    outcome: response,
-                })
-            }
+        let is_replicated = matches!(ask, Ask::Produce(_, RequiredAcks::All, _) | Ask::End(_));
+        let responses = responses.clone();
+        let respond = move |outcome| {
+            responses.lock().push(Response {
+                id,
+                outcome,
+                replicated_in: is_replicated.then_some(group),
+            })
         };
         let Some(replica) = replicas.get(group) else {
             // The replica is not open yet.
+            let not_leader = ReplicaReadError::NotLeader { leader: None };
             respond(match ask {
                 Ask::Produce(..) | Ask::End(_) => {
                     RequestOutcome::Produced(Err(AppendError::NotLeader { leader: None }))
                 }
-                Ask::Read(..) | Ask::ReadAny(_) | Ask::ReadStable(_) => {
-                    RequestOutcome::Read(Err(ReplicaReadError::NotLeader { leader: None }))
-                }
+                Ask::Read(..) | Ask::ReadAny(..) => RequestOutcome::Read(Err(not_leader)),
+                Ask::SearchTime(_) => RequestOutcome::Searched(Err(not_leader)),
             });
             continue;
         };
@@ -103,51 +117,42 @@ pub async fn serve(
                 };
                 writes.send((replica, item, Box::new(respond))).ok();
             }
-            Ask::End(marker) => {
-                tokio::spawn(async move {
-                    let written = replica.append_marker(None, marker).await;
-                    respond(RequestOutcome::Produced(written.map(|base_offset| {
-                        AppendedOffset {
-                            base_offset,
-                            log_append_time_ms: None,
-                        }
-                    })));
-                });
-            }
-            Ask::Read(offset, last_fetched_epoch) => {
-                tokio::spawn(async move {
-                    let request = ReadRequest {
-                        last_fetched_epoch,
-                        ..read_request(offset, ReadIsolation::ReadUncommitted)
-                    };
-                    respond(RequestOutcome::Read(fetch(&replica, request, false).await));
-                });
-            }
-            Ask::ReadStable(offset) => {
-                tokio::spawn(async move {
-                    let request = read_request(offset, ReadIsolation::ReadCommitted);
-                    let is_leader = replica.watch_leadership().borrow().is_leader;
-                    respond(RequestOutcome::Read(
-                        fetch(&replica, request, !is_leader).await,
-                    ));
-                });
-            }
-            Ask::ReadAny(offset) => {
-                tokio::spawn(async move {
-                    // Records first, so that the high watermark is never below them.
-                    let records = replica.read_to_high_watermark(offset, READ_MAX_BYTES).await;
-                    let high_watermark = replica.high_watermark();
-                    respond(RequestOutcome::Read(records.map(|records| ReadResult {
-                        high_watermark,
-                        last_stable_offset: high_watermark,
-                        log_start_offset: replica.log_start_offset(),
-                        records,
-                        aborted: Vec::new(),
-                        diverging: None,
-                        is_cold: false,
-                    })));
-                });
-            }
+            other => drop(tokio::spawn(async move {
+                respond(serve_unordered(&replica, other).await);
+            })),
+        }
+    }
+}
+
+async fn serve_unordered(replica: &Arc<Replica>, ask: Ask) -> RequestOutcome {
+    match ask {
+        Ask::Produce(..) => unreachable!("records keep their order"),
+        Ask::End(marker) => {
+            let written = replica.append_marker(None, marker).await;
+            RequestOutcome::Produced(written.map(|base_offset| AppendedOffset {
+                base_offset,
+                log_append_time_ms: None,
+            }))
+        }
+        Ask::Read(offset, last_fetched_epoch) => {
+            let request = ReadRequest {
+                last_fetched_epoch,
+                ..read_request(offset, ReadIsolation::ReadUncommitted)
+            };
+            RequestOutcome::Read(fetch(replica, request, false).await)
+        }
+        Ask::ReadAny(offset, isolation) => {
+            let is_leader = replica.watch_leadership().borrow().is_leader;
+            RequestOutcome::Read(fetch(replica, read_request(offset, isolation), !is_leader).await)
+        }
+        Ask::SearchTime(time_ms) => {
+            let (end, isolation) = (replica.high_watermark(), ReadIsolation::ReadUncommitted);
+            let found = replica.list_offset(time_ms, LeaderEpoch(-1), isolation);
+            RequestOutcome::Searched(found.await.map(|found| TimeSearch {
+                time_ms,
+                offsets: replica.log_start_offset()..end,
+                found,
+            }))
         }
     }
 }
@@ -183,6 +188,7 @@ async fn fetch(
     request: ReadRequest,
     as_follower: bool,
 ) -> Result<ReadResult, ReplicaReadError> {
+    let leader_epoch = replica.watch_leadership().borrow().leader_epoch;
     let begun = replica.begin_read(&request, as_follower).await?;
     let end = begun.read_limits().for_isolation(request.isolation);
     let located = (replica.needs_disk_read(request.offset, end))
@@ -195,12 +201,25 @@ async fn fetch(
         .filter(|located| located.next_offset() <= end);
     tokio::task::yield_now().await;
     let runs = located.and_then(|located| located.read());
-    let result = replica
+    match replica
         .finish_read(&request, as_follower, begun, runs)
-        .await?;
-    match result.is_cold {
-        true => replica.read_cold(request, result).await,
-        false => Ok(result),
+        .await
+    {
+        Ok(result) if result.is_cold => {
+            let read = replica.read_cold(request, result).await?;
+            if !read.aborted.is_empty() {
+                reached::note("aborted records read from the bucket");
+            }
+            Ok(read)
+        }
+        // A leader that was replaced unnoticed has a shorter log.
+        Err(ReplicaReadError::OffsetOutOfRange { log_end_offset, .. })
+            if request.offset > log_end_offset
+                && !replica.confirm_leadership(leader_epoch).await =>
+        {
+            Err(ReplicaReadError::NotLeader { leader: None })
+        }
+        read => read,
     }
 }
 

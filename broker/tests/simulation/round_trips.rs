@@ -7,8 +7,8 @@ use bytes::Bytes;
 use chronik_broker_replication::replica::{AppendError, RequiredAcks};
 use chronik_types::id::{BrokerId, RaftGroupId};
 
+use crate::batches::{Numbers, encode, record};
 use crate::plan::{GroupPlan, Plan, Pools};
-use crate::producer::{Numbers, encode, record};
 use crate::requests::{Ask, Request, RequestOutcome};
 use crate::rig::Rig;
 
@@ -82,7 +82,9 @@ impl Sites {
                     self.waits_ms.push(self.rig.world.now_ms - sent_ms);
                 }
                 RequestOutcome::Produced(Err(error)) => self.errors.push(error),
-                RequestOutcome::Read(_) => unreachable!("nothing is read"),
+                RequestOutcome::Read(_) | RequestOutcome::Searched(_) => {
+                    unreachable!("nothing is read")
+                }
             }
         }
     }

@@ -2,7 +2,7 @@
 //! faults, with which the cluster has to work. Everything is healed, and has to become healthy and quiet. At last all
 //! machines lose their power, and the logs are compared with what clients were promised.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::id::RaftGroupId;
 use rand::rngs::StdRng;
@@ -39,6 +39,7 @@ pub struct Summary {
     /// Time from the healing until all producers succeeded.
     healing_ms: u64,
     coverage: Coverage,
+    reached: BTreeMap<&'static str, u64>,
 }
 
 struct Run {
@@ -93,6 +94,7 @@ impl Run {
             elections: self.observer.election_count(),
             healing_ms,
             coverage: self.coverage,
+            reached: crate::reached::take(),
         })
     }
 

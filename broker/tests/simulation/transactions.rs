@@ -10,17 +10,20 @@ use chronik_storage::producer_state::{CoordinatorConfirmation, MarkerWriteReques
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::BatchHeader;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
+use crate::batches::Numbers;
 use crate::invariants::BatchKey;
 use crate::invariants::transactions_are_whole::TransactionsAreWhole;
 use crate::plan::{GroupPlan, Plan};
-use crate::producer::{Numbers, RESPONSE_TIMEOUT_MS, encode, is_quiet, producer_id, record};
+use crate::producer::{RESPONSE_TIMEOUT_MS, is_quiet, producer_id};
 use crate::requests::Ask;
 use crate::trace::event;
 use crate::transit::Transit;
+use crate::workload::Workload;
 
 /// Coordinators have connections of their own, so markers may overtake batches.
 const COORDINATORS_FROM: usize = 1_000;
@@ -30,6 +33,10 @@ const GIVES_UP_AFTER_ERROR: f64 = 0.2;
 /// How often a batch or a marker is sent twice, so that the second meets the first in flight.
 const REPEATS: f64 = 0.05;
 const BATCHES_MAX: u32 = 4;
+/// How often the producer pauses after a batch, so that compaction, uploads and restarts meet an open transaction.
+const PAUSES: f64 = 0.02;
+const PAUSE_MAX_MS: u64 = 1_500;
+const COMMITS: f64 = 0.6;
 /// A batch of a transaction.
 const ATTRIBUTES: i16 = 0x10;
 
@@ -59,6 +66,7 @@ pub struct Transactions {
     asked: Option<(u64, u64)>,
     resume_at_ms: u64,
     pace_ms: u64,
+    workload: Workload,
     pub has_quiet_times: bool,
     pub is_stopped: bool,
     /// A batch was acknowledged since this flag was reset.
@@ -86,6 +94,7 @@ impl Transactions {
             asked: None,
             resume_at_ms: 0,
             pace_ms: plan.pace_ms,
+            workload: Workload::new(client, group, plan, random).with_small_records(),
             has_quiet_times: plan.has_quiet_times,
             is_stopped: false,
             has_succeeded: false,
@@ -135,7 +144,7 @@ impl Transactions {
                 return;
             }
             match self.batches_left {
-                0 => self.decide(random.random_bool(0.7), whole),
+                0 => self.decide(random.random_bool(COMMITS), whole),
                 _ => self.make_batch(random, whole),
             }
         }
@@ -182,22 +191,18 @@ impl Transactions {
     }
 
     fn make_batch(&mut self, random: &mut StdRng, whole: &mut TransactionsAreWhole) {
-        let count = random.random_range(1..=3);
-        let value = format!("{} {} {}", self.client, self.number, self.batches_left);
-        let body: Vec<u8> = (0..count)
-            .flat_map(|at| record(at, value.as_bytes()))
-            .collect();
+        let records = self.workload.next_records(random);
         let numbers = Numbers {
             producer_id: producer_id(self.client).0,
             epoch: self.epoch,
             sequence: self.next_sequence,
         };
-        let bytes = encode(&body, count, ATTRIBUTES, Some(numbers));
+        self.next_sequence += records.count as i32;
+        let bytes = records.into_batch(ATTRIBUTES, Some(numbers));
         let key = BatchKey::of(&bytes);
-        whole.sent(key, self.number);
-        self.next_sequence += count as i32;
+        whole.sent(&BatchHeader::parse(&bytes).unwrap(), self.number);
         self.has_begun = true;
-        self.batch = Some((bytes.into(), key));
+        self.batch = Some((bytes, key));
     }
 
     /// Handles a response. Returns the batch if it was acknowledged.
@@ -221,6 +226,9 @@ impl Transactions {
                 self.has_succeeded = true;
                 self.batches_left -= 1;
                 self.resume_at_ms = now_ms + self.pace_ms;
+                if random.random_bool(PAUSES) {
+                    self.resume_at_ms += random.random_range(0..PAUSE_MAX_MS);
+                }
                 return Ok(self.batch.take().map(|(_, key)| (appended, key)));
             }
             Err(error) => error,

@@ -1,6 +1,8 @@
 //! Invariant: what a consumer has read is committed, in order, and never taken back. It skips only what compaction may
 //! remove.
 
+use std::ops::Range;
+
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
@@ -9,26 +11,26 @@ use super::replicas_agree::ReplicasAgree;
 
 #[derive(Default)]
 pub struct ReadsAreFinal {
-    /// Reads that have not been compared with the committed log yet, each with the offset that it asked for.
-    unconfirmed: Vec<(RaftGroupId, Offset, Vec<Stored>)>,
+    /// Reads that have not been compared with the committed log yet, each with the offsets that it has covered.
+    unconfirmed: Vec<(RaftGroupId, Range<Offset>, Vec<Stored>)>,
 }
 
 impl ReadsAreFinal {
-    pub fn read(&mut self, group: RaftGroupId, from: Offset, batches: &[Stored]) {
-        if !batches.is_empty() {
-            self.unconfirmed.push((group, from, batches.to_vec()));
+    /// A read without batches has covered all of `readable`.
+    pub fn read(&mut self, group: RaftGroupId, readable: Range<Offset>, batches: Vec<Stored>) {
+        let covered = readable.start..batches.last().map_or(readable.end, |last| last.next_offset);
+        if !covered.is_empty() {
+            self.unconfirmed.push((group, covered, batches));
         }
     }
 
     /// Compares the batches that were read with what is committed by now.
     pub fn confirm(&mut self, committed: &ReplicasAgree) -> Result<(), String> {
-        let is_committed = |(group, _, batches): &mut (_, _, Vec<Stored>)| {
-            batches
-                .iter()
-                .all(|batch| batch.next_offset <= committed.end(*group))
-        };
-        for (group, from, batches) in self.unconfirmed.extract_if(.., is_committed) {
-            let compared = committed.compare(group, from, &batches);
+        let is_committed =
+            |(group, offsets, _): &mut (_, Range<Offset>, _)| offsets.end <= committed.end(*group);
+        for (group, offsets, batches) in self.unconfirmed.extract_if(.., is_committed) {
+            let from = offsets.start;
+            let compared = committed.compare(group, offsets, &batches);
             compared.map_err(|why| {
                 format!("what was read from {from} is not what is committed: {why}")
             })?;

@@ -1,86 +1,93 @@
 //! Invariant: below their high watermarks, all replicas of a partition have the same bytes, at all times and after
-//! every restart. Leader epochs never decrease. A batch is missing only if a later one has its key.
+//! every restart, copy and repair. Only compaction removes anything (`compaction_keeps_values`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use chronik_types::id::RaftGroupId;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{PartitionIndex, RaftGroupId};
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::HEADER_SIZE;
+use chronik_types::topic_config::{DELETE_RETENTION_MS, effective_number, has_cleanup_policy};
 
 use super::Stored;
+use super::committed_log::CommittedLog;
+use super::compaction_keeps_values::CompactionKeepsValues;
 
-/// The committed log of each group, as the first replica committed it.
 #[derive(Default)]
 pub struct ReplicasAgree {
-    logs: BTreeMap<RaftGroupId, Vec<Stored>>,
-    /// The offset of the last batch with each key.
-    latest: BTreeMap<(RaftGroupId, u64), Offset>,
+    logs: BTreeMap<RaftGroupId, CommittedLog>,
+    compacted: BTreeMap<RaftGroupId, CompactionKeepsValues>,
+    /// The highest log start that a replica has shown.
+    log_starts: BTreeMap<RaftGroupId, Offset>,
+    empty: CommittedLog,
 }
 
 impl ReplicasAgree {
-    /// Checks the batches that a replica has from `from` on, below its high watermark. Returns the new ones.
-    pub fn committed(
+    /// Call this with each image of the controllers, before the batches of its topics.
+    pub fn follow_configs(&mut self, image: &ClusterImage) {
+        let topics = image.topics.values();
+        for topic in topics.filter(|topic| has_cleanup_policy(&topic.configs, "compact")) {
+            let group = topic.partition(PartitionIndex(0)).unwrap().raft_group_id;
+            let time_ms = effective_number(&topic.configs, DELETE_RETENTION_MS);
+            let compacted = self.compacted.entry(group);
+            let compacted = compacted.or_insert_with(|| CompactionKeepsValues::new(time_ms));
+            compacted.add_delete_retention(time_ms);
+        }
+    }
+
+    /// Checks the batches that a replica has at these offsets, below its high watermark. Returns the new ones.
+    pub fn committed<'a>(
         &mut self,
         group: RaftGroupId,
-        from: Offset,
-        batches: &[Stored],
-    ) -> Result<Vec<Stored>, String> {
-        let (end, log) = (self.end(group), self.logs.entry(group).or_default());
-        let new = Vec::from_iter(
-            batches
-                .iter()
-                .copied()
-                .skip_while(|batch| batch.base_offset < end),
+        offsets: Range<Offset>,
+        batches: &'a [Stored],
+    ) -> Result<&'a [Stored], String> {
+        let (log, mut compacted) = (
+            self.logs.entry(group).or_default(),
+            self.compacted.get_mut(&group),
         );
-        for batch in &new {
-            let (offset, last) = (batch.base_offset, log.last());
-            let due = last.map_or(Offset::ZERO, |last| last.next_offset);
-            if offset != due {
-                return Err(format!(
-                    "a gap in the log: group {group} has a batch at {offset} where {due} is due"
-                ));
+        let new = &batches[batches.partition_point(|batch| batch.base_offset < log.end())..];
+        for batch in new {
+            let pushed = log.push(batch.clone());
+            pushed.map_err(|why| format!("group {group}: {why}"))?;
+            if let Some(compacted) = &mut compacted {
+                compacted.committed(log, batch);
             }
-            if last.is_some_and(|last| last.leader_epoch > batch.leader_epoch) {
-                return Err(format!(
-                    "the leader epoch goes down: group {group} has {batch:?} after {last:?}"
-                ));
-            }
-            log.push(*batch);
-            self.latest
-                .extend(batch.record_key.map(|key| ((group, key), offset)));
         }
-        let compared = self.compare(group, from, batches);
-        compared.map_err(|why| format!("replicas differ: {why}"))?;
+        if let Some(compacted) = compacted {
+            compacted.note_postponed_markers(batches);
+        }
+        // The log has just been made of them.
+        let is_all_new = new.first().map(|first| first.base_offset) == Some(offsets.start);
+        if !is_all_new || offsets.end > self.end(group) {
+            let compared = self.compare(group, offsets, batches);
+            compared.map_err(|why| format!("replicas differ: {why}"))?;
+        }
         Ok(new)
     }
 
-    /// Compares the result of a read from `from` on with the log, which must reach as far.
+    /// Compares the batches that one read has found at these offsets with the log.
     pub fn compare(
         &self,
         group: RaftGroupId,
-        from: Offset,
+        offsets: Range<Offset>,
         batches: &[Stored],
     ) -> Result<(), String> {
-        let end = batches.last().map_or(from, |last| last.next_offset);
-        // Compaction leaves the last batch of a producer without its records.
-        let mut read = batches
-            .iter()
-            .filter(|batch| batch.header.size_bytes() > HEADER_SIZE)
-            .peekable();
-        for expected in self
-            .log_from(group, from)
-            .iter()
-            .take_while(|batch| batch.base_offset < end)
-        {
-            match read.next_if(|batch| batch.base_offset <= expected.base_offset) {
-                Some(batch) if batch == expected => {}
-                None if self.is_replaced(group, expected) => {}
-                found => {
-                    return Err(format!(
-                        "group {group} has {found:?} where {expected:?} was committed"
-                    ));
-                }
+        let log = self.log(group);
+        if offsets.end > log.end() {
+            return Err(format!("group {group} has nothing at {}", log.end()));
+        }
+        if let Some(compacted) = self.compacted.get(&group) {
+            let compared = compacted.compare(log, offsets, batches);
+            return compared.map_err(|why| format!("group {group}: {why}"));
+        }
+        let (expected, mut read) = (log.batches_from(offsets.start).iter(), batches.iter());
+        for expected in expected.take_while(|batch| batch.base_offset < offsets.end) {
+            let found = read.next();
+            if !found.is_some_and(|found| found.is_same(expected)) {
+                return Err(format!(
+                    "group {group} has {found:?} where {expected:?} was committed"
+                ));
             }
         }
         match read.next() {
@@ -89,40 +96,36 @@ impl ReplicasAgree {
         }
     }
 
-    /// The size of the batches that no later one has replaced.
+    /// `None` if the topic is not compacted.
+    pub fn compacted(&self, group: RaftGroupId) -> Option<&CompactionKeepsValues> {
+        self.compacted.get(&group)
+    }
+
+    /// The size that compaction shrinks the log to.
     pub fn live_bytes(&self, group: RaftGroupId) -> u64 {
-        let live = self
-            .log(group)
-            .iter()
-            .filter(|batch| !self.is_replaced(group, batch));
-        live.map(|batch| batch.header.size_bytes() as u64).sum()
+        self.compacted[&group].live_bytes()
     }
 
-    /// Whether all these offsets were committed, and later batches have their keys.
-    pub fn are_replaced(&self, group: RaftGroupId, offsets: Range<Offset>) -> bool {
-        let batches = self.log_from(group, offsets.start).iter();
-        let mut batches = batches.take_while(|batch| batch.base_offset < offsets.end);
-        offsets.end <= self.end(group) && batches.all(|batch| self.is_replaced(group, batch))
-    }
-
-    fn is_replaced(&self, group: RaftGroupId, batch: &Stored) -> bool {
-        (batch.record_key).is_some_and(|key| self.latest[&(group, key)] > batch.base_offset)
-    }
-
-    fn log(&self, group: RaftGroupId) -> &[Stored] {
-        self.logs.get(&group).map_or(&[], |log| log)
+    pub fn log(&self, group: RaftGroupId) -> &CommittedLog {
+        self.logs.get(&group).unwrap_or(&self.empty)
     }
 
     /// From the batch with this offset on.
     pub fn log_from(&self, group: RaftGroupId, from: Offset) -> &[Stored] {
-        let log = self.log(group);
-        &log[log.partition_point(|batch| batch.next_offset <= from)..]
+        self.log(group).batches_from(from)
     }
 
     /// End of what any replica has committed.
     pub fn end(&self, group: RaftGroupId) -> Offset {
-        self.log(group)
-            .last()
-            .map_or(Offset::ZERO, |last| last.next_offset)
+        self.log(group).end()
+    }
+
+    /// Retention has kept all records from this offset on.
+    pub fn log_start(&self, group: RaftGroupId) -> Offset {
+        self.log_starts.get(&group).copied().unwrap_or(Offset::ZERO)
+    }
+
+    pub fn raise_log_start(&mut self, group: RaftGroupId, offset: Offset) {
+        self.log_starts.insert(group, offset);
     }
 }

@@ -4,16 +4,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_storage::AbortedTransaction;
+use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::{ProducerId, RaftGroupId};
+use chronik_types::record_batch::BatchHeader;
 
-use super::{BatchKey, Stored};
+use super::Stored;
 
 #[derive(Default)]
 pub struct TransactionsAreWhole {
     /// The number of each batch's transaction. Producers count their own.
-    batches: BTreeMap<BatchKey, u32>,
+    batches: BTreeMap<BatchNumbers, u32>,
     commits: BTreeMap<(ProducerId, u32), bool>,
     logs: BTreeMap<ProducerId, InLog>,
+}
+
+/// What identifies a batch after compaction has changed it.
+type BatchNumbers = (ProducerId, ProducerEpoch, i32);
+
+fn numbers_of(header: &BatchHeader) -> BatchNumbers {
+    (
+        header.producer_id,
+        header.producer_epoch,
+        header.base_sequence,
+    )
 }
 
 /// The transactions of one producer in the log.
@@ -26,8 +39,8 @@ struct InLog {
 }
 
 impl TransactionsAreWhole {
-    pub fn sent(&mut self, batch: BatchKey, number: u32) {
-        self.batches.insert(batch, number);
+    pub fn sent(&mut self, batch: &BatchHeader, number: u32) {
+        self.batches.insert(numbers_of(batch), number);
     }
 
     pub fn decided(&mut self, producer: ProducerId, number: u32, is_commit: bool) {
@@ -55,7 +68,7 @@ impl TransactionsAreWhole {
                 )),
             };
         }
-        let number = self.batches[&batch.key];
+        let number = self.batches[&numbers_of(&batch.header)];
         if number < log.next || log.open.is_some_and(|open| open != number) {
             return Err(format!(
                 "a late batch of transaction {number} was appended to {:?}: {batch:?}",
@@ -81,7 +94,7 @@ impl TransactionsAreWhole {
                 skipped.remove(&producer);
                 continue;
             }
-            let number = self.batches[&batch.key];
+            let number = self.batches[&numbers_of(&batch.header)];
             let decided = self.commits.get(&(producer, number)).copied();
             if decided != Some(!skipped.contains(&producer)) {
                 return Err(format!(

@@ -1,0 +1,33 @@
+//! Counts the rare cases that the clients and the checks have met, to show that a check had something to judge.
+//!
+//! Invariant: a run has a thread of its own, so the counts are those of one run.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// All that they can meet.
+pub const EVENTS: [&str; 10] = [
+    "acknowledged beyond a majority",
+    "batch sent again",
+    "saved producers compared",
+    "batch partly compacted",
+    "aborted batch removed",
+    "tombstone removed",
+    "marker removed",
+    "reader passed by retention",
+    "aborted records read from the bucket",
+    "record found by time",
+];
+
+thread_local! {
+    static COUNTS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+pub fn note(event: &'static str) {
+    COUNTS.with_borrow_mut(|counts| *counts.entry(event).or_default() += 1);
+}
+
+/// Only what has happened is listed.
+pub fn take() -> BTreeMap<&'static str, u64> {
+    COUNTS.take()
+}
