@@ -66,7 +66,9 @@ fn a_segment_that_compaction_has_emptied_does_not_get_younger() {
     let (_disk, _storage, log) = new_log();
     append_batch(&log, |base| keyed(base, 1000, 0, -1, &[pair("key", "")])).unwrap();
     compact_all(&log, 2000);
-    compact_all(&log, 2000 + SETTINGS.delete_retention_ms);
-    assert_eq!(log.size_bytes(), 0);
-    assert_eq!(ends_and_times(&log), [(1, 1000)]);
+    // The last batch of a log is never removed.
+    write_at(&log, 1500, "later");
+    compact_at(&log, 2000 + SETTINGS.delete_retention_ms);
+    assert_eq!(log.segments()[0].size_bytes, 0);
+    assert_eq!(ends_and_times(&log), [(1, 1000), (2, 1500)]);
 }
