@@ -222,7 +222,8 @@ impl Boot {
             compaction: CompactionLimits {
                 broker_id: session.broker_id,
                 bytes_per_second: None,
-                map_max_bytes: 1 << 20,
+                // With the small one, the keys are sorted on the disk.
+                map_max_bytes: if rand::random() { 1 << 20 } else { 4 << 10 },
             },
             background: ThreadPool::new("compaction", 1, None).unwrap(),
             metrics: self.metrics.clone(),

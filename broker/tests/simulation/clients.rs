@@ -5,6 +5,7 @@ use chronik_types::id::RaftGroupId;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
+use crate::deleter::Deleter;
 use crate::invariants::{Invariants, times_find_first_record};
 use crate::plan::{Plan, Sabotage};
 use crate::producer::{Kind, Outcome, Producer};
@@ -14,17 +15,21 @@ use crate::transactions::Transactions;
 use crate::transit::Transit;
 use crate::world::World;
 
+/// The share of the partitions without compaction whose records are also deleted by DeleteRecords.
+const DELETED_SHARE: f64 = 0.4;
+
 pub struct Clients {
     transit: Transit,
     producers: Vec<Producer>,
     transactions: Vec<Transactions>,
     pub readers: Vec<Reader>,
+    deleters: Vec<Deleter>,
 }
 
 impl Clients {
     pub fn new(plan: &Plan, random: &mut StdRng) -> Clients {
         let (mut producers, mut transactions, mut readers) = (Vec::new(), Vec::new(), Vec::new());
-        let mut client = 0;
+        let (mut deleters, mut client) = (Vec::new(), 0);
         let mut next_client = || {
             client += 1;
             client
@@ -48,6 +53,9 @@ impl Clients {
                     transactions.push(Transactions::new(next_client(), group, plan, random));
                 }
                 readers.push(Reader::new(next_client(), group, plan, Reads::Committed));
+                if !group.is_compacted() && random.random_bool(DELETED_SHARE) {
+                    deleters.push(Deleter::new(next_client(), group.id));
+                }
             }
         }
         let transit = Transit::new(plan.latency_max_ms);
@@ -56,6 +64,7 @@ impl Clients {
             producers,
             transactions,
             readers,
+            deleters,
         }
     }
 
@@ -64,6 +73,7 @@ impl Clients {
         self.producers.retain(|one| one.group != group);
         self.transactions.retain(|one| one.group != group);
         self.readers.retain(|one| one.group != group);
+        self.deleters.retain(|one| one.group != group);
     }
 
     /// Lets the producers write without quiet times, and forgets their successes.
@@ -76,8 +86,9 @@ impl Clients {
         }
     }
 
-    /// The producers only finish what they have begun.
+    /// The producers only finish what they have begun. DeleteRecords ends for good.
     pub fn stop_writing(&mut self) {
+        self.deleters.clear();
         self.producers
             .iter_mut()
             .for_each(|one| one.is_stopped = true);
@@ -121,8 +132,16 @@ impl Clients {
                 RequestOutcome::Produced(result) => {
                     self.produced(request, result, world, invariants)?
                 }
+                RequestOutcome::Deleted(result) => {
+                    for deleter in &mut self.deleters {
+                        deleter.handle_response(request, &result, &invariants.replicas)?;
+                    }
+                }
                 read => self.read(request, read, world, invariants)?,
             }
+        }
+        for deleter in &mut self.deleters {
+            deleter.step(world, &mut self.transit, &mut invariants.replicas);
         }
         let (transit, random) = (&mut self.transit, &mut world.random);
         for producer in &mut self.producers {
@@ -202,7 +221,7 @@ impl Clients {
                     times_find_first_record::check(group, &search, &invariants.replicas)?;
                 }
             }
-            RequestOutcome::Produced(_) => unreachable!("a reader writes nothing"),
+            _ => unreachable!("a reader changes nothing"),
         }
         Ok(())
     }

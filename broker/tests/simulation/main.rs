@@ -17,6 +17,7 @@ mod clients;
 mod controller;
 mod copies;
 mod coverage;
+mod deleter;
 mod disk;
 mod fault_kinds;
 mod faults;

@@ -14,8 +14,8 @@ use chronik_types::offset::Offset;
 use crate::controller::partition_of;
 use crate::host::Host;
 use crate::invariants::{
-    Invariants, copies_fetch_what_is_missing, kept_offsets_are_in_range, last_copies_stay,
-    producer_state_follows_log, retention_keeps_enough, surveys_hear_every_voter,
+    Invariants, bucket_has_uploads, copies_fetch_what_is_missing, kept_offsets_are_in_range,
+    last_copies_stay, producer_state_follows_log, retention_keeps_enough, surveys_hear_every_voter,
     voters_are_assigned, whole_folders_are_not_stale,
 };
 use crate::plan::Sabotage;
@@ -25,6 +25,7 @@ use crate::world::World;
 
 /// Time between two rounds of the checks that take long.
 const SLOW_CHECK_INTERVAL_MS: u64 = 100;
+const BUCKET_CHECK_INTERVAL_MS: u64 = 4_000;
 
 #[derive(Default)]
 pub struct Observer {
@@ -97,7 +98,8 @@ impl Observer {
         }
         for (source, group, start) in world.cluster.segment_servers.described.lock().drain(..) {
             if let Some(replica) = world.replica(source, group) {
-                let left_out = replica.local_start_offset()..start;
+                let kept_from = invariants.replicas.log_start(group);
+                let left_out = replica.local_start_offset().max(kept_from)..start;
                 last_copies_stay::check(world, &world.hosts[&source], &replica, left_out)?;
             }
         }
@@ -105,6 +107,12 @@ impl Observer {
             invariants.reads.confirm(&invariants.replicas)?;
             invariants.health.check(world, &invariants.acked)?;
             voters_are_assigned::check(world)?;
+        }
+        if world.now_ms.is_multiple_of(BUCKET_CHECK_INTERVAL_MS) {
+            let groups = image.partitions().map(|partition| partition.raft_group_id);
+            for group in groups.filter(|group| plan.group(*group).is_tiered()) {
+                bucket_has_uploads::check(world, group, &invariants.replicas)?;
+            }
         }
         Ok(())
     }
@@ -150,24 +158,27 @@ impl Observer {
             surveys_hear_every_voter::check(world, replica, since_ms)?;
         }
         let local_start = replica.local_start_offset();
-        if local_start > observed.local_start {
-            let dropped = observed.local_start..local_start.min(observed.checked);
-            if !is_copy {
-                last_copies_stay::check(world, host, replica, dropped)?;
-            }
-            observed.local_start = local_start;
-        }
+        let dropped = observed.local_start..local_start.min(observed.checked);
+        observed.local_start = observed.local_start.max(local_start);
         if observed.is_rewritten(host, replica) || is_copy {
             (observed.checked, observed.producers_checked) = Default::default();
         }
         observed.checked = observed.checked.max(local_start);
         observed.read_committed(host, replica, self.waits_for_repairs, invariants)?;
+        check_log_start(world, replica, invariants)?;
+        if !is_copy {
+            let kept_from = dropped.start.max(invariants.replicas.log_start(group));
+            last_copies_stay::check(world, host, replica, kept_from..dropped.end)?;
+        }
         if is_honest {
             let committed = invariants.replicas.log(group);
             invariants.durable.observe(replica, committed)?;
             observed.check_producers(world, replica, invariants)?;
         }
-        check_log_start(world, replica, invariants)
+        if is_honest && leadership.ready {
+            invariants.leader_offsets.observe(replica, epoch)?;
+        }
+        Ok(())
     }
 }
 
@@ -202,11 +213,13 @@ fn check_log_start(
             || !world.cluster.plan.group(group).is_tiered()
     };
     if log_start > invariants.replicas.log_start(group) && is_known() {
-        retention_keeps_enough::check(
-            world.cluster.plan.group(group),
-            log_start,
-            &invariants.replicas,
-        )?;
+        if !invariants.replicas.is_deletion_allowed(group, log_start) {
+            retention_keeps_enough::check(
+                world.cluster.plan.group(group),
+                log_start,
+                &invariants.replicas,
+            )?;
+        }
         invariants.replicas.raise_log_start(group, log_start);
     }
     kept_offsets_are_in_range::probe(replica, invariants.replicas.log_start(group))

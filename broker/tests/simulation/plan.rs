@@ -112,6 +112,15 @@ impl GroupPlan {
             CleanupPolicy::Compaction => configs.extend([
                 (config::CLEANUP_POLICY, "compact".to_owned()),
                 (config::DELETE_RETENTION_MS, "1500".to_owned()),
+                (
+                    config::MIN_COMPACTION_LAG_MS,
+                    if self.id.0.is_multiple_of(2) {
+                        "700"
+                    } else {
+                        "0"
+                    }
+                    .to_owned(),
+                ),
                 // So that compaction does not wait for a replica that is behind.
                 (config::MAX_COMPACTION_LAG_MS, "2000".to_owned()),
             ]),

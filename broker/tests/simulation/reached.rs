@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// All that they can meet.
-pub const EVENTS: [&str; 10] = [
+pub const EVENTS: [&str; 11] = [
     "acknowledged beyond a majority",
     "batch sent again",
     "saved producers compared",
@@ -17,6 +17,7 @@ pub const EVENTS: [&str; 10] = [
     "reader passed by retention",
     "aborted records read from the bucket",
     "record found by time",
+    "records deleted",
 ];
 
 thread_local! {

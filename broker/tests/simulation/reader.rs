@@ -20,6 +20,8 @@ use crate::world::World;
 const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 /// How often it reads earlier records again, which may no longer be in any broker's memory.
 const LOOKS_BACK: f64 = 0.04;
+/// Only such reads reach the bucket.
+const LOOKS_BACK_IF_TIERED: f64 = 0.12;
 /// The share of those for which a reader of the leader searches by time instead.
 const SEARCHES: f64 = 0.5;
 
@@ -33,6 +35,7 @@ pub struct Reader {
     asked: Option<Asked>,
     resume_at_ms: u64,
     reads: Reads,
+    looks_back: f64,
 }
 
 /// How a consumer reads.
@@ -74,6 +77,11 @@ impl Reader {
             asked: None,
             resume_at_ms: 0,
             reads,
+            looks_back: if group.is_tiered() {
+                LOOKS_BACK_IF_TIERED
+            } else {
+                LOOKS_BACK
+            },
         }
     }
 
@@ -86,7 +94,7 @@ impl Reader {
         if self.asked.is_some() || now_ms < self.resume_at_ms {
             return;
         }
-        let looks_back = random.random_bool(LOOKS_BACK);
+        let looks_back = random.random_bool(self.looks_back);
         let from = match looks_back {
             true => Offset(random.random_range(0..=self.next.0)),
             false => self.next,
@@ -195,6 +203,12 @@ impl Reader {
             return Err(format!(
                 "group {}: diverging records reported to a reader at {} with records of epoch {}: {end:?}",
                 self.group, self.next, self.last_epoch
+            ));
+        }
+        if asked.from < result.log_start_offset {
+            return Err(format!(
+                "a read below the log start has succeeded: group {} at {}, which starts at {}",
+                self.group, asked.from, result.log_start_offset
             ));
         }
         let mut batches = Vec::new();

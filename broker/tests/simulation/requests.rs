@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_broker_replication::replica::{
-    AppendError, AppendedOffset, ProduceItem, ReadIsolation, ReadRequest, ReadResult, Replica,
-    ReplicaReadError, RequiredAcks, TimestampOffset,
+    AppendError, AppendedOffset, LogStartError, ProduceItem, ReadIsolation, ReadRequest,
+    ReadResult, Replica, ReplicaReadError, RequiredAcks, TimestampOffset,
 };
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_storage::producer_state::{CoordinatorConfirmation, MarkerWriteRequest};
@@ -42,6 +42,7 @@ pub enum Ask {
     ReadAny(Offset, ReadIsolation),
     /// ListOffsets with a timestamp.
     SearchTime(i64),
+    DeleteRecords(Offset),
 }
 
 pub struct Response {
@@ -55,6 +56,8 @@ pub enum RequestOutcome {
     Produced(Result<AppendedOffset, AppendError>),
     Read(Result<ReadResult, ReplicaReadError>),
     Searched(Result<TimeSearch, ReplicaReadError>),
+    /// The new log start.
+    Deleted(Result<Offset, LogStartError>),
 }
 
 #[derive(Debug)]
@@ -100,6 +103,9 @@ pub async fn serve(
                 }
                 Ask::Read(..) | Ask::ReadAny(..) => RequestOutcome::Read(Err(not_leader)),
                 Ask::SearchTime(_) => RequestOutcome::Searched(Err(not_leader)),
+                Ask::DeleteRecords(_) => {
+                    RequestOutcome::Deleted(Err(AppendError::NotLeader { leader: None }.into()))
+                }
             });
             continue;
         };
@@ -144,6 +150,10 @@ async fn serve_unordered(replica: &Arc<Replica>, ask: Ask) -> RequestOutcome {
         Ask::ReadAny(offset, isolation) => {
             let is_leader = replica.watch_leadership().borrow().is_leader;
             RequestOutcome::Read(fetch(replica, read_request(offset, isolation), !is_leader).await)
+        }
+        Ask::DeleteRecords(offset) => {
+            let deadline = Instant::now() + PRODUCE_LIMIT;
+            RequestOutcome::Deleted(replica.raise_log_start(Some(offset), deadline).await)
         }
         Ask::SearchTime(time_ms) => {
             let (end, isolation) = (replica.high_watermark(), ReadIsolation::ReadUncommitted);

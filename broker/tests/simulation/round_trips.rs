@@ -82,9 +82,7 @@ impl Sites {
                     self.waits_ms.push(self.rig.world.now_ms - sent_ms);
                 }
                 RequestOutcome::Produced(Err(error)) => self.errors.push(error),
-                RequestOutcome::Read(_) | RequestOutcome::Searched(_) => {
-                    unreachable!("nothing is read")
-                }
+                _ => unreachable!("only batches are sent"),
             }
         }
     }

@@ -13,7 +13,9 @@ use crate::controller::partition_of;
 use crate::coverage::Coverage;
 use crate::faults::Faults;
 use crate::invariants::life_despite_faults::LifeDespiteFaults;
-use crate::invariants::{Invariants, gets_quiet, health_is_true, logs_stay_bounded};
+use crate::invariants::{
+    Invariants, files_are_released, gets_quiet, health_is_true, logs_stay_bounded,
+};
 use crate::machine::Simulated;
 use crate::observer::Observer;
 use crate::plan::{Plan, Sabotage};
@@ -146,6 +148,9 @@ impl Run {
         self.wait_for(FAILURE, Run::unsettled)?;
         self.wait_for("logs stay too large", |run| {
             logs_stay_bounded::missing(&run.world, &run.invariants.replicas, None)
+        })?;
+        self.wait_for("files are left behind", |run| {
+            files_are_released::missing(&run.world)
         })?;
         self.wait_for(FAILURE, |run| {
             gets_quiet::missing(run.world.now_ms, run.world.cluster.network.last_sent_ms())

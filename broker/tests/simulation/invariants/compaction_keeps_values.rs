@@ -1,6 +1,6 @@
 //! Invariant: a compacted log has the last committed value of each key, unchanged and at its own offset. A tombstone or
 //! a marker stays for `delete.retention.ms`, and for as long as a value or a batch that it ends. The last batch of an
-//! idempotent producer stays too, perhaps without its records.
+//! idempotent producer stays too, perhaps without its records. No batch changes within `min.compaction.lag.ms`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,10 +21,15 @@ const REBASED_BYTES: u64 = 4;
 /// The observer sees a commit at the end of its millisecond, or of the next one after an error.
 const OBSERVED_LATE_MS: i64 = 2;
 
+/// More batches than a partition commits within `min.compaction.lag.ms`.
+const YOUNG_MAX: usize = 500;
+
 /// What compaction must leave of one partition.
 pub struct CompactionKeepsValues {
     /// The lowest and the highest `delete.retention.ms` so far.
     delete_retention_ms: (i64, i64),
+    /// The lowest `min.compaction.lag.ms` so far.
+    min_lag_ms: i64,
     /// All markers, and the records that are neither aborted nor replaced.
     needed: BTreeMap<Offset, Needed>,
     /// The last committed record of each key below `stable_end`. A later one replaces nothing yet, because consumers
@@ -69,6 +74,7 @@ impl CompactionKeepsValues {
     pub fn new(delete_retention_ms: i64) -> CompactionKeepsValues {
         CompactionKeepsValues {
             delete_retention_ms: (delete_retention_ms, delete_retention_ms),
+            min_lag_ms: i64::MAX,
             needed: BTreeMap::new(),
             latest: BTreeMap::new(),
             stable_end: Offset::ZERO,
@@ -80,6 +86,10 @@ impl CompactionKeepsValues {
     pub fn add_delete_retention(&mut self, time_ms: i64) {
         let (lowest, highest) = self.delete_retention_ms;
         self.delete_retention_ms = (lowest.min(time_ms), highest.max(time_ms));
+    }
+
+    pub fn add_min_lag(&mut self, time_ms: i64) {
+        self.min_lag_ms = self.min_lag_ms.min(time_ms);
     }
 
     /// Adds the batch that `log` has just taken.
@@ -171,7 +181,27 @@ impl CompactionKeepsValues {
         if found.lacks_marker {
             reached::note("marker removed");
         }
+        self.check_young_batches(log, &offsets, batches)?;
         check_last_batches(log, offsets, batches)
+    }
+
+    fn check_young_batches(
+        &self,
+        log: &CommittedLog,
+        offsets: &Range<Offset>,
+        batches: &[Stored],
+    ) -> Result<(), String> {
+        let young_from_ms = now_ms() - self.min_lag_ms;
+        let is_young = |batch: &&Stored| batch.header.max_timestamp > young_from_ms;
+        let is_changed = |young: &&Stored| {
+            offsets.contains(&young.base_offset)
+                && !find_batch(batches, young.base_offset).is_some_and(|it| it.is_same(young))
+        };
+        let newest = log.batches_from(offsets.start).iter().rev();
+        match newest.take(YOUNG_MAX).filter(is_young).find(is_changed) {
+            Some(young) => Err(format!("a batch is compacted too young: {young:?}")),
+            None => Ok(()),
+        }
     }
 
     fn check_removed(
@@ -291,21 +321,22 @@ impl CompactionKeepsValues {
     }
 }
 
+fn find_batch(batches: &[Stored], base_offset: Offset) -> Option<&Stored> {
+    let at = batches.binary_search_by_key(&base_offset, |batch| batch.base_offset);
+    Some(&batches[at.ok()?])
+}
+
 fn check_last_batches(
     log: &CommittedLog,
     offsets: Range<Offset>,
     batches: &[Stored],
 ) -> Result<(), String> {
-    let is_there = |offset| {
-        let found = batches.binary_search_by_key(&offset, |batch| batch.base_offset);
-        found.is_ok()
-    };
     let last_of = |producer| log.newest_of(producer, log.end()).next();
     let mut last_batches = log.producers().filter_map(last_of);
     let is_gone = |last: &&Stored| {
         !last.header.is_transactional()
             && offsets.contains(&last.base_offset)
-            && !is_there(last.base_offset)
+            && find_batch(batches, last.base_offset).is_none()
     };
     match last_batches.find(is_gone) {
         Some(last) => Err(format!("the last batch of a producer is gone: {last:?}")),

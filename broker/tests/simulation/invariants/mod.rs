@@ -3,15 +3,18 @@
 
 pub mod acked_records_survive;
 pub mod acks_are_replicated;
+pub mod bucket_has_uploads;
 pub mod committed_log;
 pub mod compaction_keeps_values;
 pub mod copies_fetch_what_is_missing;
 pub mod durable_entries_stay;
+pub mod files_are_released;
 pub mod gets_quiet;
 pub mod health_is_true;
 pub mod idempotent_once_in_order;
 pub mod kept_offsets_are_in_range;
 pub mod last_copies_stay;
+pub mod leaders_never_go_back;
 pub mod life_despite_faults;
 pub mod logs_keep_their_ids;
 pub mod logs_stay_bounded;
@@ -48,6 +51,7 @@ pub struct Invariants {
     idempotent: idempotent_once_in_order::IdempotentOnceInOrder,
     pub ids: logs_keep_their_ids::LogsKeepTheirIds,
     pub leaders: one_leader_per_epoch::OneLeaderPerEpoch,
+    pub leader_offsets: leaders_never_go_back::LeadersNeverGoBack,
     pub order: order_holds::OrderHolds,
     pub reads: reads_are_final::ReadsAreFinal,
     pub refused: refused_stays_out::RefusedStaysOut,

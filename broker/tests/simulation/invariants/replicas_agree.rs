@@ -7,7 +7,9 @@ use std::ops::Range;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{PartitionIndex, RaftGroupId};
 use chronik_types::offset::Offset;
-use chronik_types::topic_config::{DELETE_RETENTION_MS, effective_number, has_cleanup_policy};
+use chronik_types::topic_config::{
+    DELETE_RETENTION_MS, MIN_COMPACTION_LAG_MS, effective_number, has_cleanup_policy,
+};
 
 use super::Stored;
 use super::committed_log::CommittedLog;
@@ -19,6 +21,8 @@ pub struct ReplicasAgree {
     compacted: BTreeMap<RaftGroupId, CompactionKeepsValues>,
     /// The highest log start that a replica has shown.
     log_starts: BTreeMap<RaftGroupId, Offset>,
+    /// The highest offset that DeleteRecords has named.
+    deletions: BTreeMap<RaftGroupId, Offset>,
     empty: CommittedLog,
 }
 
@@ -32,6 +36,7 @@ impl ReplicasAgree {
             let compacted = self.compacted.entry(group);
             let compacted = compacted.or_insert_with(|| CompactionKeepsValues::new(time_ms));
             compacted.add_delete_retention(time_ms);
+            compacted.add_min_lag(effective_number(&topic.configs, MIN_COMPACTION_LAG_MS));
         }
     }
 
@@ -123,6 +128,16 @@ impl ReplicasAgree {
     /// Retention has kept all records from this offset on.
     pub fn log_start(&self, group: RaftGroupId) -> Offset {
         self.log_starts.get(&group).copied().unwrap_or(Offset::ZERO)
+    }
+
+    pub fn allow_deletion(&mut self, group: RaftGroupId, below: Offset) {
+        let highest = self.deletions.entry(group).or_default();
+        *highest = below.max(*highest);
+    }
+
+    /// Whether DeleteRecords has asked for this log start, or a higher one.
+    pub fn is_deletion_allowed(&self, group: RaftGroupId, log_start: Offset) -> bool {
+        self.deletions.get(&group) >= Some(&log_start)
     }
 
     pub fn raise_log_start(&mut self, group: RaftGroupId, offset: Offset) {

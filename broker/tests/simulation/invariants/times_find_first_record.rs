@@ -1,13 +1,45 @@
 //! Invariant: a search by time finds the first record with that timestamp or a later one, on the disk or in the bucket.
 
+use chronik_storage::PartitionLog;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
-use super::Stored;
 use super::replicas_agree::ReplicasAgree;
+use super::{Stored, stored};
 use crate::reached;
 use crate::requests::TimeSearch;
 
+/// Fewer batches have just been committed, and are in memory.
+const SAMPLE_GAP_MIN: usize = 8;
+
+/// Searches a replica's log for the times of a few `batches`, which are all that it has from the first to the last. An
+/// error of the disk is left to other checks.
+pub fn check_log(log: &PartitionLog, batches: &[Stored]) -> Result<(), String> {
+    let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+        return Ok(());
+    };
+    for sample in batches
+        .iter()
+        .skip(SAMPLE_GAP_MIN)
+        .step_by(SAMPLE_GAP_MIN.max(batches.len() / 5))
+    {
+        let time_ms = sample.header.max_timestamp;
+        let Ok(found) = log.batch_for_timestamp_from(first.base_offset, time_ms, last.next_offset)
+        else {
+            continue;
+        };
+        let found = stored(&found.unwrap_or_default())?.pop();
+        let expected = (batches.iter()).find(|batch| batch.header.max_timestamp >= time_ms);
+        if found.as_ref().map(|it| it.base_offset) != expected.map(|it| it.base_offset) {
+            return Err(format!(
+                "a search by time has missed a record: {time_ms} gives {found:?}, not {expected:?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks a leader's response.
 pub fn check(
     group: RaftGroupId,
     search: &TimeSearch,

@@ -8,7 +8,9 @@ use chronik_storage::StorageError;
 use chronik_types::offset::Offset;
 
 use crate::host::Host;
-use crate::invariants::{Invariants, Stored, producer_state_follows_log, stored};
+use crate::invariants::{
+    Invariants, Stored, producer_state_follows_log, stored, times_find_first_record,
+};
 
 /// So little that many transactions end in a later read, and their markers are found by the index.
 const READ_BYTES: usize = 32 << 10;
@@ -49,6 +51,7 @@ pub fn check_committed(
             invariants.committed(group, batch)?;
         }
         producer_state_follows_log::check_epochs(replica, &batches)?;
+        times_find_first_record::check_log(replica.log(), &batches)?;
     }
     Ok(ReadEnd {
         offset: next,
