@@ -2,7 +2,8 @@
 //! while the other replicas still have the data.
 //!
 //! Invariant: the scrub changes no log. It reports damage in the same way as a read does. A round checks each log up to
-//! the last segment that was sealed when it got there, so it ends however fast the logs grow.
+//! the last segment that was sealed when it got there, so it ends however fast the logs grow. The saved position never
+//! passes damage that a restart would forget.
 
 mod place;
 
@@ -103,7 +104,9 @@ impl SegmentScrubber {
     }
 
     fn scrub_remaining_segments(&self, position: &mut ScrubPosition) -> ControlFlow<()> {
-        self.save_position(position);
+        // The checked logs whose damage may not be durable yet.
+        let mut unmarked: Vec<Arc<SharedLog>> = Vec::new();
+        self.save_position_if_marked(position, &mut unmarked);
         let mut throttle = ScrubThrottle {
             scrub: self,
             bytes_per_second: self.rate(),
@@ -122,16 +125,23 @@ impl SegmentScrubber {
             {
                 verify_segment(&log, segment, &mut throttle)?;
                 position.end = SegmentEnd::from_segment(&segment);
-                self.save_position(position);
+                if unmarked.last().is_none_or(|last| last.group != log.group) {
+                    unmarked.push(log.clone());
+                }
+                self.save_position_if_marked(position, &mut unmarked);
             }
         }
         position.is_complete = true;
-        self.save_position(position);
+        self.save_position_if_marked(position, &mut unmarked);
         ControlFlow::Continue(())
     }
 
-    fn save_position(&self, position: &ScrubPosition) {
-        self.file.write(position);
+    /// Saves the position only if all damage of these logs is durable. Leaves those in the list whose damage is not.
+    fn save_position_if_marked(&self, position: &ScrubPosition, logs: &mut Vec<Arc<SharedLog>>) {
+        logs.retain(|log| !log.store_damage_marks());
+        if logs.is_empty() {
+            self.file.write(position);
+        }
         self.publish_round_start(position);
     }
 

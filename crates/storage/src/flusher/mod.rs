@@ -127,6 +127,7 @@ impl LogFlusher {
         self.core.poison.check()?;
         StorageCounters::add(&self.core.counters.flush_retries, 1);
         for log in self.logs.all() {
+            log.store_damage_marks();
             self.flush_if_due(&log)?;
         }
         self.free_memory()?;

@@ -43,8 +43,9 @@ impl LogFlusher {
     /// Flushes everything, and leaves an almost empty WAL.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.core.poison.check()?;
-        // So that log files have nothing but their segment's batches.
         for log in self.logs.all() {
+            log.store_damage_marks();
+            // So that log files have nothing but their segment's batches.
             if log.lock().has_prewritten_entries() {
                 self.writer.flush(&log)?;
             }

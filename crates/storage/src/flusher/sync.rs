@@ -104,7 +104,7 @@ pub fn record_missing_file(log: &SharedLog, id: SegmentId, kind: SegmentFileKind
         0,
         "the file is missing",
     );
-    if !kind.is_index() && log.lock().record_damage(log.group, id, &error) {
-        log.core.damage_signal.notify();
+    if !kind.is_index() {
+        log.report_damage(log.lock(), id, &error);
     }
 }

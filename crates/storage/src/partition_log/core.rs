@@ -275,9 +275,13 @@ impl LogRegistry {
 
     pub fn remove(&self, group: RaftGroupId, record_number: u64) {
         let mut inner = self.inner.lock();
-        inner.by_group.remove(&group);
+        let removed = inner.by_group.remove(&group);
         inner.deleted_at.insert(group, record_number);
         inner.leftovers.insert(group, record_number);
+        drop(inner);
+        if let Some(log) = removed.filter(|log| log.lock().damage().is_some()) {
+            log.core.damage_signal.notify();
+        }
     }
 
     /// Whether a deleted log still has files.

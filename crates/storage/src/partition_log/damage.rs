@@ -1,13 +1,14 @@
 //! Records which segments of a log are damaged, and notifies of changes.
 //!
-//! Invariant: a damaged segment stays on record for as long as it is part of the log. The read that
-//! found the damage still returns its error.
+//! Invariant: a damaged segment stays on record for as long as it is part of the log, also through a restart
+//! (`damage_marks`). The read that found the damage still returns its error.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use chronik_types::id::RaftGroupId;
+use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 
 use super::state::LogState;
@@ -20,6 +21,10 @@ use crate::wakers::WakerList;
 pub struct DamagedSegment {
     pub id: SegmentId,
     pub damage: LogDamage,
+    /// Compaction has removed no tombstone or marker from this offset on, and removes none while the log is damaged.
+    pub tombstones_kept_from: Offset,
+    /// Its mark is durable.
+    pub is_stored: bool,
 }
 
 impl LogDamage {
@@ -60,8 +65,36 @@ impl LogState {
             why: why.clone(),
         };
         damage.log_error(&self.name_or_group_id(group));
-        self.damaged.push(DamagedSegment { id, damage });
+        self.damaged.push(DamagedSegment {
+            id,
+            damage,
+            tombstones_kept_from: self.tombstones_kept_from(),
+            is_stored: false,
+        });
         true
+    }
+
+    /// No tombstone or marker is missing from this offset on, and no compaction that has begun will remove one.
+    pub fn tombstones_kept_from(&self) -> Offset {
+        let while_damaged = self.damaged.iter().map(|it| it.tombstones_kept_from).min();
+        let kept_from = while_damaged.unwrap_or_else(|| {
+            // A mirror copies batches with their horizons, so a segment can have one before its first compaction.
+            let may_lose_some =
+                |it: &&Segment| self.is_compacting && it.delete_horizon_ms != i64::MAX;
+            let last = self.segments.iter().rfind(may_lose_some);
+            (last.map_or(Offset::ZERO, |last| last.next_offset)).max(self.compacted_end())
+        });
+        // A repair raises the clean offset past the segments that it takes from another replica.
+        kept_from.max(self.cleaned_offset)
+    }
+
+    /// The offset below which compaction may have removed records here. A compaction that ended early has changed
+    /// segments above the clean offset.
+    pub fn compacted_end(&self) -> Offset {
+        let last = self.segments.iter().rfind(|own| own.is_compacted);
+        last.map_or(self.cleaned_offset, |last| {
+            last.next_offset.max(self.cleaned_offset)
+        })
     }
 
     /// The first damage that was found.

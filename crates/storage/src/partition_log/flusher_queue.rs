@@ -257,10 +257,11 @@ impl FlusherQueue {
     }
 
     pub fn schedule_retry(&self, delay: Duration) {
-        let mut pending = self.inner.lock();
-        pending
-            .retry_at
-            .get_or_insert_with(|| Instant::now() + delay);
+        self.update_and_notify(|pending| {
+            pending
+                .retry_at
+                .get_or_insert_with(|| Instant::now() + delay);
+        });
     }
 
     pub fn request_trim(&self, log: Arc<SharedLog>) {

@@ -6,6 +6,7 @@
 mod capture;
 pub mod core;
 pub mod damage;
+mod damage_marks;
 mod flush;
 pub mod flusher_queue;
 mod located;

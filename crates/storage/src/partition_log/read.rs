@@ -129,16 +129,12 @@ impl SharedLog {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,
         };
-        let mut state = self.lock();
+        let state = self.lock();
         self.check_usable(&state)?;
         if !state.segments.iter().any(|s| s.id() == segment.id()) {
             return Ok(None);
         }
-        let is_new = state.record_damage(self.group, segment.id(), &error);
-        drop(state);
-        if is_new {
-            self.core.damage_signal.notify();
-        }
+        self.report_damage(state, segment.id(), &error);
         Err(error)
     }
 

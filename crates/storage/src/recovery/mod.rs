@@ -26,6 +26,7 @@ use crate::error::StorageOpenError;
 use crate::incomplete::IncompleteLogs;
 use crate::partition_log::replay::{LogReplay, ReplayedLog};
 use crate::partition_log::state::LogState;
+use crate::segment::log_dir;
 use crate::segment::open_files::SegmentFileCache;
 use crate::wal::files::wal_file_path;
 use crate::wal::recovery::{RecoveredFrame, WalStart, recover as recover_wal};
@@ -139,6 +140,7 @@ pub fn recover(
             state.next_generation = state.next_generation.max(after);
         }
     }
+    restore_damage(files, &mut logs)?;
     // After a clean stop the WAL holds little, and the next start would not look for files that were written now.
     let memory_max_bytes = if is_clean {
         usize::MAX
@@ -166,6 +168,18 @@ pub fn recover(
         truncations: cuts,
         wal_end,
         incomplete,
+    })
+}
+
+/// Call this after the clean-up, which takes damage as a sign that files are missing, and before segments are written.
+fn restore_damage(
+    files: &SegmentFileCache,
+    logs: &mut HashMap<RaftGroupId, ReplayedLog>,
+) -> Result<(), StorageOpenError> {
+    logs.iter_mut().try_for_each(|(group, log)| {
+        let dir = log_dir(files.partitions_dir(), *group);
+        let restored = log.state.restore_damage(&**files.disk(), &dir, *group);
+        restored.map_err(|e| StorageOpenError::io("cannot list", &dir, e))
     })
 }
 

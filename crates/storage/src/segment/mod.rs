@@ -6,6 +6,7 @@
 //!                    00000000000000012345.timeindex  sparse: timestamp -> offset
 //!                    00000000000000012345.txnindex   transaction markers, if there are any
 //!                    00000000000000012345.raft       sidecar: every entry's index, term, position
+//!                    00000000000000012345.damaged    only if the segment was found damaged
 //!                    00000000000000000000.3.log      a segment that replaced others; generation 3
 //!                    4.copy                          describes the files of an unfinished copy
 //! ```
@@ -31,6 +32,8 @@ use std::path::{Path, PathBuf};
 
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
+
+const DAMAGE_MARK_EXTENSION: &str = "damaged";
 
 /// The files of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -241,7 +244,20 @@ pub fn log_dir(partitions: &Path, group: RaftGroupId) -> PathBuf {
 
 /// The digits up to the first dot are the base offset, as Kafka's tools expect.
 pub fn file_name(id: SegmentId, kind: SegmentFileKind) -> String {
-    let (base_offset, extension) = (id.base_offset.0, kind.extension());
+    name_with_extension(id, kind.extension())
+}
+
+pub fn damage_mark_name(id: SegmentId) -> String {
+    name_with_extension(id, DAMAGE_MARK_EXTENSION)
+}
+
+pub fn parse_damage_mark_name(name: &str) -> Option<SegmentId> {
+    let (id, extension) = split_file_name(name)?;
+    (extension == DAMAGE_MARK_EXTENSION).then_some(id)
+}
+
+fn name_with_extension(id: SegmentId, extension: &str) -> String {
+    let base_offset = id.base_offset.0;
     match id.generation {
         0 => format!("{base_offset:020}.{extension}"),
         generation => format!("{base_offset:020}.{generation}.{extension}"),
@@ -250,21 +266,24 @@ pub fn file_name(id: SegmentId, kind: SegmentFileKind) -> String {
 
 /// Parses the name of a segment's file.
 pub fn parse_file_name(name: &str) -> Option<(SegmentId, SegmentFileKind)> {
+    let (id, extension) = split_file_name(name)?;
+    let mut kinds = SegmentFileKind::ALL.into_iter();
+    Some((id, kinds.find(|kind| kind.extension() == extension)?))
+}
+
+fn split_file_name(name: &str) -> Option<(SegmentId, &str)> {
     let (digits, rest) = name.split_once('.')?;
     let (generation, extension) = match rest.split_once('.') {
         Some((generation, extension)) => (generation.parse().ok()?, extension),
         None => (0, rest),
     };
-    let kind = SegmentFileKind::ALL
-        .into_iter()
-        .find(|kind| kind.extension() == extension)?;
     let base_offset = Offset((digits.len() == 20).then(|| digits.parse().ok())??);
     let id = SegmentId {
         base_offset,
         generation,
     };
-    // Accept only names that `file_name` writes.
-    (file_name(id, kind) == name).then_some((id, kind))
+    // Accept only names that this module writes.
+    (name_with_extension(id, extension) == name).then_some((id, extension))
 }
 
 #[cfg(test)]
@@ -285,6 +304,7 @@ mod tests {
         for other in [
             "1.log",
             "lock",
+            "00000000000000000001.damaged",
             "00000000000000000001.0.log",
             "00000000000000000001.x.log",
         ] {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 
-use super::{SegmentFileKind, SegmentId, file_name, log_dir};
+use super::{SegmentFileKind, SegmentId, damage_mark_name, file_name, log_dir};
 use crate::disk::{Disk, DiskFile};
 
 type FileKey = (RaftGroupId, SegmentId, SegmentFileKind);
@@ -66,6 +66,10 @@ impl SegmentFileCache {
 
     pub fn path(&self, group: RaftGroupId, id: SegmentId, kind: SegmentFileKind) -> PathBuf {
         log_dir(&self.partitions_dir, group).join(file_name(id, kind))
+    }
+
+    pub fn damage_mark_path(&self, group: RaftGroupId, id: SegmentId) -> PathBuf {
+        log_dir(&self.partitions_dir, group).join(damage_mark_name(id))
     }
 
     pub fn open(
@@ -151,6 +155,7 @@ impl SegmentFileCache {
     pub fn delete_segment_files(&self, group: RaftGroupId, id: SegmentId) -> bool {
         let remove = |kind| remove_file(&*self.disk, &self.path(group, id, kind));
         let removed = SegmentFileKind::ALL.map(remove);
+        remove_file(&*self.disk, &self.damage_mark_path(group, id));
         // Only now, because a reader could open a file again until it is removed.
         self.close_matching(|key| (key.0, key.1) == (group, id));
         removed.contains(&true)

@@ -136,9 +136,6 @@ impl StorageInner {
             .collect();
         logs.values()
             .for_each(|log| register_recovered_log(&core, log));
-        if logs.values().any(|log| log.lock().damage().is_some()) {
-            core.damage_signal.notify();
-        }
 
         let first_frame = recovered.position.next_frame;
         let mut writer = WalWriter::new(
@@ -279,8 +276,12 @@ fn wal_written_hook(
     })
 }
 
-/// Accounts for a recovered log's memory, and queues a flush if enough of it is ready.
+/// Reports a recovered log's damage, accounts for its memory, and queues a flush if enough of it is ready.
 fn register_recovered_log(core: &Arc<StorageCore>, log: &Arc<SharedLog>) {
+    if log.lock().damage().is_some() {
+        log.store_damage_marks();
+        core.damage_signal.notify();
+    }
     let mut state = log.lock();
     core.memory.record_appended(
         state

@@ -354,15 +354,6 @@ impl LogState {
             && self.would_keep_names_unique(range, new)
     }
 
-    /// The offset below which compaction may have removed records here. A compaction that ended early has changed
-    /// segments above the clean offset.
-    fn compacted_end(&self) -> Offset {
-        let last = self.segments.iter().rfind(|own| own.is_compacted);
-        last.map_or(self.cleaned_offset, |last| {
-            last.next_offset.max(self.cleaned_offset)
-        })
-    }
-
     /// Whether one compacted segment can be replaced by the same offsets of a replica that is clean up to `cleaned`,
     /// while the segments around it stay. `SegmentRebuild::commit` also refuses new segments that have transactions.
     fn may_replace_compacted_segment(

@@ -1,8 +1,9 @@
 //! The scrub keeps its place through kills, and needs no place to work.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
-use chronik_faulty_disk::FaultyDisk;
+use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{SegmentState, Storage};
 
 use crate::common::*;
@@ -106,4 +107,27 @@ fn the_age_of_a_round_outlasts_a_restart() {
         storage.stats().scrub_round_age > Duration::ZERO
     });
     assert_eq!(storage.stats().scrubbed_bytes, 0);
+}
+
+#[test]
+fn the_saved_place_passes_damage_only_when_that_is_durable() {
+    let disk = filled();
+    let disk = with_flipped_bit(&disk, &log_files(&disk, 2)[4], 8 * 100);
+    inject(
+        &disk,
+        Operation::Other,
+        ".damaged",
+        0,
+        ErrorKind::StorageFull,
+    );
+    let storage = scrubbing(&disk, Some(20 * SEGMENT_BYTES));
+    eventually("the third log is reached", || {
+        storage.stats().scrubbed_bytes > 2 * SEGMENTS_PER_LOG * SEGMENT_BYTES
+    });
+    assert!(checked_count(&disk) <= SEGMENTS_PER_LOG + 4);
+    disk.clear_faults();
+    eventually("the place passes the damage", || {
+        checked_count(&disk) > SEGMENTS_PER_LOG + 4
+    });
+    assert_eq!(open(&disk.crash_copy()).damaged_logs()[0].group, group(2));
 }

@@ -2,6 +2,7 @@
 //! else in it changes, whenever the power fails.
 
 mod cases;
+mod marks;
 mod model;
 
 use std::future::Future;
@@ -111,11 +112,14 @@ fn damage(disk: &FaultyDisk, path: &Path, damage: Damage) -> bool {
     true
 }
 
-/// The files of the first log that hold data of their own, that is, all but the indexes.
+/// The files of the first log that hold data of their own, that is, all but the indexes and marks.
 fn files(disk: &FaultyDisk) -> Vec<PathBuf> {
     let paths = paths_with(disk, "/1/").into_iter();
     paths
-        .filter(|path| !path.to_string_lossy().ends_with("index"))
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|it| it == "log" || it == "raft")
+        })
         .collect()
 }
 
