@@ -32,9 +32,7 @@ use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
 use tokio::time::Instant;
 
 pub use driver::{LeadershipDriverOptions, LeadershipEvent, run as run_driver};
-pub use hand_over::{
-    HandOverOutcome, SuccessorFinder, hand_over_all, hand_over_to, is_follower_caught_up,
-};
+pub use hand_over::{SuccessorFinder, hand_over_all, is_follower_caught_up};
 pub use progress::{BrokerReachability, FollowerSyncState, IsrTracker};
 
 use crate::peers::{LeaderContact, LinkState, LinkTable};

@@ -1,9 +1,11 @@
 //! Faults that only one seed in hundreds meets, as fixed sequences of events.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::mpsc;
 
 use chronik_broker_replication::replica::{ReadIsolation, ReadResult, RequiredAcks};
+use chronik_faulty_disk::{Fault, Operation};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -110,18 +112,57 @@ fn a_compacted_log_is_repaired_after_its_peers_have_compacted_further() {
     assert!((0..end.0).all(is_readable));
 }
 
+/// Lets the broker find a flipped bit in one of its segments, and makes its repairs fail until its faults are cleared.
+fn damage_for_a_while(rig: &mut Rig, broker: BrokerId, segment: usize) {
+    let disk = rig.world.hosts[&broker].disk.clone();
+    for generation in 1..100 {
+        disk.inject(Fault {
+            operation: Operation::Write,
+            path_contains: format!(".{generation}.log").leak(),
+            after: 0,
+            error: ErrorKind::PermissionDenied,
+        });
+    }
+    let log = rig.world.replica(broker, GROUP).unwrap().log().clone();
+    let manifest = log.build_files_manifest(log.committed_index().unwrap());
+    let segment = manifest.unwrap().segments[segment];
+    let name = format!("{:020}.log", segment.base_offset.0);
+    let path = disk.paths().into_iter().find(|it| it.ends_with(&name));
+    let mut bytes = disk.content(path.as_ref().unwrap()).unwrap();
+    bytes[100] ^= 1;
+    disk.set_content(&path.unwrap(), bytes);
+    let source = log.segment_source(&(&segment).into()).unwrap();
+    assert!(source.verify().is_err() && log.is_damaged());
+}
+
 #[test]
-fn a_full_leader_hands_over_to_a_replica_that_was_just_repaired() {
+fn a_damaged_leader_hands_over_at_once() {
     let mut rig = start(CleanupPolicy::KeepAll, ClusterLevel::TOP);
-    let leader = rig.world.replica(LEADER, GROUP).unwrap();
+    write(&mut rig, 0..60);
+    for (segment, pair) in BROKERS.windows(2).enumerate() {
+        damage_for_a_while(&mut rig, pair[0], segment);
+        let found_ms = rig.world.now_ms;
+        rig.step_until(|rig| rig.leads(pair[1], GROUP));
+        let took_ms = rig.world.now_ms - found_ms;
+        assert!(took_ms < 100, "{took_ms} ms for broker {}", pair[0]);
+        // The other brokers learn of the damage with the next pong.
+        rig.step_until(|rig| rig.world.now_ms > found_ms + 500);
+    }
+}
+
+#[test]
+fn a_full_leader_hands_over_even_to_a_damaged_replica() {
+    let mut rig = start(CleanupPolicy::KeepAll, ClusterLevel::TOP);
+    write(&mut rig, 0..40);
     let followers = &BROKERS[1..];
-    followers
-        .iter()
-        .for_each(|id| leader.record_peer_rebuilding(*id));
+    for follower in followers {
+        damage_for_a_while(&mut rig, *follower, 0);
+    }
     let host = rig.world.host(LEADER);
     host.set_capacity(Some(host.disk.used_bytes() + LARGE_RESERVE_BYTES / 2));
     rig.step_until(|rig| followers.iter().any(|id| rig.leads(*id, GROUP)));
-    assert!(followers.iter().all(|id| leader.is_peer_rebuilding(*id)));
+    let is_damaged = |id: &BrokerId| rig.world.replica(*id, GROUP).unwrap().log().is_damaged();
+    assert!(followers.iter().all(is_damaged));
 }
 
 /// The partition has no majority until the copy is done.

@@ -133,8 +133,6 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
         vec![logs[1].clone(), logs[4].clone()]
     };
     wait_until_rebuilt(&cluster, &first, &damaged);
-    let second = leader(&cluster, "rot");
-    assert_ne!(second, first, "the damaged replica still leads");
     let log = cluster.log(&first);
     assert!(log.contains("partition hand-over starts: the log on this broker is damaged"));
 

@@ -15,7 +15,7 @@ use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_proto::v1;
 use chronik_proto::v1::segments_server::Segments;
 use chronik_storage::{RequestedSegment, SegmentFile, SegmentSource, StorageError};
-use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use futures::stream::{BoxStream, try_unfold};
 use prometheus_client::metrics::counter::Counter;
@@ -36,8 +36,7 @@ struct SegmentFileStream {
     replica: Arc<Replica>,
     source: SegmentSource,
     file: SegmentFile,
-    /// The broker whose replica is being repaired with it.
-    rebuilding: Option<BrokerId>,
+    is_for_repair: bool,
     served: Counter,
 }
 
@@ -75,8 +74,7 @@ impl Segments for SegmentsService {
             (None, None) => (replica.describe_copy(request.split_at_indexes).await)
                 .map(|copy| (copy.manifest, copy.state)),
             (Some(rebuild), None) => {
-                let files = replica
-                    .describe_files_for_rebuild(BrokerId(rebuild.broker_id), rebuild.upto_index);
+                let files = replica.describe_files_for_rebuild(rebuild.upto_index);
                 files.await.map(|manifest| (manifest, Bytes::new()))
             }
         };
@@ -123,7 +121,7 @@ impl Segments for SegmentsService {
                 v1::read_copy_request::File::Log => SegmentFile::Log,
                 v1::read_copy_request::File::Sidecar => SegmentFile::Sidecar,
             },
-            rebuilding: request.rebuild.map(|rebuild| BrokerId(rebuild.broker_id)),
+            is_for_repair: request.rebuild.is_some(),
             served: self.metrics.copied_bytes_served.clone(),
         });
         let chunks = try_unfold(request.position, move |at| stream.clone().read_chunk_at(at));
@@ -157,11 +155,8 @@ impl SegmentFileStream {
         position: u64,
     ) -> Result<Option<(v1::CopyChunk, u64)>, Status> {
         self.replica.record_copy_read();
-        if let Some(broker) = self.rebuilding {
-            self.replica.record_peer_rebuilding(broker);
-            if self.source.is_compacted() {
-                self.replica.record_rebuild_of_compacted();
-            }
+        if self.is_for_repair && self.source.is_compacted() {
+            self.replica.record_rebuild_of_compacted();
         }
         let stream = self.clone();
         let read = move || stream.source.read_chunk(stream.file, position, CHUNK_SIZE);

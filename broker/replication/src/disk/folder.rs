@@ -1,4 +1,5 @@
-//! What brokers report to each other about their data folders: whether the disk is full, and how far the WAL has got.
+//! What brokers report to each other about their data folders: whether the disk is full, which logs are damaged,
+//! and how far the WAL has got.
 //!
 //! Invariant: the WAL position of a folder never falls. Peers return the last one that they received in their hello, so
 //! a broker that was started on an older copy of its folder marks its logs before it exchanges a vote with such a peer.
@@ -7,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use chronik_proto::{uuid_bytes, v1};
-use chronik_storage::Storage;
+use chronik_storage::{DamageChanges, Storage};
 use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -33,6 +34,7 @@ pub struct DataFolder {
     resumed: CancellationToken,
     is_full: watch::Sender<bool>,
     is_stale: watch::Sender<bool>,
+    damaged_logs: watch::Sender<v1::DamagedLogs>,
 }
 
 impl DataFolder {
@@ -56,6 +58,7 @@ impl DataFolder {
             resumed: CancellationToken::new(),
             is_full: watch::Sender::new(storage.is_disk_full()),
             is_stale: watch::Sender::new(false),
+            damaged_logs: watch::Sender::new(list_damaged_logs(&storage)),
             storage: Some(storage),
         }
     }
@@ -77,6 +80,30 @@ impl DataFolder {
 
     pub fn watch_full(&self) -> watch::Receiver<bool> {
         self.is_full.subscribe()
+    }
+
+    /// Notifies when `refresh_damaged_logs` is due.
+    pub(crate) fn damage_changes(&self) -> Option<DamageChanges> {
+        self.storage.as_ref().map(Storage::damage_changes)
+    }
+
+    /// Updates the list that peers get. It locks every log, so the connections do not each make their own.
+    pub(crate) fn refresh_damaged_logs(&self) {
+        let now = self
+            .storage
+            .as_ref()
+            .map(list_damaged_logs)
+            .unwrap_or_default();
+        self.damaged_logs
+            .send_if_modified(|logs| std::mem::replace(logs, now) != *logs);
+    }
+
+    pub(crate) fn watch_damaged_logs(&self) -> watch::Receiver<v1::DamagedLogs> {
+        self.damaged_logs.subscribe()
+    }
+
+    pub(crate) fn has_damaged_logs(&self) -> bool {
+        !self.damaged_logs.borrow().raft_group_ids.is_empty()
     }
 
     /// Becomes true when a peer has proved that the folder lost writes, and all logs are marked as incomplete.
@@ -111,6 +138,7 @@ impl DataFolder {
             is_disk_full: self.is_full(),
             last_heard: self.lock_peer_positions().get(&peer).cloned(),
             earlier_incarnation_ids: earlier.map(uuid_bytes).collect(),
+            damaged_logs: Some(self.damaged_logs.borrow().clone()),
         })
     }
 
@@ -206,6 +234,12 @@ impl DataFolder {
     fn lock_peer_positions(&self) -> MutexGuard<'_, BTreeMap<BrokerId, v1::FolderPosition>> {
         self.peer_positions.lock()
     }
+}
+
+fn list_damaged_logs(storage: &Storage) -> v1::DamagedLogs {
+    let mut raft_group_ids = Vec::from_iter(storage.damaged_logs().iter().map(|it| it.group.0));
+    raft_group_ids.sort_unstable();
+    v1::DamagedLogs { raft_group_ids }
 }
 
 #[cfg(test)]

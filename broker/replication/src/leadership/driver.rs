@@ -22,10 +22,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use chronik_client::ClusterView;
+use chronik_storage::DamageChanges;
 use chronik_types::epoch::PartitionEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::leadership::PartitionLeadership;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -152,6 +153,7 @@ async fn run_until_stopped(options: LeadershipDriverOptions) {
     let stop = options.stop.clone();
     let mut is_full = options.peers.folder().watch_full();
     let mut is_stale = options.peers.folder().watch_stale();
+    let mut damage = options.peers.folder().damage_changes();
     let replicas = options.replicas.clone();
     let (mut driver, mut task_events) = LeadershipDriver::new(options);
     driver.on_links_changed(links.borrow_and_update().clone());
@@ -163,6 +165,10 @@ async fn run_until_stopped(options: LeadershipDriverOptions) {
             () = stop.cancelled() => break,
             Ok(()) = is_stale.changed() => driver.start_all_surveys(),
             Ok(()) = is_full.changed() => driver.schedule_hand_overs(Duration::ZERO),
+            Some(()) = OptionFuture::from(damage.as_mut().map(DamageChanges::changed)) => {
+                driver.options.peers.folder().refresh_damaged_logs();
+                driver.schedule_hand_overs(Duration::ZERO);
+            }
             changed = links.changed() => {
                 if changed.is_err() {
                     break;

@@ -202,9 +202,8 @@ impl SuccessorFinder {
         });
         followers.sort_by_key(|follower| {
             let in_sync = isr.contains(&follower.replica.broker_id);
-            let broker = follower.replica.broker_id;
-            let is_healthy =
-                !replica.is_peer_rebuilding(broker) && !links.status(broker).is_disk_full;
+            let link = links.status(follower.replica.broker_id);
+            let is_healthy = !link.is_log_damaged(replica.group_id()) && !link.is_disk_full;
             Reverse((in_sync, is_healthy, follower.matched))
         });
         followers

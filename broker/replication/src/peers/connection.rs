@@ -135,7 +135,7 @@ impl PeerConnection {
     }
 
     /// Passes the responses in one frame to the sessions and requests that wait for them. Returns its last pong, with
-    /// the later terms of all.
+    /// the later terms of all, and the last list of damaged logs.
     pub fn receive(&self, frame: v1::PeerFrame) -> Option<v1::PeerPong> {
         let mut last_pong: Option<v1::PeerPong> = None;
         let mut pending = self.pending.lock();
@@ -171,8 +171,9 @@ impl PeerConnection {
                 }
                 Some(Message::Receipt(_)) => self.queue.on_receipt(Instant::now()),
                 Some(Message::Pong(mut pong)) => {
-                    let earlier = last_pong.take().map(|it| it.later_terms);
-                    pong.later_terms.extend(earlier.into_iter().flatten());
+                    let earlier = last_pong.take().unwrap_or_default();
+                    pong.later_terms.extend(earlier.later_terms);
+                    pong.damaged_logs = pong.damaged_logs.or(earlier.damaged_logs);
                     last_pong = Some(pong);
                 }
                 _ => {}

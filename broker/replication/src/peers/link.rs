@@ -3,6 +3,7 @@
 //! Invariant: all messages of a Raft group use the same connection, and the connections open and end together. So to a
 //! group, the link is one ordered stream.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +11,7 @@ use arc_swap::ArcSwap;
 use chronik_proto::v1;
 use chronik_service::memory::MemoryPool;
 use chronik_service::shards::shard_for_raft_group;
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -185,11 +186,12 @@ impl PeerLink {
     /// Records the peer's response to this broker's hello.
     pub(super) fn on_hello(&self, hello: &v1::PeerHello) {
         self.folder.record_peer_hello(hello);
-        let is_disk_full = hello
-            .folder
-            .as_ref()
-            .is_some_and(|folder| folder.is_disk_full);
-        self.update_status(|status| status.is_disk_full = is_disk_full);
+        let folder = hello.folder.as_ref();
+        let damaged_logs = folder.and_then(|folder| folder.damaged_logs.as_ref());
+        self.update_status(|status| {
+            status.is_disk_full = folder.is_some_and(|folder| folder.is_disk_full);
+            status.damaged_logs = damaged_logs.and_then(damaged_logs_from_wire);
+        });
     }
 
     pub(super) fn set_state(&self, state: LinkState) {
@@ -217,9 +219,9 @@ impl PeerLink {
     fn update_status(&self, change: impl FnOnce(&mut LinkStatus)) {
         self.table.send_if_modified(|table| {
             let before = table.status(self.peer);
-            let mut after = before;
+            let mut after = before.clone();
             change(&mut after);
-            table.0.insert(self.peer, after);
+            table.0.insert(self.peer, after.clone());
             let mut since = self.lock_unresponsive_since();
             match after.state {
                 LinkState::Up | LinkState::OneWay => *since = None,
@@ -264,6 +266,16 @@ impl PeerLink {
         *self.last_pong_at.lock() = Some(SystemTime::now());
         self.folder
             .record_peer_position(self.peer, pong.wal_position);
-        self.update_status(|status| status.is_disk_full = pong.is_disk_full);
+        self.update_status(|status| {
+            status.is_disk_full = pong.is_disk_full;
+            if let Some(logs) = &pong.damaged_logs {
+                status.damaged_logs = damaged_logs_from_wire(logs);
+            }
+        });
     }
+}
+
+fn damaged_logs_from_wire(logs: &v1::DamagedLogs) -> Option<Arc<BTreeSet<RaftGroupId>>> {
+    let groups = logs.raft_group_ids.iter().copied().map(RaftGroupId);
+    (!logs.raft_group_ids.is_empty()).then(|| Arc::new(groups.collect()))
 }

@@ -15,6 +15,7 @@ use chronik_proto::v1::peers_server::Peers as PeersApi;
 use chronik_types::id::BrokerId;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, warn};
@@ -166,6 +167,8 @@ fn accept_hello(
             "peer stream refused: another process has that broker id"
         );
     }
+    // Before the hello is made, so that a pong has every change that the hello lacks.
+    let damaged_logs = peers.folder().watch_damaged_logs();
     let response = v1::PeerHello {
         broker_id: peers.broker_id().0,
         to_broker_id: hello.broker_id,
@@ -186,6 +189,7 @@ fn accept_hello(
         sessions: HashMap::new(),
         is_first: hello.connection == 0,
         pieces: AppendAssembler::default(),
+        damaged_logs,
     })
 }
 
@@ -201,6 +205,7 @@ struct InboundConnection {
     /// Only the first connection of a link has regular pings.
     is_first: bool,
     pieces: AppendAssembler,
+    damaged_logs: watch::Receiver<v1::DamagedLogs>,
 }
 
 impl Drop for InboundConnection {
@@ -228,6 +233,11 @@ impl InboundConnection {
         }
     }
 
+    fn take_changed_damaged_logs(&mut self) -> Option<v1::DamagedLogs> {
+        let logs = self.damaged_logs.borrow_and_update();
+        (self.is_first && logs.has_changed()).then(|| logs.clone())
+    }
+
     /// Handles one message. Failed pushes are ignored here: the queue is closed then, and the connection ends.
     fn receive(
         &mut self,
@@ -244,6 +254,7 @@ impl InboundConnection {
                 };
                 let pong = v1::PeerPong {
                     later_terms,
+                    damaged_logs: self.take_changed_damaged_logs(),
                     sequence: ping.sequence,
                     unreached: self.peers.should_report_unreachable(self.broker),
                     wal_position: self.peers.folder().mark_position_reported(self.broker),

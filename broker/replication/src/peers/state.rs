@@ -1,8 +1,9 @@
 //! The states of the links to this broker's peers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use chronik_types::id::{BrokerId, ReplicaId};
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -25,7 +26,7 @@ pub enum LinkState {
 }
 
 /// The state of a link, and which process of the peer it last reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkStatus {
     pub state: LinkState,
     /// The peer's process. If it changes, the peer was restarted.
@@ -36,6 +37,8 @@ pub struct LinkStatus {
     pub inbound: Option<Uuid>,
     /// The peer reports that its disk has no free space for records.
     pub is_disk_full: bool,
+    /// The logs that the peer reports as damaged, if there are any.
+    pub damaged_logs: Option<Arc<BTreeSet<RaftGroupId>>>,
 }
 
 impl LinkStatus {
@@ -45,7 +48,12 @@ impl LinkStatus {
         connect_count: 0,
         inbound: None,
         is_disk_full: false,
+        damaged_logs: None,
     };
+
+    pub fn is_log_damaged(&self, group: RaftGroupId) -> bool {
+        (self.damaged_logs.as_ref()).is_some_and(|logs| logs.contains(&group))
+    }
 
     /// The peer's process, if its messages reach this broker: as responses, or on its own stream if this broker gets no
     /// responses.
@@ -82,7 +90,7 @@ pub struct LinkTable(pub BTreeMap<BrokerId, LinkStatus>);
 
 impl LinkTable {
     pub fn status(&self, broker: BrokerId) -> LinkStatus {
-        self.0.get(&broker).copied().unwrap_or(LinkStatus::UNKNOWN)
+        self.0.get(&broker).cloned().unwrap_or(LinkStatus::UNKNOWN)
     }
 
     /// Brokers whose link is not up now.

@@ -1,8 +1,8 @@
 //! Replaces damaged segment files of a replica with those of another replica.
 //!
 //! Invariant: only whole segments of committed entries are replaced, in the storage and without Raft. The replica keeps
-//! its log end, its vote and everything it acknowledged, and can follow or lead meanwhile. It keeps leading only if no
-//! other replica can take over, because consumers get errors for the damaged part.
+//! its log end, its vote and everything it acknowledged, and can follow or lead meanwhile. The leadership driver hands its
+//! partition over, without waiting for the repair.
 //!
 //! The other replicas may have deleted or compacted the damaged entries. Then this replica purges them too. If it has
 //! not applied them yet, it adopts the state of another replica for that, and its log too if that is longer.
@@ -10,12 +10,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use chronik_broker_replication::leadership::{hand_over_to, is_follower_caught_up};
 use chronik_broker_replication::replica::copy_progress::CopyKind;
-use chronik_broker_replication::replica::{EngineStatus, RaftMembers, Replica};
+use chronik_broker_replication::replica::{EngineStatus, Replica};
 use chronik_proto::v1;
 use chronik_storage::{LogCopyInstaller, ManifestSegment, SegmentRebuild};
-use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tracing::{debug, info};
 
 use super::context::{CatchUpContext, CatchUpError, run_blocking};
@@ -128,7 +127,6 @@ async fn replace_segments(
     // Every in-sync replica certainly has the sealed segments.
     let mut failure = CatchUpError::NoPeer;
     let peers = describe_peers(shared, replica, sealed_end, &mut failure).await;
-    hand_over_if_leader(replica, &peers).await;
     let peers_are_silent = peers.is_empty() && !failure.is_peer_missing_entries();
     repair_damaged_segments(shared, replica, peers_are_silent).await?;
     if !peers_are_silent {
@@ -319,32 +317,6 @@ async fn describe_peers(
         }
     }
     Vec::new()
-}
-
-/// If this replica leads, hands leadership over to a replica with an undamaged log, if there is one.
-async fn hand_over_if_leader(replica: &Replica, peers: &[DescribedPeer]) {
-    if !replica.watch_leadership().borrow().is_leader {
-        return;
-    }
-    let Some(members) = RaftMembers::from_replica(replica) else {
-        return;
-    };
-    let voters = members.all_voters();
-    let undamaged = peers.iter().filter(|(_, found)| !found.is_damaged);
-    let successors: Vec<ReplicaId> = undamaged
-        .filter_map(|(source, _)| voters.iter().find(|id| id.broker_id == source.broker))
-        .filter(|id| is_follower_caught_up(replica, **id))
-        .copied()
-        .collect();
-    if successors.is_empty() {
-        return;
-    }
-    info!(
-        partition = %replica.log().name(),
-        "partition hand-over starts: the log on this broker is damaged"
-    );
-    // If it fails, this replica is repaired while it leads.
-    hand_over_to(replica, &successors).await;
 }
 
 /// Fetches the installer's segments, and puts them in the place of the damaged ones.

@@ -52,7 +52,8 @@ impl LeadershipDriver {
         self.step_all_elections();
         self.soon_leaderless_count = 0;
         self.reconcile_pending_voter_changes();
-        if self.options.peers.folder().is_full() {
+        let folder = self.options.peers.folder();
+        if folder.is_full() || folder.has_damaged_logs() {
             self.schedule_hand_overs(HAND_OVER_INTERVAL);
         }
     }

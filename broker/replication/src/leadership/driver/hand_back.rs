@@ -1,8 +1,9 @@
-//! Hands partitions over to the leaders that the controllers request, and away from a full disk.
+//! Hands partitions over to the leaders that the controllers request, and away from a full disk or a damaged log.
 //!
 //! Invariant: a hand-over starts only to a replica that is connected and caught up, and never from a disk with free
-//! space to a full one. A failed one costs the partition a moment without a leader, so retries to the same replica use
-//! a growing backoff, and the other hand-overs to its broker pause.
+//! space to a full disk or a damaged log. So no two replicas pass a partition back and forth. A failed hand-over costs
+//! the partition a moment without a leader, so retries to the same replica use a growing backoff, and the other
+//! hand-overs to its broker pause.
 
 use std::time::Duration;
 
@@ -62,9 +63,8 @@ pub(super) fn successor_candidates(
 
 impl LeadershipDriver {
     pub(super) fn schedule_hand_overs(&mut self, delay: Duration) {
-        if self.next_hand_over_at.is_none() {
-            self.next_hand_over_at = Some(Instant::now() + delay);
-        }
+        let at = Instant::now() + delay;
+        self.next_hand_over_at = Some(self.next_hand_over_at.map_or(at, |planned| planned.min(at)));
     }
 
     /// Starts some of the requested hand-overs. The others follow in the next pass.
@@ -93,10 +93,11 @@ impl LeadershipDriver {
         let is_full = self.options.peers.folder().is_full();
         for partition in partitions {
             self.skip_to_image_epoch(&image, partition);
-            if partition.wanted_leader.is_none() && !is_full {
+            let id = partition.raft_group_id;
+            let is_damaged = || self.groups[&id].replica.log().is_damaged();
+            if partition.wanted_leader.is_none() && !is_full && !is_damaged() {
                 continue;
             }
-            let id = partition.raft_group_id;
             match self.choose_successor(&image, partition, now) {
                 SuccessorChoice::None => {}
                 SuccessorChoice::Ready(successor) => self.start_hand_over(id, successor, now),
@@ -128,8 +129,10 @@ impl LeadershipDriver {
         let mut successors = successor_candidates(image, partition, self.options.broker_id);
         if is_full {
             successors.extend(self.successors_with_free_space(image, partition));
+        } else if group.replica.log().is_damaged() {
+            successors.extend(self.undamaged_successors(image, partition));
         }
-        successors.sort_by_key(|broker| group.replica.is_peer_rebuilding(*broker));
+        successors.sort_by_key(|broker| self.links.status(*broker).is_log_damaged(id));
         let successors: Vec<ReplicaId> = successors
             .into_iter()
             .filter_map(|broker| voters.iter().find(|id| id.broker_id == broker).copied())
@@ -139,16 +142,15 @@ impl LeadershipDriver {
         }
         let can_take_over = |successor: &ReplicaId| {
             let broker = successor.broker_id;
-            let is_up = self.links.status(broker).is_up() && !self.fenced.contains(&broker);
-            // A replica counts as damaged for a while after its repair, and a full leader refuses all records.
-            let is_healthy = is_full || !group.replica.is_peer_rebuilding(broker);
+            let link = self.links.status(broker);
+            let is_up = link.is_up() && !self.fenced.contains(&broker);
+            // A full leader refuses all records, so no other replica is worse.
+            let is_healthy = is_full || !(link.is_disk_full || link.is_log_damaged(id));
             let failed = self
                 .failed_hand_overs
                 .next_attempt_at((id, *successor), now);
-            let has_free_space = is_full || !self.links.status(broker).is_disk_full;
             is_up
                 && is_healthy
-                && has_free_space
                 && failed.is_none()
                 && self.may_hand_over_to(broker, now)
                 && is_follower_caught_up(&group.replica, *successor)
@@ -188,6 +190,17 @@ impl LeadershipDriver {
         brokers
     }
 
+    /// The brokers that may take over from this one while its log is damaged, drained ones last.
+    fn undamaged_successors(&self, image: &ClusterImage, partition: &Partition) -> Vec<BrokerId> {
+        let is_healthy = |broker: &BrokerId| {
+            let link = self.links.status(*broker);
+            link.is_up() && !link.is_disk_full && !link.is_log_damaged(partition.raft_group_id)
+        };
+        let mut brokers: Vec<BrokerId> = partition.brokers().filter(is_healthy).collect();
+        brokers.sort_by_key(|broker| image.is_broker_drained(*broker));
+        brokers
+    }
+
     fn start_hand_over(&mut self, id: RaftGroupId, successor: ReplicaId, now: Instant) {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
@@ -212,6 +225,8 @@ impl LeadershipDriver {
         let (partition, to) = (group.replica.log().name(), successor.broker_id.0);
         if self.options.peers.folder().is_full() {
             info!(%partition, to, "partition hand-over starts: the disk of this broker is full");
+        } else if replica.log().is_damaged() {
+            info!(%partition, to, "partition hand-over starts: the log on this broker is damaged");
         } else {
             info!(%partition, to, "partition hand-over starts: requested by the controllers");
         }

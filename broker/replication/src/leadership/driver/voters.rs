@@ -189,7 +189,11 @@ async fn change_voters_and_hand_over(
             %partition,
             "partition hand-over starts: this replica leaves the group"
         );
-        let successors = eligible_successors(voters, &links.borrow(), &view.borrow());
+        let mut successors = eligible_successors(voters, &links.borrow(), &view.borrow());
+        successors.sort_by_key(|id| {
+            let link = links.borrow().status(id.broker_id);
+            (link.is_disk_full, link.is_log_damaged(replica.group_id()))
+        });
         return Ok(hand_over_to(replica, &successors).await);
     }
     Ok(HandOverOutcome::Done)

@@ -34,7 +34,7 @@ use crate::replica::manifest_view::ManifestView;
 use crate::replica::mirror_entry::MirrorEntry;
 use crate::replica::read::tiered::TierReader;
 use crate::replica::read::watermark::{PartitionWatermarks, ReadLimits};
-use crate::replica::rebuild::RebuildingBrokers;
+use crate::replica::rebuild::CompactedReadTime;
 use crate::replica::tier_state::TierState;
 
 /// Added to the size of each entry, so that many small entries also lead to a save.
@@ -55,7 +55,7 @@ pub struct ReplicaStateMachine {
     pub traces: Arc<EntryTraces>,
     pub maintenance: MaintenanceRequester,
     pub copies: CopyActivity,
-    pub rebuilding: RebuildingBrokers,
+    pub compacted_read_at: CompactedReadTime,
     pub growth: Arc<LogGrowthNotifier>,
     /// A copy of the applied one, which reads get without waiting for `applied`.
     tier_state: Mutex<Option<TierState>>,
@@ -109,7 +109,7 @@ impl ReplicaStateMachine {
             retry_check_lock: tokio::sync::Mutex::default(),
             maintenance: MaintenanceRequester::new(log.group_id(), dependencies),
             copies: CopyActivity::default(),
-            rebuilding: RebuildingBrokers::default(),
+            compacted_read_at: CompactedReadTime::default(),
             growth: Arc::default(),
             log,
             applied: Mutex::new(AppliedState::default()),
