@@ -7,12 +7,14 @@
 
 mod assignment;
 mod before_restores;
+mod bucket_checks;
 mod contradicted_file;
 mod deletions;
 mod holdings;
 mod open;
 mod other_histories;
 mod plan;
+mod release;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -38,6 +40,8 @@ use uuid::Uuid;
 use self::assignment::BrokerAssignment;
 pub use self::before_restores::EarlierImages;
 use self::before_restores::PreRestoreImages;
+use self::bucket_checks::BucketChecks;
+pub use self::bucket_checks::UnusedLogTier;
 use self::contradicted_file::ContradictedFile;
 use self::deletions::LogDeletionQueue;
 pub use self::holdings::HoldingsRequest;
@@ -79,6 +83,8 @@ pub struct ReplicaReconcilerOptions {
     pub acted_revision: Arc<AtomicU64>,
     pub group_events: mpsc::UnboundedSender<GroupEvent>,
     pub dependencies: ReplicaDependencies,
+    /// `None` if the broker has no bucket.
+    pub tier: Option<Arc<dyn UnusedLogTier>>,
     /// The number of replicas that are assigned to this broker but do not run.
     pub missing: watch::Sender<usize>,
     pub logs_kept: Gauge,
@@ -104,6 +110,7 @@ pub struct ReplicaReconciler {
         mpsc::Sender<HoldingsRequest>,
         mpsc::Receiver<HoldingsRequest>,
     ),
+    bucket_checks: BucketChecks,
     deletions: LogDeletionQueue,
     assignment: BrokerAssignment,
     /// How far the image was trusted in the last pass; `None` if that pass left something undone.
@@ -135,6 +142,7 @@ impl ReplicaReconciler {
         Ok(Self {
             contradicted_file,
             assignment: BrokerAssignment::new(options.broker_id),
+            bucket_checks: BucketChecks::new(options.tier.clone()),
             deletions: LogDeletionQueue::new(options.storage.clone()),
             before_restores: PreRestoreImages::load(&options.data_dir, options.broker_id)?,
             options,
@@ -163,6 +171,7 @@ impl ReplicaReconciler {
     async fn run_until_stopped(mut self, mut view: watch::Receiver<ClusterView>) {
         let stop = self.options.stop.clone();
         let mut contradicted = self.options.dependencies.contradicted.subscribe();
+        let mut new_remnants = self.options.dependencies.new_remnants.subscribe();
         let mut saved_image = self.options.saved_image.subscribe();
         let mut request = None;
         loop {
@@ -189,6 +198,8 @@ impl ReplicaReconciler {
                 () = retry => {}
                 _ = saved_image.changed(), if !complete => {}
                 _ = contradicted.changed() => self.completed_trust = None,
+                _ = new_remnants.changed() => self.completed_trust = None,
+                () = self.bucket_checks.changed() => self.completed_trust = None,
                 next = self.requests.1.recv() => request = next,
                 never = self.deletions.run() => match never {},
             }
@@ -237,8 +248,9 @@ impl ReplicaReconciler {
                 .peers
                 .set_addresses(&self.assignment.peer_addresses(&view.image));
             self.update_running_replicas(&change.updated);
-            // Any change may decide about a kept log or a lost replica.
-            let has_no_kept_or_lost = self.kept.is_empty() && self.lost.is_empty();
+            // Any change may decide about a kept log, a log that is being checked, or a lost replica.
+            let has_no_kept_or_lost =
+                self.kept.is_empty() && self.bucket_checks.is_empty() && self.lost.is_empty();
             if !change.has_own_replica_changes
                 && has_no_kept_or_lost
                 && self.completed_trust == Some(trust)
@@ -250,6 +262,7 @@ impl ReplicaReconciler {
             if trust == ImageTrust::Full {
                 record_adopted_replicas(&view.image, self.assignment.desired(), &mut self.logs);
             }
+            self.add_new_remnants();
             let is_list_current = self.update_contradicted(trust).await;
             let running = self
                 .running
@@ -267,19 +280,9 @@ impl ReplicaReconciler {
             self.keep_divergent_logs(&mut plan);
             plan.assert_consistent(desired, &running, &self.logs, trust);
             self.close_replicas(&plan).await;
-            for (group, reason) in &plan.delete {
-                self.queue_log_deletion(*group, reason);
-            }
-            let (unused, kept): (BTreeSet<_>, _) = plan
-                .kept
-                .iter()
-                .partition(|group| self.is_log_unused(**group));
-            for group in unused {
-                self.queue_log_deletion(group, "the log has never held anything");
-            }
-            self.set_kept_logs(kept);
+            self.delete_or_keep_logs(&mut plan, trust);
             self.set_lost_replicas(plan.lost.clone());
-            let complete = self.open_replicas(&plan, trust).await && is_list_current;
+            let complete = self.open_replicas(&plan).await && is_list_current;
             let missing = self.assignment.desired().keys();
             let missing = missing.filter(|group| {
                 !self.running.contains_key(group)
@@ -365,26 +368,10 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Queues a log for deletion.
-    fn queue_log_deletion(&mut self, group: RaftGroupId, reason: &str) {
-        let is_running = self.running.contains_key(&group);
-        assert!(!is_running, "{group:?} runs on a log to delete: {reason}");
-        if let Ok(log) = self.options.storage.open_log(group) {
-            info!(partition = %log.name(), raft_group_id = group.0, reason, "deleting a replica log");
-        }
-        self.logs.remove(&group);
-        self.deletions.add(group);
-    }
-
-    fn is_log_unused(&self, group: RaftGroupId) -> bool {
-        let log = self.options.storage.open_log(group);
-        log.is_ok_and(|log| log.last_entry_id().is_none() && log.vote().is_none())
-    }
-
-    async fn open_replicas(&mut self, plan: &ReplicaPlan, trust: ImageTrust) -> bool {
+    async fn open_replicas(&mut self, plan: &ReplicaPlan) -> bool {
         let mut count = 0usize;
         for groups in plan.open.chunks(OPEN_CHUNK) {
-            count = count.saturating_add(self.open_replica_batch(groups, trust).await);
+            count = count.saturating_add(self.open_replica_batch(groups).await);
         }
         if count > 0 {
             info!(
@@ -397,7 +384,7 @@ impl ReplicaReconciler {
     }
 
     /// Returns how many were opened.
-    async fn open_replica_batch(&mut self, groups: &[RaftGroupId], trust: ImageTrust) -> usize {
+    async fn open_replica_batch(&mut self, groups: &[RaftGroupId]) -> usize {
         let mut ready = Vec::with_capacity(groups.len());
         let saved = self.options.saved_image.get();
         for group in groups {
@@ -406,14 +393,7 @@ impl ReplicaReconciler {
                 continue;
             }
             if self.logs.contains_key(group) && self.is_discarded_by_recovery(*group) {
-                // A saved image may name the replica of another data folder.
-                if trust != ImageTrust::Full || !self.assignment.has_leader(*group) {
-                    continue;
-                }
-                self.queue_log_deletion(
-                    *group,
-                    "an operator recovered the partition from another replica",
-                );
+                continue;
             }
             ready.push(*group);
         }

@@ -31,15 +31,11 @@ use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_broker_replication::throttle::ReplicationThrottle;
 use chronik_broker_replication::timing::{CampaignTiming, RaftTiming};
 use chronik_broker_tier::settings::TierSettings;
-use chronik_broker_tier::{TierOptions, TierPeers, TieredStorage};
-use chronik_proto::v1;
+use chronik_broker_tier::{TierOptions, TieredStorage};
 use chronik_storage::{Storage, ThreadPool};
 use chronik_tier::config::BucketConfig;
-use chronik_types::cluster_image::Broker;
-use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
@@ -230,6 +226,7 @@ impl Boot {
             stop: self.end.clone(),
         }));
         let tier = self.open_tier();
+        tokio::spawn((self.cluster.tiers.clone()).serve(session.broker_id, tier.clone()));
         tier.clone().into_task(self.end.clone()).map(tokio::spawn);
         let options = ReplicaReconcilerOptions {
             broker_id: session.broker_id,
@@ -254,6 +251,7 @@ impl Boot {
                 tier_reads: tier.reader(),
                 ..ReplicaDependencies::default()
             },
+            tier: tier.for_unused_logs(),
             missing: watch::Sender::new(0),
             logs_kept: self.metrics.logs_kept.clone(),
             forced_recoveries: self.metrics.forced_recoveries.clone(),
@@ -293,7 +291,10 @@ impl Boot {
             uploads_max: 2,
             replicas: self.replicas.clone(),
             image: session.image.clone(),
-            peers: Arc::new(NoTierPeers),
+            peers: self
+                .cluster
+                .tiers
+                .caller(session.broker_id, &self.cluster.network),
             retention_runs: self.metrics.retention_runs.clone(),
             metrics_series_max: 0,
         };
@@ -373,18 +374,5 @@ impl RetentionHold for NoHold {
         _: Option<Offset>,
     ) -> bool {
         false
-    }
-}
-
-/// Brokers ask each other only when a topic's tier is turned off, which no run does.
-struct NoTierPeers;
-
-impl TierPeers for NoTierPeers {
-    fn describe_replica<'a>(
-        &'a self,
-        _: &'a Broker,
-        _: RaftGroupId,
-    ) -> BoxFuture<'a, Option<v1::TierPartition>> {
-        Box::pin(async { None })
     }
 }

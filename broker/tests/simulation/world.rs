@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::machine::{self, Simulated};
 use crate::network::Network;
 use crate::plan::Plan;
+use crate::tier_peers::TierServers;
 use crate::trace::{self, event};
 
 /// What all brokers share.
@@ -28,6 +29,7 @@ pub struct Cluster {
     pub network: Network,
     pub controller: SharedController,
     pub segment_servers: SegmentServers,
+    pub tiers: TierServers,
     pub bucket: SimulatedBucket,
 }
 
@@ -60,6 +62,7 @@ impl World {
             network,
             controller,
             segment_servers: SegmentServers::default(),
+            tiers: TierServers::default(),
             bucket,
         });
         World {

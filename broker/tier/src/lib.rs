@@ -13,6 +13,7 @@ mod rpc;
 
 use std::sync::Arc;
 
+use chronik_broker_core::reconcile::UnusedLogTier;
 use chronik_broker_replication::replica::TierReader;
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_proto::v1;
@@ -60,18 +61,22 @@ impl TieredStorage {
         Some(self.tier.as_ref()?.reads.clone())
     }
 
+    /// What the reconciler checks the logs of removed replicas with, if there is a bucket.
+    pub fn for_unused_logs(&self) -> Option<Arc<dyn UnusedLogTier>> {
+        Some(self.tier.clone()?)
+    }
+
     /// Measures the cache of records from the bucket, if there is one.
     pub fn cached_bytes_gauge(&self) -> Option<Box<dyn Fn() -> usize + Send + Sync>> {
         let reader = self.tier.as_ref()?.reads.reader.clone();
         Some(Box::new(move || reader.cached_bytes()))
     }
 
-    /// What the gRPC service reports of a replica, if this broker has it.
-    pub fn describe_replica(&self, group: RaftGroupId) -> Option<v1::TierPartition> {
-        Some(describe_partition(
-            self.tier.as_deref(),
-            &*self.replicas.get(group)?,
-        ))
+    /// What the gRPC service reports of a partition, if this broker leads it.
+    pub fn describe_leader(&self, group: RaftGroupId) -> Option<v1::TierPartition> {
+        let replica = self.replicas.get(group)?;
+        let is_ready = replica.watch_leadership().borrow().ready;
+        is_ready.then(|| describe_partition(self.tier.as_deref(), &replica))
     }
 
     /// Adds the gRPC service `TierWorker`.

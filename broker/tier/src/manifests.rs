@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use chronik_broker_replication::replica::{ManifestSummary, Replica, TopicIdPartition};
+use chronik_broker_replication::replica::{
+    BucketCheckFailure, ManifestSummary, Replica, TopicIdPartition, UploadedRange,
+};
 use chronik_tier::bucket::PutCondition;
 use chronik_tier::layout::PartitionLocation;
 use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
-use chronik_tier::range_check;
+use chronik_tier::range_check::{self, CheckedRange};
 use chronik_tier::writer::read_manifest;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_image::ClusterImage;
@@ -66,8 +68,7 @@ impl ManifestReader {
 
     /// Brings the replica's view up to date, and returns the manifest. A missing one is an error.
     pub async fn read(&self, replica: &Replica) -> Result<PartitionManifest, TierError> {
-        let failure = self.failure.lock().clone();
-        if let Some((_, error)) = failure.filter(|(at, _)| at.elapsed() < PAUSE_AFTER_FAILURE) {
+        if let Some(error) = self.recent_failure() {
             replica.stop_waiting_for_manifest();
             return Err(error);
         }
@@ -81,7 +82,7 @@ impl ManifestReader {
     }
 
     /// Like `read`, but also while another manifest keeps failing. The caller has to pause after its own failures.
-    pub async fn read_ignoring_backoff(
+    async fn read_ignoring_backoff(
         &self,
         replica: &Replica,
     ) -> Result<PartitionManifest, TierError> {
@@ -97,31 +98,93 @@ impl ManifestReader {
     /// Like `read`, for a caller that must not depend on the bucket.
     async fn read_with_timeout(&self, replica: &Replica) -> Option<PartitionManifest> {
         let read = timeout(SHORT_READ_TIMEOUT, self.read(replica)).await;
-        let late = || TierError::unavailable("a manifest did not arrive in time".to_owned());
-        read.inspect_err(|_| self.record_failure(replica, late()))
+        read.inspect_err(|_| self.record_failure(replica, late_manifest_error()))
             .ok()?
             .ok()
+    }
+
+    /// Like `read_with_timeout`, for a log that has no replica or is about to be replaced.
+    pub async fn read_without_replica(
+        &self,
+        partition: TopicIdPartition,
+    ) -> Result<PartitionManifest, TierError> {
+        if let Some(error) = self.recent_failure() {
+            return Err(error);
+        }
+        let location = partition_location(partition);
+        let read = timeout(SHORT_READ_TIMEOUT, read_manifest(&self.bucket, location)).await;
+        match read.unwrap_or_else(|_| Err(late_manifest_error())) {
+            Ok(Some((manifest, _))) => Ok(manifest),
+            Ok(None) => Err(TierError::Missing(location.manifest_key())),
+            Err(error) => {
+                if error.is_bucket_wide() {
+                    *self.failure.lock() = Some((Instant::now(), error.clone()));
+                }
+                Err(error)
+            }
+        }
     }
 
     /// How far the bucket has these offsets of the replica's log.
     pub async fn readable_end_offset(&self, replica: &Replica, offsets: Range<Offset>) -> Offset {
         let stop_at = Instant::now() + COPY_CHECK_MAX * 2 / 3;
+        let range = uploaded_range(replica, offsets);
         let check = async {
-            let manifest = require_offset_listed(
-                replica,
-                self.read_with_timeout(replica).await?,
-                offsets.start,
-            )
-            .ok()?;
-            let listed = offsets.start.0..offsets.end.0.min(manifest.end_offset);
-            let location = partition_location(replica.log_config().topic_partition);
-            Some(
-                range_check::check_readable(&self.bucket, location, &manifest, listed, stop_at)
-                    .await,
-            )
+            let manifest = self.read_with_timeout(replica).await?;
+            self.check_listed(&manifest, &range, stop_at).await.ok()
         };
         let checked = timeout(COPY_CHECK_MAX, check).await;
-        (checked.ok().flatten()).map_or(offsets.start, |checked| Offset(checked.end_offset))
+        (checked.ok().flatten()).map_or(range.offsets.start, |checked| Offset(checked.end_offset))
+    }
+
+    /// See `TierReader::find_objects`.
+    pub async fn find_objects(
+        &self,
+        range: &UploadedRange,
+        stop_at: Instant,
+        replica: Option<&Replica>,
+    ) -> (Offset, Option<BucketCheckFailure>) {
+        let check = async {
+            let manifest = match replica {
+                Some(replica) => self.read_ignoring_backoff(replica).await?,
+                None => self.read_without_replica(range.partition).await?,
+            };
+            self.check_listed(&manifest, range, stop_at).await
+        };
+        let late = |_| {
+            Err(TierError::unavailable(
+                "a check did not end in time".to_owned(),
+            ))
+        };
+        let checked = match replica {
+            Some(_) => check.await,
+            None => timeout(COPY_CHECK_MAX, check).await.unwrap_or_else(late),
+        };
+        let failure = |cause: TierError, offsets| BucketCheckFailure {
+            cause: cause.to_string(),
+            is_bucket_wide: cause.is_bucket_wide(),
+            offsets,
+        };
+        match checked {
+            Ok(checked) => (
+                Offset(checked.end_offset),
+                (checked.failure).map(|lost| failure(lost.cause, Some(lost.offsets))),
+            ),
+            Err(cause) => (range.offsets.start, Some(failure(cause, None))),
+        }
+    }
+
+    /// Checks the objects of the range, as far as the manifest reaches. Fails unless it lists the first offset.
+    async fn check_listed(
+        &self,
+        manifest: &PartitionManifest,
+        range: &UploadedRange,
+        stop_at: Instant,
+    ) -> Result<CheckedRange, TierError> {
+        require_start_listed(manifest, range)?;
+        let listed = range.offsets.start.0..range.offsets.end.0.min(manifest.end_offset);
+        let location = partition_location(range.partition);
+        Ok(range_check::check_readable(&self.bucket, location, manifest, listed, stop_at).await)
     }
 
     /// Like `read_manifest`, but the result is stored in the replica, also if the manifest is missing or damaged.
@@ -169,28 +232,45 @@ impl ManifestReader {
         });
     }
 
+    fn recent_failure(&self) -> Option<TierError> {
+        let (at, error) = self.failure.lock().clone()?;
+        (at.elapsed() < PAUSE_AFTER_FAILURE).then_some(error)
+    }
+
     fn record_failure(&self, replica: &Replica, error: TierError) {
         *self.failure.lock() = Some((Instant::now(), error));
         replica.stop_waiting_for_manifest();
     }
 }
 
-/// Returns the manifest if it lists this offset of the replica's log.
-pub fn require_offset_listed(
-    replica: &Replica,
-    found: PartitionManifest,
-    offset: Offset,
-) -> Result<PartitionManifest, TierError> {
-    let (start, end) = (found.start_offset, found.end_offset);
-    let why = if replica.tier_state().map(|state| state.log_id) != Some(found.log_id) {
+/// These offsets of the replica's log.
+pub fn uploaded_range(replica: &Replica, offsets: Range<Offset>) -> UploadedRange {
+    UploadedRange {
+        partition: replica.log_config().topic_partition,
+        log_id: replica.tier_state().unwrap_or_default().log_id,
+        offsets,
+    }
+}
+
+/// Fails unless the manifest lists the first offset of the range.
+pub fn require_start_listed(
+    found: &PartitionManifest,
+    range: &UploadedRange,
+) -> Result<(), TierError> {
+    let (start, end, offset) = (found.start_offset, found.end_offset, range.offsets.start);
+    let why = if range.log_id != found.log_id {
         "belongs to another log of the partition".to_owned()
     } else if !(start..end).contains(&offset.0) {
         format!("begins at offset {start} and ends at {end}, so it lacks offset {offset}")
     } else {
-        return Ok(found);
+        return Ok(());
     };
-    let key = partition_location(replica.log_config().topic_partition).manifest_key();
+    let key = partition_location(range.partition).manifest_key();
     Err(TierError::Foreign { key, why })
+}
+
+fn late_manifest_error() -> TierError {
+    TierError::unavailable("a manifest did not arrive in time".to_owned())
 }
 
 /// Where the partition's objects are in the bucket.

@@ -1,4 +1,4 @@
-//! How a leader queries other brokers for what their replicas have.
+//! How a broker queries other brokers for what their replicas have.
 
 use chronik_client::rpc::{self, BrokerChannels};
 use chronik_proto::v1;
@@ -10,6 +10,13 @@ use futures::future::BoxFuture;
 pub trait TierPeers: Send + Sync {
     /// `None` if the broker is unreachable, or has no such replica. The caller limits the time.
     fn describe_replica<'a>(
+        &'a self,
+        broker: &'a Broker,
+        group: RaftGroupId,
+    ) -> BoxFuture<'a, Option<v1::TierPartition>>;
+
+    /// Like `describe_replica`, but also `None` unless the replica leads and has applied all earlier entries.
+    fn describe_leader<'a>(
         &'a self,
         broker: &'a Broker,
         group: RaftGroupId,
@@ -28,6 +35,21 @@ impl TierPeers for BrokerChannels {
                 raft_group_ids: vec![group.0],
             };
             let response = client.describe_tier_replicas(request).await.ok()?;
+            response.into_inner().partitions.pop()
+        })
+    }
+
+    fn describe_leader<'a>(
+        &'a self,
+        broker: &'a Broker,
+        group: RaftGroupId,
+    ) -> BoxFuture<'a, Option<v1::TierPartition>> {
+        Box::pin(async move {
+            let mut client = rpc::tier(self.get(&broker.rpc_address)?);
+            let request = v1::DescribeTierRequest {
+                raft_group_ids: vec![group.0],
+            };
+            let response = client.describe_tier(request).await.ok()?;
             response.into_inner().partitions.pop()
         })
     }

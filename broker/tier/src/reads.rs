@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_broker_replication::replica::{
-    Replica, ReplicaReadError, TierReader, TieredBatches, TieredLog,
+    BucketCheckFailure, Replica, ReplicaReadError, TierReader, TieredBatches, TieredLog,
+    UploadedRange,
 };
 use chronik_storage::AbortedTransaction;
 use chronik_tier::TierError;
@@ -144,6 +145,15 @@ impl TierReader for ReplicaBucketReader {
         offsets: Range<Offset>,
     ) -> BoxFuture<'a, Offset> {
         Box::pin(self.manifests.readable_end_offset(replica, offsets))
+    }
+
+    fn find_objects<'a>(
+        &'a self,
+        range: &'a UploadedRange,
+        stop_at: Instant,
+        replica: Option<&'a Replica>,
+    ) -> BoxFuture<'a, (Offset, Option<BucketCheckFailure>)> {
+        Box::pin(self.manifests.find_objects(range, stop_at, replica))
     }
 
     fn record_read_bytes(&self, bytes: u64) {

@@ -224,6 +224,7 @@ export interface components {
       moving_count: number;
       replica_count: number;
       stuck_leader_count: number;
+      waits_for?: string | null;
     };
     DrainKind: "none" | "leaders" | "replicas";
     Endpoint: {

@@ -15,6 +15,7 @@ use chronik_types::id::BrokerId;
 use tonic::Request;
 
 use crate::api::AdminApiState;
+use crate::recovery::kept_logs;
 use crate::{catch_up, convert};
 
 /// Starts to move leadership off a broker, and for a decommission all replicas.
@@ -43,7 +44,7 @@ pub async fn describe_drain(
     State(api): State<AdminApiState>,
     ApiPath(broker_id): ApiPath<i32>,
 ) -> Result<Json<dto::Drain>, ApiError> {
-    let Json(mut drain) = drain_status(&api.controller.image(), broker_id)?;
+    let Json(mut drain) = drain_status(&api, &api.controller.image(), broker_id).await?;
     if !drain.done && drain.drain != dto::DrainKind::None.into() {
         let overview = catch_up::fetch_overview(&api.controller).await;
         let is_moving = drain.drain == dto::DrainKind::Replicas.into() && drain.moving_count > 0;
@@ -153,14 +154,18 @@ async fn set_drain(
     let response = api.admin.set_broker_drain(Request::new(request)).await?;
     let image = api.await_image_for_response(&response).await;
     check_broker_result(response.into_inner())?;
-    drain_status(&*image?, broker_id)
+    drain_status(api, &*image?, broker_id).await
 }
 
 fn check_broker_result(result: v1::BrokerResult) -> Result<(), ApiError> {
     ApiError::from_admin_error(result.error(), result.error_message).map_or(Ok(()), Err)
 }
 
-fn drain_status(image: &ClusterImage, broker_id: i32) -> Result<Json<dto::Drain>, ApiError> {
+async fn drain_status(
+    api: &AdminApiState,
+    image: &ClusterImage,
+    broker_id: i32,
+) -> Result<Json<dto::Drain>, ApiError> {
     let id = BrokerId(broker_id);
     let broker = image.brokers.get(&id);
     let broker =
@@ -179,6 +184,11 @@ fn drain_status(image: &ClusterImage, broker_id: i32) -> Result<Json<dto::Drain>
         dto::DrainKind::Leaders => Some(leader_count),
         dto::DrainKind::Replicas => Some(replica_count),
     };
+    // The operator is going to discard its disk.
+    let waits_for = match drain == dto::DrainKind::Replicas && replica_count == 0 {
+        true => kept_logs::possible_last_copy(&api.controller, image, broker).await,
+        false => None,
+    };
     Ok(Json(dto::Drain {
         broker_id,
         drain: drain.into(),
@@ -188,7 +198,8 @@ fn drain_status(image: &ClusterImage, broker_id: i32) -> Result<Json<dto::Drain>
             .filter(|p| p.removing_brokers().contains(&id))
             .count(),
         stuck_leader_count: stuck_count,
-        done: left == Some(0),
+        done: left == Some(0) && waits_for.is_none(),
+        waits_for,
         catch_up: None,
     }))
 }

@@ -169,7 +169,8 @@ fn render_drain(drain: &Drain) -> String {
         ("  being moved", cell(&drain.moving_count)),
         ("done", cell(&drain.done)),
     ];
-    render_labelled(26, &lines)
+    let waits_for = drain.waits_for.as_ref().map(|why| format!("{why}\n"));
+    render_labelled(26, &lines) + &waits_for.unwrap_or_default()
 }
 
 async fn list(access: &AccessFlags) -> anyhow::Result<()> {

@@ -557,12 +557,17 @@ impl RecoveryPlanResponse for KeptLogs {
             ("END OFFSET", |row| cell(&row.log_end_offset)),
             ("BYTES", |row| cell(&row.size_bytes)),
         ];
-        render_rows(
+        let table = render_rows(
             &self.logs,
             &self.unreachable_brokers,
             columns,
             "no kept logs",
-        )
+        );
+        let reasons = self.logs.iter().filter_map(|log| {
+            let (name, broker_id, reason) = (&log.name, log.broker_id, log.reason.as_ref()?);
+            Some(format!("{name} on broker {broker_id} {reason}\n"))
+        });
+        table + &String::from_iter(reasons)
     }
 }
 

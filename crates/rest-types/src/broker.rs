@@ -81,7 +81,10 @@ pub struct Drain {
     pub moving_count: usize,
     /// Partitions that the broker leads and that no other broker could lead now.
     pub stuck_leader_count: usize,
-    /// True if nothing is left to move.
+    /// Set while a decommissioned broker has no replicas, but may have the last copy of tiered records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
+    /// True if nothing is left to move, or to wait for.
     pub done: bool,
     /// All moves of the cluster while a decommission has moves, and otherwise as in the cluster's health.
     #[serde(default, skip_serializing_if = "Option::is_none")]

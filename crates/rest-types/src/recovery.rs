@@ -172,6 +172,9 @@ pub struct KeptLog {
     pub name: String,
     pub log_end_offset: i64,
     pub size_bytes: u64,
+    /// Set if the log is kept because the bucket may lack its records: the cause, and the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

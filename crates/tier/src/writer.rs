@@ -89,6 +89,24 @@ pub async fn read_segments_above(
     Ok(all)
 }
 
+/// The manifest's segment that has this offset. Reads at most one page.
+pub async fn read_segment_with_offset(
+    bucket: &Bucket,
+    location: PartitionLocation,
+    manifest: &PartitionManifest,
+    offset: i64,
+) -> Result<Option<BucketSegment>> {
+    let has_offset = |part: &&BucketSegment| (part.start_offset..part.end_offset).contains(&offset);
+    Ok(match manifest.pages.iter().find(has_offset) {
+        Some(page) => read_page(bucket, location, page)
+            .await?
+            .iter()
+            .find(has_offset)
+            .cloned(),
+        None => manifest.segments.iter().find(has_offset).cloned(),
+    })
+}
+
 pub(crate) async fn read_page(
     bucket: &Bucket,
     location: PartitionLocation,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use chronik_broker_replication::disk::blocking;
+use chronik_broker_replication::replica::deletion::ReleasedLog;
 use chronik_storage::Storage;
 use chronik_types::id::RaftGroupId;
 use tokio::task::JoinSet;
@@ -34,8 +35,8 @@ impl LogDeletionQueue {
         }
     }
 
-    pub(super) fn add(&mut self, group: RaftGroupId) {
-        self.groups.insert(group);
+    pub(super) fn add(&mut self, released: ReleasedLog) {
+        self.groups.insert(released.group_id());
     }
 
     /// Deletes one batch after the other. If the future is dropped, the running batch goes on.
@@ -112,7 +113,7 @@ mod tests {
         let mut deletions = LogDeletionQueue::new(storage.clone());
         for group in (1..=200).map(RaftGroupId) {
             storage.open_log(group).unwrap();
-            deletions.add(group);
+            deletions.add(ReleasedLog::of_deleted_topic(group));
         }
         disk.stall_removals(true);
         assert!(deletions.run().now_or_never().is_none());

@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use chronik_broker_replication::replica::{RaftMembers, Replica, recovery};
+use chronik_broker_replication::replica::deletion::ReleasedLog;
+use chronik_broker_replication::replica::{RaftMembers, Replica, recovery, remnant};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use tokio::sync::oneshot;
@@ -33,9 +34,9 @@ impl ReplicaReconciler {
     }
 
     fn describe_holdings(&self, groups: &BTreeSet<RaftGroupId>) -> v1::DescribeHoldingsResponse {
-        let on_disk = groups
-            .union(&self.kept)
-            .filter(|group| self.logs.contains_key(group));
+        let mut groups = groups | &self.kept;
+        groups.extend(self.bucket_checks.checked_logs());
+        let on_disk = groups.iter().filter(|group| self.logs.contains_key(group));
         let logs = on_disk.filter_map(|group| {
             let log = self.options.storage.open_log(*group).ok()?;
             let replica = self.options.replicas.get(*group);
@@ -58,6 +59,7 @@ impl ReplicaReconciler {
                 last_term: recovery::last_term(&log),
                 vote_term: recovery::vote_term(&log),
                 name: log.name().to_string(),
+                kept_reason: self.bucket_checks.status(*group),
             })
         });
         v1::DescribeHoldingsResponse {
@@ -88,7 +90,10 @@ impl ReplicaReconciler {
         self.completed_trust = None;
         let groups: Vec<RaftGroupId> = groups.into_iter().collect();
         for group in &groups {
-            self.queue_log_deletion(*group, "an operator deleted the kept log");
+            self.queue_log_deletion(
+                ReleasedLog::by_operator(*group),
+                "an operator deleted the kept log",
+            );
         }
         if self.deletions.clear_for_reuse(&groups).await != groups {
             return Err(Status::internal(
@@ -100,9 +105,11 @@ impl ReplicaReconciler {
 
     /// Warns once about each log that is kept from now on.
     pub(super) fn set_kept_logs(&mut self, kept: BTreeSet<RaftGroupId>) {
-        let open =
-            |group: &RaftGroupId| Some((*group, self.options.storage.open_log(*group).ok()?));
-        let new: HashMap<_, _> = kept.difference(&self.kept).filter_map(open).collect();
+        let mut new: HashMap<_, Vec<_>> = HashMap::new();
+        for group in kept.difference(&self.kept) {
+            let logs = new.entry(remnant::source_group(*group)).or_default();
+            logs.extend(self.options.storage.open_log(*group));
+        }
         if !new.is_empty() {
             let before = self
                 .before_restores
@@ -111,13 +118,16 @@ impl ReplicaReconciler {
                 .flat_map(|image| image.topics.values());
             for topic in before.chain(self.assignment.topics()) {
                 for partition in &topic.partitions {
-                    if let Some(log) = new.get(&partition.raft_group_id) {
+                    for log in new.get(&partition.raft_group_id).into_iter().flatten() {
                         log.set_name(format!("{}-{}", topic.name, partition.partition).into());
                     }
                 }
             }
-            let partitions: BTreeSet<String> =
-                new.values().map(|log| log.name().to_string()).collect();
+            let partitions: BTreeSet<String> = new
+                .values()
+                .flatten()
+                .map(|log| log.name().to_string())
+                .collect();
             tracing::warn!(
                 ?partitions,
                 "no partition uses these logs; they are kept on disk"

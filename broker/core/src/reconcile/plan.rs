@@ -2,9 +2,11 @@
 //!
 //! Invariant: only a fully trusted image can delete a log or open a replica without one. A log is deleted only if a
 //! user has deleted its topic, or if other replicas have replaced it and serve the partition. Any other log is kept.
+//! A replaced log also has to pass `bucket_checks`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use chronik_broker_replication::replica::remnant;
 use chronik_client::ClusterView;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
@@ -18,6 +20,8 @@ use super::assignment::DesiredReplica;
 
 pub const TOPIC_DELETED: &str = "the topic was deleted";
 pub const MOVED: &str = "the replica has moved to another broker";
+pub const COPIED_OVER: &str = "a copy has replaced the log that these records are from";
+pub const RECOVERED: &str = "an operator recovered the partition from another replica";
 
 /// The logs on disk, each with the last replica that this process ran on it.
 pub type LogsOnDisk = BTreeMap<RaftGroupId, Option<LastOpenedReplica>>;
@@ -201,6 +205,13 @@ fn reason_to_delete(
     opened: Option<LastOpenedReplica>,
 ) -> Option<&'static str> {
     let image = groups.image();
+    if remnant::is_remnant(group) {
+        let source = remnant::source_group(group);
+        return match groups.partition(source) {
+            Some(partition) => partition.leader.map(|_| COPIED_OVER),
+            None => image.is_raft_group_deleted(source).then_some(TOPIC_DELETED),
+        };
+    }
     let was_removed = opened.is_some_and(|opened| was_replica_removed(groups, group, opened));
     let incarnation = opened.map(|opened| opened.incarnation);
     let Some(partition) = groups.partition(group) else {

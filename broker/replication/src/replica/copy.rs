@@ -1,7 +1,8 @@
 //! Copies a partition's whole log to another replica: the segment files, and the replica state as of their end.
 //!
 //! Invariant: a copy contains only committed entries, and its state is as of its last entry. It replaces a log only if
-//! that lacks this entry, so the receiver loses no entry that can be committed.
+//! that lacks this entry, so the receiver loses no entry that can be committed. Records that the copy leaves to the
+//! bucket pass the gate in `deletion` first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Replica;
+use super::deletion::ReleasedLog;
 use super::raft::applied::AppliedState;
 use super::raft::stored;
 use crate::disk::blocking;
@@ -38,6 +40,8 @@ pub enum LogCopyError {
     Mismatch { manifest: u64, state: Option<u64> },
     #[error("cannot purge the log: {0}")]
     Purge(std::io::Error),
+    #[error("cannot keep the records that the bucket may lack: {0}")]
+    Remnant(std::io::Error),
     #[error("the replica has refused the entries that it had missed: {0}")]
     NotAppended(String),
     #[error("a task was cancelled")]
@@ -208,7 +212,7 @@ impl Replica {
     }
 
     /// Replaces the log and the state with a copy from a replica that has seen `term`. Returns false if the log no
-    /// longer needs the copy.
+    /// longer needs the copy, or has changed since `release_for_copy`.
     ///
     /// Raft takes no part in that, because it cannot start over a log whose unapplied entries are damaged. Its rule for
     /// snapshots still holds: the replica first moves to the sender's term, and so refuses every leader whose log may
@@ -217,13 +221,14 @@ impl Replica {
         self: &Arc<Self>,
         term: u64,
         fetched: FetchedLogCopy,
+        released: ReleasedLog,
     ) -> BoxFuture<'_, Result<bool, LogCopyError>> {
         Box::pin(async move {
             if !self.needs_copy(&fetched.last_log_id) {
                 return Ok(false);
             }
             let term = term.max(fetched.last_log_id.term);
-            self.install_while_stopped(term, self.clone().replace_log(fetched))
+            self.install_while_stopped(term, self.clone().replace_log(fetched, released))
                 .await
         })
     }
@@ -240,14 +245,18 @@ impl Replica {
         Ok(is_installed)
     }
 
-    async fn replace_log(self: Arc<Self>, fetched: FetchedLogCopy) -> Result<bool, LogCopyError> {
+    async fn replace_log(
+        self: Arc<Self>,
+        fetched: FetchedLogCopy,
+        released: ReleasedLog,
+    ) -> Result<bool, LogCopyError> {
         let FetchedLogCopy {
             installer,
             applied,
             last_log_id,
         } = fetched;
         // The log may have grown until Raft was stopped.
-        if !self.needs_copy(&last_log_id) {
+        if !self.needs_copy(&last_log_id) || !released.covers(self.log()) {
             return Ok(false);
         }
         let began = Instant::now();

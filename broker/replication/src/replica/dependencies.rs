@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::raft::history::ContradictedReplicas;
 use super::raft::shard::ShardLoops;
+use super::remnant::NewRemnants;
 use super::{ElectionLatency, PeerDisks, TierReader};
 use crate::memory::producers::ProducerStateMemory;
 use crate::metrics::TopicTraffic;
@@ -38,6 +39,7 @@ pub struct ReplicaDependencies {
     /// Set by `reconcile` while the process that is registered as this broker has the lock of another data folder.
     pub is_other_registered: watch::Sender<bool>,
     pub contradicted: ContradictedReplicas,
+    pub new_remnants: NewRemnants,
     /// Counts the memory of active replicas.
     pub active_memory: MemoryPool,
 }
@@ -59,6 +61,7 @@ impl Default for ReplicaDependencies {
             election_latency: Arc::default(),
             is_other_registered: watch::Sender::new(false),
             contradicted: ContradictedReplicas::default(),
+            new_remnants: NewRemnants::default(),
             active_memory: MemoryPool::new(usize::MAX),
         }
     }

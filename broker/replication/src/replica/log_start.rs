@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
 use super::copy::LogCopyError;
+use super::deletion::ReleasedRecords;
 use super::error::{AppendError, LogStartError};
 use super::raft::applied::AppliedState;
 use super::raft::entry::{ControlEntry, EntryData};
@@ -101,20 +102,10 @@ impl Replica {
     /// Deletes what another member has deleted, without waiting for the entries that allow it. Records that are only
     /// in the bucket there are left to the tier, which first looks for them in this broker's.
     pub fn adopt_log_starts(&self, starts: LogStartOffsets) -> Result<(), StorageError> {
-        self.delete_applied_below(starts.committed)?;
+        self.delete_applied(ReleasedRecords::below_log_start(starts.committed))?;
         self.state
             .uploaded_by_leader
             .fetch_max(starts.local.0, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Deletes the applied records below `offset` from this disk, without an entry of its own.
-    pub(super) fn delete_applied_below(&self, offset: Offset) -> Result<(), StorageError> {
-        let offset = offset.min(self.high_watermark());
-        if offset > self.log.log_start_offset() {
-            self.log.set_log_start(offset, Box::new(|_| {}))?;
-            self.request_maintenance();
-        }
         Ok(())
     }
 

@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_storage::StorageError;
 use chronik_types::leadership::PartitionLeadership;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
@@ -35,35 +34,6 @@ pub struct ManifestSummary {
     pub read_at: Instant,
     /// What the Raft log listed as uploaded before the read.
     pub expected_end: Offset,
-}
-
-/// The manifest and the objects of these offsets were in the bucket. It serves for one deletion.
-#[derive(Debug, Clone)]
-pub struct BucketProof {
-    pub offsets: Range<Offset>,
-    /// When the first request of the check was sent.
-    pub began: Instant,
-}
-
-impl BucketProof {
-    /// A slow bucket or a paused process makes a proof older than this, and the check is then repeated.
-    pub const AGE_MAX: Duration = Duration::from_secs(30);
-
-    pub fn is_expired(&self) -> bool {
-        self.began.elapsed() > Self::AGE_MAX
-    }
-
-    /// How far a disk that begins at `local_start` may be trimmed. The `last_read` of the manifest may be later than
-    /// the proof, and voids what it does not list.
-    fn trim_limit(&self, local_start: Offset, log_id: u64, last_read: &ManifestSummary) -> Offset {
-        let is_valid = !self.is_expired()
-            && last_read.log_id == log_id
-            && last_read.start_offset.max(self.offsets.start) <= local_start;
-        match is_valid {
-            true => self.offsets.end.min(last_read.end_offset),
-            false => Offset::ZERO,
-        }
-    }
 }
 
 impl Replica {
@@ -107,27 +77,8 @@ impl Replica {
         start..end.min(self.high_watermark())
     }
 
-    /// Deletes the local records below `target`, as far as the proof shows them in the bucket.
-    pub fn trim_local(
-        &self,
-        target: Offset,
-        proof: Option<&BucketProof>,
-    ) -> Result<(), StorageError> {
-        let Some(tier) = self.tier_state() else {
-            return Ok(());
-        };
-        let droppable = self.droppable_range(target);
-        let proven = proof.zip(self.manifest_summary());
-        let proven_end = proven.map_or(Offset::ZERO, |(proof, last_read)| {
-            proof.trim_limit(droppable.start, tier.log_id, &last_read)
-        });
-        // Below the foreign end, the disk has only fillers, or records that were mounted from the bucket.
-        let foreign_end = tier.foreign_end_offset.min(tier.end_offset);
-        self.delete_applied_below(droppable.end.min(proven_end).max(foreign_end))
-    }
-
-    /// The end of the local records that the bucket has right now. A copy of the log leaves out no others, because the
-    /// move that it serves deletes this replica.
+    /// The end of the local records that the bucket has right now. A copy of the log leaves out no others, so that its
+    /// receiver can serve them.
     pub(super) async fn verified_upload_end(&self) -> Offset {
         let start = self.local_start_offset().max(self.log_start_offset());
         let uploads = self
@@ -180,7 +131,7 @@ impl Replica {
         matches!(*self.state.manifest.lock(), ManifestView::Unread)
     }
 
-    fn manifest_summary(&self) -> Option<ManifestSummary> {
+    pub(super) fn manifest_summary(&self) -> Option<ManifestSummary> {
         match *self.state.manifest.lock() {
             ManifestView::Read(summary) => Some(summary),
             ManifestView::Unread | ManifestView::Unreachable => None,
@@ -193,37 +144,5 @@ impl Replica {
         if matches!(*view, ManifestView::Unread) {
             *view = ManifestView::Unreachable;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_proof_is_void_after_a_worse_read_of_the_manifest_and_when_it_is_old() {
-        let end_at = |age: Duration, local_start, log_id, offsets: Range<i64>| {
-            let proof = BucketProof {
-                offsets: Offset(50)..Offset(100),
-                began: Instant::now() - age,
-            };
-            let last_read = ManifestSummary {
-                log_id,
-                start_offset: Offset(offsets.start),
-                end_offset: Offset(offsets.end),
-                has_own_records: true,
-                read_at: Instant::now(),
-                expected_end: Offset(100),
-            };
-            proof.trim_limit(Offset(local_start), 7, &last_read).0
-        };
-        let end = |start, log_id, offsets| end_at(Duration::ZERO, start, log_id, offsets);
-        assert_eq!(end(50, 7, 0..200), 100);
-        assert_eq!(end(50, 7, 0..70), 70, "shorter");
-        assert_eq!(end(50, 7, 60..200), 0, "begins later");
-        assert_eq!(end(50, 8, 0..200), 0, "of another log");
-        assert_eq!(end(50, 0, 0..0), 0, "missing or damaged");
-        assert_eq!(end(40, 7, 0..200), 0, "the disk has earlier records");
-        assert_eq!(end_at(BucketProof::AGE_MAX * 2, 50, 7, 0..200), 0);
     }
 }

@@ -9,8 +9,10 @@ pub mod raft;
 pub mod read;
 mod write;
 
+mod bucket_proof;
 mod cause;
 pub mod decode;
+pub mod deletion;
 mod dependencies;
 pub mod filler;
 mod manifest_view;
@@ -28,6 +30,7 @@ pub(crate) mod log_start;
 mod missed_entries;
 mod rebuild;
 pub mod recovery;
+pub mod remnant;
 mod tier_state;
 
 #[cfg(test)]
@@ -81,10 +84,11 @@ pub use raft::members::RaftMembers;
 pub use read::offsets::TimestampOffset;
 pub use write::admission::is_corrupt;
 
+pub use bucket_proof::{BucketCheckFailure, BucketProof, UploadedRange};
 pub use chronik_broker_raft::FollowerProgress;
 pub use dependencies::ReplicaDependencies;
 pub use log_start::LogStartOffsets;
-pub use manifest_view::{BucketProof, ManifestSummary};
+pub use manifest_view::ManifestSummary;
 pub use raft::engine::EngineStatus;
 pub use read::tiered::{TierReader, TieredBatches, TieredLog};
 pub use read::watermark::{ReadIsolation, ReadLimits};
@@ -248,6 +252,7 @@ pub struct Replica {
     engine: Arc<RaftEngine>,
     commit_stall_timeout: Duration,
     copy_from_bytes: u64,
+    new_remnants: remnant::NewRemnants,
     pub(crate) state: Arc<ReplicaStateMachine>,
     queue: ProduceQueue,
     proposal_window: pipeline::ProposalWindow,
@@ -294,6 +299,7 @@ impl Replica {
             log,
             commit_stall_timeout: timing.commit_stall_timeout,
             copy_from_bytes: dependencies.copy_from_bytes,
+            new_remnants: dependencies.new_remnants.clone(),
             state,
             queue: ProduceQueue::default(),
             proposal_window: pipeline::ProposalWindow::default(),

@@ -337,6 +337,8 @@ pub async fn copy_log(
         described.manifest,
     );
     let index = manifest.last_index;
+    let released = follower.release_for_copy(&storage, &manifest, &described.state);
+    let released = released.await.map_err(|e| failed(&e))?;
     let copied = tokio::task::spawn_blocking(move || {
         let installer = storage.begin_install(group, manifest.clone())?;
         for (segment, wanted) in manifest.segments.iter().enumerate() {
@@ -361,6 +363,6 @@ pub async fn copy_log(
         .map_err(|e| failed(&e))?;
     let fetched =
         FetchedLogCopy::new(installer, &described.state, index).map_err(|e| failed(&e))?;
-    let installed = follower.install_copy(term, fetched).await;
+    let installed = follower.install_copy(term, fetched, released).await;
     installed.map_err(|e| failed(&e))
 }

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use chronik_broker_replication::replica::Replica;
+use chronik_broker_replication::replica::{Replica, remnant};
 use chronik_storage::SegmentState;
 use chronik_types::offset::Offset;
 
 use super::life_despite_faults::healthy_voters;
 use super::replicas_agree::ReplicasAgree;
+use crate::controller::partition_of;
 use crate::faults::LastingFaults;
 use crate::plan::CleanupPolicy;
 use crate::world::World;
@@ -105,7 +106,14 @@ pub fn missing(
             .running
             .iter()
             .flat_map(|running| running.storage.group_ids());
-        let left = logs.filter(|group| !assigned.contains(group));
+        // A log stays while the bucket lacks records of it, unless its topic is deleted.
+        let may_be_last_copy = |group| {
+            let faults = world.cluster.bucket.faults.lock();
+            faults.lost_at_ms.contains_key(&group) && partition_of(&image, group).is_some()
+        };
+        let left = logs.filter(|group| {
+            !assigned.contains(group) && !may_be_last_copy(remnant::source_group(*group))
+        });
         missing
             .extend(left.map(|group| format!("broker {} keeps the log of group {group}", host.id)));
     }

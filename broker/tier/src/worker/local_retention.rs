@@ -7,27 +7,23 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use chronik_broker_replication::replica::{BucketProof, Replica};
-use chronik_tier::TierError;
-use chronik_tier::range_check;
+use chronik_broker_replication::replica::{BucketCheckFailure, BucketProof, Replica};
 use chronik_types::clock::now_ms;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::{RetryBackoff, TierWorker, for_each_replica, rules};
-use crate::manifests::{partition_location, require_offset_listed};
+use crate::manifests::uploaded_range;
 
 /// The replicas whose last check has failed.
 #[derive(Default)]
 pub struct FailedRetentionChecks(Mutex<HashMap<RaftGroupId, FailedCheck>>);
 
 struct FailedCheck {
-    cause: TierError,
-    /// The offsets of the object that could not be read. `None` if the fault is in the manifest.
-    offsets: Option<Range<i64>>,
+    failure: BucketCheckFailure,
     /// The check before has failed too. A single one may have raced with retention.
     is_repeated: bool,
     retry: RetryBackoff,
@@ -59,35 +55,15 @@ fn expired_offsets(replica: &Replica) -> Range<Offset> {
 }
 
 async fn verify_bucket_and_trim_log(tier: &TierWorker, replica: &Replica) {
-    let began = Instant::now();
-    let found = tier.reads.manifests.read_ignoring_backoff(replica).await;
-    let to_delete = expired_offsets(replica);
-    if to_delete.is_empty() {
+    let range = uploaded_range(replica, expired_offsets(replica));
+    if range.offsets.is_empty() {
         return;
     }
-    let manifest =
-        match found.and_then(|found| require_offset_listed(replica, found, to_delete.start)) {
-            Ok(manifest) => manifest,
-            Err(cause) => return tier.failed_checks.record(replica, cause, None),
-        };
-    let location = partition_location(replica.log_config().topic_partition);
-    let listed = to_delete.start.0..to_delete.end.0.min(manifest.end_offset);
-    let stop_at = began + BucketProof::AGE_MAX / 2;
-    let present =
-        range_check::check_readable(&tier.bucket, location, &manifest, listed, stop_at).await;
-    let proof = BucketProof {
-        offsets: to_delete.start..Offset(present.end_offset),
-        began,
-    };
+    let (proof, failure) = BucketProof::obtain(&*tier.reads, &range, Some(replica)).await;
     trim_local_log(replica, Some(&proof));
-    let checks = &tier.failed_checks;
-    match present.failure {
-        Some(failure) => checks.record(replica, failure.cause, Some(failure.offsets)),
-        None if proof.is_expired() => {
-            let why = format!("the check took over {} s", BucketProof::AGE_MAX.as_secs());
-            checks.record(replica, TierError::unavailable(why), None);
-        }
-        None => checks.clear(replica),
+    match failure {
+        Some(failure) => tier.failed_checks.record(replica, failure),
+        None => tier.failed_checks.clear(replica),
     }
 }
 
@@ -102,7 +78,7 @@ fn trim_local_log(replica: &Replica, proof: Option<&BucketProof>) {
 impl FailedCheck {
     /// Whether the disk has all records of the object, if one is the cause.
     fn are_records_on_disk(&self, replica: &Replica) -> bool {
-        self.offsets.as_ref().is_none_or(|offsets| {
+        self.failure.offsets.as_ref().is_none_or(|offsets| {
             Offset(offsets.start).max(replica.log_start_offset()) >= replica.local_start_offset()
         })
     }
@@ -120,14 +96,14 @@ impl FailedRetentionChecks {
             failed.are_records_on_disk(replica),
             replica.watch_leadership().borrow().is_leader,
         ) {
-            _ if failed.cause.is_bucket_wide() => String::new(),
+            _ if failed.failure.is_bucket_wide => String::new(),
             (true, true) => String::new(),
             (true, false) => "; if that lasts, make this broker the leader".to_owned(),
             (false, _) => {
                 format!("; put it back, or delete the records below offset {local_start}")
             }
         };
-        let cause = &failed.cause;
+        let cause = &failed.failure.cause;
         Some(format!(
             "broker {broker} keeps records past their local retention: {cause}{remedy}"
         ))
@@ -138,14 +114,19 @@ impl FailedRetentionChecks {
         let all = self.0.lock();
         all.get(&replica.group_id()).is_some_and(|failed| {
             failed.is_repeated
-                && !failed.cause.is_bucket_wide()
+                && !failed.failure.is_bucket_wide
                 && failed.are_records_on_disk(replica)
         })
     }
 
     /// The offsets of the object that the last check could not read.
     pub fn unreadable_offsets(&self, replica: &Replica) -> Option<Range<i64>> {
-        self.0.lock().get(&replica.group_id())?.offsets.clone()
+        self.0
+            .lock()
+            .get(&replica.group_id())?
+            .failure
+            .offsets
+            .clone()
     }
 
     /// The next check follows without a pause.
@@ -163,17 +144,16 @@ impl FailedRetentionChecks {
         });
     }
 
-    fn record(&self, replica: &Replica, cause: TierError, offsets: Option<Range<i64>>) {
+    fn record(&self, replica: &Replica, failure: BucketCheckFailure) {
         let mut all = self.0.lock();
         let before = all.remove(&replica.group_id());
         // An outage would cause a warning for every partition.
-        if before.as_ref().is_some_and(|before| !before.is_repeated) && !cause.is_bucket_wide() {
+        if before.as_ref().is_some_and(|before| !before.is_repeated) && !failure.is_bucket_wide {
             let partition = replica.log().name();
-            warn!(%partition, error = %cause, "records stay on the disk, because the bucket may lack them");
+            warn!(%partition, error = %failure.cause, "records stay on the disk, because the bucket may lack them");
         }
         let mut failed = FailedCheck {
-            cause,
-            offsets,
+            failure,
             is_repeated: before.is_some(),
             retry: before.map_or_else(RetryBackoff::none, |before| before.retry),
         };

@@ -15,6 +15,7 @@ mod pass;
 mod repair;
 mod rules;
 mod switch;
+mod unused_logs;
 mod upload;
 mod upload_wait;
 

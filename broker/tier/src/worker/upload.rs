@@ -109,7 +109,8 @@ fn end_of_window(segments: &[SegmentSummary], mut window: TimestampWindow) -> Op
     None
 }
 
-fn add_chunk(
+/// Reads the next batches of the upload from the log.
+pub fn add_chunk(
     log: &PartitionLog,
     mut upload: SegmentUpload,
     until: Offset,

@@ -37,10 +37,6 @@ pub(super) async fn recovery_problems(controller: &ControllerHandle) -> Vec<Heal
         .collect();
     let groups = holdings.forgotten_group_configs(&image).into_keys();
     let groups: Vec<String> = groups.map(str::to_owned).collect();
-    let kept: Vec<String> = holdings
-        .kept_logs()
-        .map(|(id, log)| format!("{} on broker {id}", log.name))
-        .collect();
     let found = [
         problem_if_any(
             ProblemKind::TopicsForgotten,
@@ -52,11 +48,7 @@ pub(super) async fn recovery_problems(controller: &ControllerHandle) -> Vec<Heal
             "groups whose configs changed after the restored backup (see `chronik group recover`)",
             &groups,
         ),
-        problem_if_any(
-            ProblemKind::LogsKept,
-            "logs that no partition uses (see `chronik broker kept-logs`)",
-            &kept,
-        ),
+        kept_logs::kept_logs_problem(&holdings),
     ];
     found.into_iter().flatten().collect()
 }

@@ -15,7 +15,7 @@ use chronik_types::resource_configs::{ConfigValues, ResourceKind};
 /// What the brokers have on their disks.
 #[derive(Default)]
 pub struct BrokerHoldings {
-    /// For each broker that responded, its kept logs and those that were requested.
+    /// For each broker that responded, its kept logs, those that wait for the bucket, and the requested ones.
     pub logs: BTreeMap<BrokerId, BTreeMap<RaftGroupId, v1::HeldLog>>,
     /// The brokers' images from before restores, newest first.
     pub images: Vec<(BrokerId, ClusterImage)>,

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use chronik_rest_types::{Drain, DrainKind, NewReassignment, Reassignment, Reassignments};
 
 use super::{fetch_current_partitions, partition_key};
@@ -115,6 +115,9 @@ pub async fn for_drain(
         status.show(catch_up::prefix_with_summary(now.catch_up.as_ref(), message));
         if now.done {
             return Ok(Some(now));
+        }
+        if let Some(why) = &now.waits_for {
+            bail!("the broker has no replicas left, but its disk is still needed: {why}");
         }
         ensure!(
             !is_drain_blocked(&now, &replicas),

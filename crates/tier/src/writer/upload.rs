@@ -1,6 +1,7 @@
 //! Uploads one segment, in parts if it is large, and its index.
 //!
-//! Invariant: nothing reads these objects until a manifest names them.
+//! Invariant: nothing reads these objects until a manifest names them. An object that is uploaded again gets the bytes
+//! that it had.
 
 use std::collections::VecDeque;
 
@@ -29,6 +30,8 @@ pub struct SegmentUpload {
     bucket: Bucket,
     location: PartitionLocation,
     segment: BucketSegment,
+    /// What the manifest says of the segment, if that is uploaded again.
+    listed: Option<BucketSegment>,
     chunks: Vec<SegmentChunk>,
     /// Parts that are full, and have bytes after them.
     full_parts: VecDeque<Bytes>,
@@ -45,18 +48,42 @@ impl PartitionWriter {
     /// Begins the segment at the manifest's end.
     pub fn begin_upload(&self) -> SegmentUpload {
         let start_offset = self.manifest.end_offset;
+        let name = new_tagged_object_name(start_offset, self.manifest.writer_tag());
+        SegmentUpload::new(self.bucket.clone(), self.location, name, start_offset)
+    }
+}
+
+impl SegmentUpload {
+    /// Begins to put back a segment that the manifest names, and that the bucket has lost. The manifest stays as it is,
+    /// so any holder of the records may do that, beside the leader. Add only the batches that the segment had.
+    pub fn again(
+        bucket: Bucket,
+        location: PartitionLocation,
+        lost: BucketSegment,
+    ) -> SegmentUpload {
+        let mut upload = SegmentUpload::new(bucket, location, lost.name.clone(), lost.start_offset);
+        upload.listed = Some(lost);
+        upload
+    }
+
+    fn new(
+        bucket: Bucket,
+        location: PartitionLocation,
+        name: String,
+        start_offset: i64,
+    ) -> SegmentUpload {
         let segment = BucketSegment {
-            name: new_tagged_object_name(start_offset, self.manifest.writer_tag()),
+            name,
             start_offset,
             end_offset: start_offset,
             max_timestamp: -1,
             ..BucketSegment::default()
         };
-        let (bucket, location) = (self.bucket.clone(), self.location);
         SegmentUpload {
             bucket,
             location,
             segment,
+            listed: None,
             chunks: Vec::new(),
             full_parts: VecDeque::new(),
             current_part: Vec::new(),
@@ -65,9 +92,12 @@ impl PartitionWriter {
             in_flight_max: 1,
         }
     }
-}
 
-impl SegmentUpload {
+    /// The chunk that was added last.
+    pub fn last_chunk(&self) -> Option<&SegmentChunk> {
+        self.chunks.last()
+    }
+
     pub fn end_offset(&self) -> i64 {
         self.segment.end_offset
     }
@@ -136,6 +166,14 @@ impl SegmentUpload {
     /// Makes the objects of a segment with at least one chunk.
     pub async fn finish(&mut self, now_ms: i64) -> Result<BucketSegment> {
         assert!(!self.chunks.is_empty(), "{:?}", self.segment);
+        let extent = |segment: &BucketSegment| (segment.end_offset, segment.size_bytes);
+        if (self.listed.as_ref()).is_some_and(|listed| extent(listed) != extent(&self.segment)) {
+            let key = self.location.object_key(&self.segment.name, SEGMENT_SUFFIX);
+            return Err(TierError::damaged(
+                &key,
+                "it had other records than this log",
+            ));
+        }
         self.send_full_parts().await?;
         let last = Bytes::from(std::mem::take(&mut self.current_part));
         if self.multipart.is_some() {
@@ -158,8 +196,11 @@ impl SegmentUpload {
             }
         }
         self.multipart = None;
+        let had_index = (self.listed.as_ref()).is_some_and(|listed| listed.crc32c.is_none());
         match &self.chunks[..] {
-            [only] if only.aborted.is_empty() => self.segment.crc32c = Some(only.crc32c),
+            [only] if only.aborted.is_empty() && !had_index => {
+                self.segment.crc32c = Some(only.crc32c)
+            }
             _ => {
                 self.bucket
                     .put(

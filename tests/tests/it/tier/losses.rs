@@ -119,3 +119,48 @@ fn health_names_a_follower_that_has_the_last_copy() {
     tiered.assert_whole(TOPIC, 100);
     tiered.stop();
 }
+
+#[test]
+fn a_moved_replica_keeps_the_last_copy_until_it_has_put_it_back() {
+    let tiered = with_a_part_on_the_disks("tier-last-copy-moved", 100);
+    move_to(&tiered, &[1]);
+    move_to(&tiered, &[2, 1]);
+    let operator = tiered.operator();
+    tiered
+        .cluster
+        .rest()
+        .make_leader(TOPIC, 2, DEADLINE)
+        .unwrap();
+    let lost = lose_segment(&tiered, 50);
+    tiered.relay.set(|request| match request.is("PUT", ".log") {
+        true => s3::relay::error(403, "AccessDenied", ""),
+        false => request.forward(),
+    });
+    move_to(&tiered, &[2, 3]);
+    let reason = format!(
+        "{TOPIC}-0 on broker 1 may have the last copy of offsets 50 to 99, because object {lost} is missing"
+    );
+    wait_for("health to report the kept log", DEADLINE, || {
+        let health = operator.run("cluster health");
+        let is_reported = health.stdout.contains(&reason) && health.stdout.contains("AccessDenied");
+        holds(is_reported && !health.success, health.stdout)
+    });
+    assert!(operator.run("broker kept-logs").stdout.contains(&reason));
+    let drain = operator.chronik("broker drain 1 --decommission");
+    let waits_for = drain["waits_for"].as_str().unwrap_or_default();
+    assert!(
+        drain["done"] == false && waits_for.contains(&reason),
+        "{drain}"
+    );
+
+    tiered.relay.heal();
+    operator.chronik("broker drain 1 --decommission --wait");
+    wait_for("the kept log to be deleted", DEADLINE, || {
+        let file_bytes = chronik_tests::log_files::size(&tiered.cluster, "broker-1");
+        let health = operator.run("cluster health");
+        holds(file_bytes == 0 && health.success, health.stdout)
+    });
+    assert!(tiered.segments(TOPIC).contains(&lost));
+    tiered.assert_whole(TOPIC, 100);
+    tiered.stop();
+}

@@ -55,8 +55,17 @@ pub async fn replace_log(
         description = origin.describe_log(Vec::new()).await?;
     };
     let (index, bytes) = (description.last_log_id.index, installer.received_bytes());
+    let released =
+        replica.release_for_copy(&shared.storage, &description.manifest, &description.state);
+    let released = match released.await {
+        Ok(released) => released,
+        Err(error) => {
+            shared.unfinished.put(group, installer, Instant::now());
+            return Err(error.into());
+        }
+    };
     let fetched = FetchedLogCopy::new(installer, &description.state, index)?;
-    if !replica.install_copy(term, fetched).await? {
+    if !replica.install_copy(term, fetched, released).await? {
         return Ok(false);
     }
     shared.metrics.raft.snapshot_bytes.set(bytes.cast_signed());

@@ -21,8 +21,8 @@ use tokio::time::Instant;
 
 use crate::replica::raft::entry::{ControlEntry, EntryBatches, EntryData};
 use crate::replica::{
-    AppendError, ReadRequest, ReadResult, Replica, ReplicaReadError, TierState, TopicIdPartition,
-    filler,
+    AppendError, BucketCheckFailure, ReadRequest, ReadResult, Replica, ReplicaReadError, TierState,
+    TopicIdPartition, UploadedRange, filler,
 };
 
 /// A copy of the log may still be under way this long after its last request.
@@ -61,6 +61,16 @@ pub trait TierReader: fmt::Debug + Send + Sync {
         replica: &'a Replica,
         offsets: Range<Offset>,
     ) -> BoxFuture<'a, Offset>;
+
+    /// The check behind a `BucketProof`. Returns how far the bucket has the range, and why it is not known to have the
+    /// next offset. Begins to check no object after `stop_at`. What the manifest says is stored in `replica`. Without
+    /// one, the check gives up soon if the bucket fails.
+    fn find_objects<'a>(
+        &'a self,
+        range: &'a UploadedRange,
+        stop_at: Instant,
+        replica: Option<&'a Replica>,
+    ) -> BoxFuture<'a, (Offset, Option<BucketCheckFailure>)>;
 
     /// Counts bytes that were read for a consumer.
     fn record_read_bytes(&self, bytes: u64);
