@@ -317,7 +317,6 @@ impl Bucket {
     }
 
     /// Like `list`, one page at a time. Routine work uses this, because a partition may have millions of objects.
-    /// Each page is in the order of its keys, but a later page may have earlier ones.
     pub fn paged_listing(&self, prefix: &str, until: Option<&str>) -> ObjectListing {
         ObjectListing {
             bucket: self.clone(),
@@ -546,20 +545,29 @@ impl ObjectListing {
         if self.has_ended {
             return Ok(None);
         }
+        let mut page = self.request_page().await?;
+        // Callers compare a listing with one page of a manifest at a time, which they would have to read again and
+        // again. So the rest of a listing in no order becomes one page.
+        if !page.is_sorted_by(|one, other| one.key < other.key) {
+            while self.token.is_some() {
+                page.extend(self.request_page().await?);
+            }
+            sort_by_key(&mut page);
+        }
+        let last = page.last().zip(self.until.as_ref());
+        self.has_ended =
+            self.token.is_none() || last.is_some_and(|(last, until)| last.key > *until);
+        Ok(Some(page))
+    }
+
+    async fn request_page(&mut self) -> Result<Vec<ListedObject>> {
         let (prefix, token) = (self.prefix.clone(), self.token.clone());
         let listed = self
             .bucket
             .request_with_retries("list", 0, call!(list(prefix, token)));
-        let (mut page, next) = listed.await?;
-        // A server that lists in no order has to be read to the end.
-        if !page.is_sorted_by(|one, other| one.key < other.key) {
-            self.until = None;
-            sort_by_key(&mut page);
-        }
-        let last = page.last().zip(self.until.as_ref());
-        self.has_ended = next.is_none() || last.is_some_and(|(last, until)| last.key > *until);
+        let (page, next) = listed.await?;
         self.token = next;
-        Ok(Some(page))
+        Ok(page)
     }
 }
 
