@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use chronik_storage::StorageError;
-use chronik_storage::producer_state::ProducerError;
+use chronik_storage::producer_state::{ProducerBatchSequence, ProducerError};
 use chronik_storage::versioned::VersionedDecodeError;
 use chronik_types::epoch::{LeaderEpoch, ProducerEpoch};
 use chronik_types::id::{BrokerId, ProducerId};
@@ -111,11 +111,13 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// Whether producers send the same sequence numbers again after this error, in whatever form. Java's producer
-    /// splits a batch that is too large, and repeats one that was damaged on its way.
-    pub fn are_sequences_sent_again(&self) -> bool {
+    /// Whether producers send the batch's sequence numbers again after this error, in whatever form. Java's producer
+    /// splits a batch that is too large unless it has only one record, and repeats one that was damaged on its way.
+    pub fn are_sequences_sent_again(&self, batch: &ProducerBatchSequence) -> bool {
         match self {
-            AppendError::TooLarge { .. } | AppendError::RecordsTooLarge { .. } => true,
+            AppendError::TooLarge { .. } | AppendError::RecordsTooLarge { .. } => {
+                batch.first != batch.last
+            }
             AppendError::InvalidBatch(InvalidBatch::ChecksumMismatch { .. }) => true,
             other => other.is_retriable(),
         }

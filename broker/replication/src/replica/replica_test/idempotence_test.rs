@@ -250,7 +250,12 @@ async fn no_batch_overtakes_a_first_one_whose_sequence_numbers_come_again() {
         base_sequence: 0,
         ..Spec::default()
     };
-    let too_large = batch(too_large, &vec![0; 3 << 20]);
+    let single = Spec {
+        record_count: 1,
+        producer_id: 10,
+        ..too_large
+    };
+    let [too_large, single] = [too_large, single].map(|spec| batch(spec, &vec![0; 3 << 20]));
     for (producer, first, offset) in [(8, damaged, 0), (9, too_large, 300)] {
         assert!(!cluster.refusal(0, first).await.is_retriable());
         let second = cluster.refusal(0, idempotent(producer, 0, 250, 50)).await;
@@ -266,5 +271,8 @@ async fn no_batch_overtakes_a_first_one_whose_sequence_numbers_come_again() {
             assert_eq!(stored, offset + i64::from(sequence));
         }
     }
+    // No client sends a single record again, and aiokafka goes on with the next sequence number.
+    assert!(!cluster.refusal(0, single).await.is_retriable());
+    assert_eq!(cluster.ack(0, idempotent(10, 0, 1, 1)).await, 600);
     cluster.stop_all().await;
 }

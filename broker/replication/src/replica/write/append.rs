@@ -39,9 +39,9 @@ impl Replica {
             .and_then(|()| self.check_majority_has_disk_space())
             .and_then(|()| self.check_and_enqueue(admission::check_producer_batch, item));
         if let Err(error) = &queued
-            && error.are_sequences_sent_again()
             && let Ok(header) = header
             && let Some(batch) = ProducerBatchSequence::from_header(&header)
+            && error.are_sequences_sent_again(&batch)
         {
             self.queue.refused_batches.record(&batch, Instant::now());
         }

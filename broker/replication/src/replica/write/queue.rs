@@ -110,7 +110,7 @@ impl QueuedItem {
     pub fn respond(&mut self, outcome: AppendResult) {
         if let Some(responder) = self.responder.take() {
             if let (Err(error), BatchOrigin::Producer(batch, _)) = (&outcome, &self.admitted.origin)
-                && error.are_sequences_sent_again()
+                && error.are_sequences_sent_again(batch)
             {
                 self.refused_batches.record(batch, Instant::now());
             }
