@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_broker_replication::replica::filler;
+use chronik_storage::TimestampWindow;
 use chronik_tier::manifest::PartitionManifest;
 use chronik_tier::reader::{BucketBatches, TieredPartition};
 use chronik_types::epoch::LeaderEpoch;
@@ -29,6 +30,8 @@ struct PendingLoadEntry {
     bytes: Vec<u8>,
     end: Offset,
     leader_epoch: LeaderEpoch,
+    /// A segment cannot end within an entry.
+    timestamps: TimestampWindow,
 }
 
 pub async fn load_backup(
@@ -85,9 +88,11 @@ impl PendingLoadEntry {
             bytes: Vec::new(),
             end: pass.replica.log().log_end_offset(),
             leader_epoch: pass.leadership.leader_epoch,
+            timestamps: TimestampWindow::new(Some(pass.replica.log_config().segment_window_ms())),
         }
     }
 
+    /// Stops before the first batch that is too new for this entry.
     fn add_batches(&mut self, read: &BucketBatches) -> Result<(), String> {
         let (mut later, mut aborted, mut end) =
             (read.aborted.iter().peekable(), HashSet::new(), self.end);
@@ -109,6 +114,9 @@ impl PendingLoadEntry {
                         "the batch at offset {} does not continue the log",
                         header.base_offset
                     ));
+                }
+                if !self.timestamps.try_add(header.max_timestamp) {
+                    return Ok(());
                 }
                 self.pad_to(header.base_offset);
                 self.push_batch(batch, end);
@@ -144,9 +152,30 @@ impl PendingLoadEntry {
 
 #[cfg(test)]
 mod tests {
-    use chronik_broker_testing::batches::transactional;
+    use chronik_broker_testing::batches::{transactional, with_records};
 
     use super::*;
+
+    #[test]
+    fn an_entry_covers_no_more_time_than_a_segment() {
+        let batches = [(0, 100), (4, 110), (9, 111)].map(|(offset, time)| {
+            let mut bytes = with_records(&[(time, b"v")]);
+            record_batch::stamp_offset_and_epoch(&mut bytes, Offset(offset), LeaderEpoch(0));
+            bytes.into()
+        });
+        let read = BucketBatches {
+            batches: batches.into(),
+            aborted: Vec::new(),
+        };
+        let mut entry = PendingLoadEntry {
+            bytes: Vec::new(),
+            end: Offset(0),
+            leader_epoch: LeaderEpoch(2),
+            timestamps: TimestampWindow::new(Some(10)),
+        };
+        entry.add_batches(&read).unwrap();
+        assert_eq!(entry.end, Offset(5));
+    }
 
     #[test]
     fn committed_records_keep_their_offsets_and_nothing_else_is_loaded() {
@@ -173,6 +202,7 @@ mod tests {
             bytes: Vec::new(),
             end: Offset(0),
             leader_epoch: LeaderEpoch(2),
+            timestamps: TimestampWindow::new(None),
         };
         entry.add_batches(&read).unwrap();
         let mut loaded = Vec::new();

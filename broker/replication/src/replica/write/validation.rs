@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use chronik_records::DecompressionLimit;
 use chronik_storage::{PartitionLog, TimestampWindow};
-use chronik_types::record_batch::{BatchHeader, CompressionType};
+use chronik_types::record_batch::{BatchHeader, CompressionType, batch_headers};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
 
+use super::admission::BatchOrigin;
 use super::queue::{ENTRY_SIZE_MAX, ProduceQueue, QueuedItem};
 use super::record_rules::{RecordRules, RecordsSummary};
 use crate::disk::blocking;
@@ -168,11 +169,8 @@ pub async fn validate_batches(
             queued.respond(Err(error));
             continue;
         }
-        let timestamp = queued
-            .log_append_time_ms
-            .unwrap_or(validation.max_timestamp());
         let is_too_large = size > 0 && size + queued.item.records.len() > ENTRY_SIZE_MAX;
-        if is_too_large || !window.try_add(timestamp) {
+        if is_too_large || (!try_add_timestamps(&mut window, queued) && size > 0) {
             queue.requeue_front(items.split_off(at));
             break;
         }
@@ -180,4 +178,13 @@ pub async fn validate_batches(
     }
     items.retain(|queued| !queued.has_responded());
     items
+}
+
+fn try_add_timestamps(window: &mut TimestampWindow, queued: &QueuedItem) -> bool {
+    if let BatchOrigin::Mirror { .. } = queued.admitted.origin {
+        let mut headers = batch_headers(&queued.item.records).flatten();
+        return headers.all(|(_, header)| window.try_add(header.max_timestamp));
+    }
+    let create_time = queued.admitted.validation.max_timestamp();
+    window.try_add(queued.log_append_time_ms.unwrap_or(create_time))
 }

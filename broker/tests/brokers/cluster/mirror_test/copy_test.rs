@@ -139,3 +139,24 @@ async fn a_rate_limit_holds_the_copy_back_until_it_is_lifted() {
         .await;
     test.cluster.end();
 }
+
+#[tokio::test]
+async fn the_copy_is_divided_by_the_timestamps_of_its_records() {
+    const MONTH_MS: i64 = 30 * 24 * 60 * 60 * 1000;
+    let test = Test::start(1, &[1]).await;
+    let times = [MONTH_MS, 2 * MONTH_MS, 3 * MONTH_MS];
+    test.log(0, |log| {
+        for time in times {
+            log.append(
+                log.end,
+                chronik_broker_testing::batches::with_records(&[(time, b"v")]),
+            );
+        }
+    });
+    test.set_state(MirrorState::Copying);
+    test.catches_up(0).await;
+    let segments = test.leader(0).await.log().segments();
+    let newest = segments.iter().map(|segment| segment.newest_ms);
+    assert_eq!(Vec::from_iter(newest), times);
+    test.cluster.end();
+}
