@@ -13,6 +13,7 @@ use chronik_types::id::BrokerId;
 use rand::RngExt;
 
 pub use self::lasting::LastingFaults;
+use self::machines::OldDisk;
 use crate::fault_kinds::FaultKind;
 use crate::plan::pick;
 use crate::trace::event;
@@ -28,6 +29,7 @@ pub struct Faults {
     /// Brokers whose process is about to die, and at what time at the latest.
     dying: BTreeMap<BrokerId, u64>,
     has_lost_disk: bool,
+    old_disks: Vec<OldDisk>,
 }
 
 impl Faults {
@@ -38,6 +40,7 @@ impl Faults {
             count: 0,
             dying: BTreeMap::new(),
             has_lost_disk: false,
+            old_disks: Vec::new(),
         }
     }
 

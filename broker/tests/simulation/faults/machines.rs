@@ -1,7 +1,8 @@
 //! Faults of the brokers' processes and disks.
 
-use chronik_types::cluster_image::Partition;
-use chronik_types::id::BrokerId;
+use std::collections::BTreeSet;
+
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use rand::RngExt;
 
 use super::{Faults, random_broker};
@@ -10,6 +11,13 @@ use crate::plan::pick;
 use crate::trace::event;
 use crate::world::World;
 
+/// A copy of a broker's disk, which replaces that disk later.
+pub(super) struct OldDisk {
+    broker: BrokerId,
+    returns_at_ms: u64,
+    replicas_with_entries: BTreeSet<(RaftGroupId, ReplicaId)>,
+}
+
 impl Faults {
     pub(super) fn strike_machine(
         &mut self,
@@ -17,7 +25,7 @@ impl Faults {
         until_ms: u64,
         world: &mut World,
     ) -> Result<(), String> {
-        if fault == MachineFault::PowerFailureThatMarksLogs && may_have_empty_log(world) {
+        if fault == MachineFault::PowerFailureThatMarksLogs && self.may_have_empty_log(world) {
             return Ok(());
         }
         let (id, cluster) = (random_broker(world), world.cluster.clone());
@@ -160,6 +168,11 @@ impl Faults {
             MachineFault::OldDisk => {
                 event!("the disk of broker {id} is copied");
                 let backup = host.back_up();
+                self.old_disks.push(OldDisk {
+                    broker: id,
+                    returns_at_ms: until_ms,
+                    replicas_with_entries: replicas_with_entries(id, world),
+                });
                 self.later(until_ms, move |world| {
                     kill(id, world);
                     event!("broker {id} gets the copy of its disk back");
@@ -174,6 +187,19 @@ impl Faults {
             }
             _ => {}
         }
+    }
+
+    /// Whether an assigned replica has no entries, now or once its broker gets an old disk back. Beside incomplete
+    /// logs, an empty one looks like a lost one, and their partition would need an operator.
+    fn may_have_empty_log(&self, world: &World) -> bool {
+        let is_empty = |group, id: ReplicaId| {
+            let mut old_disks = (self.old_disks.iter())
+                .filter(|disk| disk.broker == id.broker_id && disk.returns_at_ms > world.now_ms);
+            !replicas_with_entries(id.broker_id, world).contains(&(group, id))
+                || old_disks.any(|disk| !disk.replicas_with_entries.contains(&(group, id)))
+        };
+        (world.image().partitions())
+            .any(|one| (one.replicas.iter()).any(|id| is_empty(one.raft_group_id, *id)))
     }
 
     pub(super) fn cut_all_power(&mut self, world: &mut World) {
@@ -226,13 +252,12 @@ fn cut_power(id: BrokerId, world: &mut World) {
     host.lose_power(&world.cluster.network, &mut world.random, kept);
 }
 
-/// Beside incomplete logs, an empty one looks like a lost one, and their partition would need an operator.
-fn may_have_empty_log(world: &World) -> bool {
-    let has_entries = |broker, group| {
-        let replica = world.replica(broker, group);
-        replica.is_some_and(|replica| replica.log().durable_index().is_some())
-    };
-    let lacks_entries =
-        |one: &Partition| one.brokers().any(|id| !has_entries(id, one.raft_group_id));
-    world.image().partitions().any(lacks_entries)
+/// The replicas that run on the broker, and have an entry on its disk.
+fn replicas_with_entries(id: BrokerId, world: &World) -> BTreeSet<(RaftGroupId, ReplicaId)> {
+    let running = world.hosts[&id].running.iter();
+    running
+        .flat_map(|running| running.replicas.all())
+        .filter(|(_, replica)| replica.log().durable_index().is_some())
+        .map(|(group, replica)| (group, replica.replica_id()))
+        .collect()
 }
