@@ -65,7 +65,16 @@ impl SimulatedBucket {
     pub fn lose_objects(&self, group: RaftGroupId, now_ms: u64, random: &mut StdRng) {
         let keys = self.server.keys(&location_of(group).prefix());
         let count = if random.random() { 1 } else { keys.len() };
-        for key in keys.sample(random, count) {
+        self.lose(group, keys.sample(random, count), now_ms);
+    }
+
+    pub fn lose_all_objects(&self, group: RaftGroupId, now_ms: u64) {
+        let keys = self.server.keys(&location_of(group).prefix());
+        self.lose(group, keys.iter(), now_ms);
+    }
+
+    fn lose<'a>(&self, group: RaftGroupId, keys: impl Iterator<Item = &'a String>, now_ms: u64) {
+        for key in keys {
             event!("the bucket loses {key}");
             self.server.remove(key);
             self.faults.lock().lost_at_ms.insert(group, now_ms);

@@ -14,7 +14,7 @@ use chronik_controller_core::session_tracker::SessionTracker;
 use chronik_controller_metadata::apply::apply;
 use chronik_controller_metadata::command::{
     BecomeLeader, BrokerSession, ClusterFounding, Command, CommandOutcome, ReassignmentChange,
-    RegisterBroker, ReportPartitions, TopicPlan,
+    RegisterBroker, ReportPartitions, SetTopicConfigs, TopicPlan,
 };
 use chronik_controller_metadata::state::MetadataState;
 use chronik_proto::v1;
@@ -247,6 +247,22 @@ impl Controller {
                 Some(created)
             );
         }
+    }
+
+    /// Returns whether the topic's configs have changed.
+    pub fn set_configs(&mut self, group: &GroupPlan) -> bool {
+        let (image, topic_id, configs) = (self.image(), topic_of(group.id), group.topic_configs());
+        let Some(topic) = image.topic(topic_id).filter(|it| it.configs != configs) else {
+            return false;
+        };
+        event!("group {} is to have the configs {configs:?}", group.id);
+        let expected = topic.configs.clone();
+        let command = Command::SetTopicConfigs(SetTopicConfigs {
+            topic_id,
+            expected,
+            configs,
+        });
+        self.propose(command) == Some(CommandOutcome::Topics(vec![Ok(topic_id)]))
     }
 
     /// Requests a move, or cancels it if there is no target.

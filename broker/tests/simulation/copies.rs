@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_broker_core::rpc::segments::SegmentsService;
 use chronik_broker_core::upkeep::catch_up::{CopyChunkStream, RemoteSegments, SegmentsConnector};
@@ -24,6 +25,8 @@ use tonic::{Request, Response, Status};
 use crate::invariants::copies_fetch_what_is_missing::FetchedSegment;
 use crate::network::Network;
 
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
 type SegmentsCall = Box<dyn FnOnce(SegmentsService) -> BoxFuture<'static, ()> + Send>;
 
 /// Where the process of each broker takes calls. Clones share everything.
@@ -34,6 +37,19 @@ pub struct SegmentServers {
     pub fetched: Arc<Mutex<Vec<FetchedSegment>>>,
     /// Likewise the copies that were described: by which broker, and at which offset they begin.
     pub described: Arc<Mutex<Vec<(BrokerId, RaftGroupId, Offset)>>>,
+    /// The groups in which a replica has fetched the segment that continues its log, until the run takes them.
+    pub continued: Arc<Mutex<Vec<RaftGroupId>>>,
+    /// The brokers whose calls make no progress, while their Raft links work.
+    pub stalls: Arc<Mutex<BTreeMap<BrokerId, CopyStall>>>,
+}
+
+/// Which calls of a broker wait, as behind a throttle or other copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyStall {
+    AllCalls,
+    Reads,
+    /// Like `Reads`, once the broker has begun one.
+    BegunReads,
 }
 
 impl SegmentServers {
@@ -43,6 +59,20 @@ impl SegmentServers {
         self.by_broker.lock().insert(broker, sender);
         while let Some(call) = calls.recv().await {
             tokio::spawn(call(service.clone()));
+        }
+    }
+
+    async fn wait_while_stalled(&self, caller: BrokerId, is_read: bool) {
+        let is_stalled = || match self.stalls.lock().get_mut(&caller) {
+            Some(CopyStall::AllCalls) => true,
+            Some(stall) if is_read => {
+                *stall = CopyStall::BegunReads;
+                true
+            }
+            _ => false,
+        };
+        while is_stalled() {
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         }
     }
 }
@@ -96,6 +126,7 @@ impl SegmentsChannel {
             from,
             ..
         } = &self.caller;
+        servers.wait_while_stalled(*from, false).await;
         network.call(*from, self.to).await?;
         let (reply, response) = oneshot::channel();
         let call = |service| {
@@ -155,6 +186,14 @@ impl Segments for SegmentsChannel {
             committed_index: self.committed_indexes.get(&group).copied(),
             is_repair: wanted.rebuild.is_some(),
         });
+        let next_index = self.committed_indexes.get(&group).map(|index| index + 1);
+        if wanted.rebuild.is_none()
+            && next_index
+                .is_some_and(|next| (wanted.first_index..wanted.next_index).contains(&next))
+        {
+            self.caller.servers.continued.lock().push(group);
+        }
+        self.caller.servers.wait_while_stalled(from, true).await;
         // `None` is the end of the file. A channel that closes before it means that the source has died.
         let (sender, chunks) = mpsc::channel(1);
         self.call(async |service| {

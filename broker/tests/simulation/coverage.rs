@@ -14,12 +14,14 @@ pub struct Coverage {
     /// The leaders that had several entries in flight at the last step, with the number of their process.
     busy_leaders: BTreeMap<(BrokerId, RaftGroupId), u64>,
     moving: BTreeSet<RaftGroupId>,
+    /// The index and the term of each replica's last entry at the last step, with the number of its process.
+    last_entries: BTreeMap<(BrokerId, u64, RaftGroupId), (u64, u64)>,
     /// Only what has happened is listed.
     counts: BTreeMap<&'static str, u64>,
 }
 
 /// All that a run can meet.
-pub const EVENTS: [&str; 9] = [
+pub const EVENTS: [&str; 11] = [
     "busy leader died",
     "busy leader deposed",
     "move ended",
@@ -29,11 +31,14 @@ pub const EVENTS: [&str; 9] = [
     "compaction",
     "records only in the bucket",
     "start with an outdated image",
+    "log truncated",
+    "missed entries fetched",
 ];
 
 impl Coverage {
     pub fn observe(&mut self, world: &World) {
         self.observe_leaders(world);
+        self.observe_tails(world);
         if !world.now_ms.is_multiple_of(COUNT_INTERVAL_MS) {
             return;
         }
@@ -84,6 +89,27 @@ impl Coverage {
             }
         }
         self.add("busy leader died", (before.len() - survivors) as u64);
+    }
+
+    fn observe_tails(&mut self, world: &World) {
+        for host in world.hosts.values() {
+            for (group, replica) in host.running.iter().flat_map(|it| it.replicas.all()) {
+                let Some(last) = replica.log().last_entry_id() else {
+                    continue;
+                };
+                let key = (host.id, host.process_count, group);
+                let (index, term) = self.last_entries.insert(key, last).unwrap_or(last);
+                let starts = (last.1 != term).then(|| replica.log().term_starts());
+                let is_replaced =
+                    (starts.iter().flatten()).any(|it| it.term > term && it.first_index <= index);
+                self.add("log truncated", (last.0 < index || is_replaced).into());
+            }
+        }
+        for group in world.cluster.segment_servers.continued.lock().drain(..) {
+            // A compacted segment only comes with the whole log.
+            let is_compacted = world.cluster.plan.group(group).is_compacted();
+            self.add("missed entries fetched", (!is_compacted).into());
+        }
     }
 
     fn add(&mut self, event: &'static str, count: u64) {

@@ -17,12 +17,16 @@ pub enum FaultKind {
     Controller(ControllerFault),
     Operator(OperatorAction),
     Bucket(BucketFault),
+    Sequence(FaultSequence),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MachineFault {
     Crash,
     CrashInDiskOperation,
+    /// One fsync fails, and the kernel forgets that its pages were dirty.
+    FailedFsync,
+    PowerFailureOfRack,
     PowerFailureOfAll,
     /// After it, no log is known to be complete.
     PowerFailureThatMarksLogs,
@@ -45,6 +49,7 @@ pub enum LinkFault {
     CutOneWay,
     CutBothWays,
     Isolation,
+    IsolationOfRack,
     /// One broker's connections to another are refused, as by a firewall.
     Refusal,
     BrokenConnection,
@@ -68,6 +73,7 @@ pub enum OperatorAction {
     PreferOtherLeader,
     DrainLeaders,
     DeleteTopic,
+    ChangeConfig,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,47 +83,88 @@ pub enum BucketFault {
     LostObjects,
 }
 
+/// Faults of which each waits for what the one before has caused. Chance alone would rarely get that far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultSequence {
+    /// A busy leader is isolated until its successor has committed entries past its tail.
+    DivergentTail,
+    /// Likewise, and until the other replicas have purged those entries.
+    PurgedDivergentTail,
+    /// A copy stalls until a new leader has sent the same entries.
+    OvertakenCopy,
+    /// A new leader has no old records on its disk, the bucket loses them, and the other replicas move away.
+    MoveOfLastCopies,
+    /// A broker restarts after it has found damage, and before it could repair that.
+    RestartWithDamage,
+    /// A broker crashes just after one of its logs was truncated, purged, trimmed, compacted, replaced or repaired.
+    CrashAfterChange,
+}
+
 /// A part of the system whose faults meet often in a run. They are still drawn at random, beside all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Focus {
     None,
     /// Moves that a broker with a weak disk may miss.
     OldImages,
-    /// Copies of a tiered log whose bucket loses objects.
+    /// Copies and moves of a tiered log whose bucket loses objects.
     Tier,
     /// Damage in a compacted log, whose repair may be held up.
     Repairs,
+    /// Replicas whose logs contradict or overtake what they fetch from a leader's files.
+    DivergentTails,
 }
 
 impl Focus {
-    pub fn select(sabotage: Sabotage, random: &mut StdRng) -> Focus {
-        match random.random_range(0..6) {
+    /// The seeds take turns, so that even a few of them have each focus equally often.
+    pub fn of_seed(seed: u64, sabotage: Sabotage) -> Focus {
+        match seed % 6 {
             _ if sabotage != Sabotage::None => Focus::None,
-            0 => Focus::OldImages,
-            1 => Focus::Tier,
-            2 => Focus::Repairs,
+            1 => Focus::DivergentTails,
+            2 => Focus::Tier,
+            4 => Focus::Repairs,
+            5 => Focus::OldImages,
             _ => Focus::None,
         }
     }
 
+    /// The sequences that a run begins with. They strike the first group, and no other fault disturbs them.
+    pub fn opening(self) -> &'static [FaultSequence] {
+        use FaultSequence as S;
+        match self {
+            Focus::None | Focus::OldImages => &[],
+            Focus::Tier => &[S::MoveOfLastCopies],
+            Focus::Repairs => &[S::RestartWithDamage],
+            Focus::DivergentTails => &[S::OvertakenCopy, S::PurgedDivergentTail],
+        }
+    }
+
     fn includes(self, kind: FaultKind) -> bool {
-        use FaultKind::{Bucket, Controller, Link, Machine, Operator};
+        use FaultKind::{Bucket, Controller, Link, Machine, Operator, Sequence};
+        use {FaultSequence as S, MachineFault as M};
         match self {
             Focus::None => false,
             Focus::OldImages => matches!(
                 kind,
                 Operator(OperatorAction::Move)
-                    | Machine(MachineFault::DamagedWal)
+                    | Machine(M::DamagedWal)
                     | Controller(ControllerFault::LateImages)
             ),
             Focus::Tier => matches!(
                 kind,
-                Operator(OperatorAction::Move) | Bucket(BucketFault::LostObjects)
+                Operator(OperatorAction::Move)
+                    | Bucket(BucketFault::LostObjects)
+                    | Machine(M::FullDisk)
+                    | Sequence(S::CrashAfterChange)
             ),
             Focus::Repairs => matches!(
                 kind,
-                Machine(MachineFault::FlippedBit | MachineFault::UnreadableSegment)
+                Machine(M::FlippedBit | M::UnreadableSegment)
                     | Link(LinkFault::Refusal | LinkFault::Isolation)
+                    | Sequence(S::RestartWithDamage)
+            ),
+            Focus::DivergentTails => matches!(
+                kind,
+                Sequence(S::DivergentTail | S::PurgedDivergentTail | S::CrashAfterChange)
             ),
         }
     }
@@ -127,10 +174,7 @@ impl FaultKind {
     /// A run has only some kinds, so that those few meet each other often. With all kinds at once, most faults would
     /// only keep the others from having an effect.
     pub fn select(sabotage: Sabotage, focus: Focus, random: &mut StdRng) -> Vec<FaultKind> {
-        use {
-            BucketFault as B, ControllerFault as C, LinkFault as L, MachineFault as M,
-            OperatorAction as O,
-        };
+        use {LinkFault as L, MachineFault as M};
 
         let crashes = [
             M::Crash,
@@ -145,16 +189,6 @@ impl FaultKind {
             // Marks on logs would hide what a sabotage breaks.
             return all;
         }
-        let machines = [
-            M::Crash,
-            M::OrderlyStop,
-            M::SlowDisk,
-            M::StalledDisk,
-            M::FullDisk,
-            M::UnreadableSegment,
-            M::FlippedBit,
-        ];
-        all.extend(machines.map(FaultKind::Machine));
         // A lost disk together with logs that have lost writes could need an operator.
         let losses = match random.random_bool(0.3) {
             true => &[M::LostDisk, M::LostDisk][..],
@@ -166,49 +200,98 @@ impl FaultKind {
                 M::PowerFailureThatMarksLogs,
             ],
         };
-        all.extend(losses.iter().copied().map(FaultKind::Machine));
         all.extend(
-            [
-                L::Refusal,
-                L::BrokenConnection,
-                L::Reset,
-                L::Latency,
-                L::LowRate,
-            ]
-            .map(FaultKind::Link),
+            MACHINE_FAULTS
+                .iter()
+                .chain(losses)
+                .copied()
+                .map(FaultKind::Machine),
         );
-        all.extend(
-            [
-                C::Outage,
-                C::Outage,
-                C::CutFromBroker,
-                C::CutFromBroker,
-                C::LateImages,
-            ]
-            .map(FaultKind::Controller),
-        );
-        let actions = [
-            O::Move,
-            O::Move,
-            O::Move,
-            O::CancelMove,
-            O::PreferOtherLeader,
-            O::DrainLeaders,
-            O::DeleteTopic,
-        ];
-        all.extend(actions.map(FaultKind::Operator));
-        all.extend(
-            [B::LostRequests, B::Latency, B::LostObjects, B::LostObjects].map(FaultKind::Bucket),
-        );
+        all.extend(LINK_FAULTS.map(FaultKind::Link));
+        all.extend(CONTROLLER_FAULTS.map(FaultKind::Controller));
+        all.extend(OPERATOR_ACTIONS.map(FaultKind::Operator));
+        all.extend(BUCKET_FAULTS.map(FaultKind::Bucket));
+        all.extend(SEQUENCES.map(FaultKind::Sequence));
         let count = random.random_range(4..=all.len() * 2 / 3);
         let selected = Vec::from_iter(all.sample(random, count).copied());
         let mut kinds = Vec::new();
         for kind in selected {
             kinds.extend(repeat_n(kind, random.random_range(1..=3)));
         }
-        // Two thirds of the faults are then in the focus.
+        // Half of the faults are then in the focus.
         all.retain(|kind| focus.includes(*kind));
-        kinds.extend(all.iter().cycle().take(2 * kinds.len()));
+        kinds.extend(all.iter().cycle().take(kinds.len()));
         kinds
     }
 }
+
+/// These are the kinds that only a run without sabotage has. One that is listed twice is selected twice as often.
+const MACHINE_FAULTS: [MachineFault; 10] = {
+    use MachineFault as M;
+    [
+        M::Crash,
+        M::FailedFsync,
+        M::FailedFsync,
+        M::PowerFailureOfRack,
+        M::OrderlyStop,
+        M::SlowDisk,
+        M::StalledDisk,
+        M::FullDisk,
+        M::UnreadableSegment,
+        M::FlippedBit,
+    ]
+};
+const LINK_FAULTS: [LinkFault; 6] = {
+    use LinkFault as L;
+    [
+        L::IsolationOfRack,
+        L::Refusal,
+        L::BrokenConnection,
+        L::Reset,
+        L::Latency,
+        L::LowRate,
+    ]
+};
+const CONTROLLER_FAULTS: [ControllerFault; 5] = {
+    use ControllerFault as C;
+    [
+        C::Outage,
+        C::Outage,
+        C::CutFromBroker,
+        C::CutFromBroker,
+        C::LateImages,
+    ]
+};
+const OPERATOR_ACTIONS: [OperatorAction; 10] = {
+    use OperatorAction as O;
+    [
+        O::Move,
+        O::Move,
+        O::Move,
+        O::CancelMove,
+        O::PreferOtherLeader,
+        O::DrainLeaders,
+        O::DeleteTopic,
+        O::ChangeConfig,
+        O::ChangeConfig,
+        O::ChangeConfig,
+    ]
+};
+const BUCKET_FAULTS: [BucketFault; 4] = {
+    use BucketFault as B;
+    [B::LostRequests, B::Latency, B::LostObjects, B::LostObjects]
+};
+const SEQUENCES: [FaultSequence; 9] = {
+    use FaultSequence as S;
+    [
+        S::DivergentTail,
+        S::DivergentTail,
+        S::PurgedDivergentTail,
+        S::OvertakenCopy,
+        S::MoveOfLastCopies,
+        S::RestartWithDamage,
+        S::CrashAfterChange,
+        S::CrashAfterChange,
+        S::CrashAfterChange,
+    ]
+};

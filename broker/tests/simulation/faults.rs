@@ -2,20 +2,24 @@
 //!
 //! Invariant: after `heal`, no fault is left, except for data that a disk or the bucket has lost.
 
+mod damage;
 mod lasting;
 mod links;
 mod machines;
+mod sequences;
 mod services;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
+use rand::seq::IndexedRandom;
 
 pub use self::lasting::LastingFaults;
 use self::machines::OldDisk;
-use crate::fault_kinds::FaultKind;
-use crate::plan::pick;
+use self::sequences::Trigger;
+use crate::fault_kinds::{FaultKind, FaultSequence};
+use crate::plan::{Plan, pick};
 use crate::trace::event;
 use crate::world::World;
 
@@ -23,6 +27,10 @@ type Repair = Box<dyn FnOnce(&mut World) -> Result<(), String>>;
 
 pub struct Faults {
     next_at_ms: u64,
+    /// The sequences of the focus that are still to come, and after them `None` until the last one has ended.
+    opening: VecDeque<Option<FaultSequence>>,
+    /// The next steps of the sequences that have begun.
+    triggers: Vec<Trigger>,
     /// By their time, and then by the order of their faults.
     repairs: BTreeMap<(u64, u64), Repair>,
     count: u64,
@@ -33,9 +41,12 @@ pub struct Faults {
 }
 
 impl Faults {
-    pub fn new() -> Faults {
+    pub fn new(plan: &Plan) -> Faults {
+        let opening = plan.focus.opening().iter().copied().map(Some);
         Faults {
             next_at_ms: 500,
+            opening: opening.chain([None]).collect(),
+            triggers: Vec::new(),
             repairs: BTreeMap::new(),
             count: 0,
             dying: BTreeMap::new(),
@@ -52,8 +63,18 @@ impl Faults {
         {
             entry.remove()(world)?;
         }
+        self.fire_triggers(world);
+        self.raise_level_if_due(world);
         let (plan, random) = (&world.cluster.plan, &mut world.random);
         if world.now_ms < self.next_at_ms || world.now_ms >= plan.fault_ms {
+            return Ok(());
+        }
+        if !self.opening.is_empty() {
+            if self.triggers.is_empty()
+                && let Some(sequence) = self.opening.pop_front().flatten()
+            {
+                self.begin_sequence(sequence, RaftGroupId(1), world);
+            }
             return Ok(());
         }
         let mean_ms = plan.fault_interval_ms;
@@ -69,6 +90,10 @@ impl Faults {
             FaultKind::Controller(fault) => self.strike_controller(fault, until_ms, world),
             FaultKind::Operator(action) => self.operate(action, until_ms, world),
             FaultKind::Bucket(fault) => self.strike_bucket(fault, until_ms, world),
+            FaultKind::Sequence(sequence) => {
+                let group = plan.groups.choose(random).unwrap().id;
+                self.begin_sequence(sequence, group, world);
+            }
         }
         Ok(())
     }
@@ -88,6 +113,7 @@ impl Faults {
     pub fn heal(&mut self, world: &mut World) -> Result<(), String> {
         event!("everything is healed");
         self.dying.clear();
+        self.triggers.clear();
         let cluster = world.cluster.clone();
         for host in world.hosts.values_mut() {
             if host.is_dying || host.is_asked_to_stop() {

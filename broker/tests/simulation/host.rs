@@ -4,8 +4,9 @@
 //! Invariant: a process is connected to the outside only through its disk, its connections, its clock and the requests
 //! of clients.
 
+mod segment_faults;
+
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use chronik_broker_replication::disk::peer_processes::PeerProcesses;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_client::{ClusterView, SavedImage};
-use chronik_faulty_disk::{Fault, FaultyDisk, Operation};
-use chronik_storage::{Disk, Storage, StorageConfig, StorageDriver};
+use chronik_faulty_disk::FaultyDisk;
+use chronik_storage::{Disk, PartitionLog, Storage, StorageConfig, StorageDriver};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -25,7 +26,6 @@ use chronik_types::incarnation::new_id_for_lock;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::seq::IteratorRandom;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -189,6 +189,7 @@ impl Host {
         let session = ControllerSession {
             broker_id: self.id,
             incarnation,
+            rack: cluster.plan.rack_of(self.id),
             storage: storage.clone(),
             network: cluster.network.clone(),
             controller: cluster.controller.clone(),
@@ -274,41 +275,13 @@ impl Host {
         }
     }
 
-    /// From now on, the process gets an error for each read of one of its segments. Returns the segment's path.
-    pub fn make_unreadable(&mut self, random: &mut StdRng) -> Option<String> {
-        let is_segment = |path: &PathBuf| path.extension().is_some_and(|e| e == "log");
-        let segments = self.disk.paths().into_iter().filter(is_segment);
-        let path = segments.choose(random)?.to_str()?.to_owned();
-        self.disk.inject(Fault {
-            operation: Operation::Read,
-            path_contains: path.clone().leak(),
-            after: 0,
-            error: ErrorKind::Other,
-        });
-        self.cannot_read = true;
-        Some(path)
-    }
-
-    /// Flips one bit of a segment that has a successor, in a group that is not `spared`. Returns the segment's path.
-    pub fn flip_bit(&mut self, spared: &[RaftGroupId], random: &mut StdRng) -> Option<PathBuf> {
-        let mut segments = self.disk.paths();
-        for group in spared {
-            segments.retain(|path| {
-                path.parent()
-                    .is_some_and(|dir| !dir.ends_with(group.to_string()))
-            });
-        }
-        segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
-        segments.sort();
-        let sealed = segments
-            .windows(2)
-            .filter(|pair| pair[0].parent() == pair[1].parent());
-        let path = sealed.choose(random)?[0].clone();
-        let mut bytes = self.disk.content(&path)?;
-        *bytes.iter_mut().choose(random)? ^= 1 << random.random_range(0..8);
-        self.disk.set_content(&path, bytes);
-        self.has_flipped_bit = true;
-        Some(path)
+    /// All logs that the process has, whether a replica runs on them or not. Empty once its storage has failed.
+    pub fn logs(&self) -> Vec<PartitionLog> {
+        let Some(Running { storage, .. }) = &self.running else {
+            return Vec::new();
+        };
+        let groups = storage.group_ids().into_iter();
+        groups.filter_map(|id| storage.open_log(id).ok()).collect()
     }
 
     pub fn set_capacity(&mut self, bytes: Option<u64>) {

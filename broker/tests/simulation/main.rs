@@ -39,6 +39,7 @@ mod rig;
 mod round_trips;
 mod run;
 mod session;
+mod surveys;
 mod tier_peers;
 mod trace;
 mod transactions;

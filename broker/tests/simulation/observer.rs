@@ -214,11 +214,7 @@ fn check_log_start(
     };
     if log_start > invariants.replicas.log_start(group) && is_known() {
         if !invariants.replicas.is_deletion_allowed(group, log_start) {
-            retention_keeps_enough::check(
-                world.cluster.plan.group(group),
-                log_start,
-                &invariants.replicas,
-            )?;
+            retention_keeps_enough::check(&world.configs, group, log_start, &invariants.replicas)?;
         }
         invariants.replicas.raise_log_start(group, log_start);
     }

@@ -1,16 +1,16 @@
 //! The plan of a run: the cluster and its settings, which the seed decides, and the deliberate fault (`Sabotage`).
 
-use std::collections::BTreeMap;
+mod group;
+
 use std::time::Duration;
 
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
-use chronik_types::topic_config as config;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use uuid::Uuid;
 
+pub use self::group::{CleanupPolicy, GroupPlan, topic_of};
 use crate::fault_kinds::{FaultKind, Focus};
 
 pub const TINY_LOG_BYTES: u64 = 48 << 10;
@@ -25,6 +25,9 @@ const PRODUCERS_MAX: u64 = 6;
 /// Limits of the load. A heavier run takes as long as dozens of others, and has no more faults.
 const PACE_MS_PER_GROUP: u64 = 10;
 const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
+const RACKS: [&str; 3] = ["a", "b", "c"];
+/// Leaves time for random faults after the opening of a focus.
+const FOCUSED_FAULT_MS_MIN: u64 = 8_000;
 
 /// What is broken on purpose, to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,98 +59,6 @@ impl Sabotage {
     }
 }
 
-/// What removes a topic's records from the disks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CleanupPolicy {
-    KeepAll,
-    Retention { bytes: u64 },
-    Compaction,
-    Tier { local_bytes: u64 },
-}
-
-/// A topic with one partition.
-#[derive(Debug, Clone)]
-pub struct GroupPlan {
-    /// The controllers count from 1, in the order in which the topics are created.
-    pub id: RaftGroupId,
-    /// The first assignment, with the preferred leader first.
-    pub brokers: Vec<BrokerId>,
-    pub min_insync_replicas: usize,
-    pub segment_bytes: u64,
-    pub cleanup: CleanupPolicy,
-    pub created_at_ms: u64,
-}
-
-impl GroupPlan {
-    pub fn new(
-        id: u64,
-        brokers: Vec<BrokerId>,
-        min_insync_replicas: usize,
-        segment_bytes: u64,
-    ) -> GroupPlan {
-        GroupPlan {
-            id: RaftGroupId(id),
-            brokers,
-            min_insync_replicas,
-            segment_bytes,
-            cleanup: CleanupPolicy::KeepAll,
-            created_at_ms: 0,
-        }
-    }
-
-    pub fn topic_configs(&self) -> BTreeMap<String, String> {
-        let mut configs = vec![
-            (
-                config::MIN_INSYNC_REPLICAS,
-                self.min_insync_replicas.to_string(),
-            ),
-            (config::SEGMENT_BYTES, self.segment_bytes.to_string()),
-            (config::RETENTION_MS, "-1".to_owned()),
-        ];
-        match self.cleanup {
-            CleanupPolicy::KeepAll => {}
-            CleanupPolicy::Retention { bytes } => {
-                configs.push((config::RETENTION_BYTES, bytes.to_string()))
-            }
-            CleanupPolicy::Compaction => configs.extend([
-                (config::CLEANUP_POLICY, "compact".to_owned()),
-                (config::DELETE_RETENTION_MS, "1500".to_owned()),
-                (
-                    config::MIN_COMPACTION_LAG_MS,
-                    if self.id.0.is_multiple_of(2) {
-                        "700"
-                    } else {
-                        "0"
-                    }
-                    .to_owned(),
-                ),
-                // So that compaction does not wait for a replica that is behind.
-                (config::MAX_COMPACTION_LAG_MS, "2000".to_owned()),
-            ]),
-            CleanupPolicy::Tier { local_bytes } => configs.extend([
-                (config::REMOTE_STORAGE_ENABLE, "true".to_owned()),
-                (config::LOCAL_RETENTION_BYTES, local_bytes.to_string()),
-            ]),
-        }
-        let configs = configs.into_iter();
-        configs
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect()
-    }
-
-    pub fn is_compacted(&self) -> bool {
-        self.cleanup == CleanupPolicy::Compaction
-    }
-
-    pub fn is_tiered(&self) -> bool {
-        matches!(self.cleanup, CleanupPolicy::Tier { .. })
-    }
-}
-
-pub fn topic_of(group: RaftGroupId) -> TopicId {
-    TopicId(Uuid::from_u128(group.0.into()))
-}
-
 /// The sizes of a broker's pools.
 #[derive(Debug, Clone, Copy)]
 pub struct Pools {
@@ -170,10 +81,17 @@ impl Pools {
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub sabotage: Sabotage,
+    pub focus: Focus,
+    /// The level at which the cluster is founded.
     pub level: ClusterLevel,
+    /// When an operator finalizes the upgrade.
+    pub level_rises_at_ms: Option<u64>,
     pub brokers: Vec<BrokerId>,
+    /// 0: the brokers have no racks.
+    pub rack_count: usize,
     /// The only broker whose disk loses what it has stored. It never has a partition's only replica.
     pub weak_broker: Option<BrokerId>,
+    /// The topics as they are created. `World::configs` has their later configs.
     pub groups: Vec<GroupPlan>,
     /// Each fault is one of these. A kind that is listed twice is twice as likely.
     pub fault_kinds: Vec<FaultKind>,
@@ -215,16 +133,39 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn new(sabotage: Sabotage, random: &mut StdRng) -> Plan {
-        let broker_count = pick(&[3, 3, 3, 4, 4, 5, 5, 5, 5, 1], random);
+    pub fn new(sabotage: Sabotage, focus: Focus, random: &mut StdRng) -> Plan {
+        let mut plan = Plan::without_groups(sabotage, focus, random);
+        for id in 1..=random.random_range(1..=4) {
+            plan.groups.push(GroupPlan::random(id, &plan, random));
+        }
+        plan.prepare_for_focus(random);
+        if let [_, .., last] = &mut plan.groups[..] {
+            last.created_at_ms = pick(&[0, 0, plan.fault_ms / 2], random);
+        }
+        if plan.level < ClusterLevel::TOP && random.random_bool(0.7) {
+            plan.level_rises_at_ms = Some(random.random_range(0..plan.fault_ms));
+        }
+        plan.limit_load_and_disks();
+        plan
+    }
+
+    fn without_groups(sabotage: Sabotage, focus: Focus, random: &mut StdRng) -> Plan {
+        let broker_count = match focus {
+            // Their openings need a broker to move to.
+            Focus::Tier | Focus::DivergentTails => pick(&[4, 4, 5], random),
+            Focus::Repairs => pick(&[3, 3, 4, 5], random),
+            Focus::None | Focus::OldImages => pick(&[3, 3, 3, 3, 3, 4, 5, 5, 5, 1], random),
+        };
         let brokers: Vec<BrokerId> = (1..=broker_count).map(BrokerId).collect();
         let weak_broker = (broker_count > 1).then_some(pick(&brokers, random));
         let log_bytes = pick(&[TINY_LOG_BYTES, TINY_LOG_BYTES, 1 << 20, 64 << 20], random);
-        let focus = Focus::select(sabotage, random);
-        let mut plan = Plan {
+        Plan {
             sabotage,
-            level: ClusterLevel(ClusterLevel::TOP.0 - pick(&[0, 0, 0, 1], random)),
+            focus,
+            level: ClusterLevel(ClusterLevel::TOP.0 - pick(&[0, 0, 0, 1, 1, 2], random)),
+            level_rises_at_ms: None,
             brokers,
+            rack_count: pick(&[0, 2, 3], random),
             weak_broker,
             groups: Vec::new(),
             fault_kinds: FaultKind::select(sabotage, focus, random),
@@ -254,28 +195,38 @@ impl Plan {
                 Sabotage::ForgetVotes => 0.5,
                 _ => pick(&[0.0, 0.0, 0.0, 0.15], random),
             },
+        }
+    }
+
+    /// Makes the first group one that the opening of the focus can strike.
+    fn prepare_for_focus(&mut self, random: &mut StdRng) {
+        let cleanup = match self.focus {
+            Focus::None | Focus::OldImages => return,
+            Focus::Tier => CleanupPolicy::Tier {
+                local_bytes: pick(&[16 << 10, 256 << 10], random),
+            },
+            Focus::Repairs => CleanupPolicy::Compaction,
+            Focus::DivergentTails => CleanupPolicy::KeepAll,
         };
-        for id in 1..=random.random_range(1..=4) {
-            plan.groups.push(plan.random_group(id, random));
+        // The weak broker leads, so that its damage blocks consumers, and a broker without a replica is not weak.
+        let mut brokers = Vec::from_iter(self.weak_broker);
+        let others = Vec::from_iter(self.brokers.iter().filter(|id| !brokers.contains(id)));
+        brokers.extend(others.sample(random, 2).copied());
+        let group = &mut self.groups[0];
+        (group.brokers, group.cleanup, group.segment_bytes) = (brokers, cleanup, 8 << 10);
+        group.min_insync_replicas = group.min_insync_replicas.min(3);
+        self.fault_ms = self.fault_ms.max(FOCUSED_FAULT_MS_MIN);
+        self.has_lasting_faults |= self.focus == Focus::Repairs;
+        if self.focus == Focus::DivergentTails {
+            // A log that has purged its first entry cannot overtake a copy.
+            self.copy_from_bytes = 64 << 20;
         }
-        let focused = match focus {
-            Focus::Tier => Some(CleanupPolicy::Tier {
-                local_bytes: 256 << 10,
-            }),
-            Focus::Repairs => Some(CleanupPolicy::Compaction),
-            Focus::None | Focus::OldImages => None,
-        };
-        if let Some(cleanup) = focused {
-            (plan.groups[0].cleanup, plan.groups[0].segment_bytes) = (cleanup, 8 << 10);
-        }
-        plan.pace_ms = plan
-            .pace_ms
-            .max(PACE_MS_PER_GROUP * plan.groups.len() as u64);
-        while plan.bytes_per_second() > BYTES_PER_SECOND_MAX {
-            plan.pace_ms *= 2;
-        }
-        if let [_, .., last] = &mut plan.groups[..] {
-            last.created_at_ms = pick(&[0, 0, plan.fault_ms / 2], random);
+    }
+
+    fn limit_load_and_disks(&mut self) {
+        self.pace_ms = (self.pace_ms).max(PACE_MS_PER_GROUP * self.groups.len() as u64);
+        while self.bytes_per_second() > BYTES_PER_SECOND_MAX {
+            self.pace_ms *= 2;
         }
         let is_bounded = |group: &GroupPlan| {
             matches!(
@@ -283,16 +234,15 @@ impl Plan {
                 CleanupPolicy::Retention { .. } | CleanupPolicy::Compaction
             )
         };
-        if plan.groups.iter().all(is_bounded) {
-            plan.reserve_bytes = (8 << 20) + 4 * plan.wal_file_size_bytes;
-            plan.disk_bytes = Some(
-                plan.reserve_bytes
+        if self.groups.iter().all(is_bounded) {
+            self.reserve_bytes = (8 << 20) + 4 * self.wal_file_size_bytes;
+            self.disk_bytes = Some(
+                self.reserve_bytes
                     + ROOM_BYTES
-                    + 4 * plan.wal_file_size_bytes
-                    + ROOM_SECONDS * plan.bytes_per_second(),
+                    + 4 * self.wal_file_size_bytes
+                    + ROOM_SECONDS * self.bytes_per_second(),
             );
         }
-        plan
     }
 
     /// About the most that all producers write.
@@ -320,40 +270,19 @@ impl Plan {
         brokers.sample(random, count).copied().collect()
     }
 
-    fn random_group(&self, id: u64, random: &mut StdRng) -> GroupPlan {
-        let brokers = self.random_assignment(random);
-        // Usually what a majority has anyway, sometimes all replicas.
-        let majority = brokers.len() / 2 + 1;
-        let min_insync_replicas = pick(
-            &[
-                brokers.len(),
-                1,
-                1,
-                1,
-                majority,
-                majority,
-                majority,
-                majority,
-            ],
-            random,
-        );
-        let bytes = pick(&[16 << 10, 256 << 10], random);
-        let cleanup = match random.random_range(0..8) {
-            // A lying disk would be found in other ways than the one that its test expects.
-            _ if self.sabotage != Sabotage::None => CleanupPolicy::KeepAll,
-            0..=2 => CleanupPolicy::Retention { bytes },
-            3 | 4 => CleanupPolicy::Compaction,
-            5 => CleanupPolicy::Tier { local_bytes: bytes },
-            _ => CleanupPolicy::KeepAll,
+    /// `None` in a cluster without racks.
+    pub fn rack_of(&self, broker: BrokerId) -> Option<&'static str> {
+        let racks = &RACKS[..self.rack_count];
+        (!racks.is_empty()).then(|| racks[broker.0 as usize % racks.len()])
+    }
+
+    /// The brokers in the rack of this one. Without racks, it is alone.
+    pub fn rack_mates(&self, broker: BrokerId) -> Vec<BrokerId> {
+        let is_mate = |other: &BrokerId| {
+            *other == broker
+                || (self.rack_count > 0 && self.rack_of(*other) == self.rack_of(broker))
         };
-        let segment_bytes = match cleanup {
-            CleanupPolicy::KeepAll => pick(&[8 << 10, 64 << 10, 1 << 20], random),
-            _ => pick(&[8 << 10, 64 << 10], random),
-        };
-        GroupPlan {
-            cleanup,
-            ..GroupPlan::new(id, brokers, min_insync_replicas, segment_bytes)
-        }
+        self.brokers.iter().copied().filter(is_mate).collect()
     }
 }
 

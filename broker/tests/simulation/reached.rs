@@ -1,4 +1,4 @@
-//! Counts the rare cases that the clients and the checks have met, to show that a check had something to judge.
+//! Counts the rare cases that the faults, clients and checks have met, to show that a check had something to judge.
 //!
 //! Invariant: a run has a thread of its own, so the counts are those of one run.
 
@@ -6,7 +6,15 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// All that they can meet.
-pub const EVENTS: [&str; 11] = [
+pub const EVENTS: [&str; 19] = [
+    "copy overtaken",
+    "last copies moved away",
+    "restart with known damage",
+    "leader damaged",
+    "fsync failed",
+    "config changed",
+    "level raised",
+    "log start unknown",
     "acknowledged beyond a majority",
     "batch sent again",
     "saved producers compared",

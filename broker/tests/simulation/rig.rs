@@ -1,9 +1,11 @@
 //! A cluster without random faults or clients, for tests that decide every request and fault themselves.
 
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use crate::fault_kinds::Focus;
 use crate::host::Running;
 use crate::machine::Simulated;
 use crate::plan::{LARGE_RESERVE_BYTES, Plan, Sabotage};
@@ -27,7 +29,9 @@ impl Rig {
             rest_after: None,
             disk_bytes: None,
             reserve_bytes: LARGE_RESERVE_BYTES,
-            ..Plan::new(Sabotage::None, &mut random)
+            level: ClusterLevel::TOP,
+            rack_count: 0,
+            ..Plan::new(Sabotage::None, Focus::None, &mut random)
         });
         let mut world = World::new(simulated, plan, random);
         let (network, brokers) = (&world.cluster.network, &world.cluster.plan.brokers);

@@ -4,15 +4,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::id::RaftGroupId;
+use chronik_rest_types::{HealthProblem, ProblemKind};
+use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::clients::Clients;
 use crate::controller::partition_of;
 use crate::coverage::Coverage;
+use crate::fault_kinds::Focus;
 use crate::faults::Faults;
+use crate::invariants::known_damage_stays::KnownDamageStays;
+use crate::invariants::last_copies_stay::{
+    LastCopiesStay, has_damaged_last_copy, keeps_lost_records,
+};
 use crate::invariants::life_despite_faults::LifeDespiteFaults;
+use crate::invariants::new_voters_have_the_log::NewVotersHaveTheLog;
 use crate::invariants::{
     Invariants, files_are_released, gets_quiet, health_is_true, logs_stay_bounded,
 };
@@ -49,6 +56,9 @@ struct Run {
     clients: Clients,
     observer: Observer,
     invariants: Invariants,
+    known_damage: KnownDamageStays,
+    last_copies: LastCopiesStay,
+    new_voters: NewVotersHaveTheLog,
     coverage: Coverage,
     /// The groups whose topics exist.
     groups: BTreeSet<RaftGroupId>,
@@ -65,14 +75,17 @@ pub fn run(
     fault_ms_max: u64,
 ) -> Result<Summary, String> {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut plan = Plan::new(sabotage, &mut random);
+    let mut plan = Plan::new(sabotage, Focus::of_seed(seed, sabotage), &mut random);
     plan.fault_ms = plan.fault_ms.min(fault_ms_max);
     event!("{plan:?}");
     let run = Run {
-        faults: Faults::new(),
+        faults: Faults::new(&plan),
         clients: Clients::new(&plan, &mut random),
         observer: Observer::default(),
         invariants: Invariants::default(),
+        known_damage: KnownDamageStays::default(),
+        last_copies: LastCopiesStay::default(),
+        new_voters: NewVotersHaveTheLog::default(),
         coverage: Coverage::default(),
         groups: BTreeSet::new(),
         life: None,
@@ -90,6 +103,8 @@ impl Run {
         }
         let healing_ms = self.heal()?;
         self.check_after_power_failure()?;
+        self.check_after_trim()?;
+        self.invariants.finish()?;
         Ok(Summary {
             simulated_ms: self.world.now_ms,
             acked: self.invariants.acked.count(),
@@ -166,8 +181,28 @@ impl Run {
         }
         world.start_all()?;
         self.observer.waits_for_repairs = true;
-        self.wait_for("no recovery after the last power failure", Run::unsettled)?;
-        self.invariants.finish()
+        self.wait_for("no recovery after the last power failure", Run::unsettled)
+    }
+
+    /// What has just left the disks of a tiered log must stay readable if all brokers are killed at that moment.
+    fn check_after_trim(&mut self) -> Result<(), String> {
+        const FAILURE: &str = "no recovery after the last trim";
+        let cluster = self.world.cluster.clone();
+        let is_whole = |group| !cluster.bucket.faults.lock().lost_at_ms.contains_key(group);
+        let mut groups = self.groups.iter();
+        let Some(&group) = groups.find(|id| cluster.plan.group(**id).is_tiered() && is_whole(*id))
+        else {
+            return Ok(());
+        };
+        self.clients.write_steadily();
+        self.pass(100)?;
+        self.clients.stop_writing();
+        self.wait_for(FAILURE, |run| run.clients.busy())?;
+        self.faults.kill_all_after_trim(group, &mut self.world);
+        while self.faults.has_sequence() {
+            self.step()?;
+        }
+        self.wait_for(FAILURE, Run::unsettled)
     }
 
     fn wait_for(
@@ -207,7 +242,7 @@ impl Run {
             }
             for broker in partition.brokers() {
                 let at = self.observer.checked(broker, group);
-                if at != Some(end) {
+                if at != Some(end) && !self.is_beyond_repair(broker, group) {
                     missing.push(format!(
                         "group {group}: broker {broker} is at {at:?} of {end}"
                     ));
@@ -222,9 +257,29 @@ impl Run {
             }
         }
         if missing.is_empty() {
-            missing = health_is_true::problems(&self.world);
+            let problems = health_is_true::problems(&self.world).into_iter();
+            let unexpected = problems.filter(|problem| !self.needs_operator(problem));
+            missing.extend(unexpected.map(|problem| problem.detail));
         }
         missing
+    }
+
+    fn is_beyond_repair(&self, broker: BrokerId, group: RaftGroupId) -> bool {
+        let replica = self.world.replica(broker, group);
+        replica.is_some_and(|replica| has_damaged_last_copy(&self.world, &replica))
+    }
+
+    /// Whether the problem stays because the bucket has lost records.
+    fn needs_operator(&self, problem: &HealthProblem) -> bool {
+        let world = &self.world;
+        if problem.kind == ProblemKind::LogsKept.into() {
+            return (world.hosts.values()).any(|host| keeps_lost_records(world, host));
+        }
+        let replicas = self.groups.iter().flat_map(|group| world.replicas(*group));
+        let mut damaged = replicas.filter(|it| it.log().is_damaged()).peekable();
+        problem.kind == ProblemKind::LogsDamaged.into()
+            && damaged.peek().is_some()
+            && damaged.all(|replica| has_damaged_last_copy(world, &replica))
     }
 
     fn pass(&mut self, time_ms: u64) -> Result<(), String> {
@@ -234,14 +289,24 @@ impl Run {
     /// Advances the whole simulation by one millisecond.
     fn step(&mut self) -> Result<(), String> {
         self.faults.step(&mut self.world)?;
+        self.known_damage.check(&self.world)?;
         self.follow_topics();
         self.clients.step(&mut self.world, &mut self.invariants)?;
         self.world.step()?;
         self.coverage.observe(&self.world);
+        // The next faults may end a process that has just repaired its log.
+        self.known_damage.check(&self.world)?;
         let elections = self.observer.election_count();
         self.observer.observe(&self.world, &mut self.invariants)?;
         if self.observer.election_count() > elections {
             self.faults.after_election(&mut self.world);
+        }
+        if self.world.cluster.plan.has_bucket() {
+            self.last_copies
+                .check_disks(&self.world, &self.invariants.replicas)?;
+        }
+        if self.world.cluster.plan.sabotage == Sabotage::None {
+            self.new_voters.check(&self.world)?;
         }
         if let Some(life) = &mut self.life {
             life.check(&self.world, &self.observer.elections)?;

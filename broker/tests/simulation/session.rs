@@ -34,6 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub struct ControllerSession {
     pub broker_id: BrokerId,
     pub incarnation: Uuid,
+    pub rack: Option<&'static str>,
     pub storage: Storage,
     pub network: Network,
     pub controller: SharedController,
@@ -83,7 +84,7 @@ impl ControllerSession {
     pub async fn save_images(self, delay: Duration) {
         let mut view = self.view.subscribe();
         while view.changed().await.is_ok() {
-            // The first image is saved at once, as one with a new level is.
+            // The first image is saved at once.
             if self.saved.get().revision > 0 {
                 timeout(delay, self.saved.wait_for_save_request())
                     .await
@@ -110,6 +111,10 @@ impl ControllerSession {
             if !matches!(timeout(CALL_TIMEOUT, sent).await, Ok(Ok(()))) {
                 return;
             }
+            // Nothing may be written at a level before that is durable.
+            if image.level() > self.saved.get().level() {
+                self.saved.set(image.clone());
+            }
             self.storage.cluster_level().raise(image.level());
             self.image.store(image.clone());
             self.view.send_if_modified(|view| {
@@ -132,7 +137,7 @@ impl ControllerSession {
             incarnation_id: self.incarnation,
             rpc_address: broker_id.to_string(),
             rpc_ip: None,
-            rack: None,
+            rack: self.rack.map(str::to_owned),
             storage_id: self.storage.storage_id(),
             held: None,
             transaction_version: TRANSACTION_VERSION,

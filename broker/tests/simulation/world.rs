@@ -3,6 +3,8 @@
 //!
 //! Invariant: nothing happens between two calls of `World::step`.
 
+mod configs;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +15,14 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
+pub use self::configs::ConfigHistory;
 use crate::bucket::SimulatedBucket;
 use crate::controller::{CONTROLLER, Controller, SharedController};
 use crate::copies::SegmentServers;
 use crate::host::Host;
 use crate::machine::{self, Simulated};
 use crate::network::Network;
-use crate::plan::Plan;
+use crate::plan::{GroupPlan, Plan};
 use crate::tier_peers::TierServers;
 use crate::trace::{self, event};
 
@@ -38,6 +41,7 @@ pub type Hosts = BTreeMap<BrokerId, Host>;
 pub struct World {
     pub hosts: Hosts,
     pub cluster: Arc<Cluster>,
+    pub configs: ConfigHistory,
     pub random: StdRng,
     pub now_ms: u64,
     /// Last, so that the processes end on the simulated clock.
@@ -67,6 +71,7 @@ impl World {
         });
         World {
             hosts,
+            configs: ConfigHistory::new(&cluster.plan.groups),
             cluster,
             random,
             now_ms: 0,
@@ -120,6 +125,21 @@ impl World {
         leaders.max_by_key(|leader| leader.vote().term)
     }
 
+    /// Asks the controllers to change a topic's configs. Returns whether they have.
+    pub fn change_configs(
+        &mut self,
+        group: RaftGroupId,
+        change: impl FnOnce(&mut GroupPlan),
+    ) -> bool {
+        let mut changed = self.configs.latest(group).clone();
+        change(&mut changed);
+        let is_changed = self.cluster.controller.lock().set_configs(&changed);
+        if is_changed {
+            self.configs.record_change(changed, self.image().revision);
+        }
+        is_changed
+    }
+
     /// Lets a millisecond pass.
     pub fn step(&mut self) -> Result<(), String> {
         self.now_ms += 1;
@@ -151,6 +171,7 @@ impl World {
                 return Err(format!("the storage of broker {id} failed without a fault"));
             }
         }
+        self.configs.observe(&self.hosts, now_ms);
         Ok(())
     }
 }

@@ -62,6 +62,9 @@ struct Inner {
     /// Changes of names since their directories were fsynced, in order.
     name_changes: Vec<NameChange>,
     faults: Vec<Fault>,
+    /// What the path of the one fsync that fails contains, and how many such fsyncs succeed before it.
+    failing_sync: Option<(&'static str, usize)>,
+    failed_sync: Option<PathBuf>,
     /// Limit for the bytes of all files.
     capacity: Option<u64>,
     /// How many more changing calls succeed before the power fails.
@@ -117,6 +120,16 @@ impl FaultyDisk {
     /// From now on, matching calls fail as `fault` says.
     pub fn inject(&self, fault: Fault) {
         self.inner.lock().faults.push(fault);
+    }
+
+    /// Makes one fsync fail, after `after` others whose path contains this. A repetition of it succeeds.
+    pub fn fail_one_sync(&self, path_contains: &'static str, after: usize) {
+        self.inner.lock().failing_sync = Some((path_contains, after));
+    }
+
+    /// The path of the fsync that `fail_one_sync` has hit since the last call.
+    pub fn take_failed_sync(&self) -> Option<PathBuf> {
+        self.inner.lock().failed_sync.take()
     }
 
     pub fn clear_faults(&self) {
@@ -304,6 +317,16 @@ impl Inner {
                 }
                 fault.after -= 1;
             }
+        }
+        if let Some((part, after)) = &mut self.failing_sync
+            && operation == Operation::Sync
+            && path.to_string_lossy().contains(*part)
+        {
+            if *after == 0 {
+                (self.failing_sync, self.failed_sync) = (None, Some(path.to_owned()));
+                return Err(os_error(io::ErrorKind::Other));
+            }
+            *after -= 1;
         }
         if changes {
             self.changing_calls += 1;

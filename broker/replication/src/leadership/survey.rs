@@ -29,7 +29,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between two surveys; doubles each time.
 const REPEAT_MIN: Duration = Duration::from_millis(50);
 const REPEAT_MAX: Duration = Duration::from_secs(1);
-/// A replica that lacks a response from another replica after this time logs a warning.
+/// A replica whose survey has no result after this time logs a warning.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The survey of one replica, for one assignment.
@@ -63,13 +63,7 @@ impl ReplicaSurveyor {
         }
         if timeout(WARN_AFTER, self.repeat_surveys()).await.is_err() {
             if engine.awaits_survey() {
-                let brokers =
-                    Vec::from_iter(self.witness_reachability().keys().map(|id| id.broker_id.0));
-                warn!(
-                    partition = %log.name(),
-                    ?brokers,
-                    "incomplete replica does not vote until all other replicas answer"
-                );
+                self.warn_of_obstacles().await;
             }
             self.repeat_surveys().await;
         }
@@ -84,6 +78,36 @@ impl ReplicaSurveyor {
             info!(%partition, %had_up_to, %log_end_offset, "incomplete replica refilled");
         } else {
             debug!(%partition, "incomplete replica lacks no records");
+        }
+    }
+
+    /// Names the brokers whose replicas do not respond, and those whose logs are empty.
+    async fn warn_of_obstacles(&mut self) {
+        let responses = self.query_witnesses(&self.witness_reachability()).await;
+        let (mut silent, mut empty) = (Vec::new(), Vec::new());
+        for witness in self.witness_reachability().keys() {
+            match responses.get(witness) {
+                None => silent.push(witness.broker_id.0),
+                Some(response) if self.may_have_lost_log(response) => {
+                    empty.push(witness.broker_id.0)
+                }
+                Some(_) => {}
+            }
+        }
+        let partition = self.replica.log().name();
+        if !silent.is_empty() {
+            warn!(
+                %partition,
+                brokers = ?silent,
+                "incomplete replica does not vote until all other replicas answer"
+            );
+        }
+        if !empty.is_empty() {
+            warn!(
+                %partition,
+                brokers = ?empty,
+                "incomplete replica does not vote while another replica's log is empty"
+            );
         }
     }
 
@@ -163,19 +187,23 @@ impl ReplicaSurveyor {
         &self,
         responses: &BTreeMap<ReplicaId, SurveyResponse>,
     ) -> Option<SurveyResult> {
-        // While replicas are being added, an empty log is no sign of a lost disk.
-        let may_be_empty = self.assignment.reassignment_epoch.is_some()
-            || self.replica.log().last_entry_id().is_none();
         let mut survey = SurveyResult::default();
         for witness in self.witness_reachability().keys() {
             let response = responses.get(witness)?;
-            if response.last_log_id.is_none() && !may_be_empty {
+            if self.may_have_lost_log(response) {
                 return None;
             }
             survey.term = survey.term.max(response.vote.term);
             survey.last_log_id = survey.last_log_id.max(response.last_log_id);
         }
         Some(survey)
+    }
+
+    /// While replicas are being added, an empty log is no sign of a lost disk.
+    fn may_have_lost_log(&self, response: &SurveyResponse) -> bool {
+        response.last_log_id.is_none()
+            && self.assignment.reassignment_epoch.is_none()
+            && self.replica.log().last_entry_id().is_some()
     }
 
     /// This may take days, so it waits without a timer.

@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 
 use super::{Faults, random_broker};
 use crate::controller::CONTROLLER;
-use crate::fault_kinds::ControllerFault;
+use crate::fault_kinds::{ControllerFault, Focus};
 use crate::plan::pick;
 use crate::trace::event;
 use crate::world::World;
@@ -25,14 +25,17 @@ enum BrokerCondition {
     /// As a follower, it gets entries late, so that its log is too short to win an election.
     DistantWithBadLinks,
     BadLinks,
+    /// It leads a damaged log, and its repairs never get their turn.
+    Damaged,
 }
 
-const CONDITIONS: [BrokerCondition; 5] = [
+const CONDITIONS: [BrokerCondition; 6] = [
     BrokerCondition::Down,
     BrokerCondition::Full,
     BrokerCondition::SlowWithBadLinks,
     BrokerCondition::DistantWithBadLinks,
     BrokerCondition::BadLinks,
+    BrokerCondition::Damaged,
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +44,8 @@ pub struct LastingFaults {
     /// It runs, and all its links work.
     pub is_connected: bool,
     pub is_slow: bool,
+    /// It cannot repair its logs, and has no other fault.
+    pub is_damaged: bool,
 }
 
 impl Faults {
@@ -58,12 +63,14 @@ impl Faults {
         let cluster = world.cluster.clone();
         let group = cluster.plan.groups.choose(&mut world.random).unwrap().id;
         let leader = world.leader(group).filter(|_| world.random.random());
-        let id = leader.map_or_else(
-            || random_broker(world),
-            |leader| leader.replica_id().broker_id,
-        );
+        let condition = match cluster.plan.focus {
+            Focus::Repairs => BrokerCondition::Damaged,
+            _ => pick(&CONDITIONS, &mut world.random),
+        };
+        let weak = (cluster.plan.weak_broker).filter(|_| condition == BrokerCondition::Damaged);
+        let id = weak.or(leader.map(|leader| leader.replica_id().broker_id));
+        let id = id.unwrap_or_else(|| random_broker(world));
         event!("the faults of broker {id} last");
-        let condition = pick(&CONDITIONS, &mut world.random);
         match condition {
             BrokerCondition::Down => self.crash(id, FOR_EVER, world),
             BrokerCondition::Full => self.fill_disk(id, FOR_EVER, world),
@@ -74,9 +81,13 @@ impl Faults {
                     self.delay(other, id, extra_ms, FOR_EVER, world);
                 }
             }
-            BrokerCondition::BadLinks => {}
+            BrokerCondition::Damaged if weak.is_some() => self.damage_leader(id, FOR_EVER, world),
+            BrokerCondition::BadLinks | BrokerCondition::Damaged => {}
         }
-        let has_link_faults = !matches!(condition, BrokerCondition::Down | BrokerCondition::Full);
+        let has_link_faults = !matches!(
+            condition,
+            BrokerCondition::Down | BrokerCondition::Full | BrokerCondition::Damaged
+        );
         for &other in cluster.plan.brokers.iter().chain(&[CONTROLLER]) {
             for (from, to) in [(id, other), (other, id)] {
                 match world.random.random_range(0..6) {
@@ -90,6 +101,7 @@ impl Faults {
         LastingFaults {
             faulty_broker: id,
             is_connected: condition == BrokerCondition::Full,
+            is_damaged: weak.is_some(),
             is_slow: matches!(
                 condition,
                 BrokerCondition::SlowWithBadLinks | BrokerCondition::DistantWithBadLinks

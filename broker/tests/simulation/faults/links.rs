@@ -17,11 +17,9 @@ impl Faults {
         );
         let (network, brokers) = (&cluster.network, &cluster.plan.brokers);
         match fault {
-            LinkFault::Isolation => {
-                for &other in brokers.iter().filter(|id| **id != one) {
-                    self.cut(one, other, until_ms, world);
-                    self.cut(other, one, until_ms, world);
-                }
+            LinkFault::Isolation => self.isolate(&[one], until_ms, world),
+            LinkFault::IsolationOfRack => {
+                self.isolate(&cluster.plan.rack_mates(one), until_ms, world);
             }
             LinkFault::LowRate => {
                 let bytes_per_ms = world.random.random_range(50..1_000);
@@ -60,6 +58,16 @@ impl Faults {
             LinkFault::Latency => {
                 let extra_ms = world.random.random_range(20..600);
                 self.delay(one, other, extra_ms, until_ms, world);
+            }
+        }
+    }
+
+    /// Cuts these brokers off from all others. They still reach each other, the controllers and the clients.
+    pub(super) fn isolate(&mut self, isolated: &[BrokerId], until_ms: u64, world: &World) {
+        for &other in &world.cluster.plan.brokers {
+            for &one in isolated.iter().filter(|_| !isolated.contains(&other)) {
+                self.cut(one, other, until_ms, world);
+                self.cut(other, one, until_ms, world);
             }
         }
     }

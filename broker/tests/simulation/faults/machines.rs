@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use rand::RngExt;
 
+use super::damage::scrub;
 use super::{Faults, random_broker};
-use crate::fault_kinds::{BucketFault, FaultKind, MachineFault};
+use crate::fault_kinds::MachineFault;
 use crate::plan::pick;
+use crate::reached;
 use crate::trace::event;
 use crate::world::World;
 
@@ -40,6 +42,8 @@ impl Faults {
                 host.is_dying = true;
                 self.dying.insert(id, until_ms);
             }
+            (MachineFault::FailedFsync, Some(_)) => self.fail_fsync(id, until_ms, world),
+            (MachineFault::PowerFailureOfRack, _) => self.cut_power_of_rack(id, until_ms, world),
             (MachineFault::PowerFailureOfAll, _) => self.cut_all_power(world),
             (MachineFault::PowerFailureThatMarksLogs, _) => {
                 event!("a power failure marks all logs as incomplete");
@@ -90,6 +94,26 @@ impl Faults {
             false => kill(id, world),
         }
         self.later(until_ms, move |world| world.start(id));
+    }
+
+    /// The process has to end unless it can write the file again. It is ended in any case, to show what its disk has.
+    fn fail_fsync(&mut self, id: BrokerId, until_ms: u64, world: &mut World) {
+        let part = pick(&[".wal", ".log", "/partitions/", "/"], &mut world.random);
+        let after = world.random.random_range(0..4);
+        event!("an fsync of {part} will fail on broker {id}, after {after} others");
+        let host = world.host(id);
+        host.disk.fail_one_sync(part, after);
+        host.is_dying = true;
+        self.dying.insert(id, until_ms);
+    }
+
+    fn cut_power_of_rack(&mut self, id: BrokerId, until_ms: u64, world: &mut World) {
+        for id in world.cluster.plan.rack_mates(id) {
+            if world.hosts[&id].running.is_some() {
+                cut_power(id, world);
+                self.later(until_ms, move |world| world.start(id));
+            }
+        }
     }
 
     pub(super) fn slow_disk(&mut self, id: BrokerId, until_ms: u64, world: &mut World) {
@@ -146,18 +170,10 @@ impl Faults {
         let host = world.hosts.get_mut(&id).unwrap();
         match fault {
             MachineFault::FlippedBit => {
-                // The other replicas may have dropped their copies before the bucket loses its own.
-                let plan = &world.cluster.plan;
-                let loses_objects = plan
-                    .fault_kinds
-                    .contains(&FaultKind::Bucket(BucketFault::LostObjects));
-                let spared = plan
-                    .groups
-                    .iter()
-                    .filter(|group| loses_objects && group.is_tiered());
-                let spared = Vec::from_iter(spared.map(|group| group.id));
-                if let Some(path) = host.flip_bit(&spared, &mut world.random) {
-                    event!("a bit flips in {} of broker {id}", path.display());
+                host.flip_bit(&mut world.random);
+                // Otherwise only a later read finds it.
+                if let Some(running) = host.running.as_ref().filter(|_| world.random.random()) {
+                    running.replicas.all().iter().for_each(|(_, it)| scrub(it));
                 }
             }
             MachineFault::DamagedWal => {
@@ -217,6 +233,15 @@ impl Faults {
         let cluster = world.cluster.clone();
         for &id in &cluster.plan.brokers {
             let (now_ms, host) = (world.now_ms, &world.hosts[&id]);
+            if let Some(path) = host.disk.take_failed_sync() {
+                event!("broker {id} could not sync {}", path.display());
+                reached::note("fsync failed");
+                if path.extension().is_some_and(|it| it == "wal") && !host.has_failed() {
+                    return Err(format!(
+                        "broker {id} goes on after a failed fsync of its WAL"
+                    ));
+                }
+            }
             let is_due = self
                 .dying
                 .get(&id)
@@ -238,7 +263,7 @@ impl Faults {
     }
 }
 
-fn kill(id: BrokerId, world: &mut World) {
+pub(super) fn kill(id: BrokerId, world: &mut World) {
     world
         .hosts
         .get_mut(&id)
@@ -260,4 +285,25 @@ fn replicas_with_entries(id: BrokerId, world: &World) -> BTreeSet<(RaftGroupId, 
         .filter(|(_, replica)| replica.log().durable_index().is_some())
         .map(|(group, replica)| (group, replica.replica_id()))
         .collect()
+}
+
+#[test]
+fn an_empty_log_on_an_old_disk_counts_until_that_disk_is_back() {
+    use crate::plan::{GroupPlan, Plan};
+    use crate::rig::Rig;
+
+    let brokers = [1, 2, 3].map(BrokerId);
+    let mut rig = Rig::start(1, |plan| Plan {
+        brokers: brokers.to_vec(),
+        groups: vec![GroupPlan::new(1, brokers.to_vec(), 2, 8 << 10)],
+        ..plan
+    });
+    let mut faults = Faults::new(&rig.world.cluster.plan);
+    faults.lose_data(MachineFault::OldDisk, brokers[2], u64::MAX, &mut rig.world);
+    rig.step_until(|rig| {
+        (brokers.iter()).all(|id| !replicas_with_entries(*id, &rig.world).is_empty())
+    });
+    assert!(faults.may_have_empty_log(&rig.world));
+    faults.old_disks[0].returns_at_ms = rig.world.now_ms;
+    assert!(!faults.may_have_empty_log(&rig.world));
 }

@@ -1,7 +1,9 @@
 //! Faults of the controllers and the bucket, and what an operator asks for.
 
 use chronik_controller_metadata::command::Command;
+use chronik_controller_metadata::command::decision::OperatorDecision;
 use chronik_types::cluster_image::DrainMode;
+use chronik_types::cluster_level::ClusterLevel;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
@@ -9,6 +11,7 @@ use super::{Faults, random_broker};
 use crate::controller::{CONTROLLER, partition_of};
 use crate::fault_kinds::{BucketFault, ControllerFault, OperatorAction};
 use crate::plan::{pick, topic_of};
+use crate::reached;
 use crate::trace::event;
 use crate::world::World;
 
@@ -57,20 +60,20 @@ impl Faults {
         let Some(partition) = partition_of(&image, group) else {
             return;
         };
-        let mut controller = cluster.controller.lock();
+        let controller = || cluster.controller.lock();
         match action {
             OperatorAction::Move => {
-                controller.reassign(group, Some(plan.random_assignment(random)))
+                controller().reassign(group, Some(plan.random_assignment(random)))
             }
-            OperatorAction::CancelMove => controller.reassign(group, None),
+            OperatorAction::CancelMove => controller().reassign(group, None),
             OperatorAction::PreferOtherLeader => {
                 let mut brokers = partition.planned_brokers();
                 brokers.shuffle(random);
-                controller.reassign(group, Some(brokers));
+                controller().reassign(group, Some(brokers));
             }
             OperatorAction::DrainLeaders => {
                 let set_drain = move |drain| Command::SetBrokerDrain { broker_id, drain };
-                controller.propose(set_drain(DrainMode::Leaders));
+                controller().propose(set_drain(DrainMode::Leaders));
                 let fault = format!("broker {broker_id} is to lead nothing");
                 self.lasts(until_ms, fault, move |world| {
                     world
@@ -83,10 +86,35 @@ impl Faults {
             // One topic stays, or the rest of the run would show nothing.
             OperatorAction::DeleteTopic if image.topics.len() > 1 => {
                 let (topic_ids, purges) = (vec![topic_of(group)], plan.has_bucket());
-                let outcome = controller.propose(Command::DeleteTopics { topic_ids, purges });
+                let outcome = controller().propose(Command::DeleteTopics { topic_ids, purges });
                 event!("the topic of group {group} is to be deleted: {outcome:?}");
             }
             OperatorAction::DeleteTopic => {}
+            OperatorAction::ChangeConfig => {
+                let mut changed = world.configs.latest(group).clone();
+                changed.change_at_random(partition.planned_brokers().len(), plan, random);
+                if world.change_configs(group, |configs| *configs = changed) {
+                    reached::note("config changed");
+                }
+            }
+        }
+    }
+
+    /// Finalizes the upgrade, or tries again in the next step if the controllers are down.
+    pub(super) fn raise_level_if_due(&mut self, world: &World) {
+        let is_due = (world.cluster.plan.level_rises_at_ms).is_some_and(|at| at <= world.now_ms);
+        if !is_due || world.image().level() == ClusterLevel::TOP {
+            return;
+        }
+        let decision = OperatorDecision::RaiseLevel(ClusterLevel::TOP);
+        let outcome = world
+            .cluster
+            .controller
+            .lock()
+            .propose(Command::Decide { decision });
+        if outcome.is_some() {
+            event!("the cluster level rises");
+            reached::note("level raised");
         }
     }
 

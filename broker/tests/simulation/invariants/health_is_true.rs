@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use chronik_broker_replication::replica::RaftMembers;
 use chronik_controller_admin_api::{BrokerReports, problems_in_reports};
+use chronik_rest_types::{HealthProblem, ProblemKind};
 use chronik_types::cluster_image::{Broker, Partition};
 
 use super::acked_records_survive::AckedRecordsSurvive;
@@ -50,9 +51,13 @@ impl HealthIsTrue {
 }
 
 /// What the controllers would report now.
-pub fn problems(world: &World) -> Vec<String> {
+pub fn problems(world: &World) -> Vec<HealthProblem> {
     if !world.cluster.controller.lock().is_up() {
-        return vec!["no controller leads".to_owned()];
+        return vec![HealthProblem {
+            kind: ProblemKind::NoControllerLeader.into(),
+            count: 1,
+            detail: "no controller leads".to_owned(),
+        }];
     }
     let image = world.image();
     let ask = |broker: &Broker| {
@@ -76,8 +81,7 @@ pub fn problems(world: &World) -> Vec<String> {
         .filter(|broker| !broker.fenced)
         .map(ask)
         .collect();
-    let problems = problems_in_reports(&BrokerReports::new(image, responses));
-    problems.into_iter().map(|problem| problem.detail).collect()
+    problems_in_reports(&BrokerReports::new(image, responses))
 }
 
 fn lacks_acked_records(world: &World, partition: &Partition, acked: &AckedRecordsSurvive) -> bool {

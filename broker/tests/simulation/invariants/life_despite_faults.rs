@@ -1,5 +1,5 @@
 //! Invariant: while faults last, every partition with a healthy majority takes writes, with or without controllers. Its
-//! elections cease, and a leader that was replaced stops serving.
+//! elections cease, a leader that was replaced stops serving, and one with a damaged log hands over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,36 +111,49 @@ impl LifeDespiteFaults {
     /// The producers that cannot write yet, and the partitions whose elections have not ceased.
     pub fn missing(&self, world: &World, clients: &Clients) -> Vec<String> {
         let mut missing = clients.failing(|group, acks| {
-            let least = world.cluster.plan.group(group).min_insync_replicas;
+            let in_force = world.configs.in_force(group);
+            let least = in_force.map(|it| it.min_insync_replicas).max().unwrap();
             let healthy = healthy_voters(world, group, self.lasting);
             // A slow disk or link is no reason for an election, and clients may give up before their records commit.
-            let is_slow = |leader: Arc<Replica>| {
-                self.lasting.is_slow && leader.replica_id().broker_id == self.lasting.faulty_broker
-            };
+            let is_slow = self.lasting.is_slow && self.faulty_leader(world, group).is_some();
             let are_enough = |healthy| least <= eligible_count(world, group, &healthy);
             let settled_end = self.settled_ends.get(&group);
             let commits = world
                 .leader(group)
                 .zip(settled_end)
                 .is_some_and(|(leader, end)| leader.high_watermark() > *end);
-            let is_excused = world.leader(group).is_some_and(is_slow)
-                && (clients.has_written_to(group) || commits);
+            let is_excused = is_slow && (clients.has_written_to(group) || commits);
             !is_excused
-                && !self.is_out_of_memory(world)
+                && !self.is_out_of_memory(world, group)
                 && healthy.is_some_and(|healthy| acks != RequiredAcks::All || are_enough(healthy))
         });
         for (group, history) in &self.groups {
             let is_calm = world.now_ms >= history.last_at_ms + CALM_MS;
-            if !is_calm && healthy_voters(world, *group, self.lasting).is_some() {
+            if healthy_voters(world, *group, self.lasting).is_none() {
+                continue;
+            }
+            if !is_calm {
                 missing.push(format!("elections do not cease in group {group}"));
+            }
+            let leader = self.faulty_leader(world, *group);
+            if self.lasting.is_damaged && leader.is_some_and(|it| it.log().is_damaged()) {
+                missing.push(format!("a damaged replica keeps leading group {group}"));
             }
         }
         missing
     }
 
-    /// Whether uncommitted entries fill the faulty broker's memory, so that its clients wait. One oversized batch does
-    /// that to the smallest budget, and it stays until its outcome is known.
-    fn is_out_of_memory(&self, world: &World) -> bool {
+    /// The group's leader, if that is on the faulty broker.
+    fn faulty_leader(&self, world: &World, group: RaftGroupId) -> Option<Arc<Replica>> {
+        (world.leader(group)).filter(|it| it.replica_id().broker_id == self.lasting.faulty_broker)
+    }
+
+    /// Whether the faulty broker leads the group while uncommitted entries fill its memory, so that its clients wait.
+    /// One oversized batch does that to the smallest budget, and it stays until its outcome is known.
+    fn is_out_of_memory(&self, world: &World, group: RaftGroupId) -> bool {
+        if self.faulty_leader(world, group).is_none() {
+            return false;
+        }
         let running = world.hosts[&self.lasting.faulty_broker].running.iter();
         let mut replicas = running.flat_map(|running| running.replicas.all());
         replicas.any(|(_, replica)| {

@@ -51,12 +51,16 @@ pub fn missing(
                 }
             });
         }
-        let (cleanup, leader) = (world.cluster.plan.group(group).cleanup, world.leader(group));
+        let (cleanup, leader) = (world.configs.latest(group).cleanup, world.leader(group));
         let Some(leader) = leader else {
             missing.push(format!("group {group} has no leader"));
             continue;
         };
+        // With lasting faults, the latest configs may not reach the leader.
+        let may_not_know = lasting.is_some()
+            && (world.configs.in_force(group)).any(|configs| configs.cleanup != cleanup);
         if matches!(cleanup, CleanupPolicy::Retention { bytes } if exceeds_retention(&leader, bytes))
+            && !may_not_know
         {
             missing.push(format!(
                 "the leader of group {group} keeps {} bytes",

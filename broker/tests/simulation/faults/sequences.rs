@@ -1,0 +1,347 @@
+//! Sequences of faults, in which each step waits for what the one before has caused.
+//!
+//! Invariant: a sequence ends if its next step does not become due in time. Each of its faults ends by itself.
+
+use std::sync::Arc;
+
+use chronik_broker_replication::leadership::hand_over_to;
+use chronik_broker_replication::replica::Replica;
+use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::offset::Offset;
+use rand::RngExt;
+use rand::seq::IteratorRandom;
+
+use super::machines::kill;
+use super::{Faults, random_broker};
+use crate::controller::partition_of;
+use crate::copies::CopyStall;
+use crate::fault_kinds::FaultSequence;
+use crate::plan::{CleanupPolicy, pick};
+use crate::reached;
+use crate::trace::event;
+use crate::world::World;
+
+/// How long a step waits for its condition.
+const STEP_MAX_MS: u64 = 5_000;
+/// Longer than `last_copies_stay` excuses a replica for not having seen a loss.
+const LOSS_SEEN_MS: u64 = 700;
+/// A local retention that no log of a run reaches.
+const AMPLE_BYTES: u64 = 1 << 30;
+
+type SequenceStep = Box<dyn FnOnce(&mut Faults, &mut World)>;
+
+/// The next step of a sequence.
+pub(super) struct Trigger {
+    until_ms: u64,
+    is_due: Box<dyn FnMut(&World) -> bool>,
+    step: SequenceStep,
+}
+
+impl Faults {
+    pub(super) fn begin_sequence(
+        &mut self,
+        sequence: FaultSequence,
+        group: RaftGroupId,
+        world: &mut World,
+    ) {
+        event!("the sequence {sequence:?} begins in group {group}");
+        match sequence {
+            FaultSequence::DivergentTail => self.isolate_busy_leader(group, false, world),
+            FaultSequence::PurgedDivergentTail => self.isolate_busy_leader(group, true, world),
+            FaultSequence::OvertakenCopy => self.overtake_copy(group, world),
+            FaultSequence::MoveOfLastCopies => self.move_last_copies(group, world),
+            FaultSequence::RestartWithDamage => self.restart_with_damage(group, world),
+            FaultSequence::CrashAfterChange => self.crash_after_change(group, world),
+        }
+    }
+
+    pub(super) fn when(
+        &mut self,
+        world: &World,
+        is_due: impl FnMut(&World) -> bool + 'static,
+        step: impl FnOnce(&mut Faults, &mut World) + 'static,
+    ) {
+        self.triggers.push(Trigger {
+            until_ms: world.now_ms + STEP_MAX_MS,
+            is_due: Box::new(is_due),
+            step: Box::new(step),
+        });
+    }
+
+    pub(super) fn fire_triggers(&mut self, world: &mut World) {
+        for mut trigger in std::mem::take(&mut self.triggers) {
+            if (trigger.is_due)(world) {
+                (trigger.step)(self, world);
+            } else if world.now_ms < trigger.until_ms {
+                self.triggers.push(trigger);
+            }
+        }
+    }
+
+    pub fn has_sequence(&self) -> bool {
+        !self.triggers.is_empty()
+    }
+
+    pub(super) fn stall_copies(
+        &mut self,
+        id: BrokerId,
+        stall: CopyStall,
+        until_ms: u64,
+        world: &World,
+    ) {
+        world
+            .cluster
+            .segment_servers
+            .stalls
+            .lock()
+            .insert(id, stall);
+        let fault = format!("the copies of broker {id} stall: {stall:?}");
+        self.lasts(until_ms, fault, move |world| resume_copies(id, world));
+    }
+
+    /// The leader goes on taking records for a moment, which no other replica gets.
+    fn isolate_busy_leader(&mut self, group: RaftGroupId, waits_for_purge: bool, world: &World) {
+        let is_busy = move |world: &World| {
+            let indexes = world.leader(group).map(|leader| leader.log_indexes());
+            indexes.is_some_and(|indexes| indexes.last > indexes.applied)
+        };
+        self.when(world, is_busy, move |faults, world| {
+            let id = broker_of(&world.leader(group).unwrap());
+            faults.isolate(&[id], world.now_ms + STEP_MAX_MS, world);
+            let is_passed = move |world: &World| {
+                let (Some(old), Some(new)) = (world.replica(id, group), world.leader(group)) else {
+                    return false;
+                };
+                let tail_end = old.log().last_entry_id().map(|(index, _)| index);
+                new.log().committed_index() > tail_end
+                    && (!waits_for_purge || {
+                        let others = world.replicas(group).filter(|it| broker_of(it) != id);
+                        others.filter(|it| !purge_past(world, it, tail_end)).count() == 0
+                    })
+            };
+            faults.when(world, is_passed, move |_, world| {
+                event!("broker {id} is no longer isolated");
+                for &other in &world.cluster.plan.brokers {
+                    world.cluster.network.heal(id, other);
+                    world.cluster.network.heal(other, id);
+                }
+            });
+        });
+    }
+
+    /// Only the leader has purged its log, so its successor can send all entries to the replica that copies it.
+    fn overtake_copy(&mut self, group: RaftGroupId, world: &World) {
+        let has_purged = move |world: &World| {
+            let leader = world
+                .leader(group)
+                .filter(|it| it.high_watermark() > Offset::ZERO);
+            leader.is_some_and(|leader| purge_past(world, &leader, Some(0)))
+        };
+        self.when(world, has_purged, move |faults, world| {
+            let Some(SpareBroker {
+                spare,
+                leader,
+                followers,
+            }) = SpareBroker::find(group, world)
+            else {
+                return;
+            };
+            faults.stall_copies(spare, CopyStall::Reads, world.now_ms + STEP_MAX_MS, world);
+            let mut target = [&[leader], &followers[..], &[spare]].concat();
+            reassign(world, group, target.clone());
+            let is_copying = move |world: &World| {
+                let stalls = world.cluster.segment_servers.stalls.lock();
+                stalls.get(&spare) == Some(&CopyStall::BegunReads)
+            };
+            faults.when(world, is_copying, move |faults, world| {
+                let copy_end =
+                    (world.replica(leader, group)).and_then(|it| it.log().committed_index());
+                target.rotate_left(1);
+                hand_over(world, group, target[0]);
+                reassign(world, group, target);
+                let is_overtaken = move |world: &World| {
+                    (world.replica(spare, group))
+                        .is_some_and(|it| it.log().committed_index() > copy_end)
+                };
+                faults.when(world, is_overtaken, move |_, world| {
+                    reached::note("copy overtaken");
+                    resume_copies(spare, world);
+                });
+            });
+        });
+    }
+
+    fn move_last_copies(&mut self, group: RaftGroupId, world: &mut World) {
+        let cleanup = world.configs.latest(group).cleanup;
+        let ample = CleanupPolicy::Tier {
+            local_bytes: AMPLE_BYTES,
+        };
+        if !world.configs.latest(group).is_tiered() {
+            return;
+        }
+        // The present replicas keep what the new one leaves out of its copy.
+        world.change_configs(group, |configs| configs.cleanup = ample);
+        let has_uploaded = move |world: &World| {
+            let leader = world.leader(group);
+            leader.is_some_and(|it| {
+                it.uploaded_end() > it.local_start_offset() && purge_past(world, &it, Some(0))
+            })
+        };
+        self.when(world, has_uploaded, move |faults, world| {
+            let Some(SpareBroker {
+                spare, followers, ..
+            }) = SpareBroker::find(group, world)
+            else {
+                return;
+            };
+            reassign(world, group, [&[spare], &followers[..]].concat());
+            let has_moved = move |world: &World| {
+                leads(world, spare, group)
+                    && partition_of(&world.image(), group)
+                        .is_some_and(|it| it.reassignment.is_none())
+            };
+            faults.when(world, has_moved, move |faults, world| {
+                (world.cluster.bucket).lose_all_objects(group, world.now_ms);
+                let seen_at_ms = world.now_ms + LOSS_SEEN_MS;
+                let is_seen = move |world: &World| world.now_ms >= seen_at_ms;
+                faults.when(world, is_seen, move |_, world| {
+                    reached::note("last copies moved away");
+                    reassign(world, group, vec![spare]);
+                    world.change_configs(group, |configs| configs.cleanup = cleanup);
+                });
+            });
+        });
+    }
+
+    fn crash_after_change(&mut self, group: RaftGroupId, world: &mut World) {
+        let (id, watched) = (random_broker(world), world.random.random_range(0..4));
+        let delay_ms = pick(&[0, 1, 2, 5, 20], &mut world.random);
+        // Each of these falls only when the log is changed otherwise than by an append.
+        let measure = move |replica: Arc<Replica>| match watched {
+            0 => -replica.log().first_index().cast_signed(),
+            1 => -replica.local_start_offset().0,
+            2 => replica.log().size_bytes().cast_signed(),
+            _ => replica.log().log_end_offset().0 + i64::from(replica.log().is_damaged()),
+        };
+        let (mut before, mut crash_at_ms) = (None, u64::MAX);
+        let is_due = move |world: &World| {
+            let now = world.replica(id, group).map(measure);
+            if now.is_some() && now < std::mem::replace(&mut before, now) {
+                crash_at_ms = crash_at_ms.min(world.now_ms + delay_ms);
+            }
+            now.is_some() && world.now_ms >= crash_at_ms
+        };
+        self.when(world, is_due, move |faults, world| {
+            let until_ms = world.now_ms + world.random.random_range(50..1_000);
+            faults.crash(id, until_ms, world);
+        });
+    }
+
+    /// Ends the local retention of a quiet tiered log, and kills all brokers once its leader has dropped all records.
+    /// No later append has then recorded that the last upload is committed.
+    pub fn kill_all_after_trim(&mut self, group: RaftGroupId, world: &mut World) {
+        let Some(id) = world.leader(group).map(|leader| broker_of(&leader)) else {
+            return;
+        };
+        world.host(id).fsync_max_ms = 0;
+        world.change_configs(group, |configs| {
+            configs.cleanup = CleanupPolicy::Tier { local_bytes: 0 }
+        });
+        // The WAL has the new start one step later.
+        let mut was_trimmed = false;
+        let is_written = move |world: &World| {
+            let is_trimmed = (world.replica(id, group))
+                .is_some_and(|it| it.local_start_offset() == it.log().log_end_offset());
+            std::mem::replace(&mut was_trimmed, is_trimmed)
+        };
+        self.when(world, is_written, |faults, world| {
+            for id in world.cluster.plan.brokers.clone() {
+                kill(id, world);
+                faults.later(world.now_ms, move |world| world.start(id));
+            }
+        });
+    }
+}
+
+/// A broker that can get a partition's only replica, and the brokers that have the partition now.
+struct SpareBroker {
+    spare: BrokerId,
+    leader: BrokerId,
+    followers: Vec<BrokerId>,
+}
+
+impl SpareBroker {
+    /// `None` unless the partition has a leader and two followers.
+    fn find(group: RaftGroupId, world: &mut World) -> Option<SpareBroker> {
+        let (leader, plan) = (broker_of(&*world.leader(group)?), &world.cluster.plan);
+        let mut followers = partition_of(&world.image(), group)?.planned_brokers();
+        let is_spare = |id: &BrokerId| {
+            !followers.contains(id) && *id != leader && Some(*id) != plan.weak_broker
+        };
+        let spare = plan
+            .brokers
+            .iter()
+            .copied()
+            .filter(is_spare)
+            .choose(&mut world.random)?;
+        followers.retain(|id| *id != leader);
+        (followers.len() >= 2).then_some(SpareBroker {
+            spare,
+            leader,
+            followers,
+        })
+    }
+}
+
+fn broker_of(replica: &Replica) -> BrokerId {
+    replica.replica_id().broker_id
+}
+
+pub(super) fn leads(world: &World, id: BrokerId, group: RaftGroupId) -> bool {
+    world.leader(group).is_some_and(|it| broker_of(&it) == id)
+}
+
+fn reassign(world: &World, group: RaftGroupId, target: Vec<BrokerId>) {
+    world
+        .cluster
+        .controller
+        .lock()
+        .reassign(group, Some(target));
+}
+
+fn resume_copies(id: BrokerId, world: &World) {
+    world.cluster.segment_servers.stalls.lock().remove(&id);
+}
+
+/// Returns whether the replica has purged this entry. Until then, it is asked now and then to purge all that it may. It
+/// keeps the files, like a replica that got its log as a copy.
+fn purge_past(world: &World, replica: &Arc<Replica>, index: Option<u64>) -> bool {
+    let is_purged =
+        replica.log().last_purged().is_some() && Some(replica.log().first_index()) > index;
+    if !is_purged && world.now_ms.is_multiple_of(100) {
+        let purging = replica.clone();
+        spawn_beside(world, replica, async move {
+            drop(purging.purge(u64::MAX).await)
+        });
+    }
+    is_purged
+}
+
+/// Asks the group's leader to hand over to this broker, if that is in sync.
+pub(super) fn hand_over(world: &World, group: RaftGroupId, to: BrokerId) {
+    let (Some(leader), Some(successor)) = (world.leader(group), world.replica(to, group)) else {
+        return;
+    };
+    if broker_of(&leader) != to && leader.isr().contains(&to) && !successor.log().is_damaged() {
+        let (from, successors) = (leader.clone(), [successor.replica_id()]);
+        spawn_beside(world, &leader, async move {
+            _ = hand_over_to(&from, &successors).await
+        });
+    }
+}
+
+/// Runs a task in the replica's process.
+fn spawn_beside(world: &World, replica: &Replica, task: impl Future<Output = ()> + Send + 'static) {
+    let running = world.hosts[&broker_of(replica)].running.as_ref();
+    running.unwrap().process.spawn(task);
+}
