@@ -230,7 +230,7 @@ impl RetentionHold for RetentionHolds {
         }
         let leadership = *replica.watch_leadership().borrow();
         let mut queue = self.queue.lock();
-        if leadership.ready && queue.busy.insert(group) {
+        if leadership.is_leader && queue.busy.insert(group) {
             queue.waiting.push(HoldCheck {
                 replica: replica.clone(),
                 leadership,

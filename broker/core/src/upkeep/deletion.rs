@@ -37,11 +37,13 @@ pub trait RetentionHold: Send + Sync {
 /// The offset to which the caller is to raise the log start. `segments` are the whole log, with those in the bucket.
 pub fn retention_target_unless_held(
     replica: &Arc<Replica>,
-    segments: Vec<SegmentExtent>,
+    mut segments: Vec<SegmentExtent>,
     hold: &dyn RetentionHold,
 ) -> Option<Offset> {
     let config = replica.log_config();
     let (start, end) = (replica.log_start_offset(), replica.high_watermark());
+    // A full follower deletes before the commit, so records that may yet be lost must not push others out.
+    segments.retain(|segment| segment.next_offset <= end);
     let target =
         RetentionLimits::for_whole_log(&config).new_start_offset(&segments, now_ms(), start, end);
     let is_held = hold.try_hold(replica, &config, segments, target);
@@ -56,14 +58,22 @@ pub fn delete_records_below<'a>(
 ) -> BoxFuture<'a, bool> {
     Box::pin(async move {
         let partition = replica.log().name();
-        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        if replica.engine().proposed_log_start() >= Some(target) {
+            return false;
+        }
+        // The follower makes room partition by partition, so the others must not wait for this one's commit.
+        let patience = match replica.full_disks_prevent_majority() {
+            true => Duration::ZERO,
+            false => PROPOSE_TIMEOUT,
+        };
+        let deadline = Instant::now() + patience;
         match replica.raise_log_start(Some(target), deadline).await {
             Ok(log_start_offset) => {
                 runs.inc();
                 info!(%partition, %log_start_offset, "partition retention deleted old records");
                 true
             }
-            // The new leader deletes them, or the next check here does.
+            // The entry is committed later, or a later check proposes it again.
             Err(error @ (LogStartError::NotProposed(_) | LogStartError::OutOfRange { .. })) => {
                 debug!(%partition, %error, "partition retention postponed");
                 false

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 use super::copy::LogCopyError;
 use super::raft::entry::{ControlEntry, EntryData, PartitionAppendRequest};
 use super::raft::stored;
-use super::{AppendError, LogStartError, LogStartOffsets, ReadIsolation, ReplicaReadError};
+use super::{
+    AppendError, LogStartError, LogStartOffsets, ReadIsolation, ReplicaReadError, TierState,
+};
 use crate::replica::testing::{last_log_id, purge_all, send};
 use crate::testing::batches::{idempotent, value};
 use crate::testing::cluster::{Cluster, LIMIT, copy_log};
@@ -362,6 +364,50 @@ async fn a_follower_takes_over_a_log_start_only_from_its_group_and_for_applied_r
     assert_eq!(follower.log_start_offset(), follower.high_watermark());
     drop((leader, follower));
     cluster.router.heal();
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_proposed_log_start_is_offered_unless_replicas_may_rely_on_the_bucket() {
+    for (is_backup, expected) in [(true, 1), (false, 0)] {
+        let mut cluster = Cluster::start(3, 2).await;
+        cluster.ack(0, value("a")).await;
+        let leader = cluster.replica(0).clone();
+        let tier = TierState {
+            is_backup,
+            is_closed: is_backup,
+            ..TierState::default()
+        };
+        let leadership = *leader.watch_leadership().borrow();
+        let published = leader.commit_tier_state(&leadership, tier, Instant::now() + LIMIT);
+        published.await.unwrap();
+        (1..3).for_each(|n| cluster.router.cut(cluster.nodes[n].id));
+        let raised = leader.raise_log_start(Some(Offset(1)), Instant::now());
+        assert_eq!(raised.await, Err(AppendError::TimedOut.into()));
+        let offered = leader.log_starts_for_member(cluster.nodes[1].id).unwrap();
+        assert_eq!(offered.committed, Offset(expected));
+        cluster.router.heal();
+        cluster.stop_all().await;
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_has_deleted_ahead_of_the_commit_confirms_only_a_committed_log_start() {
+    let mut cluster = Cluster::start(3, 2).await;
+    for _ in 0..4 {
+        cluster.ack(0, value("x")).await;
+    }
+    let leader = cluster.replica(0).clone();
+    let early = LogStartOffsets {
+        committed: Offset(3),
+        local: Offset::ZERO,
+    };
+    leader.adopt_log_starts(early).unwrap();
+    assert_eq!(leader.uncommitted_log_start(), Some(Offset(3)));
+    assert_eq!(raise(&cluster, 0, Some(2)).await, Ok(2));
+    wait_for_log_start(&cluster, 1, 2).await;
+    assert_eq!(raise(&cluster, 0, Some(3)).await, Ok(3));
+    assert_eq!(leader.uncommitted_log_start(), None);
     cluster.stop_all().await;
 }
 

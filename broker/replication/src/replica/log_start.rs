@@ -1,13 +1,15 @@
 //! Raises the log start offset by an entry in the Raft log, so that all replicas agree on it. The tier proposes its
 //! entries the same way.
 //!
-//! Invariant: only a leader proposes the entry, never above its high watermark, and replicas delete nothing before it
-//! is committed. An error other than `TimedOut` means that nothing was proposed.
+//! Invariant: only a leader proposes the entry, never above its high watermark. Only a full follower deletes before it
+//! is committed, because the commit may need that room, and never in a tiered log. A request succeeds only with a
+//! committed log start. An error other than `TimedOut` means that nothing was proposed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_storage::{LogManifest, StorageError};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ReplicaId;
 use chronik_types::leadership::PartitionLeadership;
 use chronik_types::offset::Offset;
@@ -24,7 +26,7 @@ use super::raft::entry::{ControlEntry, EntryData};
 /// Where a replica's log starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogStartOffsets {
-    /// Committed entries have deleted the records below it.
+    /// Retention or a user has given up the records below it. The entry that says so may not be committed yet.
     pub committed: Offset,
     /// The records from `committed` up to it are only in the bucket.
     pub local: Offset,
@@ -52,7 +54,13 @@ impl Replica {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Offset, LogStartError>> {
         Box::pin(async move {
-            let leadership = self.wait_until_leading(deadline).await?;
+            let current = *self.state.leadership.borrow();
+            // A new leader may need a full follower for its first commit. Its high watermark is low, but never wrong.
+            let is_in_range = offset.is_some_and(|offset| offset <= self.high_watermark());
+            let leadership = match current.is_leader && is_in_range && !self.may_use_tier() {
+                true => current,
+                false => self.wait_until_leading(deadline).await?,
+            };
             self.check_writable()?;
             self.mirror_gate().refusal.map_or(Ok(()), Err)?;
             let high_watermark = self.high_watermark();
@@ -79,12 +87,21 @@ impl Replica {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Offset, AppendError>> {
         Box::pin(async move {
-            if offset > self.log_start_offset() {
+            if offset > self.committed_log_start() {
                 let entry = EntryData::Control(ControlEntry::LogStart(offset));
                 self.propose(entry, leadership, deadline).await?;
             }
-            Ok(self.log_start_offset())
+            Ok(self.committed_log_start())
         })
+    }
+
+    /// Where this leader's log starts, if it has deleted records as a full follower and their entry was lost. It has to
+    /// propose that again, or the log start would fall with the next leader.
+    pub fn uncommitted_log_start(&self) -> Option<Offset> {
+        // A ready leader has applied all that is committed, so no entry of the tier can explain the difference.
+        let is_certain = self.state.leadership.borrow().ready && !self.may_use_tier();
+        let local = self.log.log_start_offset();
+        (is_certain && local > self.committed_log_start()).then_some(local)
     }
 
     /// Where this replica's log starts, for a member of its group that cannot append the entries which say so. `None`
@@ -94,7 +111,7 @@ impl Replica {
             .state
             .with_membership(|it| it.members().contains(&member));
         is_member.then(|| LogStartOffsets {
-            committed: self.state.log_start_offset(),
+            committed: self.log_start_for_full_followers(),
             local: self.log.log_start_offset(),
         })
     }
@@ -107,6 +124,32 @@ impl Replica {
             .uploaded_by_leader
             .fetch_max(starts.local.0, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// The log start that no later leader can lower.
+    fn committed_log_start(&self) -> Offset {
+        match self.tier_state() {
+            Some(_) => self.log_start_offset(),
+            None => self.state.log_start_offset(),
+        }
+    }
+
+    /// Includes what this leader has only proposed, if a follower that leads later can propose it again. In a tiered
+    /// log it could not tell those records from ones in the bucket. A mirror's log start depends on its other entries.
+    fn log_start_for_full_followers(&self) -> Offset {
+        let may_be_early = self.log.cluster_level().get() >= ClusterLevel::V0_6
+            && !self.may_use_tier()
+            && self.mirror_gate().refusal.is_none();
+        let proposed = self.engine.proposed_log_start().filter(|_| may_be_early);
+        proposed
+            .unwrap_or_default()
+            .max(self.state.log_start_offset())
+    }
+
+    /// Whether replicas may leave records to the bucket. Those of a compacted topic with a backup do not.
+    fn may_use_tier(&self) -> bool {
+        self.tier_state().is_some_and(|tier| !tier.is_backup)
+            || self.log_config().tier.may_have_objects()
     }
 
     /// Proposes an entry without going through the partition's queue, and waits until it is applied.

@@ -1,5 +1,6 @@
 //! Lets the followers on a full disk delete what retention has expired. The entry that says so may wait behind records
-//! for which there is no space, so the followers query their leaders instead.
+//! for which there is no space, so the followers query their leaders instead. They also get a log start that is only
+//! proposed, because its commit may need them.
 //!
 //! Invariant: only a member of the same group is followed.
 

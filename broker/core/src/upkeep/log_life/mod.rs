@@ -1,8 +1,8 @@
 //! Log maintenance for this broker's replicas: leaders apply retention, unless records are in the bucket (`tier`);
 //! every replica forgets idle producers, seals segments, purges its Raft log and compacts on its own.
 //!
-//! Invariant: records are deleted only below a committed log start offset, or by compaction of committed entries that
-//! are purged from the Raft log.
+//! Invariant: records are deleted only below the log start offset, or by compaction of committed entries that are
+//! purged from the Raft log.
 
 mod compact;
 mod compaction_queue;
@@ -266,9 +266,10 @@ async fn maintain_replica(
     })
 }
 
-/// Applies retention by time and size if this replica leads.
+/// Applies retention by time and size if this replica leads. It need not have committed in its term, since that may
+/// take the room which retention frees on a follower.
 async fn apply_retention(shared: &MaintenanceContext, replica: &Arc<Replica>) {
-    if !replica.watch_leadership().borrow().ready
+    if !replica.watch_leadership().borrow().is_leader
         || replica
             .tier_state()
             .is_some_and(|tier| tier.relies_on_bucket())
@@ -281,7 +282,8 @@ async fn apply_retention(shared: &MaintenanceContext, replica: &Arc<Replica>) {
         .iter()
         .map(SegmentExtent::from)
         .collect();
-    if let Some(target) = retention_target_unless_held(replica, segments, &*shared.hold) {
+    let target = retention_target_unless_held(replica, segments, &*shared.hold);
+    if let Some(target) = target.max(replica.uncommitted_log_start()) {
         delete_records_below(replica, target, &shared.metrics.retention_runs).await;
     }
 }

@@ -36,6 +36,7 @@ use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId};
 use chronik_types::leadership::PartitionLeadership;
+use chronik_types::offset::Offset;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -289,6 +290,11 @@ impl RaftEngine {
         let applied = running.propose(data)?;
         self.waker.wake_by_ref();
         Ok(applied)
+    }
+
+    /// The highest log start that this leader has proposed in its term, whether it is committed or not.
+    pub fn proposed_log_start(&self) -> Option<Offset> {
+        self.inner.lock().running().ok()?.proposed_log_start()
     }
 
     /// Takes the next append of a leader's session.

@@ -15,17 +15,21 @@ pub trait PeerDisks: Debug + Send + Sync {
 }
 
 impl Replica {
-    /// An entry that no majority can store would stay in memory until an operator has freed disk space.
-    pub(in crate::replica) fn check_majority_has_disk_space(&self) -> Result<(), AppendError> {
-        let is_prevented = self.peer_disks.as_ref().is_some_and(|disks| {
+    /// Whether this leader may commit nothing until a follower's disk has room, or a broker is back.
+    pub fn full_disks_prevent_majority(&self) -> bool {
+        self.peer_disks.as_ref().is_some_and(|disks| {
             self.state.with_membership(|membership| {
                 let mut voters = membership.voter_sets().iter();
                 voters.any(|voters| {
                     disks.full_disks_prevent_majority(self.replica_id.broker_id, voters)
                 })
             })
-        });
-        match is_prevented {
+        })
+    }
+
+    /// An entry that no majority can store would stay in memory until an operator has freed disk space.
+    pub(in crate::replica) fn check_majority_has_disk_space(&self) -> Result<(), AppendError> {
+        match self.full_disks_prevent_majority() {
             true => Err(AppendError::NoProgress),
             false => Ok(()),
         }

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::task::{Context, Poll};
 
-use chronik_broker_raft::next_index;
+use chronik_broker_raft::{RaftPayload, next_index};
 use chronik_service::memory::PoolReservation;
 use chronik_storage::LogEntry;
 use chronik_types::clock::now_ms;
@@ -76,6 +76,10 @@ impl EntryApplier {
             let entry = stored::decode_entry(entry, &engine.state.traces)?;
             self.unsaved_bytes += engine.state.apply(&entry, now_ms)?;
             self.unapplied.start += 1;
+            // A term begins with this entry. See `Replica::uncommitted_log_start`.
+            if matches!(entry.payload, RaftPayload::Blank) && starts_above_applied(engine) {
+                engine.state.maintenance.request();
+            }
             if let Some((_, proposer)) = self.proposers.pop_front_if(|(at, _)| *at == index) {
                 // It may have stopped waiting.
                 let _ = proposer.send(());
@@ -119,4 +123,10 @@ impl EntryApplier {
                 SAVE_INTERVAL_BYTES.max(state_bytes.saturating_mul(SAVE_COST_FACTOR));
         }
     }
+}
+
+/// Whether the disk lacks records that neither the applied log start nor the tier accounts for.
+fn starts_above_applied(engine: &RaftEngine) -> bool {
+    engine.log.log_start_offset() > engine.state.log_start_offset()
+        && engine.state.tier_state().is_none_or(|tier| tier.is_backup)
 }

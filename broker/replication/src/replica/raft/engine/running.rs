@@ -10,6 +10,7 @@ use chronik_broker_raft::{
 };
 use chronik_service::memory::PoolReservation;
 use chronik_types::id::ReplicaId;
+use chronik_types::offset::Offset;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -21,7 +22,7 @@ use super::followers::FollowerSessions;
 use super::inbound::InboundAppends;
 use super::writes::RaftLogWriter;
 use super::{AppliedReceiver, PartitionRaft, RaftEngine, leadership_from_vote};
-use crate::replica::raft::entry::EntryData;
+use crate::replica::raft::entry::{ControlEntry, EntryData};
 use crate::timer::LazyTimer;
 
 /// What an active replica takes beyond an idle one, for its sessions, timers and queues.
@@ -39,6 +40,8 @@ pub struct RunningRaft {
     requests: Option<FuturesUnordered<PendingRequest>>,
     /// The vote on which the published leadership is based.
     published: Option<Vote>,
+    /// The last term in which this replica has proposed a log start, and the highest one of that term.
+    proposed_log_start: (u64, Offset),
     /// `None` while the replica is idle.
     activity: Option<IdleTracker>,
 }
@@ -59,6 +62,7 @@ impl RunningRaft {
             applier: EntryApplier::new(engine),
             requests: None,
             published: None,
+            proposed_log_start: (0, Offset::ZERO),
             activity: None,
         }
     }
@@ -68,8 +72,21 @@ impl RunningRaft {
     }
 
     pub fn propose(&mut self, data: EntryData) -> Result<AppliedReceiver, ProposeError> {
+        let log_start = match data {
+            EntryData::Control(ControlEntry::LogStart(offset)) => Some(offset),
+            _ => None,
+        };
         let log_id = self.raft.propose(data)?;
+        if let Some(offset) = log_start {
+            self.proposed_log_start = self.proposed_log_start.max((log_id.term, offset));
+        }
         Ok(self.applier.register_proposer(log_id.index))
+    }
+
+    /// `None` unless this replica still leads in the term of the proposal. Another leader may have dropped the entry.
+    pub fn proposed_log_start(&self) -> Option<Offset> {
+        let (term, offset) = self.proposed_log_start;
+        (self.raft.is_leader() && self.raft.vote().term == term).then_some(offset)
     }
 
     pub fn step_down(&mut self) {
