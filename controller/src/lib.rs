@@ -199,6 +199,10 @@ async fn start_parts(
         })
         .map(Ok),
     );
+    tasks.spawn_endless(
+        "offline-gauge",
+        chronik_controller_admin_api::run_offline_gauge(controller.clone()),
+    );
     tasks.spawn(
         "stalls",
         stalls::watch_stalls(controller.clone(), stop.clone()).map(Ok),

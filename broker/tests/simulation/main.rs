@@ -21,6 +21,7 @@ mod deleter;
 mod disk;
 mod fault_kinds;
 mod faults;
+mod full_follower;
 mod host;
 mod invariants;
 mod last_copies;

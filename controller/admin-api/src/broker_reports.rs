@@ -41,7 +41,8 @@ pub struct BrokerReports {
 }
 
 impl BrokerReports {
-    /// Fetches the reports twice if the first ones may only show a change in progress.
+    /// Fetches the reports twice if the first ones may only show a change in progress. A partition is offline only if
+    /// both say so, since leaders may be changing all the time.
     pub fn fetch(controller: &ControllerHandle) -> BoxFuture<'_, Self> {
         Box::pin(async move {
             let first = Self::fetch_once(controller).await;
@@ -49,11 +50,14 @@ impl BrokerReports {
                 return first;
             }
             tokio::time::sleep(RECHECK_DELAY).await;
-            Self::fetch_once(controller).await
+            let mut second = Self::fetch_once(controller).await;
+            second.writable.extend(first.writable);
+            second
         })
     }
 
-    async fn fetch_once(controller: &ControllerHandle) -> Self {
+    /// A partition whose leader is changing may look offline in these.
+    pub(crate) async fn fetch_once(controller: &ControllerHandle) -> Self {
         let image = controller.image();
         let request = v1::DescribeHealthRequest::default();
         let responses = request_reports(
@@ -113,9 +117,7 @@ impl BrokerReports {
 
     /// Whether the broker is up, and its disks have no fault.
     pub fn is_broker_healthy(&self, id: BrokerId) -> bool {
-        let report = self.reports.get(&id);
-        self.is_broker_up(id)
-            && report.is_none_or(|report| BrokerFault::worst_disk_fault(disks(report)).is_none())
+        self.is_broker_up(id) && self.disk_fault(id).is_none()
     }
 
     /// Whether the partition is in this state. For `Offline`, the reports must come from `fetch`.
@@ -129,7 +131,13 @@ impl BrokerReports {
             || (state == PartitionState::Offline && self.is_partition_unwritable(partition))
     }
 
-    fn is_partition_unwritable(&self, partition: &Partition) -> bool {
+    /// The worst fault of the broker's disks, if it has reported one.
+    pub(crate) fn disk_fault(&self, id: BrokerId) -> Option<BrokerFault> {
+        BrokerFault::worst_disk_fault(disks(self.reports.get(&id)?))
+    }
+
+    /// Whether the reports show that the partition takes no writes, whatever the image says.
+    pub(crate) fn is_partition_unwritable(&self, partition: &Partition) -> bool {
         partition
             .leader
             .is_some_and(|leader| self.reports.contains_key(&leader))
@@ -159,9 +167,8 @@ fn writable_partitions(reports: &BTreeMap<BrokerId, BrokerHealthReport>) -> Hash
     let mut blocked = HashSet::new();
     for (broker, report) in reports {
         not_running.extend(report.not_running.iter().map(|group| (broker.0, *group)));
-        // Followers take records until half of the reserve is used.
-        if disks(report).any(|disk| disk.is_stuck || disk.available_bytes < disk.reserve_bytes / 2)
-        {
+        // A full follower still takes what is in flight, but leaders refuse new records that would need it.
+        if disks(report).any(|disk| disk.is_stuck || disk.is_full) {
             blocked.insert(broker.0);
         }
     }

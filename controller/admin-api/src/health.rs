@@ -10,6 +10,8 @@ mod gateways;
 pub(super) mod may_stop;
 pub(super) mod memory;
 mod oauth_keys;
+mod offline;
+pub(super) mod offline_gauge;
 
 use axum::Json;
 use axum::extract::State;
@@ -140,11 +142,6 @@ fn member_problems(image: &ClusterImage) -> Vec<dto::HealthProblem> {
 fn partition_problems(broker_reports: &BrokerReports) -> Vec<dto::HealthProblem> {
     let states = [
         (
-            ProblemKind::PartitionsOffline,
-            PartitionState::Offline,
-            "partitions without a leader that can take writes",
-        ),
-        (
             ProblemKind::PartitionsUnderMinIsr,
             PartitionState::UnderMinIsr,
             "partitions with fewer replicas in sync than min.insync.replicas, where acks=all is refused",
@@ -161,7 +158,9 @@ fn partition_problems(broker_reports: &BrokerReports) -> Vec<dto::HealthProblem>
         });
         problem_if_any(kind, what, &names)
     };
-    states.into_iter().filter_map(in_state).collect()
+    let offline = offline::offline_partitions_problem(broker_reports);
+    let others = states.into_iter().filter_map(in_state);
+    offline.into_iter().chain(others).collect()
 }
 
 fn unfinalized_upgrade_warning(image: &ClusterImage) -> Option<dto::HealthProblem> {

@@ -58,6 +58,7 @@ use tokio::sync::Semaphore;
 use crate::api::AdminApiState;
 pub use crate::broker_reports::BrokerReports;
 use crate::guard::AdminApiGuard;
+pub use crate::health::offline_gauge::run_offline_gauge;
 pub use crate::health::problems_in_reports;
 
 /// The document of `/openapi.json`, with these routes of features.

@@ -8,9 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use chronik_controller_metadata::command::CommandOutcome;
+use chronik_controller_metadata::command::{CommandOutcome, PartitionKey};
 use chronik_controller_metadata::events::EventCounts;
 use chronik_controller_metadata::partition_counts::{PartitionCounts, STATES};
+use chronik_controller_metadata::partition_state;
 use chronik_controller_metadata::raft::ProposeError;
 use chronik_rest::observe::RestMetrics;
 use chronik_rest_types::PartitionState;
@@ -18,6 +19,7 @@ use chronik_security::audit::AuditLog;
 use chronik_service::tls::ProcessTls;
 use chronik_telemetry::metrics::{ProposalFailure, RaftGauges};
 use chronik_types::cluster_image::ClusterImage;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -48,7 +50,8 @@ pub(crate) const EVENTS: &str = "chronik_controller_events";
 pub(crate) const GATEWAYS: &str = "chronik_controller_gateways";
 pub(crate) const TOPICS: &str = "chronik_controller_topics";
 /// Partitions by `state`: led, leaderless, and those that need attention: under_replicated,
-/// under_min_isr, at_min_isr, offline, reassigning, not_preferred_leader.
+/// under_min_isr, at_min_isr, offline, reassigning, not_preferred_leader. Only the leader also counts as offline what
+/// the brokers report.
 pub(crate) const PARTITIONS: &str = "chronik_controller_partitions";
 /// Moves of replicas by `state`: active, waiting.
 pub(crate) const REASSIGNMENTS: &str = "chronik_controller_reassignments";
@@ -94,6 +97,8 @@ pub struct Metrics {
     gateways: NumberGauge,
     topics: NumberGauge,
     partitions: Family<StateLabel, NumberGauge>,
+    /// The partitions that take no writes according to their brokers.
+    unwritable_partitions: Arc<Mutex<Vec<PartitionKey>>>,
     reassignments: Family<StateLabel, NumberGauge>,
     reassignment_lag: NumberGauge,
     catch_up_bytes: Family<KindLabel, NumberGauge>,
@@ -254,6 +259,11 @@ impl Metrics {
             .inc();
     }
 
+    /// These partitions count as offline until the next call, also if the image shows a leader with a majority.
+    pub fn set_unwritable_partitions(&self, partitions: Vec<PartitionKey>) {
+        *self.unwritable_partitions.lock() = partitions;
+    }
+
     /// Updates the gauges. Called on each request for `/metrics`, so they cost nothing otherwise.
     pub fn update_gauges(&self, readings: GaugeReadings<'_>) {
         let image = readings.image;
@@ -282,6 +292,18 @@ impl Metrics {
             .set(overview.without_room.len() as u64);
     }
 
+    fn count_offline_only_in_reports(&self, image: &ClusterImage) -> usize {
+        let unwritable = self.unwritable_partitions.lock();
+        let found = unwritable.iter().filter_map(|(topic_id, index)| {
+            let topic = image.topic(*topic_id)?;
+            Some((topic, topic.partition(*index)?))
+        });
+        let uncounted = found.filter(|(topic, partition)| {
+            !partition_state::is_in_state(image, topic, partition, PartitionState::Offline)
+        });
+        uncounted.count()
+    }
+
     fn update_partition_gauges(&self, counts: &PartitionCounts) {
         set_state_gauge(
             &self.partitions,
@@ -290,7 +312,12 @@ impl Metrics {
         );
         set_state_gauge(&self.partitions, "leaderless", counts.leaderless_count);
         for (label, state) in STATES {
-            set_state_gauge(&self.partitions, label, counts.count_in_state(state));
+            let reported = match state {
+                PartitionState::Offline => self.count_offline_only_in_reports(&counts.image),
+                _ => 0,
+            };
+            let count = counts.count_in_state(state) + reported;
+            set_state_gauge(&self.partitions, label, count);
         }
         let moving = counts.count_in_state(PartitionState::Reassigning);
         set_state_gauge(&self.reassignments, "active", counts.active_move_count);

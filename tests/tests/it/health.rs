@@ -16,7 +16,7 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(90);
-const OFFLINE: &str = "partitions without a leader that can take writes";
+const OFFLINE: &str = "offline partitions, which take no writes";
 
 /// Creates a topic with one partition on these brokers, and waits until all are in sync.
 fn create(cluster: &Cluster, name: &str, brokers: &[i64]) {
@@ -47,7 +47,8 @@ fn a_full_disk_and_an_unreachable_broker_are_not_healthy() {
     cluster.stop_service("broker-2");
     cluster.start_service_with("broker-2", &[(SMALL_RESERVE.0, &(1_u64 << 60).to_string())]);
     let full = "full disks, which refuse records: broker 2 (";
-    wait_for_health(&cluster, false, &[full, &format!("{OFFLINE}: alone-0\n")]);
+    let offline = format!("{OFFLINE}: alone-0 (broker 2 has a full disk); grow the full disks");
+    wait_for_health(&cluster, false, &[full, &offline]);
     wait_for("the broker's description", DEADLINE, || {
         let described = Operator::of(&cluster).run("broker describe 2").stdout;
         holds(
@@ -105,6 +106,6 @@ fn a_partition_is_offline_when_both_followers_have_lost_their_disks() {
             )
         },
     );
-    wait_for_health(&cluster, false, &[&format!("{OFFLINE}: orders-0\n")]);
+    wait_for_health(&cluster, false, &[&format!("{OFFLINE}: orders-0 (")]);
     cluster.assert_no_panic();
 }

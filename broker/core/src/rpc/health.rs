@@ -128,14 +128,14 @@ pub(super) fn disk_health(folder: &StorageFolder) -> v1::DiskHealth {
     }
 }
 
-/// `None` if the replica does not lead, or has stalled.
+/// `None` if the replica does not lead, has stalled, or refuses records because the bucket has later ones.
 fn describe_led_partition(
     replica: &Replica,
     partition: &Partition,
     links: &LinkTable,
 ) -> Option<v1::LedPartition> {
     let is_ready = replica.watch_leadership().borrow().ready;
-    if !is_ready || replica.is_stalled() {
+    if !is_ready || replica.is_stalled() || replica.is_behind_bucket() {
         return None;
     }
     // A voter whose disk was replaced is no longer assigned, although its broker responds.

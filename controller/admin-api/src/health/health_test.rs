@@ -10,7 +10,14 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use super::*;
 use crate::broker_reports::BrokerHealthReport;
 
-const OFFLINE: &str = "partitions without a leader that can take writes: t-0";
+const MAKE_ROOM: &str = "; grow the full disks, or lower the retention of a large topic on them";
+
+fn offline(cause: &str, remedies: &str) -> String {
+    format!(
+        "offline partitions, which take no writes: t-0 ({cause}){remedies}; see \
+         docs/runbooks.md#chronikpartitionsoffline"
+    )
+}
 
 /// Starts from three brokers, one gateway, and a partition on each broker.
 fn check(change: impl FnOnce(&mut ClusterImage), expected: &[(ProblemKind, usize)]) {
@@ -92,14 +99,23 @@ fn a_decommissioned_broker_that_is_stopped_is_no_problem() {
 fn a_listed_leader_without_a_majority_makes_its_partition_offline() {
     check_reports(|_| {}, &[]);
     check_reports(|all| all[0].led[0].voters[0].reached = vec![1, 3], &[]);
-    check_reports(|all| all[0].led[0].voters[0].reached = vec![1], &[OFFLINE]);
-    check_reports(|all| all[0].led.clear(), &[OFFLINE]);
+    let cut_off = |all: &mut [BrokerHealthReport; 3]| {
+        all[0].led[0].voters[0].reached = vec![1];
+        all[0].unreachable_peers = vec![2, 3];
+    };
+    let links = "connections between brokers that fail: broker 1 to broker 2, broker 1 to broker 3";
+    let cause = "broker 2 is cut off from the leader, broker 3 is cut off from the leader";
+    let remedy = "; repair the network between the brokers";
+    check_reports(cut_off, &[links, &offline(cause, remedy)]);
+    let stalled = offline("no leader accepts records", "");
+    check_reports(|all| all[0].led.clear(), &[&stalled]);
     // Another broker has taken over, and the image does not show it yet.
     check_reports(|all| all.swap(0, 1), &[]);
     let closed = "replicas that are assigned but do not run: t-0 on broker 2, t-0 on broker 3";
+    let cause = "broker 2 does not run its replica, broker 3 does not run its replica";
     check_reports(
         |all| (all[1].not_running, all[2].not_running) = (vec![0], vec![0]),
-        &[closed, OFFLINE],
+        &[closed, &offline(cause, "")],
     );
 }
 
@@ -107,6 +123,8 @@ fn a_listed_leader_without_a_majority_makes_its_partition_offline() {
 fn bad_disks_are_named_and_can_make_a_partition_offline() {
     let full = Some(v1::DiskHealth {
         is_full: true,
+        // Followers stop before they have used half of the reserve, and leaders refuse records even earlier.
+        available_bytes: 7 << 20,
         reserve_bytes: 8 << 20,
         ..Default::default()
     });
@@ -115,15 +133,22 @@ fn bad_disks_are_named_and_can_make_a_partition_offline() {
         ..Default::default()
     });
     let named =
-        |id| format!("full disks, which refuse records: broker {id} (0 MiB free, reserve 8 MiB)");
-    check_reports(|all| all[0].disk = full, &[&named(1), OFFLINE]);
+        |id| format!("full disks, which refuse records: broker {id} (7 MiB free, reserve 8 MiB)");
+    let full_leader = offline("broker 1 has a full disk", MAKE_ROOM);
+    check_reports(|all| all[0].disk = full, &[&named(1), &full_leader]);
     check_reports(|all| all[1].disk = full, &[&named(2)]);
-    let both = [&named(2), "disks whose writes hang: broker 3", OFFLINE];
+    let cause = "broker 2 has a full disk, broker 3 has a failing disk";
+    let without_majority = offline(cause, MAKE_ROOM);
+    let both = [
+        &named(2),
+        "disks whose writes hang: broker 3",
+        &without_majority,
+    ];
     check_reports(|all| (all[1].disk, all[2].disk) = (full, stuck), &both);
     let both = both.map(|problem| problem.replace(": broker", ": WAL of broker"));
     check_reports(
         |all| (all[1].wal_disk, all[2].wal_disk) = (full, stuck),
-        &[&both[0], &both[1], OFFLINE],
+        &[&both[0], &both[1], &without_majority],
     );
 }
 

@@ -71,8 +71,8 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Check the gateway's route to the broker's `rpc-advertised`, firewalls and certificates."
         }
         PartitionsOffline => {
-            "Bring back the brokers of `chronik partition list --state offline`. If they are lost for good, see \
-             `chronik partition recover --all --dry-run`."
+            "Bring back the brokers of `chronik partition list --state offline`, and make room on full disks. If \
+             brokers are lost for good, see `chronik partition recover --all --dry-run`."
         }
         PartitionsUnderMinIsr | PartitionsUnderReplicated => {
             "Bring back brokers that are down. `chronik partition list` shows how far replicas have caught up."

@@ -59,6 +59,47 @@ fn a_full_follower_deletes_all_of_its_log_and_returns() {
 }
 
 #[test]
+fn a_full_follower_and_a_lost_broker_leave_a_partition_offline_until_retention_makes_room() {
+    let mut cluster = Cluster::start_with("aged-full-and-lost", options());
+    let disk = SmallDisk::give_to(&mut cluster, &name(3));
+    let mut aged = AgedCluster::fill(cluster, CleanupPolicy::Never, SEGMENTS);
+    disk.leave_free(RESERVE_BYTES);
+    aged.write_segments(12);
+    aged.wait_for_isr(&[1, 2]);
+    let wait_until_offline = |aged: &AgedCluster, count: usize| {
+        wait_for("the list and the metric to agree", DEADLINE, || {
+            let listed = aged.rest.count_in_state(TOPIC, "offline")?;
+            let metric = r#"chronik_controller_partitions{state="offline"}"#;
+            let counted = aged.cluster.metric("controller-1", metric)?;
+            let all = aged.rest.get("/v1/partitions?state=offline")?;
+            let all_count = all["partitions"].as_array().map_or(0, Vec::len);
+            let agree = listed == count && counted as usize == all_count;
+            holds(agree, format!("{counted} counted, listed: {all}"))
+        });
+    };
+    wait_until_offline(&aged, 0);
+
+    aged.cluster.kill_9(&name(2));
+    let expected = "offline partitions, which take no writes: aged-0 (broker 2 is down or unreachable, broker 3 has a \
+                    full disk); bring back the missing brokers; grow the full disks, or lower the retention";
+    wait_for("health to name the causes", DEADLINE, || {
+        let health = Operator::of(&aged.cluster).run("cluster health");
+        holds(
+            !health.success && health.stdout.contains(expected),
+            health.stdout,
+        )
+    });
+    wait_until_offline(&aged, 1);
+
+    let bytes = aged.lower_retention(8);
+    aged.wait_until_trimmed(&[3, 1], bytes);
+    wait_until_offline(&aged, 0);
+    aged.write_segments(1);
+    aged.wait_for_isr(&[1, 3]);
+    aged.finish_at(3);
+}
+
+#[test]
 fn a_follower_outside_the_isr_holds_back_no_retention() {
     let mut aged = AgedCluster::start("aged-stuck-follower", CleanupPolicy::Never, 4);
     let pid = aged.cluster.service(&name(3)).process.pid;

@@ -1,0 +1,52 @@
+//! Lets the metric of offline partitions count what health does. The image alone shows no full disk or stalled leader.
+//!
+//! Invariant: a scrape waits for no broker. A partition counts only if it took no writes at two checks in a row, so a
+//! change of leaders does not show.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_controller_core::controller::{ControllerHandle, ControllerRole, work_pools};
+use chronik_controller_metadata::command::PartitionKey;
+use futures::future::BoxFuture;
+
+use crate::broker_reports::BrokerReports;
+
+/// Asks the brokers once in each sample interval, while this controller leads. Never returns.
+pub fn run_offline_gauge(controller: ControllerHandle) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let interval = Duration::from_millis(controller.config().sample_interval_ms);
+        let mut before = BTreeSet::new();
+        loop {
+            tokio::time::sleep(interval).await;
+            let pool = work_pools::WorkKind::Maintenance;
+            before = work_pools::run(&controller, pool, |own| check(own, before)).await;
+        }
+    })
+}
+
+/// Updates the metric, and returns the partitions that take no writes now.
+async fn check(
+    controller: ControllerHandle,
+    before: BTreeSet<PartitionKey>,
+) -> BTreeSet<PartitionKey> {
+    let leads = *controller.role().borrow() == ControllerRole::Leader;
+    let now = match leads {
+        true => unwritable_partitions(&BrokerReports::fetch_once(&controller).await),
+        false => BTreeSet::new(),
+    };
+    let lasting = now.intersection(&before).copied().collect();
+    controller.metrics().set_unwritable_partitions(lasting);
+    now
+}
+
+fn unwritable_partitions(broker_reports: &BrokerReports) -> BTreeSet<PartitionKey> {
+    let topics = broker_reports.image.topics.values();
+    let unwritable = topics.flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions
+            .filter(|partition| broker_reports.is_partition_unwritable(partition))
+            .map(|partition| (topic.topic_id, partition.partition))
+    });
+    unwritable.collect()
+}
