@@ -86,10 +86,19 @@ fn move_to(tiered: &TieredCluster, brokers: &[i64]) {
     assert_eq!(rest.settled_replicas(TOPIC, DEADLINE), Ok(brokers.to_vec()));
 }
 
+/// Also waits until broker 2 has given up its log, so that it gets a new one if the partition returns.
+fn move_to_first_broker(tiered: &TieredCluster) {
+    move_to(tiered, &[1]);
+    wait_for("broker 2 to delete its log", DEADLINE, || {
+        let log = tiered.cluster.log("broker-2");
+        holds(log.contains("deleting a replica log"), "no such line")
+    });
+}
+
 #[test]
 fn a_move_takes_along_the_records_that_the_bucket_has_lost() {
     let tiered = with_a_part_on_the_disks("tier-lost-and-moved", 100);
-    move_to(&tiered, &[1]);
+    move_to_first_broker(&tiered);
     lose_segment(&tiered, 50);
     move_to(&tiered, &[2]);
     let state = tiered.wait_until(TOPIC, "the new leader", |state| {
@@ -105,7 +114,7 @@ fn a_move_takes_along_the_records_that_the_bucket_has_lost() {
 #[test]
 fn health_names_a_follower_that_has_the_last_copy() {
     let tiered = with_a_part_on_the_disks("tier-last-copy-on-follower", 100);
-    move_to(&tiered, &[1]);
+    move_to_first_broker(&tiered);
     move_to(&tiered, &[2, 1]);
     let rest = tiered.cluster.rest();
     rest.make_leader(TOPIC, 2, DEADLINE).unwrap();
@@ -123,7 +132,7 @@ fn health_names_a_follower_that_has_the_last_copy() {
 #[test]
 fn a_moved_replica_keeps_the_last_copy_until_it_has_put_it_back() {
     let tiered = with_a_part_on_the_disks("tier-last-copy-moved", 100);
-    move_to(&tiered, &[1]);
+    move_to_first_broker(&tiered);
     move_to(&tiered, &[2, 1]);
     let operator = tiered.operator();
     tiered
