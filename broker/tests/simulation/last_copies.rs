@@ -204,6 +204,7 @@ fn a_kept_log_serves_again_when_the_bucket_has_lost_its_whole_partition() {
     assert_eq!((logs(&rig, 2), logs(&rig, 3)), (vec![GROUP], vec![GROUP]));
 
     move_to(&mut rig, [2, 4, 5]);
+    rig.step_until(|_| server.manifest(location_of(GROUP)).is_some());
     rig.step_until(|rig| logs(rig, 3).is_empty());
     move_to(&mut rig, [4, 1, 5]);
     rig.step_until(|rig| logs(rig, 2).is_empty());

@@ -36,7 +36,7 @@ const NO_LEADER: &str = "is kept until the partition's leader responds";
 pub trait UnusedLogTier: Send + Sync {
     fn reader(&self) -> &dyn TierReader;
 
-    /// The offsets for which the partition's replicas may rely on the bucket. `None` if its leader does not respond.
+    /// The offsets for which the partition's leader relies on the bucket. `None` if it does not respond.
     fn ask_leader(
         &self,
         partition: TopicIdPartition,

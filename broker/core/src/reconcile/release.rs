@@ -113,6 +113,9 @@ impl ReplicaReconciler {
                 .is_some_and(|it| recovery::predates_recovery(&log, &it)),
             log,
         };
-        Some((unused, TopicTierConfig::new(&topic.configs)))
+        let mut config = TopicTierConfig::new(&topic.configs);
+        // That config is accepted without a bucket, and stays when the bucket is removed.
+        config.deletes_on_disable &= self.options.tier.is_some();
+        Some((unused, config))
     }
 }

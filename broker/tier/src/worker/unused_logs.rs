@@ -43,11 +43,8 @@ impl UnusedLogTier for TierWorker {
             let leader = partition.find_in_image(&image, group)?.leader?;
             let call = (self.peers).describe_leader(image.brokers.get(&leader)?, group);
             let described = timeout(RESPONSE_TIMEOUT, call).await.ok()??;
-            // A backup, or a tier that was turned off, lets no replica drop further records.
-            let end = match described.is_closed {
-                true => described.local_start_offset,
-                false => (described.local_start_offset).max(described.bucket_end_offset),
-            };
+            // Later records are on the leader's disk, and leave it only through the same gate.
+            let end = described.local_start_offset;
             Some(UploadedRange {
                 partition,
                 log_id: described.log_id,

@@ -91,7 +91,17 @@ pub(crate) async fn possible_last_copy(
             "broker {id} does not report which logs it has left"
         ));
     };
-    let logs = logs.values().filter(|log| !log.kept_reason.is_empty());
+    // A kept log has no check while its partition has no leader, or if the broker cannot show that it has moved.
+    let is_of_tiered_topic = |log: &v1::HeldLog| {
+        let (topic, _) = log.name.rsplit_once('-').unwrap_or_default();
+        image.topic_by_name(topic).is_some_and(|it| is_tiered(it))
+    };
+    let logs = logs.values();
+    let logs = logs.filter(|log| !log.kept_reason.is_empty() || is_of_tiered_topic(log));
     let log = logs.max_by_key(|log| log.is_kept)?;
-    Some(format!("{} on broker {id} {}", log.name, log.kept_reason))
+    let reason = match log.kept_reason.as_str() {
+        "" => "is a kept log of a tiered topic (see `chronik broker kept-logs`)",
+        reason => reason,
+    };
+    Some(format!("{} on broker {id} {reason}", log.name))
 }

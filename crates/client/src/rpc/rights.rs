@@ -27,7 +27,7 @@ pub(super) const RIGHTS: &[(&str, &[&str], &[ServiceRole])] = &[
     ("Peers", &["Exchange"], &[Broker]),
     ("Segments", &["Describe", "Read", "GetLogStarts"], &[Broker]),
     ("Tier", &["DescribeTierReplicas"], &[Broker]),
-    ("Tier", &["DescribeTier"], &[Controller]),
+    ("Tier", &["DescribeTier"], &[Broker, Controller]),
     ("BrokerHealth", &["DescribeHealth"], &[Controller]),
     ("BrokerMirrors", &["DescribeMirrorPartitions"], &[Controller]),
     ("BrokerSamples", &["TakeSample", "DescribeReplicas"], &[Controller]),
