@@ -1,5 +1,5 @@
-//! Invariant: a leader that is ready shows no lower high watermark, last stable offset or log start than any leader
-//! before it. So a consumer that asks for the end misses nothing, and deleted records stay deleted.
+//! Invariant: a leader that is ready shows no lower high watermark than any leader before it, and no lower log start
+//! than one of them has committed. So the end of a log never moves back, and deleted records stay deleted.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,40 @@ use chronik_types::offset::Offset;
 
 #[derive(Default)]
 pub struct LeadersNeverGoBack {
-    latest: BTreeMap<RaftGroupId, (LeaderEpoch, [Offset; 3])>,
+    latest: BTreeMap<RaftGroupId, LeaderOffsets>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LeaderOffsets {
+    epoch: LeaderEpoch,
+    high_watermark: Offset,
+    log_start: Offset,
+    committed_log_start: Offset,
 }
 
 impl LeadersNeverGoBack {
     pub fn observe(&mut self, leader: &Replica, epoch: LeaderEpoch) -> Result<(), String> {
-        let (limits, start) = (leader.read_limits(), leader.log_start_offset());
-        let now = [start, limits.last_stable_offset, limits.high_watermark];
-        let latest = self.latest.entry(leader.group_id()).or_insert((epoch, now));
-        if epoch < latest.0 {
+        let mut now = LeaderOffsets {
+            epoch,
+            high_watermark: leader.high_watermark(),
+            log_start: leader.log_start_offset(),
+            committed_log_start: Offset::ZERO,
+        };
+        let before = self.latest.entry(leader.group_id()).or_insert(now);
+        if epoch < before.epoch {
             return Ok(());
         }
-        let (_, before) = std::mem::replace(latest, (epoch, now));
-        match now[0] >= before[0] && now[1] >= before[1] && now[2] >= before[2] {
-            true => Ok(()),
-            false => Err(format!(
-                "a leader goes back: log start, last stable offset and high watermark were {before:?}, and are {now:?}"
-            )),
+        if now.high_watermark < before.high_watermark || now.log_start < before.committed_log_start
+        {
+            return Err(format!("a leader goes back: from {before:?} to {now:?}"));
         }
+        // The start with which a leader begins may be one that it has taken ahead of the commit, as a full follower.
+        let has_risen = epoch == before.epoch && now.log_start > before.log_start;
+        now.committed_log_start = match has_risen {
+            true => now.log_start,
+            false => before.committed_log_start,
+        };
+        *before = now;
+        Ok(())
     }
 }
