@@ -72,11 +72,19 @@ fn write_and_compact(rig: &mut Rig, keys: std::ops::Range<u64>, compacting: &[Br
     }
 }
 
-/// Below level 5, the whole compacted part is replaced. The damage also keeps the replica's own compaction from
-/// purging.
+/// Below level 5, the whole compacted part is replaced.
 #[test]
 fn a_compacted_log_is_repaired_after_its_peers_have_compacted_further() {
-    let mut rig = start(CleanupPolicy::Compaction, ClusterLevel::V0_4);
+    check_repair_of_compacted_log(ClusterLevel::V0_4, false);
+}
+
+#[test]
+fn a_compacted_log_is_repaired_on_a_full_disk() {
+    check_repair_of_compacted_log(ClusterLevel::TOP, true);
+}
+
+fn check_repair_of_compacted_log(level: ClusterLevel, is_full: bool) {
+    let mut rig = start(CleanupPolicy::Compaction, level);
     let (damaged, peers) = (BROKERS[2], &BROKERS[..2]);
     write_and_compact(&mut rig, 0..40, &BROKERS);
     let network = rig.world.cluster.network.clone();
@@ -107,22 +115,33 @@ fn a_compacted_log_is_repaired_after_its_peers_have_compacted_further() {
     assert!(!(0..end.0).all(is_readable));
 
     write_and_compact(&mut rig, 40..80, peers);
+    if is_full {
+        let host = rig.world.host(damaged);
+        host.set_capacity(Some(host.disk.used_bytes() + LARGE_RESERVE_BYTES / 2));
+        rig.step_until(|_| replica.log().is_disk_full());
+    }
     peers.iter().for_each(|peer| network.heal(damaged, *peer));
     rig.step_until(|_| !replica.log().is_damaged());
+    assert_eq!(replica.log().is_disk_full(), is_full);
     assert!((0..end.0).all(is_readable));
 }
 
-/// Lets the broker find a flipped bit in one of its segments, and makes its repairs fail until its faults are cleared.
-fn damage_for_a_while(rig: &mut Rig, broker: BrokerId, segment: usize) {
-    let disk = rig.world.hosts[&broker].disk.clone();
+/// Makes the broker's repairs fail until the faults of its disk are cleared.
+fn fail_repairs(rig: &Rig, broker: BrokerId) {
     for generation in 1..100 {
-        disk.inject(Fault {
+        rig.world.hosts[&broker].disk.inject(Fault {
             operation: Operation::Write,
             path_contains: format!(".{generation}.log").leak(),
             after: 0,
             error: ErrorKind::PermissionDenied,
         });
     }
+}
+
+/// Lets the broker find a flipped bit in one of its segments, which it cannot repair yet.
+fn damage_for_a_while(rig: &mut Rig, broker: BrokerId, segment: usize) {
+    fail_repairs(rig, broker);
+    let disk = rig.world.hosts[&broker].disk.clone();
     let log = rig.world.replica(broker, GROUP).unwrap().log().clone();
     let manifest = log.build_files_manifest(log.committed_index().unwrap());
     let segment = manifest.unwrap().segments[segment];
@@ -136,7 +155,7 @@ fn damage_for_a_while(rig: &mut Rig, broker: BrokerId, segment: usize) {
 }
 
 #[test]
-fn a_damaged_leader_hands_over_at_once() {
+fn a_damaged_leader_hands_over_at_once_and_leads_again_after_its_repair() {
     let mut rig = start(CleanupPolicy::KeepAll, ClusterLevel::TOP);
     write(&mut rig, 0..60);
     for (segment, pair) in BROKERS.windows(2).enumerate() {
@@ -148,6 +167,24 @@ fn a_damaged_leader_hands_over_at_once() {
         // The other brokers learn of the damage with the next pong.
         rig.step_until(|rig| rig.world.now_ms > found_ms + 500);
     }
+    // The controllers ask for the preferred leader meanwhile. After its restart, nothing reads its damaged segment.
+    let (last, network) = (BROKERS[2], rig.world.cluster.network.clone());
+    let term = |rig: &Rig| rig.world.replica(last, GROUP).unwrap().vote().term;
+    let term_before = term(&rig);
+    rig.running(LEADER).stop.cancel();
+    rig.step_until(|rig| rig.world.hosts[&LEADER].has_stopped());
+    rig.world.host(LEADER).stop(&network).unwrap();
+    fail_repairs(&rig, LEADER);
+    rig.world.start(LEADER).unwrap();
+    let began_ms = rig.world.now_ms;
+    rig.step_until(|rig| rig.world.now_ms > began_ms + 3_000);
+    damage_for_a_while(&mut rig, last, 2);
+    rig.step_until(|rig| rig.world.now_ms > began_ms + 4_000);
+    assert!(rig.leads(last, GROUP) && term(&rig) == term_before);
+
+    rig.world.hosts[&LEADER].disk.clear_faults();
+    rig.step_until(|rig| rig.leads(LEADER, GROUP));
+    assert!(!rig.world.replica(LEADER, GROUP).unwrap().log().is_damaged());
 }
 
 #[test]

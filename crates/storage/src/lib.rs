@@ -79,6 +79,7 @@ pub use thread_pool::{ThreadPool, map_in_parallel, spawn_blocking};
 pub use throttle::ThreadPriority;
 pub use timestamp_window::TimestampWindow;
 pub use transfer::{
-    DecoderStep, EntryDecoder, LogCopyInstaller, RequestedSegment, SegmentRebuild, SegmentSource,
+    DecoderStep, EntryDecoder, LogCopyInstaller, NextMarkers, RangeRepair, RepairRange,
+    RequestedSegment, SegmentRebuild, SegmentSource,
 };
 pub use wal::{DiskProgress, WriteBatch};

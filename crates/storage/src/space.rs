@@ -124,6 +124,28 @@ impl DiskSpaceMonitor {
         (self.cached_space().reserve_bytes / 2).min(free_bytes - free_bytes / 4)
     }
 
+    /// The free bytes that the repair of a segment must leave. It gives its room back when it ends. With the largest
+    /// default reserve, a segment of the default size fits even after followers have taken their half.
+    pub fn repair_floor(&self) -> u64 {
+        self.cached_space().reserve_bytes / 8
+    }
+
+    /// Refuses `new_bytes` that would leave less than the floor.
+    pub fn check_space_above(
+        &self,
+        floor_bytes: u64,
+        new_bytes: usize,
+    ) -> Result<(), StorageError> {
+        let available_bytes = self.query_available_bytes();
+        match available_bytes.saturating_sub(floor_bytes) >= new_bytes as u64 {
+            true => Ok(()),
+            false => Err(StorageError::Full {
+                available_bytes,
+                reserve_bytes: floor_bytes,
+            }),
+        }
+    }
+
     /// The free bytes without the cache, for a caller that creates and deletes large files.
     pub fn query_available_bytes(&self) -> u64 {
         let cached = self.cached_space().available_bytes;

@@ -14,7 +14,9 @@ use chronik_broker_replication::replica::{LogStartOffsets, Replica};
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_proto::v1;
 use chronik_proto::v1::segments_server::Segments;
-use chronik_storage::{RequestedSegment, SegmentFile, SegmentSource, StorageError};
+use chronik_storage::{
+    NextMarkers, RepairRange, RequestedSegment, SegmentFile, SegmentSource, StorageError,
+};
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use futures::stream::{BoxStream, try_unfold};
@@ -64,12 +66,18 @@ impl Segments for SegmentsService {
         let replica = self.replica(request.raft_group_id)?;
         request.split_at_indexes.sort_unstable();
         request.split_at_indexes.dedup();
+        let mut next_markers = NextMarkers::default();
         let described = match (request.rebuild, request.range) {
             (_, Some(range)) => {
-                let offsets = Offset(range.base_offset)..Offset(range.next_offset);
-                let described = replica
-                    .describe_range_for_rebuild(range.first_index..range.next_index, offsets);
-                described.await.map(|manifest| (manifest, Bytes::new()))
+                let described = replica.describe_range_for_rebuild(RepairRange {
+                    indexes: range.first_index..range.next_index,
+                    offsets: Offset(range.base_offset)..Offset(range.next_offset),
+                    cleaned_offset_min: Offset(range.cleaned_offset_min),
+                });
+                described.await.map(|(manifest, markers)| {
+                    next_markers = markers;
+                    (manifest, Bytes::new())
+                })
             }
             (None, None) => (replica.describe_copy(request.split_at_indexes).await)
                 .map(|copy| (copy.manifest, copy.state)),
@@ -92,6 +100,10 @@ impl Segments for SegmentsService {
             is_damaged: replica.log().is_damaged(),
             term: Some(vote_term(replica.log())),
             sends_any_entries: true,
+            next_marker_offsets: (next_markers.offsets.into_iter())
+                .map(|(producer, offset)| (producer.0, offset.0))
+                .collect(),
+            next_markers_end: next_markers.end.0,
         }))
     }
 

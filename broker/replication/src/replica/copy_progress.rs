@@ -59,12 +59,17 @@ impl CopiesInProgress {
     ) -> Result<CopyRegistration, InsufficientDiskSpace> {
         self.update_and_publish_count(|listed| {
             let running = listed.iter().filter_map(|(group, it)| it.progress(*group));
-            let running = running.filter(|copy| copy.lacking_bytes == 0);
+            // A repair that may use the reserve soon gives its room back, so it does not wait for a move.
+            let floor_bytes = installer.floor_bytes();
+            let running = running.filter(|copy| {
+                copy.lacking_bytes == 0 && (copy.is_repair || floor_bytes.is_none())
+            });
             let promised_bytes: u64 = running.map(|copy| missing_bytes(&copy)).sum();
             let own = installer_progress(group, installer, kind);
             let needed_bytes = missing_bytes(&own) + promised_bytes;
-            let lacking_bytes = (needed_bytes.saturating_add(space.reserve_bytes))
-                .saturating_sub(space.available_bytes);
+            let lacking_bytes = (needed_bytes
+                .saturating_add(floor_bytes.unwrap_or(space.reserve_bytes)))
+            .saturating_sub(space.available_bytes);
             // A copy without records frees space, even on a full disk.
             if lacking_bytes > 0 && missing_bytes(&own) > 0 {
                 let waiting = v1::CopyProgress {

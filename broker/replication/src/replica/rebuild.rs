@@ -2,11 +2,9 @@
 //!
 //! Invariant: only committed entries are provided.
 
-use std::ops::Range;
 use std::time::Duration;
 
-use chronik_storage::LogManifest;
-use chronik_types::offset::Offset;
+use chronik_storage::{LogManifest, NextMarkers, RepairRange};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -38,13 +36,13 @@ impl Replica {
     /// What is left here of some entries, for another broker's replica whose compacted segment is damaged.
     pub async fn describe_range_for_rebuild(
         &self,
-        indexes: Range<u64>,
-        offsets: Range<Offset>,
-    ) -> Result<LogManifest, LogCopyError> {
-        let described = blocking::run_with_log(self.log(), move |log| {
-            log.build_range_manifest(indexes, offsets)
-        });
-        Ok(described.await.map_err(|_| LogCopyError::Cancelled)??)
+        range: RepairRange,
+    ) -> Result<(LogManifest, NextMarkers), LogCopyError> {
+        let described =
+            blocking::run_with_log(self.log(), move |log| log.describe_range(&range)).await;
+        // A compaction may have become due.
+        self.request_maintenance();
+        Ok(described.map_err(|_| LogCopyError::Cancelled)??)
     }
 
     /// Records that a replica which is being rebuilt reads a compacted segment.

@@ -12,6 +12,7 @@ use chronik_types::record_batch::BatchHeader;
 
 use crate::error::StorageError;
 use crate::partition_log::SharedLog;
+use crate::partition_log::state::LogState;
 use crate::segment::sidecar::SidecarSlot;
 use crate::segment::{Segment, SegmentFileKind, SegmentId};
 use crate::space::DiskSpaceMonitor;
@@ -54,6 +55,8 @@ pub struct CompactionJob<'a> {
     min_available_bytes: Cell<u64>,
     read_bytes: Cell<u64>,
     written_bytes: Cell<u64>,
+    /// Sorted.
+    damaged: Vec<SegmentId>,
 }
 
 impl<'a> CompactionJob<'a> {
@@ -82,6 +85,7 @@ impl<'a> CompactionJob<'a> {
             min_available_bytes: Cell::new(available_bytes),
             read_bytes: Cell::new(0),
             written_bytes: Cell::new(0),
+            damaged: Vec::new(),
         })
     }
 
@@ -110,6 +114,21 @@ impl<'a> CompactionJob<'a> {
         bytes <= self.free_bytes_at_start / SMALL_SEGMENT_PARTS
             || self.space.query_available_bytes().saturating_sub(bytes)
                 >= self.space.cached_space().reserve_bytes
+    }
+
+    pub fn is_segment_damaged(&self, segment: &Segment) -> bool {
+        self.damaged.binary_search(&segment.id()).is_ok()
+    }
+
+    /// Whether the log had any damage at the start.
+    pub fn is_log_damaged(&self) -> bool {
+        !self.damaged.is_empty()
+    }
+
+    /// Leaves out the segments that are known to be damaged now. Damage that is found later ends the compaction.
+    pub fn leave_out_damage(&mut self, state: &LogState) {
+        self.damaged = state.damaged.iter().map(|it| it.id).collect();
+        self.damaged.sort_unstable();
     }
 
     /// Whether the log start has passed the segment for good. Retention may do that at any time.

@@ -106,6 +106,13 @@ impl<'a> NewestRecordIndex<'a> {
         })
     }
 
+    /// How far the log is clean once all undamaged segments are rewritten. `None`: aborted records may stay anywhere.
+    pub fn cleaned_offset(&self, job: &CompactionJob<'_>, segments: &[Segment]) -> Option<Offset> {
+        let damaged = segments.iter().find(|it| job.is_segment_damaged(it));
+        let end = damaged.map_or(self.end, |it| it.base_offset.min(self.end));
+        self.outcomes.are_all_readable().then_some(end)
+    }
+
     /// For each record of a batch below `end`, whether it is the newest committed one of its key. Batches must come in
     /// order. As in Kafka, a record without a key is not kept.
     pub fn flag_newest_records(
@@ -114,8 +121,10 @@ impl<'a> NewestRecordIndex<'a> {
         records: &[BatchRecord<'_>],
     ) -> Result<Vec<bool>, CompactionAbort> {
         let mut are_newest = vec![false; records.len()];
-        if self.outcomes.state_of_batch(header) == BatchTransactionState::Aborted {
-            return Ok(are_newest);
+        match self.outcomes.state_of_batch(header) {
+            BatchTransactionState::Aborted => return Ok(are_newest),
+            BatchTransactionState::Unknown => return Ok(vec![true; records.len()]),
+            BatchTransactionState::Committed | BatchTransactionState::Open => {}
         }
         for (number, record) in records.iter().enumerate() {
             let Some(key) = record.key else { continue };
@@ -169,6 +178,10 @@ impl<'a> KeyScan<'a, '_> {
         let (segments, cleaned) = (self.segments, self.cleaned);
         let mut read =
             |segment: &Segment, is_clean: bool, keys: &mut ExternalSorter<'a, KeyOccurrence>| {
+                // Its records then replace no older ones.
+                if self.job.is_segment_damaged(segment) {
+                    return Ok(());
+                }
                 let result = self.job.read_segment(segment, &mut |_, header, _, batch| {
                     if (header.next_offset() <= cleaned) == is_clean && !header.is_control() {
                         self.collect_batch_keys(header, batch, hashes, keys)?;
@@ -211,7 +224,7 @@ impl<'a> KeyScan<'a, '_> {
     ) -> Result<(), CompactionAbort> {
         match self.outcomes.state_of_batch(header) {
             BatchTransactionState::Committed => {}
-            BatchTransactionState::Aborted => return Ok(()),
+            BatchTransactionState::Aborted | BatchTransactionState::Unknown => return Ok(()),
             BatchTransactionState::Open => {
                 self.end = self.end.min(header.base_offset);
                 return Ok(());

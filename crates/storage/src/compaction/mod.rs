@@ -10,6 +10,7 @@
 //! Invariant: the last value of a key stays readable at its own offset. A record is removed only if the log has a later
 //! committed record of the same key, or if it is a tombstone that consumers had enough time to read. Only sealed
 //! segments whose entries Raft has purged are compacted, so Raft never needs what is removed, and appends never wait.
+//! A damaged segment is left out, and its log keeps all tombstones and markers until the repair.
 
 mod job;
 mod keys;

@@ -3,7 +3,7 @@
 //! Invariant: compaction has removed the aborted records below the clean offset, so all that are left there count.
 
 use std::collections::HashMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use chronik_records::marker::TransactionEnd;
 use chronik_types::id::ProducerId;
@@ -21,6 +21,8 @@ pub enum BatchTransactionState {
     Aborted,
     /// No marker was found.
     Open,
+    /// Its marker may be in a damaged segment.
+    Unknown,
 }
 
 pub struct TransactionOutcomes {
@@ -28,6 +30,8 @@ pub struct TransactionOutcomes {
     /// The markers of each producer, in order. Those of the same kind that follow each other share an entry: the offset
     /// of the last one, and whether they abort.
     markers: HashMap<ProducerId, Vec<(Offset, bool)>>,
+    /// The offsets of the damaged segments whose markers cannot be read, in order. No entry reaches across one.
+    unreadable: Vec<Range<Offset>>,
 }
 
 impl TransactionOutcomes {
@@ -38,14 +42,10 @@ impl TransactionOutcomes {
         cleaned: Offset,
         limit: Offset,
     ) -> Result<TransactionOutcomes, CompactionAbort> {
-        let mut markers: HashMap<_, Vec<_>> = HashMap::new();
-        let mut add = |end: TransactionEnd| {
-            let producer_markers = markers.entry(end.producer_id).or_default();
-            match producer_markers.last_mut() {
-                Some((last, is_abort)) if *is_abort == end.is_abort => *last = end.offset,
-                _ => producer_markers.push((end.offset, end.is_abort)),
-            }
-            ControlFlow::Continue(())
+        let mut outcomes = TransactionOutcomes {
+            cleaned,
+            markers: HashMap::new(),
+            unreadable: Vec::new(),
         };
         for segment in dirty
             .iter()
@@ -54,22 +54,43 @@ impl TransactionOutcomes {
             let visited = job
                 .log
                 .segment_view(*segment)
-                .visit_markers(cleaned, &mut add);
-            let visited = job.log.interpret_segment_read(segment, visited)?;
-            visited.map(drop).ok_or(StorageError::Superseded)?;
+                .visit_markers(cleaned, &mut |end| outcomes.add_marker(end));
+            match job.log.interpret_segment_read(segment, visited) {
+                Err(StorageError::Corrupt { .. }) if job.is_segment_damaged(segment) => {
+                    let offsets = segment.base_offset..segment.next_offset;
+                    outcomes.unreadable.push(offsets);
+                }
+                visited => visited?.map(drop).ok_or(StorageError::Superseded)?,
+            }
             job.count_and_throttle_read(segment.file_bytes(SegmentFileKind::MarkerIndex))?;
         }
         if let Some(last) = dirty.last() {
-            match job
-                .log
-                .visit_markers(last.next_offset, limit, true, &mut add)
-            {
+            let add = &mut |end| outcomes.add_marker(end);
+            match job.log.visit_markers(last.next_offset, limit, true, add) {
                 // The log start has passed the segments.
                 Err(StorageError::OffsetOutOfRange { .. }) => Err(StorageError::Superseded),
+                // Transactions that end from there on count as open.
+                Err(StorageError::Corrupt { .. }) => Ok(()),
                 other => other,
             }?;
         }
-        Ok(TransactionOutcomes { cleaned, markers })
+        Ok(outcomes)
+    }
+
+    fn add_marker(&mut self, end: TransactionEnd) -> ControlFlow<()> {
+        let readable_from = self.unreadable.last().map_or(Offset::ZERO, |it| it.end);
+        let markers = self.markers.entry(end.producer_id).or_default();
+        match markers.last_mut() {
+            Some((last, is_abort)) if *is_abort == end.is_abort && *last >= readable_from => {
+                *last = end.offset
+            }
+            _ => markers.push((end.offset, end.is_abort)),
+        }
+        ControlFlow::Continue(())
+    }
+
+    pub fn are_all_readable(&self) -> bool {
+        self.unreadable.is_empty()
     }
 
     /// The outcome of a batch of records.
@@ -79,7 +100,12 @@ impl TransactionOutcomes {
         }
         let markers = self.markers.get(&header.producer_id);
         let markers = markers.map_or(&[][..], Vec::as_slice);
-        match markers.get(markers.partition_point(|(last, _)| *last < header.base_offset)) {
+        let next = markers.get(markers.partition_point(|(last, _)| *last < header.base_offset));
+        let unreadable = (self.unreadable.iter()).find(|it| it.end > header.base_offset);
+        if unreadable.is_some_and(|it| next.is_none_or(|(last, _)| *last >= it.start)) {
+            return BatchTransactionState::Unknown;
+        }
+        match next {
             Some((_, false)) => BatchTransactionState::Committed,
             Some((_, true)) => BatchTransactionState::Aborted,
             None => BatchTransactionState::Open,

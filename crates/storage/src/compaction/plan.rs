@@ -33,6 +33,8 @@ pub enum CompactionReason {
     DeleteHorizon,
     /// The disk is full, so any gain is worth the work.
     DiskFull,
+    /// Another replica can be repaired from this log only afterwards.
+    Repair,
 }
 
 /// A compaction that should run.
@@ -60,7 +62,18 @@ impl PartitionLog {
         }
         let segments = state.cleanable_segments_below(u64::MAX, settings, now_ms, limit);
         let last = segments.last()?;
-        let (cleaned, end) = (state.cleaned_offset, last.next_offset);
+        let (mut cleaned, end) = (state.cleaned_offset, last.next_offset);
+        let is_damaged = state.damage().is_some();
+        // Otherwise all that follows a damaged segment would count as dirty after each compaction.
+        if let Some(CompactionBlocker::Damage { end: reached }) = state.compaction_blocker
+            && is_damaged
+        {
+            cleaned = cleaned.max(reached);
+        }
+        let settings = &CompactionSettings {
+            keeps_tombstones: settings.keeps_tombstones || is_damaged,
+            ..*settings
+        };
         let is_blocked = state
             .compaction_blocker
             .is_some_and(|blocker| match blocker {
@@ -72,17 +85,15 @@ impl PartitionLog {
                     end: tried,
                     free_bytes: room_bytes,
                 } => tried == end && free_bytes_now.saturating_sub(room_bytes) <= room_bytes / 16,
+                CompactionBlocker::Damage { .. } => false,
             });
-        // Until the rebuild, every compaction would fail at a damaged segment.
-        if is_blocked
-            || segments
-                .iter()
-                .any(|segment| state.is_segment_damaged(segment))
-        {
+        if is_blocked {
             return None;
         }
         let may_free_disk = space.is_full && end > cleaned;
+        let is_requested = (cleaned.plus(1)..=end).contains(&state.requested_cleaned_offset);
         let reason = compaction_reason(&segments, cleaned, settings, now_ms)
+            .or(is_requested.then_some(CompactionReason::Repair))
             .or(may_free_disk.then_some(CompactionReason::DiskFull))?;
         let last_index = last.next_index.saturating_sub(1);
         Some(DueCompaction { reason, last_index })

@@ -81,7 +81,7 @@ impl PartitionLog {
         log.core.poison.check()?;
         let throttle = RefCell::new(throttle);
         let throttle = |bytes| throttle.borrow_mut()(bytes);
-        let job = CompactionJob::new(log, &throttle)?;
+        let mut job = CompactionJob::new(log, &throttle)?;
         {
             let mut state = log.lock();
             log.check_usable(&state)?;
@@ -89,6 +89,7 @@ impl PartitionLog {
                 return Ok(CompactionReport::default());
             }
             (state.is_compaction_outdated, state.compaction_blocker) = (false, None);
+            job.leave_out_damage(&state);
         }
         let _guard = CompactionGuard(log);
         let _unfinished_files = UnfinishedFilesGuard::begin(&log.core)?;
@@ -157,7 +158,9 @@ impl<'a> CompactionRun<'a> {
             }
             Ok(reached)
         });
+        let is_left_out = |segment: &Segment| self.job.is_segment_damaged(segment);
         let blocker = match result {
+            Ok(_) if segments.iter().any(is_left_out) => Some(CompactionBlocker::Damage { end }),
             Ok(cleaned) if cleaned < end => {
                 Some(CompactionBlocker::OpenTransaction { cleaned, limit })
             }
@@ -177,14 +180,17 @@ impl<'a> CompactionRun<'a> {
         Ok(())
     }
 
-    /// Goes on after a segment for which there is no room, since later ones may free some. It also goes on after a
-    /// group whose first segment retention has deleted meanwhile.
+    /// Goes on after a segment that is damaged or lacks room, since later ones may free some. It also goes on after
+    /// a group whose first segment retention has deleted meanwhile.
     fn rewrite_segments(
         &mut self,
         segments: &[Segment],
         newest_records: NewestRecordIndex<'a>,
     ) -> Result<(), CompactionAbort> {
-        let end = newest_records.end;
+        let (end, cleaned) = (
+            newest_records.end,
+            newest_records.cleaned_offset(self.job, segments),
+        );
         let to_rewrite = &segments[..segments.partition_point(|segment| segment.base_offset < end)];
         let mut filter = CompactionFilter {
             newest_records,
@@ -193,18 +199,19 @@ impl<'a> CompactionRun<'a> {
             active_producers: &self.request.active_producers,
             limit: self.request.limit,
             producers_with_batches: HashSet::new(),
-            keeps_tombstones: self.request.settings.keeps_tombstones,
+            keeps_tombstones: self.request.settings.keeps_tombstones || self.job.is_log_damaged(),
             records_removed: 0,
             unreadable_batches: 0,
         };
         let (mut writer, mut skipped) = (None, None);
+        let is_whole = |segment: &&Segment| !self.job.is_segment_damaged(segment);
         for (at, segment) in to_rewrite.iter().enumerate() {
-            if self.job.is_segment_deleted(segment) {
+            if self.job.is_segment_deleted(segment) || !is_whole(&segment) {
                 (writer, filter.records_removed) = (None, 0);
                 continue;
             }
-            match self.rewrite_segment(segment, to_rewrite.get(at + 1), writer.take(), &mut filter)
-            {
+            let next = to_rewrite.get(at + 1).filter(is_whole);
+            match self.rewrite_segment(segment, next, writer.take(), &mut filter) {
                 Ok(Some(unfinished)) => writer = Some(unfinished),
                 Ok(None) => {
                     self.report.records_removed += std::mem::take(&mut filter.records_removed)
@@ -225,9 +232,13 @@ impl<'a> CompactionRun<'a> {
             }
         }
         self.report.unreadable_batches = filter.unreadable_batches;
-        if let Some(abort) = skipped {
-            return Err(abort);
+        match skipped {
+            Some(abort) => Err(abort),
+            None => cleaned.map_or(Ok(()), |offset| self.raise_cleaned_offset(offset)),
         }
+    }
+
+    fn raise_cleaned_offset(&self, end: Offset) -> Result<(), CompactionAbort> {
         let mark = SegmentReplacement {
             old: Vec::new(),
             new: Vec::new(),

@@ -30,7 +30,7 @@ impl LogFlusher {
             // Retention may have deleted the first old segments while the new ones were fetched.
             if let Some(first) = state.segments.first()
                 && let Some(deleted_count) = replacement.old.iter().position(|id| *id == first.id())
-                && replacement.origin == ReplacementOrigin::Replica
+                && replacement.origin != ReplacementOrigin::Compaction
             {
                 replacement.old.drain(..deleted_count);
             }
@@ -74,7 +74,7 @@ impl LogFlusher {
                 .ok_or(StorageError::Superseded)?;
             // Compaction has just read the old segments. The files of another replica were chosen
             // earlier, so check that they still fit.
-            if replacement.origin == ReplacementOrigin::Replica {
+            if replacement.origin != ReplacementOrigin::Compaction {
                 replacement.cleaned_offset = state
                     .cleaned_offset_after_replacement(&range, &replacement)
                     .ok_or(StorageError::Superseded)?;

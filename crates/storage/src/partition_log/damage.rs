@@ -110,11 +110,8 @@ impl LogState {
     pub fn prune_damage(&mut self) -> bool {
         let count = self.damaged.len();
         let segments = &self.segments;
-        self.damaged.retain(|found| {
-            segments
-                .binary_search_by_key(&found.id, Segment::id)
-                .is_ok()
-        });
+        self.damaged
+            .retain(|found| segments.iter().any(|segment| segment.id() == found.id));
         self.damaged.len() != count
     }
 }

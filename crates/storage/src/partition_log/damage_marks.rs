@@ -19,7 +19,7 @@ use crate::disk::{Disk, read_whole_file};
 use crate::error::{LogDamage, StorageError};
 use crate::segment::open_files::remove_file;
 use crate::segment::{
-    Segment, SegmentFileKind, SegmentId, damage_mark_name, file_name, parse_damage_mark_name,
+    SegmentFileKind, SegmentId, damage_mark_name, file_name, parse_damage_mark_name,
     parse_file_name,
 };
 
@@ -95,11 +95,7 @@ impl LogState {
                 continue;
             };
             let path = dir.join(damage_mark_name(id));
-            if self
-                .segments
-                .binary_search_by_key(&id, Segment::id)
-                .is_err()
-            {
+            if !self.segments.iter().any(|segment| segment.id() == id) {
                 self.has_new_files |= remove_file(disk, &path);
                 continue;
             }

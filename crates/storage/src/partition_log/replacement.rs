@@ -33,6 +33,8 @@ pub enum ReplacementOrigin {
     /// Another replica: the same committed entries, but divided into other files, and perhaps
     /// compacted more or less.
     Replica,
+    /// Like `Replica`, but compacted segments of this log may stay around them. It is stored as `Replica`.
+    ReplicaRange { cleaned_after: Offset },
 }
 
 /// Segments that replace others, and how far the log is clean afterwards.
@@ -62,7 +64,7 @@ impl SegmentReplacement {
         match self.origin {
             ReplacementOrigin::Compaction if self.new.is_empty() => out.push(KIND_NO_SEGMENT),
             ReplacementOrigin::Compaction => out.push(KIND_COMPACTED),
-            ReplacementOrigin::Replica => {
+            ReplacementOrigin::Replica | ReplacementOrigin::ReplicaRange { .. } => {
                 out.push(KIND_REBUILT);
                 out.extend_from_slice(&(self.new.len() as u32).to_le_bytes());
             }
@@ -141,7 +143,7 @@ impl LogState {
             ReplacementOrigin::Compaction => {
                 self.cleaned_offset = self.cleaned_offset.max(replacement.cleaned_offset);
             }
-            ReplacementOrigin::Replica => {
+            ReplacementOrigin::Replica | ReplacementOrigin::ReplicaRange { .. } => {
                 self.is_compaction_outdated = true;
                 // The next segment may have the offset of a replaced one, or of the last new one,
                 // or of one that is still being received. The new generation keeps its name unique.

@@ -43,6 +43,8 @@ pub enum CompactionBlocker {
     OpenTransaction { cleaned: Offset, limit: Offset },
     /// The cleanable segments up to `end` needed more space for new files than this.
     DiskSpace { end: Offset, free_bytes: u64 },
+    /// All segments up to `end` were compacted except damaged ones, which the clean offset cannot pass.
+    Damage { end: Offset },
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +116,8 @@ pub struct LogState {
     pub is_deleted: bool,
     /// What kept the last compaction from cleaning all that it could see.
     pub compaction_blocker: Option<CompactionBlocker>,
+    /// Another replica's repair needs this log to be clean up to here.
+    pub requested_cleaned_offset: Offset,
     /// A compaction is running.
     pub is_compacting: bool,
     /// Segments have come from another replica since that compaction began. They may have records that it has not

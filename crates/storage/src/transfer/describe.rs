@@ -102,7 +102,7 @@ impl PartitionLog {
 
     /// Describes what is left here of these entries, whose records had these offsets, for a replica whose compacted
     /// segment is damaged. The manifest has the clean offset of the whole log. Waits for the disk.
-    pub fn build_range_manifest(
+    pub(super) fn build_range_manifest(
         &self,
         indexes: Range<u64>,
         offsets: Range<Offset>,

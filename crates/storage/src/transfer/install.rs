@@ -47,6 +47,7 @@ pub struct LogCopyInstaller {
     /// The copy has a description on the disk; a rebuild has none.
     has_description: bool,
     is_committed: bool,
+    floor_bytes: Option<u64>,
     /// A batch that was checked belongs to a transaction.
     has_transactions: AtomicBool,
     /// `None` for a copy that an earlier process left: it counts until its description is removed.
@@ -135,6 +136,26 @@ impl LogCopyInstaller {
         ))
     }
 
+    /// Like `new`, for a few segments that take the place of others at once. They may use the disk's reserve.
+    pub(super) fn for_repair(
+        log: Arc<SharedLog>,
+        manifest: LogManifest,
+    ) -> Result<LogCopyInstaller, StorageError> {
+        let floor_bytes = log
+            .core
+            .folders
+            .check_space_for_compaction()?
+            .repair_floor();
+        let mut installer = LogCopyInstaller::new(log, manifest)?;
+        installer.floor_bytes = Some(floor_bytes);
+        Ok(installer)
+    }
+
+    /// The free bytes that this installer leaves on the disk. `None`: the whole reserve.
+    pub fn floor_bytes(&self) -> Option<u64> {
+        self.floor_bytes
+    }
+
     fn from_partial_copy(
         log: Arc<SharedLog>,
         begun: PartialCopy,
@@ -154,6 +175,7 @@ impl LogCopyInstaller {
             incoming: parts,
             has_description: false,
             is_committed: false,
+            floor_bytes: None,
             has_transactions: AtomicBool::new(false),
             unfinished_guard,
         }
@@ -247,7 +269,13 @@ impl LogCopyInstaller {
             return Err(invalid_manifest("a chunk lies beyond the end of its file"));
         };
         self.log.core.poison.check()?;
-        self.log.core.folders.check_space(bytes.len())?;
+        let folders = &self.log.core.folders;
+        match self.floor_bytes {
+            Some(floor) => {
+                (folders.check_space_for_compaction()?).check_space_above(floor, bytes.len())
+            }
+            None => folders.check_space(bytes.len()),
+        }?;
         let mut part = part.lock();
         self.log.check_usable(&self.log.lock())?;
         part.checked = None;

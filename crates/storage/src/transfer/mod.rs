@@ -1,5 +1,6 @@
 //! Copies a log's content to another broker. `describe` lists it as segments, `segment_source` sends those, and
-//! `install` receives them. `rebuild` replaces only damaged segments, and `entry_decoder` reads entries from them.
+//! `install` receives them. `rebuild` and `range_repair` replace only damaged segments, and `entry_decoder` reads
+//! entries from them.
 //!
 //! Invariant: a transfer names committed entries, so any replica can send them unless it has compacted them. What is
 //! received becomes a log, or a part of one, in one step, and only after every byte was checked.
@@ -7,6 +8,7 @@
 mod describe;
 mod entry_decoder;
 mod install;
+mod range_repair;
 mod rebuild;
 mod resume;
 mod segment_source;
@@ -14,6 +16,7 @@ mod unfinished;
 
 pub use entry_decoder::{DecoderStep, EntryDecoder};
 pub use install::LogCopyInstaller;
+pub use range_repair::{NextMarkers, RangeRepair, RepairRange};
 pub use rebuild::SegmentRebuild;
 pub use segment_source::{RequestedSegment, SegmentSource};
 pub use unfinished::{

@@ -1,7 +1,7 @@
 //! Replaces damaged segments of a log with the help of another replica.
 //!
 //! Usually that sends just the entries of a damaged segment (`begin_repair`), or what it has left of a compacted one
-//! (`begin_compacted_repair`). If those cannot take its place, or the replica is of a release before 0.5, it sends its
+//! (`range_repair`). If those cannot take its place, or the replica is of a release before 0.5, it sends its
 //! own segments instead (`begin_rebuild`). The two replicas may have divided the same entries differently:
 //!
 //! ```text
@@ -30,8 +30,6 @@ use crate::segment::{Segment, SegmentId};
 #[derive(Debug)]
 pub struct SegmentRebuild {
     old: Vec<SegmentId>,
-    /// The new segments will stand among segments that this replica has compacted differently.
-    is_mixed: bool,
 }
 
 impl PartitionLog {
@@ -92,67 +90,9 @@ impl PartitionLog {
         drop(state);
         let old = vec![damaged.id()];
         Ok(Some((
-            LogCopyInstaller::new(self.log.clone(), manifest)?,
-            SegmentRebuild {
-                old,
-                is_mixed: false,
-            },
+            LogCopyInstaller::for_repair(self.log.clone(), manifest)?,
+            SegmentRebuild { old },
         )))
-    }
-
-    /// The first damaged segment from entry `from_index` on that is compacted.
-    pub fn damaged_compacted_segment(&self, from_index: u64) -> Option<ManifestSegment> {
-        let state = self.log.lock();
-        let is_next = |it: &&Segment| {
-            it.first_index >= from_index && it.is_compacted && state.is_segment_damaged(it)
-        };
-        state
-            .segments
-            .iter()
-            .find(is_next)
-            .map(ManifestSegment::from_segment)
-    }
-
-    /// Starts to replace that segment by those of `manifest`, which comes from `describe_range`. Waits for the disk.
-    pub fn begin_compacted_repair(
-        &self,
-        damaged: &ManifestSegment,
-        manifest: LogManifest,
-    ) -> Result<(LogCopyInstaller, SegmentRebuild), StorageError> {
-        manifest.check()?;
-        // Without the file's generation, the peer could compact further between the description and the reads.
-        let is_unnamed = |it: &ManifestSegment| it.is_compacted && it.compacted_file.is_none();
-        if manifest.segments.iter().any(is_unnamed) {
-            return Err(self.not_rebuilt_error("parts of a compacted log need cluster level 5"));
-        }
-        let state = self.log.lock();
-        self.log.check_usable(&state)?;
-        let at = state
-            .segments
-            .iter()
-            .position(|it| ManifestSegment::from_segment(it) == *damaged);
-        let at = at.ok_or(StorageError::Superseded)?;
-        if !state.has_same_terms(&manifest)
-            || !state.may_replace_compacted_segment(
-                &(at..at + 1),
-                &manifest.segments,
-                manifest.cleaned_offset,
-            )
-        {
-            return Err(
-                self.not_rebuilt_error("the other replica's records cannot be mixed with these")
-            );
-        }
-        let old = vec![state.segments[at].id()];
-        drop(state);
-        let installer = LogCopyInstaller::new(self.log.clone(), manifest)?;
-        Ok((
-            installer,
-            SegmentRebuild {
-                old,
-                is_mixed: true,
-            },
-        ))
     }
 
     /// Starts to replace the damaged segments, and as few others as possible, by segments of
@@ -180,13 +120,7 @@ impl PartitionLog {
             ..manifest
         };
         let installer = LogCopyInstaller::new(self.log.clone(), manifest)?;
-        Ok(Some((
-            installer,
-            SegmentRebuild {
-                old,
-                is_mixed: false,
-            },
-        )))
+        Ok(Some((installer, SegmentRebuild { old })))
     }
 
     pub(super) fn not_rebuilt_error(&self, why: &'static str) -> StorageError {
@@ -201,35 +135,36 @@ impl SegmentRebuild {
     /// Replaces the damaged segments by the received ones, which must be complete. Durable when
     /// this returns. Waits for the disk.
     pub fn commit(self, mut installer: LogCopyInstaller) -> Result<(), StorageError> {
-        let mut new = installer.verify_and_sync_segments()?;
-        // A last segment without records stays open: its successor would have the same name.
-        if let Some(last) = new.last_mut() {
-            last.is_sealed = last.next_offset > last.base_offset;
-        }
-        let is_mixed_with_transactions = self.is_mixed && installer.has_transactions();
-        let replacement = SegmentReplacement {
-            old: self.old,
-            new,
-            cleaned_offset: installer.manifest().cleaned_offset,
-            origin: ReplacementOrigin::Replica,
-        };
-        installer.commit_with_wal_write(|log| {
-            // This replica may have removed their markers.
-            if is_mixed_with_transactions {
-                let (group, why) = (
-                    log.group,
-                    "the other replica's records belong to transactions",
-                );
-                return Err(StorageError::NotRebuilt { group, why });
-            }
-            log.core
-                .flusher_queue
-                .replace_segments_and_wait(log.clone(), replacement)?;
-            // The next repair may need the room of the old files.
-            log.core.removals.wait_for_log_removals(log.group);
-            Ok(())
-        })
+        let new = installer.verify_and_sync_segments()?;
+        commit_replacement(installer, self.old, new, ReplacementOrigin::Replica)
     }
+}
+
+/// Puts the installer's verified segments in the place of the old ones.
+pub(super) fn commit_replacement(
+    installer: LogCopyInstaller,
+    old: Vec<SegmentId>,
+    mut new: Vec<Segment>,
+    origin: ReplacementOrigin,
+) -> Result<(), StorageError> {
+    // A last segment without records stays open: its successor would have the same name.
+    if let Some(last) = new.last_mut() {
+        last.is_sealed = last.next_offset > last.base_offset;
+    }
+    let replacement = SegmentReplacement {
+        old,
+        new,
+        cleaned_offset: installer.manifest().cleaned_offset,
+        origin,
+    };
+    installer.commit_with_wal_write(|log| {
+        log.core
+            .flusher_queue
+            .replace_segments_and_wait(log.clone(), replacement)?;
+        // The next repair may need the room of the old files.
+        log.core.removals.wait_for_log_removals(log.group);
+        Ok(())
+    })
 }
 
 impl LogState {
@@ -292,6 +227,11 @@ impl LogState {
             .iter()
             .map(ManifestSegment::from_segment)
             .collect();
+        let cleaned = replacement.cleaned_offset;
+        if let ReplacementOrigin::ReplicaRange { cleaned_after } = replacement.origin {
+            let may_mix = self.may_mix(range, &new, cleaned);
+            return may_mix.then_some(cleaned_after.max(self.cleaned_offset));
+        }
         // The same entries again change no record, whatever was compacted around them.
         if let ([old], [new]) = (&self.segments[range.clone()], &new[..])
             && !old.is_compacted
@@ -299,13 +239,12 @@ impl LogState {
         {
             return Some(self.cleaned_offset);
         }
-        let cleaned = replacement.cleaned_offset;
-        if self.may_replace_range(range, &new, cleaned) && range.start == 0 {
-            return Some(cleaned);
-        }
-        (self.may_replace_range(range, &new, cleaned)
-            || self.may_replace_compacted_segment(range, &new, cleaned))
-        .then_some(self.cleaned_offset)
+        let cleaned_after = if range.start == 0 {
+            cleaned
+        } else {
+            self.cleaned_offset
+        };
+        (self.may_replace_range(range, &new, cleaned)).then_some(cleaned_after)
     }
 
     /// The first entry that Raft may read, so none may be missing from here on. Only durable purges count.
@@ -343,7 +282,7 @@ impl LogState {
     }
 
     /// Whether the new segments begin and end where the own ones in this range do.
-    fn replacement_fits(&self, range: &Range<usize>, new: &[ManifestSegment]) -> bool {
+    pub(super) fn replacement_fits(&self, range: &Range<usize>, new: &[ManifestSegment]) -> bool {
         let (Some(first), Some(last)) = (new.first(), new.last()) else {
             return false;
         };
@@ -352,29 +291,6 @@ impl LogState {
             && self.may_end_replacement(range.end - 1, last)
             && self.would_keep_entries_readable(new)
             && self.would_keep_names_unique(range, new)
-    }
-
-    /// Whether one compacted segment can be replaced by the same offsets of a replica that is clean up to `cleaned`,
-    /// while the segments around it stay. `SegmentRebuild::commit` also refuses new segments that have transactions.
-    fn may_replace_compacted_segment(
-        &self,
-        range: &Range<usize>,
-        new: &[ManifestSegment],
-        cleaned: Offset,
-    ) -> bool {
-        let [old] = self.segments[range.clone()] else {
-            return false;
-        };
-        // The other replica may have removed a tombstone, so this one must have no earlier record of its key.
-        let is_clean_here = old.is_compacted && old.next_offset <= self.cleaned_offset;
-        // The other replica must have removed each record whose tombstone may be gone here. It removes a record only
-        // for a later one that is committed, which this replica has or will get.
-        let is_as_clean = (self.compacted_end()..=self.ready_offset()).contains(&cleaned);
-        // The other replica may have removed a marker whose records are still here.
-        is_clean_here
-            && is_as_clean
-            && old.marker_index_entries == 0
-            && self.replacement_fits(range, new)
     }
 
     /// Whether the new segments can replace the own ones in this range.
@@ -426,7 +342,7 @@ impl LogState {
     }
 
     /// Whether both logs have the same terms, where both have the history.
-    fn has_same_terms(&self, manifest: &LogManifest) -> bool {
+    pub(super) fn has_same_terms(&self, manifest: &LogManifest) -> bool {
         let theirs = &manifest.term_starts;
         let (Some(own_first), Some(their_first)) = (self.term_starts.first(), theirs.first())
         else {

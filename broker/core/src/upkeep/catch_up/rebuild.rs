@@ -13,7 +13,7 @@ use std::time::Instant;
 use chronik_broker_replication::replica::copy_progress::CopyKind;
 use chronik_broker_replication::replica::{EngineStatus, Replica};
 use chronik_proto::v1;
-use chronik_storage::{LogCopyInstaller, ManifestSegment, SegmentRebuild};
+use chronik_storage::{LogCopyInstaller, SegmentRebuild};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use tracing::{debug, info};
 
@@ -69,13 +69,9 @@ async fn purge_damaged_entries(replica: &Replica) {
     replica.request_maintenance();
 }
 
-/// Lets Raft purge the entries that a peer has compacted, so that its segments can take their place. This replica's
-/// compaction would do that, but it waits for the repair.
-async fn purge_peer_compacted_entries(replica: &Replica, peer: &SourceLogDescription) {
-    let Some(last) = peer.manifest.segments.iter().rfind(|it| it.is_compacted) else {
-        return;
-    };
-    if let Err(error) = replica.purge(last.next_index - 1).await {
+/// Lets Raft purge entries that a peer has compacted, so that its segments can take their place.
+async fn purge_for_repair(replica: &Replica, index: u64) {
+    if let Err(error) = replica.purge(index).await {
         debug!(partition = %replica.log().name(), %error, "log entries not purged for a repair, will retry");
     }
 }
@@ -129,7 +125,10 @@ async fn replace_segments(
     let peers = describe_peers(shared, replica, sealed_end, &mut failure).await;
     let peers_are_silent = peers.is_empty() && !failure.is_peer_missing_entries();
     repair_damaged_segments(shared, replica, peers_are_silent).await?;
-    if !peers_are_silent {
+    // A compaction would change the segments that are about to be replaced.
+    let mut _compaction_guard = None;
+    if !peers_are_silent && replica.log().is_damaged() {
+        _compaction_guard = Some(replica.lock_compaction().await);
         repair_compacted_segments(shared, replica).await?;
     }
     if !replica.log().is_damaged() {
@@ -152,7 +151,14 @@ async fn replace_segments(
             continue;
         }
         for (source, description) in describe_peers(shared, replica, end, &mut failure).await {
-            purge_peer_compacted_entries(replica, &description).await;
+            if let Some(last) = description
+                .manifest
+                .segments
+                .iter()
+                .rfind(|it| it.is_compacted)
+            {
+                purge_for_repair(replica, last.next_index - 1).await;
+            }
             let log = replica.log().clone();
             let replaced = match run_blocking(move || log.begin_rebuild(description.manifest)).await
             {
@@ -223,21 +229,23 @@ async fn repair_damaged_segments(
     }
 }
 
-/// Replaces each damaged compacted segment by what a peer has left of its entries, as long as that is safe. Otherwise
-/// the whole compacted part has to be replaced, which includes the later segments.
+/// Replaces each damaged segment by what a peer's compaction has left of its entries, as long as that is safe.
+/// Otherwise the whole compacted part has to be replaced, which includes the later segments.
 async fn repair_compacted_segments(
     shared: &CatchUpContext,
     replica: &Replica,
 ) -> Result<(), CatchUpError> {
     let mut from_index = 0;
-    while let Some(damaged) = replica.log().damaged_compacted_segment(from_index) {
+    while let Some(next_index) =
+        (replica.log().plan_range_repair(from_index)).map(|it| it.next_index())
+    {
         for broker in shared.source_brokers_by_priority(replica).concat() {
-            let source = source_for_rebuild(shared, replica, broker, damaged.next_index - 1);
+            let source = source_for_rebuild(shared, replica, broker, next_index - 1);
             let Ok(source) = source else { continue };
-            let repaired = match repair_compacted_from(shared, replica, damaged, &source).await {
+            let repaired = match repair_ranges_from(shared, replica, from_index, &source).await {
                 // The peer has compacted again since it described the entries.
                 Err(error) if error.is_segment_unavailable() => {
-                    repair_compacted_from(shared, replica, damaged, &source).await
+                    repair_ranges_from(shared, replica, from_index, &source).await
                 }
                 other => other,
             };
@@ -251,25 +259,43 @@ async fn repair_compacted_segments(
                 }
             }
         }
-        // Even if no peer has helped, retention may have deleted the segment.
-        if replica.log().damaged_compacted_segment(from_index) == Some(damaged) {
-            break;
-        }
-        from_index = damaged.next_index;
+        from_index = next_index;
     }
     Ok(())
 }
 
-async fn repair_compacted_from(
+/// Repairs the first damaged segment from this entry on.
+async fn repair_ranges_from(
     shared: &CatchUpContext,
     replica: &Replica,
-    damaged: ManifestSegment,
+    from_index: u64,
     source: &CatchUpSource,
 ) -> Result<(), CatchUpError> {
-    let manifest = source.describe_range(&damaged).await?.manifest;
-    let log = replica.log().clone();
-    let begun = run_blocking(move || log.begin_compacted_repair(&damaged, manifest)).await?;
-    download_and_commit(shared, replica, begun, std::slice::from_ref(source)).await
+    let Some(mut repair) = replica.log().plan_range_repair(from_index) else {
+        return Ok(());
+    };
+    let began = Instant::now();
+    while let Some(range) = repair.next_range() {
+        let described = source.describe_range(&range).await?;
+        if described.manifest.segments.iter().any(|it| it.is_compacted) {
+            purge_for_repair(replica, range.indexes.end - 1).await;
+        }
+        let begin = move || {
+            Ok((
+                repair.begin(described.manifest, described.next_markers)?,
+                repair,
+            ))
+        };
+        let installer;
+        (installer, repair) = run_blocking(begin).await?;
+        if let Some(installer) = installer {
+            let installer =
+                download(shared, replica, installer, std::slice::from_ref(source)).await?;
+            repair = run_blocking(move || repair.commit(installer).map(|()| repair)).await?;
+        }
+    }
+    log_rebuilt(replica, began);
+    Ok(())
 }
 
 /// Keeps the latest error, unless an earlier one has shown that a peer's files do not fit.
@@ -326,16 +352,30 @@ async fn download_and_commit(
     (installer, rebuild): (LogCopyInstaller, SegmentRebuild),
     sources: &[CatchUpSource],
 ) -> Result<(), CatchUpError> {
-    let (began, partition) = (Instant::now(), replica.log().name());
-    let manifest = installer.manifest();
-    let (segments, bytes) = (manifest.segments.len(), manifest.total_bytes());
+    let began = Instant::now();
+    let installer = download(shared, replica, installer, sources).await?;
+    run_blocking(move || rebuild.commit(installer)).await?;
+    log_rebuilt(replica, began);
+    Ok(())
+}
+
+fn log_rebuilt(replica: &Replica, began: Instant) {
+    let (partition, seconds) = (replica.log().name(), began.elapsed().as_secs_f64());
+    info!(%partition, seconds, "damaged segments of a log are rebuilt");
+}
+
+/// Fetches the installer's segments, if they fit on the disk.
+async fn download(
+    shared: &CatchUpContext,
+    replica: &Replica,
+    installer: LogCopyInstaller,
+    sources: &[CatchUpSource],
+) -> Result<LogCopyInstaller, CatchUpError> {
     let installer = Arc::new(installer);
     let listed = reserve_disk_space(shared, replica.group_id(), &installer, CopyKind::Repair)?;
+    let (partition, manifest) = (replica.log().name(), installer.manifest());
+    let (segments, bytes) = (manifest.segments.len(), manifest.total_bytes());
     info!(%partition, segments, bytes, "replica rebuild starts: fetching damaged segments");
     download_segments(shared, &installer, sources, listed).await?;
-    let installer = Arc::into_inner(installer).ok_or(CatchUpError::Cancelled)?;
-    run_blocking(move || rebuild.commit(installer)).await?;
-    let seconds = began.elapsed().as_secs_f64();
-    info!(%partition, segments, bytes, seconds, "damaged segments of a log are rebuilt");
-    Ok(())
+    Arc::into_inner(installer).ok_or(CatchUpError::Cancelled)
 }

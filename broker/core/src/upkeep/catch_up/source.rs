@@ -10,9 +10,12 @@ use chronik_broker_raft::LogId;
 use chronik_broker_replication::replica::Replica;
 use chronik_client::rpc::InvalidAddress;
 use chronik_proto::v1;
-use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, StorageError};
+use chronik_storage::{
+    LogManifest, ManifestSegment, NextMarkers, RepairRange, SegmentFile, StorageError,
+};
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::id::{BrokerId, ProducerId, RaftGroupId};
+use chronik_types::offset::Offset;
 use futures::TryStreamExt;
 use tokio::time::{error::Elapsed, timeout};
 use tonic::Request;
@@ -59,6 +62,8 @@ pub struct SourceLogDescription {
     pub term: Option<u64>,
     /// False for a release before 0.5, which sends only its own segments.
     pub sends_any_entries: bool,
+    /// Only for a range.
+    pub next_markers: NextMarkers,
 }
 
 /// One replica to copy from.
@@ -129,16 +134,17 @@ impl CatchUpSource {
         self.describe_part(split_at_indexes, None).await
     }
 
-    /// Asks what the source has left of the entries of a compacted segment.
+    /// Asks what the source has left of a range that it may have compacted.
     pub async fn describe_range(
         &self,
-        segment: &ManifestSegment,
+        range: &RepairRange,
     ) -> Result<SourceLogDescription, CatchUpSourceError> {
         let range = v1::LogRange {
-            first_index: segment.first_index,
-            next_index: segment.next_index,
-            base_offset: segment.base_offset.0,
-            next_offset: segment.next_offset.0,
+            first_index: range.indexes.start,
+            next_index: range.indexes.end,
+            base_offset: range.offsets.start.0,
+            next_offset: range.offsets.end.0,
+            cleaned_offset_min: range.cleaned_offset_min.0,
         };
         let description = self.describe_part(Vec::new(), Some(range)).await?;
         match description.sends_any_entries {
@@ -183,6 +189,12 @@ impl CatchUpSource {
             is_damaged: described.is_damaged,
             term: described.term,
             sends_any_entries: described.sends_any_entries,
+            next_markers: NextMarkers {
+                offsets: (described.next_marker_offsets.into_iter())
+                    .map(|(producer, offset)| (ProducerId(producer), Offset(offset)))
+                    .collect(),
+                end: Offset(described.next_markers_end),
+            },
         })
     }
 

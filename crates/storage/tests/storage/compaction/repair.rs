@@ -1,60 +1,82 @@
-//! A damaged compacted segment is replaced by the same offsets of a replica that has compacted differently: no key
-//! loses its last value, and none comes back after its tombstone.
+//! Damage in a compacted log. Compaction goes on past it, and a repair takes the same offsets from a replica that has
+//! compacted differently: no key loses its last value, and none comes back after its tombstone.
 
-use chronik_storage::{LogCopyInstaller, LogManifest, ManifestSegment, SegmentRebuild};
+use chronik_storage::{LogCopyInstaller, LogManifest};
 use chronik_types::cluster_level::ClusterLevel;
 
 use super::*;
 
-/// Flips a bit in the log file that begins at this offset, and opens the log again.
+/// A copy of the disk on which the first batch of the segment at this offset is damaged.
+pub fn flip_segment(disk: &FaultyDisk, base_offset: Offset, loses_markers: bool) -> FaultyDisk {
+    let disk = disk.copy();
+    for path in paths_with(&disk, &format!("/{:020}.", base_offset.0)) {
+        let mut bytes = disk.content(&path).unwrap();
+        match path.extension().unwrap().to_str() {
+            Some("log") => bytes[30] = bytes[30].wrapping_add(1),
+            Some("txnindex") if loses_markers => bytes.clear(),
+            _ => continue,
+        }
+        disk.set_content(&path, bytes);
+    }
+    disk
+}
+
+/// Damages the segment that begins at this offset, opens the log again, and lets it find that.
 fn with_damage(
     disk: &FaultyDisk,
     storage: Storage,
     base_offset: Offset,
 ) -> (FaultyDisk, Storage, PartitionLog) {
     storage.close().unwrap();
-    let file = paths_with(disk, &format!("/{:020}.", base_offset.0)).into_iter();
-    let file = file
-        .into_iter()
-        .find(|path| path.extension().unwrap() == "log");
-    let disk = with_flipped_bit(disk, &file.unwrap(), 8 * 64);
+    let disk = flip_segment(disk, base_offset, false);
     let (storage, log) = open_with_log(&disk);
     assert!(try_read_all(&log).is_err());
     (disk, storage, log)
 }
 
-/// The first damaged segment, and what the peer has left of it.
-fn describe_damaged(
-    log: &PartitionLog,
-    peer: &PartitionLog,
-) -> Result<(ManifestSegment, LogManifest), StorageError> {
-    let damaged = log.damaged_compacted_segment(0).unwrap();
-    let indexes = damaged.first_index..damaged.next_index;
-    let manifest = peer.build_range_manifest(indexes, damaged.base_offset..damaged.next_offset)?;
-    Ok((damaged, manifest))
-}
-
-/// Returns the bytes of records that were fetched.
-fn repair(log: &PartitionLog, peer: &PartitionLog) -> Result<u64, StorageError> {
-    let (damaged, manifest) = describe_damaged(log, peer)?;
-    let export = Export::of(peer, manifest);
-    let (installer, rebuild): (LogCopyInstaller, SegmentRebuild) =
-        log.begin_compacted_repair(&damaged, export.manifest().clone())?;
-    let segments = &export.manifest().segments;
-    for (number, segment) in segments.iter().enumerate() {
+pub fn receive(installer: &LogCopyInstaller, peer: &PartitionLog) -> Result<(), StorageError> {
+    let export = Export::of(peer, installer.manifest().clone());
+    for (number, segment) in export.manifest().segments.iter().enumerate() {
         for file in FILES {
             let bytes = export.read_chunk(number, file, 0, segment.file_bytes(file) as usize)?;
             installer.write(number, file, 0, &bytes)?;
         }
     }
-    rebuild.commit(installer)?;
-    Ok(segments.iter().map(|segment| segment.log_bytes).sum())
+    Ok(())
 }
 
-/// What a consumer has after it has read the whole log.
-fn last_values(log: &PartitionLog) -> BTreeMap<Vec<u8>, (i64, Vec<u8>)> {
+/// Repairs the first damaged segment, in at most so many steps. Returns the bytes of records of each fetch.
+pub fn repair_steps(
+    log: &PartitionLog,
+    peer: &PartitionLog,
+    steps_max: usize,
+) -> Result<Vec<u64>, StorageError> {
+    let mut fetched = Vec::new();
+    let Some(mut repair) = log.plan_range_repair(0) else {
+        return Ok(fetched);
+    };
+    while let Some(range) = repair.next_range().filter(|_| fetched.len() < steps_max) {
+        let (manifest, next_markers) = peer.describe_range(&range)?;
+        let bytes = manifest.segments.iter().map(|it| it.log_bytes).sum();
+        if let Some(installer) = repair.begin(manifest, next_markers)? {
+            receive(&installer, peer)?;
+            repair.commit(installer)?;
+            fetched.push(bytes);
+        }
+    }
+    Ok(fetched)
+}
+
+fn repair(log: &PartitionLog, peer: &PartitionLog) -> Result<Vec<u64>, StorageError> {
+    repair_steps(log, peer, usize::MAX)
+}
+
+/// What a consumer has after it has read these records.
+pub fn last_values(
+    records: impl IntoIterator<Item = (i64, Pair)>,
+) -> BTreeMap<Vec<u8>, (i64, Vec<u8>)> {
     let mut values = BTreeMap::new();
-    for (offset, (key, value)) in records(log).unwrap() {
+    for (offset, (key, value)) in records {
         match value {
             Some(value) => values.insert(key, (offset, value)),
             None => values.remove(&key),
@@ -63,28 +85,95 @@ fn last_values(log: &PartitionLog) -> BTreeMap<Vec<u8>, (i64, Vec<u8>)> {
     values
 }
 
+/// Why the log is due, at the default dirty ratio.
+fn due(log: &PartitionLog, now_ms: i64) -> Option<CompactionReason> {
+    let settings = CompactionSettings {
+        min_cleanable_dirty_ratio: 0.5,
+        ..SETTINGS
+    };
+    let due = log.compaction_due(&settings, log.log_end_offset(), now_ms);
+    due.map(|due| due.reason)
+}
+
 fn replicas(sizes: [u64; 2]) -> [(FaultyDisk, Storage, PartitionLog); 2] {
     sizes.map(|segment_bytes| replica(0, segment_bytes))
 }
 
+/// Transactions of two producers overlap, so no segment begins or ends outside of one.
 #[test]
-fn only_the_damaged_segment_is_fetched() {
+fn only_the_damaged_segment_is_fetched_even_on_a_full_disk() {
     let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([1000, 1700]);
     for log in [&log, &peer] {
-        for n in 0..300 {
-            write(log, &[(&format!("key-{n}"), "stays"), ("again", "goes")]);
+        for n in 0..200 {
+            transaction(log, 7 + n % 2, &format!("key-{n}"), "stays");
+            write(log, &[("again", "goes")]);
+            end(log, 8 - n % 2, n % 5 == 0);
         }
+        end(log, 8, false);
         compact_all(log, 100);
     }
     let (expected, segments) = (shown(&log), log.segments());
     assert!(segments.len() > 20 && segments[7].is_compacted);
-    let (disk, _storage, log) = with_damage(&disk, storage, segments[7].base_offset);
-    assert_eq!(repair(&log, &peer).unwrap(), segments[7].size_bytes);
+    storage.close().unwrap();
+    let disk = flip_segment(&disk, segments[7].base_offset, false);
+    let storage = open_with(&disk, |config| config.reserve_bytes = Some(1 << 20));
+    let log = storage.open_log(group(1)).unwrap();
+    assert!(try_read_all(&log).is_err());
+    disk.set_capacity(Some(disk.used_bytes() + (1 << 18)));
+    eventually("the disk is full", || log.is_disk_full());
+    assert_eq!(repair(&log, &peer).unwrap(), [segments[7].size_bytes]);
     assert_eq!(shown(&open_with_log(&disk.crash_copy()).1), expected);
 }
 
 #[test]
-fn a_replica_that_has_compacted_less_is_refused() {
+fn compaction_goes_on_past_damage_and_keeps_tombstones_until_the_repair() {
+    let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([100, 100]);
+    let write_both = |log: &PartitionLog, pairs: &[(&str, &str)]| {
+        write(log, pairs);
+        write(&peer, pairs);
+    };
+    write_both(&log, &[("a", "1"), ("b", "1"), ("b", "2")]);
+    compact_all(&log, 100);
+    compact_all(&peer, 100);
+    let (disk, _storage, log) = with_damage(&disk, storage, Offset(0));
+    write_both(&log, &[("a", ""), ("c", "1")]);
+    (0..50).for_each(|_| write_both(&log, &[("c", "2")]));
+    roll_and_purge(&log);
+    assert_eq!(due(&log, 100), Some(CompactionReason::DirtyRatio));
+    assert_eq!(compact_at(&log, 100).records_removed, 50);
+    assert_eq!(due(&log, 5000), None);
+    assert_eq!(compact_at(&log, 5000).records_removed, 0);
+    // Even after a restart, the peer need not have compacted as far.
+    let (_storage, log) = open_with_log(&disk.copy());
+    log.set_committed(next_index(&log) - 1);
+    repair(&log, &peer).unwrap();
+    assert_eq!(shown(&log), ["0:a=1", "2:b=2", "3:a=-", "54:c=2"]);
+    compact_at(&log, 6000);
+    compact_at(&log, 8000);
+    assert_eq!(shown(&log), ["2:b=2", "54:c=2"]);
+}
+
+/// The peer has removed a tombstone that this replica can no longer read.
+#[test]
+fn segments_before_one_that_was_never_compacted_are_replaced_one_by_one() {
+    let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([100, 1000]);
+    for log in [&log, &peer] {
+        for pairs in [[("a", "1"), ("b", "1")], [("c", "1"), ("d", "1")]] {
+            write(log, &pairs);
+            compact_all(log, 100);
+        }
+        write(log, &[("a", ""), ("e", "1")]);
+        roll_and_purge(log);
+    }
+    compact_at(&peer, 100);
+    compact_at(&peer, 5000);
+    let (_, _storage, log) = with_damage(&disk, storage, Offset(4));
+    assert_eq!(repair(&log, &peer).unwrap().len(), 3);
+    assert_eq!(shown(&log), ["1:b=1", "2:c=1", "3:d=1", "5:e=1"]);
+}
+
+#[test]
+fn a_replica_that_has_compacted_less_is_refused_and_compacts() {
     let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([100, 100]);
     for log in [&log, &peer] {
         write(log, &[("a", "1"), ("b", "1"), ("b", "2")]);
@@ -95,12 +184,15 @@ fn a_replica_that_has_compacted_less_is_refused() {
     compact_at(&log, 5000);
     assert_eq!(shown(&log), ["2:b=2", "4:c=1"]);
     let (_, _storage, log) = with_damage(&disk, storage, Offset(0));
+    assert_eq!(due(&peer, 100), None);
     let refused = repair(&log, &peer);
     assert!(
         matches!(refused, Err(StorageError::NotRebuilt { .. })),
         "{refused:?}"
     );
+    assert_eq!(due(&peer, 100), Some(CompactionReason::Repair));
     compact_all(&peer, 100);
+    assert_eq!(due(&peer, 100), None);
     repair(&log, &peer).unwrap();
     assert_eq!(shown(&log), ["2:b=2", "4:c=1"]);
 }
@@ -113,9 +205,10 @@ fn a_description_of_level_4_is_refused() {
         compact_all(log, 100);
     }
     let (_, _storage, log) = with_damage(&disk, storage, Offset(0));
-    let (damaged, manifest) = describe_damaged(&log, &peer).unwrap();
+    let mut planned = log.plan_range_repair(0).unwrap();
+    let (manifest, next_markers) = peer.describe_range(&planned.next_range().unwrap()).unwrap();
     let manifest = LogManifest::decode(&manifest.encode(ClusterLevel::V0_4)).unwrap();
-    let refused = log.begin_compacted_repair(&damaged, manifest).map(drop);
+    let refused = planned.begin(manifest, next_markers).map(drop);
     assert!(
         matches!(refused, Err(StorageError::NotRebuilt { .. })),
         "{refused:?}"
@@ -125,7 +218,7 @@ fn a_description_of_level_4_is_refused() {
 
 /// The damaged replica has removed the transaction's marker, which the other one's tombstone would need.
 #[test]
-fn records_of_transactions_are_not_mixed_with_the_markers_of_another_replica() {
+fn a_range_grows_until_it_has_the_markers_that_its_records_need() {
     let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([200, 200]);
     for log in [&log, &peer] {
         write(log, &[("b", "1"), ("b", "2")]);
@@ -142,54 +235,6 @@ fn records_of_transactions_are_not_mixed_with_the_markers_of_another_replica() {
     }
     assert_eq!((markers(&log), markers(&peer)), (0, 1));
     let (_, _storage, log) = with_damage(&disk, storage, Offset(0));
-    let refused = repair(&log, &peer);
-    assert!(
-        matches!(refused, Err(StorageError::NotRebuilt { .. })),
-        "{refused:?}"
-    );
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
-
-    /// In each step, both replicas get a batch of keys or tombstones, and each may compact.
-    #[test]
-    fn a_repair_changes_no_last_value(
-        steps in proptest::collection::vec(
-            (proptest::collection::vec((0u8..30, 0u8..3), 1..4), 0u8..8, 0u8..8),
-            20..50,
-        ),
-        sizes in (100u64..400, 100u64..600),
-        damaged in any::<proptest::sample::Index>(),
-    ) {
-        let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([sizes.0, sizes.1]);
-        let (_, _model_storage, model) = replica(0, 1 << 20);
-        let mut now_ms = 0;
-        for (keys, own_choice, peer_choice) in steps {
-            let pairs = keys.iter().map(|(key, value)| (vec![*key], (*value > 0).then(|| vec![*value])));
-            let pairs: Vec<Pair> = pairs.collect();
-            now_ms += 400;
-            for (log, choice) in [(&log, own_choice), (&peer, peer_choice), (&model, 1)] {
-                append_batch(log, |base| keyed(base, 10, 0, -1, &pairs)).unwrap();
-                if choice == 0 {
-                    compact_all(log, now_ms);
-                }
-            }
-        }
-        let mut segments = log.segments();
-        segments.retain(|segment| segment.is_compacted && segment.size_bytes > 0);
-        prop_assume!(!segments.is_empty());
-        let (_, _storage, log) = with_damage(&disk, storage, damaged.get(&segments).base_offset);
-        log.set_committed(next_index(&log) - 1);
-        if let Err(error) = repair(&log, &peer) {
-            prop_assert!(matches!(error, StorageError::NotRebuilt { .. }), "{error}");
-            compact_all(&peer, now_ms);
-            repair(&log, &peer).unwrap();
-        }
-        prop_assert_eq!(last_values(&log), last_values(&model));
-        for later_ms in [now_ms, now_ms + 5000] {
-            compact_all(&log, later_ms);
-            prop_assert_eq!(last_values(&log), last_values(&model));
-        }
-    }
+    assert_eq!(repair(&log, &peer).unwrap().len(), 2);
+    assert_eq!((shown(&log), markers(&log)), (shown(&peer), 1));
 }
