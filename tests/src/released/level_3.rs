@@ -44,7 +44,9 @@ pub fn fill(cluster: &mut Cluster, source: &Cluster) {
 pub(super) fn fill_after_checkpoint(cluster: &Cluster) {
     content::fill_compacted(cluster, "compacted-late");
     create(cluster, "prewritten-first", 1, json!({}));
-    topic(cluster, "prewritten-first").write("", &(first_prewritten() + "\n"));
+    // On a disk with slow fsyncs, the threshold for a prewrite is up to six times as high.
+    let value = first_prewritten().repeat(6);
+    topic(cluster, "prewritten-first").write("", &(value + "\n"));
 }
 
 /// Asserts that the first append of a log is only in its segment. No service has run on `data` since the kill.
