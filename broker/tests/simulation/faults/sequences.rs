@@ -3,8 +3,9 @@
 //! Invariant: a sequence ends if its next step does not become due in time. Each of its faults ends by itself.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use chronik_broker_replication::leadership::hand_over_to;
+use chronik_broker_replication::leadership::{SuccessorFinder, hand_over_all};
 use chronik_broker_replication::replica::Replica;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -333,9 +334,19 @@ pub(super) fn hand_over(world: &World, group: RaftGroupId, to: BrokerId) {
         return;
     };
     if broker_of(&leader) != to && leader.isr().contains(&to) && !successor.log().is_damaged() {
-        let (from, successors) = (leader.clone(), [successor.replica_id()]);
+        let health = &world.hosts[&broker_of(&leader)]
+            .running
+            .as_ref()
+            .unwrap()
+            .health;
+        let successors = SuccessorFinder {
+            links: health.links.clone(),
+            view: health.view.clone(),
+        };
+        // The brokers that are given as the ISR are asked first.
+        let led = vec![(leader.clone(), vec![to])];
         spawn_beside(world, &leader, async move {
-            _ = hand_over_to(&from, &successors).await
+            hand_over_all(led, &successors, Duration::from_secs(1)).await;
         });
     }
 }
