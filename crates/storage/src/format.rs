@@ -18,6 +18,8 @@ pub enum StoredFormat {
     ReplicaState,
     /// The description of a log for a copy.
     Manifest,
+    /// The file that describes an unfinished copy.
+    CopyDescription,
 }
 
 impl StoredFormat {
@@ -29,12 +31,13 @@ impl StoredFormat {
             | (Self::WalPayload, 0..=4)
             | (Self::Checkpoint, 1..=3)
             | (Self::ProducerState, 1..=2)
-            | (Self::Manifest, 1)
+            | (Self::Manifest | Self::CopyDescription, 1)
             | (Self::ReplicaState, 1..=3) => ClusterLevel::V0_1,
             // Only a mirror's entry causes it. Its leader has checked the level, which a follower may get later.
             (Self::ReplicaState, 4) => ClusterLevel::V0_1,
             (Self::WalRecord, 11) | (Self::Checkpoint, 4) => ClusterLevel::V0_3,
             (Self::Manifest, 2) => ClusterLevel::V0_5,
+            (Self::CopyDescription, 2) => ClusterLevel::V0_6,
             _ => ClusterLevel(u32::MAX),
         }
     }

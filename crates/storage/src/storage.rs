@@ -267,13 +267,13 @@ impl Storage {
         self.core().removals.wait_until_idle(limit);
     }
 
-    /// Raft groups for which an earlier process left an unfinished copy: `begin_install` continues it,
+    /// Raft groups with a copy that was suspended, or that an earlier process left: `begin_install` continues it,
     /// `remove_unfinished_copy` removes it.
     pub fn unfinished_copies(&self) -> Vec<RaftGroupId> {
         self.core().unfinished.groups_with_leftover_copies()
     }
 
-    /// Removes the copy that an earlier process left, unless an installer has continued it.
+    /// Removes such a copy, unless an installer has continued it. Waits for the disk.
     pub fn remove_unfinished_copy(&self, group: RaftGroupId) {
         remove_leftover_copy(self.core(), group);
     }

@@ -7,6 +7,7 @@ use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 
 use crate::manifest::{LogManifest, ManifestSegment, SegmentFile};
+use crate::segment::Segment;
 
 /// Received bytes of a segment's files.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -42,25 +43,39 @@ impl ReceivedBytes {
     }
 }
 
+/// One segment of a copy.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct IncomingSegment {
+    pub received: ReceivedBytes,
+    /// Bytes written since the last fsync.
+    pub unsynced_bytes: usize,
+    /// Set when the whole segment was checked and fsynced. Its files do not change after that.
+    pub checked: Option<Segment>,
+    /// It has bytes from an earlier process that were not checked yet.
+    pub is_inherited: bool,
+}
+
 /// A copy, and how much of it was received.
 #[derive(Debug)]
 pub struct PartialCopy {
     pub generation: u32,
     pub manifest: LogManifest,
-    /// For each segment.
-    pub received: Vec<ReceivedBytes>,
+    /// For each segment of the manifest.
+    pub segments: Vec<IncomingSegment>,
+    /// Whether a description of it that records checks may be on the disk.
+    pub has_recorded_checks: bool,
 }
 
 impl PartialCopy {
     pub fn total_bytes(&self) -> u64 {
-        let bytes = |received: &ReceivedBytes| received.log_bytes + received.sidecar_bytes;
-        self.received.iter().map(bytes).sum()
+        let segments = self.segments.iter();
+        segments.map(|it| it.received.total_bytes()).sum()
     }
 }
 
 /// All copies that a start would find, and other files that no log refers to yet.
 pub struct UnfinishedFilesRegistry {
-    /// Copies that an earlier process left, and that nothing has continued yet.
+    /// Copies that were suspended or that an earlier process left, and that nothing has continued yet.
     leftover_copies: Mutex<HashMap<RaftGroupId, PartialCopy>>,
     /// Number of copies in `leftover_copies`, plus everything that is being written beside the logs.
     count: AtomicUsize,
@@ -86,7 +101,21 @@ impl UnfinishedFilesRegistry {
         self.is_shutting_down.load(Ordering::SeqCst)
     }
 
-    /// Takes the copy that an earlier process left, to continue or remove it.
+    /// Keeps a copy that is counted already. Returns false if the Raft group has another one.
+    pub fn put_leftover_copy(&self, group: RaftGroupId, copy: PartialCopy) -> bool {
+        let mut copies = self.leftover_copies.lock();
+        !copies.contains_key(&group) && copies.insert(group, copy).is_none()
+    }
+
+    pub fn read_leftover_copy<T>(
+        &self,
+        group: RaftGroupId,
+        read: impl FnOnce(&PartialCopy) -> T,
+    ) -> Option<T> {
+        self.leftover_copies.lock().get(&group).map(read)
+    }
+
+    /// Takes a copy, to continue or remove it.
     pub fn take_leftover_copy(&self, group: RaftGroupId) -> Option<PartialCopy> {
         self.leftover_copies.lock().remove(&group)
     }

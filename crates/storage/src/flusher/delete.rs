@@ -22,13 +22,11 @@ use crate::wal::WalRecord;
 const REMOVE_ATTEMPTS_MAX: usize = 100;
 
 impl LogFlusher {
-    /// Writes the WAL records that delete the logs. An unfinished copy that an earlier process left is removed,
-    /// whether there is a log or not.
+    /// Writes the WAL records that delete the logs. An unfinished copy is removed, whether there is a log or not.
     pub fn delete_logs(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
         self.core.poison.check()?;
         let mut writes = Vec::with_capacity(groups.len());
         for group in groups.iter().collect::<BTreeSet<_>>() {
-            remove_leftover_copy(&self.core, *group);
             let Some(log) = self.logs.get(*group) else {
                 continue;
             };
@@ -44,6 +42,10 @@ impl LogFlusher {
                 self.writer
                     .queue_wal_record(WalRecord::delete(*group), false),
             ));
+        }
+        // Only now, because a copy can be suspended until its log is marked as deleted.
+        for group in groups {
+            remove_leftover_copy(&self.core, *group);
         }
         for (group, write) in writes {
             let written = self.writer.wait_until_durable(write)?;

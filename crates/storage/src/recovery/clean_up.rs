@@ -84,7 +84,10 @@ impl RecoveryCleanup<'_> {
                     (Some((id, kind)), None) => {
                         self.remove_or_set_aside(group, &path, kind, id.generation > 0)
                     }
-                    (None, _) if is_copy_description_file(&name) => disk.remove_file(&path),
+                    // It must not return after a crash, and vouch for a later copy with the same generation.
+                    (None, _) if is_copy_description_file(&name) => {
+                        disk.remove_file(&path).and_then(|()| disk.sync_dir(&dir))
+                    }
                     (None, _) => Ok(()),
                 };
                 done.map_err(|e| StorageOpenError::io("cannot clean up", &path, e))?;

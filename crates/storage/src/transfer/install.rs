@@ -5,17 +5,16 @@
 //! crash before it leaves files that no log refers to. The next start keeps those of a copy of a
 //! whole log, so that the next install can continue it, and removes the rest.
 
-use std::collections::HashMap;
+mod interruption;
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 use parking_lot::Mutex;
 
-use super::resume::{self, PartialSegment};
 use super::unfinished::{self, UnfinishedFilesGuard};
 use crate::checkpoint::GroupCheckpoint;
 use crate::entry::{LastPurgedEntry, SavedReplicaState};
@@ -28,7 +27,7 @@ use crate::segment::lookup::SegmentView;
 use crate::segment::sidecar::SidecarSlot;
 use crate::segment::{Segment, SegmentFileKind, SegmentId, log_dir};
 use crate::throttle::HalfCoreThrottle;
-use crate::unfinished::{PartialCopy, ReceivedBytes};
+use crate::unfinished::{IncomingSegment, PartialCopy, ReceivedBytes};
 
 /// Largest replica state that an install accepts.
 const STATE_MAX_BYTES: usize = 256 << 20;
@@ -46,22 +45,21 @@ pub struct LogCopyInstaller {
     received_bytes: AtomicU64,
     /// The copy has a description on the disk; a rebuild has none.
     has_description: bool,
+    /// Where the description takes the next check. `None` if it records none.
+    description_end: Mutex<Option<u64>>,
+    has_recorded_checks: AtomicBool,
+    /// The copy was taken from the storage, and its description has to be replaced before its files may change.
+    awaits_resume: bool,
+    /// Bytes of an earlier process that were read again.
+    reread_bytes: AtomicU64,
+    /// The storage has taken the copy back.
+    is_suspended: bool,
     is_committed: bool,
     floor_bytes: Option<u64>,
     /// A batch that was checked belongs to a transaction.
     has_transactions: AtomicBool,
-    /// `None` for a copy that an earlier process left: it counts until its description is removed.
-    unfinished_guard: Option<UnfinishedFilesGuard>,
-}
-
-/// One segment that is being received.
-#[derive(Default)]
-struct IncomingSegment {
-    received: ReceivedBytes,
-    /// Bytes written since the last fsync.
-    unsynced_bytes: usize,
-    /// Set when the whole segment was checked and fsynced.
-    checked: Option<Segment>,
+    /// `None` for a copy that is continued: it counts until its description is removed.
+    _unfinished_guard: Option<UnfinishedFilesGuard>,
 }
 
 fn total_received_bytes(parts: &[Mutex<IncomingSegment>]) -> u64 {
@@ -72,7 +70,7 @@ fn total_received_bytes(parts: &[Mutex<IncomingSegment>]) -> u64 {
 }
 
 impl PartitionLog {
-    /// Starts a copy that replaces the content of this log. Continues the copy that an earlier process left, as far as
+    /// Starts a copy that replaces the content of this log. Continues its unfinished copy, if there is one, as far as
     /// it can be used. Several copies can be made at the same time; the last one that is committed stays. Waits for the
     /// disk.
     pub fn begin_install(&self, manifest: LogManifest) -> Result<LogCopyInstaller, StorageError> {
@@ -83,22 +81,9 @@ impl PartitionLog {
             None => LogCopyInstaller::begin(self.log.clone(), manifest),
         }
     }
-
-    /// The copy that an earlier process left, with the manifest that it had then.
-    pub fn take_unfinished_copy(&self) -> Option<LogCopyInstaller> {
-        LogCopyInstaller::recover_unfinished(self.log.clone())
-    }
 }
 
 impl LogCopyInstaller {
-    /// The copy of a whole log that an earlier process left.
-    pub(crate) fn recover_unfinished(log: Arc<SharedLog>) -> Option<LogCopyInstaller> {
-        let copy = log.core.unfinished.take_leftover_copy(log.group)?;
-        let mut installer = LogCopyInstaller::from_partial_copy(log, copy, None);
-        installer.has_description = true;
-        Some(installer)
-    }
-
     /// Starts the copy of a whole log. The manifest must have been checked.
     pub(crate) fn begin(
         log: Arc<SharedLog>,
@@ -123,11 +108,11 @@ impl LogCopyInstaller {
         let disk = log.core.files.disk();
         disk.create_dir_all(&dir)
             .map_err(|e| StorageError::io("cannot create", &dir, e))?;
-        let received = vec![ReceivedBytes::default(); manifest.segments.len()];
         let begun = PartialCopy {
             generation,
+            segments: vec![IncomingSegment::default(); manifest.segments.len()],
             manifest,
-            received,
+            has_recorded_checks: false,
         };
         Ok(LogCopyInstaller::from_partial_copy(
             log,
@@ -161,12 +146,7 @@ impl LogCopyInstaller {
         begun: PartialCopy,
         unfinished_guard: Option<UnfinishedFilesGuard>,
     ) -> LogCopyInstaller {
-        let part = |received| IncomingSegment {
-            received,
-            ..IncomingSegment::default()
-        };
-        let parts = begun.received.into_iter().map(part);
-        let parts: Vec<Mutex<IncomingSegment>> = parts.map(Mutex::new).collect();
+        let parts = Vec::from_iter(begun.segments.into_iter().map(Mutex::new));
         LogCopyInstaller {
             log,
             manifest: begun.manifest,
@@ -174,10 +154,15 @@ impl LogCopyInstaller {
             received_bytes: total_received_bytes(&parts).into(),
             incoming: parts,
             has_description: false,
+            description_end: Mutex::new(None),
+            has_recorded_checks: begun.has_recorded_checks.into(),
+            awaits_resume: false,
+            reread_bytes: AtomicU64::new(0),
+            is_suspended: false,
             is_committed: false,
             floor_bytes: None,
             has_transactions: AtomicBool::new(false),
-            unfinished_guard,
+            _unfinished_guard: unfinished_guard,
         }
     }
 
@@ -185,77 +170,8 @@ impl LogCopyInstaller {
         &self.manifest
     }
 
-    /// The entries at which a new description should begin segments, for `keep_partial_segments`.
-    pub fn split_points(&self) -> Vec<u64> {
-        resume::split_points(&self.partial_segments())
-    }
-
-    /// Changes a description of the same log so that it has the segments that this copy has begun, as far as they fit.
-    /// Its source has to be able to send any entries as a segment.
-    pub fn keep_partial_segments(&self, manifest: &mut LogManifest) {
-        resume::keep_partial_segments(&self.partial_segments(), manifest);
-    }
-
-    fn partial_segments(&self) -> Vec<PartialSegment> {
-        let begun = |(segment, part): (&ManifestSegment, &Mutex<IncomingSegment>)| {
-            let received = part.lock().received;
-            (received.total_bytes() > 0).then_some(PartialSegment {
-                segment: *segment,
-                is_whole: received == ReceivedBytes::whole_segment(segment),
-            })
-        };
-        let parts = self.manifest.segments.iter().zip(&self.incoming);
-        parts.filter_map(begun).collect()
-    }
-
-    /// Continues with another description of the same log, such as a later one from another
-    /// replica. Keeps what was received of segments that are in both. Waits for the disk.
-    pub fn resume_with_manifest(
-        mut self,
-        manifest: LogManifest,
-    ) -> Result<LogCopyInstaller, StorageError> {
-        manifest.check()?;
-        self.log.check_usable(&self.log.lock())?;
-        let old = std::mem::replace(&mut self.manifest, manifest);
-        let parts = std::mem::take(&mut self.incoming).into_iter();
-        let mut previous: HashMap<Offset, (ManifestSegment, Mutex<IncomingSegment>)> = old
-            .segments
-            .into_iter()
-            .zip(parts)
-            .map(|(segment, part)| (segment.base_offset, (segment, part)))
-            .collect();
-        let parts = self.manifest.segments.iter().map(|desired| {
-            let Some((had, part)) = previous.remove(&desired.base_offset) else {
-                return Mutex::default();
-            };
-            if had.is_prefix_of(desired) {
-                if had != *desired {
-                    part.lock().checked = None;
-                }
-                return part;
-            }
-            self.remove_segment_files(&had);
-            Mutex::default()
-        });
-        self.incoming = parts.collect();
-        self.received_bytes = total_received_bytes(&self.incoming).into();
-        previous
-            .values()
-            .for_each(|(obsolete, _)| self.remove_segment_files(obsolete));
-        if self.has_description {
-            self.write_description()?;
-        }
-        Ok(self)
-    }
-
-    /// Writes a description of the copy to the disk, for a start that finds it unfinished.
-    fn write_description(&self) -> Result<(), StorageError> {
-        let LogCopyInstaller { log, manifest, .. } = self;
-        unfinished::write_description(&log.core, log.group, self.generation, manifest)
-    }
-
     /// Writes a chunk of a segment's file. Chunks may come in any order and more than once, and for
-    /// several segments at the same time.
+    /// several segments at the same time. A segment that was checked does not change.
     pub fn write(
         &self,
         segment: usize,
@@ -268,6 +184,10 @@ impl LogCopyInstaller {
         let Some(end) = end.filter(|end| *end <= described.file_bytes(file)) else {
             return Err(invalid_manifest("a chunk lies beyond the end of its file"));
         };
+        assert!(
+            !self.awaits_resume,
+            "a copy is written before it is resumed"
+        );
         self.log.core.poison.check()?;
         let folders = &self.log.core.folders;
         match self.floor_bytes {
@@ -278,7 +198,9 @@ impl LogCopyInstaller {
         }?;
         let mut part = part.lock();
         self.log.check_usable(&self.log.lock())?;
-        part.checked = None;
+        if part.checked.is_some() {
+            return Ok(());
+        }
         let (group, id) = (self.log.group, described.id(self.generation));
         let core = &self.log.core;
         core.write_file(group, id, file.kind(), position, bytes)?;
@@ -302,6 +224,11 @@ impl LogCopyInstaller {
         self.received_bytes.load(Ordering::Relaxed)
     }
 
+    /// Bytes that an earlier process had received, and that were read again to check them. Does not wait.
+    pub fn reread_bytes(&self) -> u64 {
+        self.reread_bytes.load(Ordering::Relaxed)
+    }
+
     /// Bytes received of a file, from its start up to the first gap.
     pub fn received_file_bytes(&self, segment: usize, file: SegmentFile) -> u64 {
         let part = self.incoming.get(segment);
@@ -320,16 +247,17 @@ impl LogCopyInstaller {
         if part.received != ReceivedBytes::whole_segment(described) {
             return Err(invalid_manifest("a segment is incomplete"));
         }
-        match self.verify_and_index(described) {
+        match self.verify_and_index(described, part.is_inherited) {
             Ok(segment) => {
-                part.checked = Some(segment);
+                (part.checked, part.is_inherited) = (Some(segment), false);
+                self.record_check(&segment);
                 Ok(())
             }
             Err(error) => {
                 // If the log was deleted, report that: its files are gone.
                 self.log.check_usable(&self.log.lock())?;
                 if matches!(error, StorageError::Corrupt { .. }) {
-                    let less = std::mem::take(&mut part.received).total_bytes();
+                    let less = std::mem::take(&mut *part).received.total_bytes();
                     self.received_bytes.fetch_sub(less, Ordering::Relaxed);
                 }
                 Err(error)
@@ -360,6 +288,9 @@ impl LogCopyInstaller {
 
     /// Checks the segments that were not checked yet, and makes their names durable too. Returns the segments.
     pub(super) fn verify_and_sync_segments(&mut self) -> Result<Vec<Segment>, StorageError> {
+        if self.incoming.is_empty() {
+            return Ok(Vec::new());
+        }
         (0..self.incoming.len()).try_for_each(|segment| self.check_segment(segment))?;
         let files = &self.log.core.files;
         let dir = log_dir(files.partitions_dir(), self.log.group);
@@ -444,27 +375,9 @@ impl LogCopyInstaller {
         found.ok_or_else(|| invalid_manifest("the manifest has no such segment"))
     }
 
-    /// Removes the received files of a segment at once, because another segment may take their names.
-    fn remove_segment_files(&self, described: &ManifestSegment) {
-        let id = described.id(self.generation);
-        self.log.core.files.delete_segment_files(self.log.group, id);
-    }
-
     fn sync(&self, id: SegmentId, kind: SegmentFileKind) -> Result<(), StorageError> {
         let synced = self.log.core.sync_file(self.log.group, id, kind);
         synced.inspect_err(|_| self.invalidate_description())
-    }
-
-    fn invalidate_description(&self) {
-        if self.has_description {
-            unfinished::invalidate_description(&self.log.core, self.log.group, self.generation);
-        }
-    }
-
-    fn remove_description(&self) {
-        if self.has_description {
-            unfinished::remove_description(&self.log.core, self.log.group, self.generation);
-        }
     }
 
     /// Whether the copy stays on the disk for the next start.
@@ -472,7 +385,11 @@ impl LogCopyInstaller {
         self.has_description && self.log.core.unfinished.is_shutting_down()
     }
 
-    fn verify_and_index(&self, described: &ManifestSegment) -> Result<Segment, StorageError> {
+    fn verify_and_index(
+        &self,
+        described: &ManifestSegment,
+        is_inherited: bool,
+    ) -> Result<Segment, StorageError> {
         let files = &self.log.core.files;
         let mut segment = described.to_segment(self.generation);
         let view = SegmentView {
@@ -483,7 +400,7 @@ impl LogCopyInstaller {
         // An earlier process may have got the only report of a failed write-back. The page cache would hide that.
         for kind in [SegmentFileKind::Log, SegmentFileKind::Sidecar]
             .into_iter()
-            .filter(|_| self.unfinished_guard.is_none())
+            .filter(|_| is_inherited)
         {
             if let Ok(file) = files.open(self.log.group, segment.id(), kind, false) {
                 file.evict(0..i64::MAX as u64);
@@ -507,7 +424,10 @@ impl LogCopyInstaller {
         };
         // Take only half of the time, since the same cores serve clients.
         let mut work = HalfCoreThrottle::begin();
-        let mut throttle = |_| {
+        let mut throttle = |bytes| {
+            if is_inherited {
+                self.reread_bytes.fetch_add(bytes, Ordering::Relaxed);
+            }
             work.pause();
             ControlFlow::Continue(())
         };
@@ -533,7 +453,7 @@ impl LogCopyInstaller {
 
 impl Drop for LogCopyInstaller {
     fn drop(&mut self) {
-        if self.is_committed || self.is_kept_for_restart() {
+        if self.is_committed || self.is_suspended || self.is_kept_for_restart() {
             return;
         }
         // Also if the log was deleted: a later log of its Raft group may have created the directory
@@ -541,7 +461,7 @@ impl Drop for LogCopyInstaller {
         let segments = self.manifest.segments.iter();
         let ids = segments.map(|described| described.id(self.generation));
         self.log.queue_segment_removal(ids);
-        self.remove_description();
+        self.discard_description();
     }
 }
 

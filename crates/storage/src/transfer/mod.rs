@@ -6,6 +6,7 @@
 //! received becomes a log, or a part of one, in one step, and only after every byte was checked.
 
 mod describe;
+mod description;
 mod entry_decoder;
 mod install;
 mod range_repair;

@@ -1,37 +1,26 @@
-//! Unfinished copies of whole logs, which the next start can continue. Each copy has a description file beside its
-//! segment files: the manifest of the complete copy.
+//! Unfinished copies of whole logs, which the next start can continue. Each copy has a `description` file beside its
+//! segment files, `partitions/<group>/<generation>.copy`.
 //!
-//! ```text
-//! partitions/<group>/<generation>.copy      magic, version, CRC32C, generation, manifest
-//! ```
-//!
-//! Invariant: startup trusts none of these files. The description is not fsynced; if it is torn or missing, the copy
-//! starts again. File sizes show how much was received, but after a crash a file may be longer than the data that
-//! reached the disk. So every byte is checked before it is used.
+//! Invariant: a start trusts only the segments whose check the description records. A check is recorded after the
+//! segment's fsync, and is durably gone from the description before the segment's files can change again. Nothing else
+//! is fsynced for a start: without a description the copy starts again, and without a record the segment is read again.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
-use chronik_types::record_batch::crc32c;
 
-use crate::codec::LittleEndianReader;
+use super::description;
 use crate::disk::{Disk, read_whole_file};
 use crate::error::StorageError;
-use crate::manifest::{LogManifest, SegmentFile};
+use crate::manifest::{LogManifest, ManifestSegment, SegmentFile};
 use crate::partition_log::core::StorageCore;
 use crate::partition_log::remover::FileRemoval;
-use crate::segment::{file_name, log_dir};
-use crate::unfinished::{PartialCopy, ReceivedBytes};
+use crate::segment::{Segment, SegmentFileKind, file_name, log_dir};
+use crate::unfinished::{IncomingSegment, PartialCopy, ReceivedBytes};
 
-const MAGIC: &[u8; 7] = b"CHRCOPY";
-const VERSION: u8 = 1;
-/// Magic, version and checksum.
-const PREFIX_SIZE: usize = 12;
-const CRC_AT: usize = 8;
 const EXTENSION: &str = ".copy";
 /// Added to the name of a description while it is being written.
 const NEW_SUFFIX: &str = "-new";
@@ -64,35 +53,52 @@ pub fn register_copy(core: &StorageCore) -> Result<(), StorageError> {
         .inspect_err(|_| core.unfinished.decrement_count())
 }
 
-/// Writes the description of a copy to the disk, or replaces it.
+/// Writes the description of a copy to the disk, or replaces it. With `is_durable`, no crash brings back an earlier
+/// one. Returns the position for `record_check`, if the cluster level allows that.
 pub fn write_description(
     core: &StorageCore,
-    group: RaftGroupId,
-    generation: u32,
-    manifest: &LogManifest,
-) -> Result<(), StorageError> {
+    (group, generation): (RaftGroupId, u32),
+    (manifest, checked): (&LogManifest, &[Segment]),
+    is_durable: bool,
+) -> Result<Option<u64>, StorageError> {
     core.poison.check()?;
     let path = description_path(core, group, generation);
     let temporary = path.with_file_name(description_name(generation) + NEW_SUFFIX);
-    let disk = core.files.disk();
+    let (disk, level) = (core.files.disk(), core.level.get());
+    let bytes = description::encode(generation, manifest, checked, level);
     let write = || -> io::Result<()> {
         let file = disk.open(&temporary, true)?;
         file.set_size(0)?;
-        file.write_at(
-            &[IoSlice::new(&encode_description(
-                generation,
-                manifest,
-                core.level.get(),
-            ))],
-            0,
-        )?;
+        file.write_at(&[IoSlice::new(&bytes)], 0)?;
+        if is_durable {
+            // After a failure, the file is removed, so nothing depends on what reached the disk.
+            file.sync_data()?;
+        }
         // The earlier description stays until the new one is complete.
         disk.rename(&temporary, &path)
     };
     write().map_err(|error| {
         let _ = disk.remove_file(&temporary);
         core.handle_write_error(&path, error)
-    })
+    })?;
+    if is_durable {
+        sync_log_dir(core, group)?;
+    }
+    Ok(description::records_checks(level).then_some(bytes.len() as u64))
+}
+
+/// Appends a segment that was checked and fsynced to the description, which ends at `end`. A failure only makes the
+/// next start read the segment again.
+pub fn record_check(core: &StorageCore, group: RaftGroupId, segment: &Segment, end: &mut u64) {
+    let path = description_path(core, group, segment.generation);
+    let record = description::encode_check(segment);
+    let file = core.files.disk().open(&path, false);
+    match file.and_then(|file| file.write_at(&[IoSlice::new(&record)], *end)) {
+        Ok(()) => *end += record.len() as u64,
+        Err(error) => {
+            tracing::debug!(file = %path.display(), %error, "the check of a copied segment is not recorded");
+        }
+    }
 }
 
 /// Removes the description after an fsync of the copy has failed: what the next start would read
@@ -121,7 +127,27 @@ pub fn remove_description(core: &StorageCore, group: RaftGroupId, generation: u3
     }
 }
 
-/// Removes the copy that an earlier process left for the Raft group, unless an installer has continued it.
+/// Removes the description of a copy that is given up. The next process may use its generation again, so recorded
+/// checks must not return after a crash.
+pub fn discard_description(
+    core: &StorageCore,
+    (group, generation): (RaftGroupId, u32),
+    has_recorded_checks: bool,
+) {
+    remove_description(core, group, generation);
+    if has_recorded_checks {
+        // Either the directory is gone with its log, or the failure has stopped the storage.
+        drop(sync_log_dir(core, group));
+    }
+}
+
+fn sync_log_dir(core: &StorageCore, group: RaftGroupId) -> Result<(), StorageError> {
+    let dir = log_dir(core.files.partitions_dir(), group);
+    let synced = core.files.disk().sync_dir(&dir);
+    synced.map_err(|error| core.handle_sync_error(&dir, error))
+}
+
+/// Removes the Raft group's unfinished copy, unless an installer has continued it.
 pub fn remove_leftover_copy(core: &StorageCore, group: RaftGroupId) {
     let Some(copy) = core.unfinished.take_leftover_copy(group) else {
         return;
@@ -129,7 +155,7 @@ pub fn remove_leftover_copy(core: &StorageCore, group: RaftGroupId) {
     for segment in &copy.manifest.segments {
         core.queue_file_removal(FileRemoval::Leftover(group, segment.id(copy.generation)));
     }
-    remove_description(core, group, copy.generation);
+    discard_description(core, (group, copy.generation), copy.has_recorded_checks);
 }
 
 /// Finds the unfinished copy of a whole log in this directory, and removes its files from `names`.
@@ -147,35 +173,74 @@ pub fn find_leftover_copy(
     let whole = generations.into_iter().rev().find_map(|generation| {
         // A description that cannot be read counts as missing.
         let bytes = read_whole_file(disk, &dir.join(description_name(generation))).ok()?;
-        Some((generation, decode_description(&bytes, generation)?))
+        Some((generation, description::decode(&bytes, generation)?))
     });
-    let Some((generation, manifest)) = whole else {
+    let Some((generation, (manifest, checked))) = whole else {
         return Ok(None);
     };
-    let mut copy = PartialCopy {
-        generation,
-        manifest,
-        received: Vec::new(),
-    };
+    let key = |segment: &Segment| (segment.base_offset, segment.first_index);
+    let checked: HashMap<_, _> = checked.into_iter().map(|it| (key(&it), it)).collect();
     let mut kept = HashSet::from([description_name(generation)]);
-    for segment in &copy.manifest.segments {
-        let mut received = ReceivedBytes::default();
-        for file in SegmentFile::BOTH {
-            let name = file_name(segment.id(generation), file.kind());
-            let size = disk.file_size(&dir.join(&name))?.unwrap_or(0);
-            // A longer file belongs to a description that was lost.
-            if size > 0 && size <= segment.file_bytes(file) {
-                *received.file_bytes_mut(file) = size;
-                kept.insert(name);
-            }
-        }
-        copy.received.push(received);
-    }
+    let find = |described: &ManifestSegment| {
+        let checked = checked.get(&key(&described.to_segment(generation)));
+        find_segment(disk, dir, (described, generation), checked, &mut kept)
+    };
+    let copy = PartialCopy {
+        generation,
+        segments: manifest
+            .segments
+            .iter()
+            .map(find)
+            .collect::<io::Result<_>>()?,
+        manifest,
+        // Even if this description has none, the rename that replaced an earlier one may not be durable.
+        has_recorded_checks: true,
+    };
     if copy.total_bytes() == 0 {
         return Ok(None);
     }
     names.retain(|name| !kept.contains(name));
     Ok(Some(copy))
+}
+
+/// What the directory has of a segment. Adds the names of the files that can be used to `kept`.
+fn find_segment(
+    disk: &dyn Disk,
+    dir: &Path,
+    (described, generation): (&ManifestSegment, u32),
+    checked: Option<&Segment>,
+    kept: &mut HashSet<String>,
+) -> io::Result<IncomingSegment> {
+    let name = |kind| file_name(described.id(generation), kind);
+    let size = |kind| Ok::<_, io::Error>(disk.file_size(&dir.join(name(kind)))?.unwrap_or(0));
+    let mut received = ReceivedBytes::default();
+    for file in SegmentFile::BOTH {
+        let size = size(file.kind())?;
+        // A longer file belongs to a description that was lost.
+        if size > 0 && size <= described.file_bytes(file) {
+            *received.file_bytes_mut(file) = size;
+            kept.insert(name(file.kind()));
+        }
+    }
+    let is_whole = received == ReceivedBytes::whole_segment(described);
+    let mut checked = checked.copied().filter(|_| is_whole);
+    // The content of the files is durable, but a crash may have lost their names.
+    for kind in SegmentFileKind::ALL {
+        if let Some(segment) = checked
+            && size(kind)? != segment.file_bytes(kind)
+        {
+            checked = None;
+        }
+    }
+    if checked.is_some() {
+        kept.extend(SegmentFileKind::ALL.map(name));
+    }
+    Ok(IncomingSegment {
+        received,
+        unsynced_bytes: 0,
+        checked,
+        is_inherited: checked.is_none() && received.total_bytes() > 0,
+    })
 }
 
 /// Whether a file of this name is the description of a copy, complete or not.
@@ -198,94 +263,9 @@ fn description_path(core: &StorageCore, group: RaftGroupId, generation: u32) -> 
     log_dir(core.files.partitions_dir(), group).join(description_name(generation))
 }
 
-fn encode_description(generation: u32, manifest: &LogManifest, level: ClusterLevel) -> Vec<u8> {
-    let mut out = vec![0; PREFIX_SIZE];
-    out[..MAGIC.len()].copy_from_slice(MAGIC);
-    out[MAGIC.len()] = VERSION;
-    out.extend_from_slice(&generation.to_le_bytes());
-    out.extend_from_slice(&manifest.encode(level));
-    let crc = crc32c(&out[PREFIX_SIZE..]);
-    out[CRC_AT..PREFIX_SIZE].copy_from_slice(&crc.to_le_bytes());
-    out
-}
-
-/// The manifest in the description of the copy with this generation; `None` if the description is damaged.
-fn decode_description(bytes: &[u8], generation: u32) -> Option<LogManifest> {
-    let mut reader = LittleEndianReader::new(bytes);
-    let is_known = reader.take(MAGIC.len())? == MAGIC && reader.u8()? == VERSION;
-    let is_whole = reader.u32()? == crc32c(bytes.get(PREFIX_SIZE..)?);
-    let is_its_own = reader.u32()? == generation;
-    let manifest = bytes.get(PREFIX_SIZE + size_of::<u32>()..)?;
-    let is_valid = is_known && is_whole && is_its_own;
-    is_valid.then(|| LogManifest::decode(manifest).ok())?
-}
-
 #[cfg(test)]
 mod tests {
-    use chronik_fuzz::formats::{assert_pinned, hex};
-    use chronik_types::offset::Offset;
-
     use super::*;
-    use crate::entry::TermStart;
-    use crate::manifest::ManifestSegment;
-
-    fn manifest() -> LogManifest {
-        let segment = ManifestSegment {
-            base_offset: Offset::ZERO,
-            next_offset: Offset(10),
-            first_index: 0,
-            next_index: 5,
-            log_bytes: 1000,
-            sidecar_bytes: 0,
-            is_compacted: false,
-            compacted_file: None,
-            created_ms: 7,
-            appended_ms: 8,
-        };
-        let start = TermStart {
-            term: 2,
-            first_index: 0,
-            first_offset: Offset::ZERO,
-        };
-        LogManifest {
-            log_start_offset: Offset::ZERO,
-            next_offset: Offset(10),
-            last_index: 4,
-            last_term: 2,
-            term_starts: vec![start],
-            cleaned_offset: Offset::ZERO,
-            segments: vec![segment],
-        }
-    }
-
-    #[test]
-    fn the_format_is_that_of_the_level() {
-        assert_pinned(ClusterLevel::TOP.0, &|level| {
-            let level = ClusterLevel(level);
-            vec![
-                ("manifest of a copy", hex(&manifest().encode(level))),
-                (
-                    "description of a copy",
-                    hex(&encode_description(3, &manifest(), level)),
-                ),
-            ]
-        });
-    }
-
-    #[test]
-    fn a_description_round_trips_and_damage_to_it_is_found() {
-        let bytes = encode_description(3, &manifest(), ClusterLevel::TOP);
-        assert_eq!(decode_description(&bytes, 3), Some(manifest()));
-        assert_eq!(decode_description(&bytes, 4), None);
-        for bit in 0..bytes.len() * 8 {
-            let mut damaged = bytes.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_description(&damaged, 3), None, "bit {bit}");
-        }
-        for size in 0..bytes.len() {
-            assert_eq!(decode_description(&bytes[..size], 3), None, "size {size}");
-        }
-    }
 
     #[test]
     fn file_names_round_trip_and_other_names_are_ignored() {

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use chronik_faulty_disk::Operation;
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 
 use super::*;
 
@@ -201,7 +202,9 @@ fn a_copy_whose_files_end_in_zeros_gets_the_right_bytes() {
         let came = received(&installer);
         let disk = disk.copy();
         drop((installer, storage));
-        let segments = files(&disk).into_iter();
+        // The first segment was fsynced, so no crash changes it.
+        let is_synced = |path: &PathBuf| path.to_string_lossy().contains(&"0".repeat(20));
+        let segments = files(&disk).into_iter().filter(|path| !is_synced(path));
         for path in segments.filter(|path| !descriptions(&disk).contains(path)) {
             let mut content = disk.content(&path).unwrap();
             let of_it = |share: f64| (content.len() as f64 * share) as usize;
@@ -266,7 +269,7 @@ fn files_with_a_torn_description_are_deleted() {
         let whole = disk.content(&descriptions(&disk)[0]).unwrap();
         let mut flipped = whole.clone();
         flipped[40] ^= 1;
-        let cut = whole[..whole.len() - 1].to_vec();
+        let cut = whole[..whole.len() / 2].to_vec();
         for torn in [Vec::new(), cut, flipped] {
             let disk = disk.copy();
             disk.set_content(&descriptions(&disk)[0], torn);
@@ -379,4 +382,130 @@ fn a_copy_is_not_resumed_after_a_failed_sync() {
     killed.clear_faults();
     assert!(!is_left(&open(&killed)));
     assert!(files(&killed).is_empty(), "{:?}", files(&killed));
+}
+
+/// Continues a copy of which everything was received. Returns the bytes that its checks have read from the disk.
+fn read_by_checks(disk: &FaultyDisk, installer: &LogCopyInstaller) -> u64 {
+    let before = disk.read_bytes();
+    for segment in 0..installer.manifest().segments.len() {
+        installer.check_segment(segment).unwrap();
+    }
+    disk.read_bytes() - before
+}
+
+#[test]
+fn a_segment_is_checked_once_however_often_its_receiver_restarts() {
+    let (_from, log, export) = exported();
+    let mut disk = FaultyDisk::new();
+    for (segment, described) in export.manifest().segments.iter().enumerate() {
+        let storage = open(&disk);
+        let installer = install(&storage, &export);
+        let before = disk.read_bytes();
+        (0..segment).for_each(|earlier| installer.check_segment(earlier).unwrap());
+        // The last process was killed between the arrival of a segment and its check.
+        let unchecked = export.manifest().segments[..segment].last();
+        let unchecked_bytes = unchecked.map_or(0, |it| it.log_bytes + it.sidecar_bytes);
+        assert_eq!(disk.read_bytes() - before, unchecked_bytes);
+        assert_eq!(installer.reread_bytes() > 0, segment > 0);
+        let sent = send_rest(&export, &installer, segment);
+        assert_eq!(sent, described.log_bytes + described.sidecar_bytes);
+        disk = disk.copy();
+    }
+    assert_eq!(go_on(&disk, open(&disk), &export, &log), 0);
+}
+
+#[test]
+fn below_level_6_a_restart_reads_the_copy_again_and_counts_that() {
+    let (_from, _log, export) = exported();
+    for (level, reads_again) in [(ClusterLevel::V0_5, true), (ClusterLevel::V0_6, false)] {
+        let open = |disk| open_with(disk, |config| config.level = RecordedLevel::new(level));
+        let disk = FaultyDisk::new();
+        let storage = open(&disk);
+        let installer = send(&export, &storage, GROUP);
+        assert!(read_by_checks(&disk, &installer) > 0);
+        assert_eq!(installer.reread_bytes(), 0);
+        let killed = disk.copy();
+        let storage = open(&killed);
+        let installer = install(&storage, &export);
+        assert_eq!(read_by_checks(&killed, &installer) > 0, reads_again);
+        let log_bytes: u64 = export
+            .manifest()
+            .segments
+            .iter()
+            .map(|it| it.log_bytes)
+            .sum();
+        assert_eq!(installer.reread_bytes() >= log_bytes, reads_again);
+    }
+}
+
+#[test]
+fn a_recorded_check_does_not_vouch_for_a_segment_that_is_received_again() {
+    let (_from, log, export) = exported();
+    let shorter = log.export(2).unwrap();
+    for seed in 0..40u64 {
+        let (disk, storage, installer) = begun(&export);
+        // The system writes the description back at a time of its own.
+        let description = &descriptions(&disk)[0];
+        disk.open(description, false).unwrap().sync_data().unwrap();
+        for dir in description.ancestors().skip(1).take(2) {
+            disk.sync_dir(dir).unwrap();
+        }
+        let resume = |installer: LogCopyInstaller, export: &Export| {
+            let manifest = export.manifest().clone();
+            installer.resume_with_manifest(manifest).unwrap()
+        };
+        let installer = resume(resume(installer, &shorter), &export);
+        assert_eq!(received(&installer), 0);
+        for file in FILES {
+            let wrong = vec![0; export.manifest().segments[0].file_bytes(file) as usize];
+            installer.write(0, file, 0, &wrong).unwrap();
+        }
+        let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+        let crashed = disk.crash(&mut || {
+            random = random.wrapping_mul(0x2545_f491_4f6c_dd1d);
+            random >> 62 > 0
+        });
+        drop((installer, storage));
+        go_on(&crashed, open(&crashed), &export, &log);
+    }
+}
+
+#[test]
+fn a_suspended_copy_stays_until_it_is_continued_or_its_log_is_deleted() {
+    let (_from, log, export) = exported();
+    let (disk, storage, installer) = begun(&export);
+    let missing = export.manifest().total_bytes() - received(&installer);
+    installer.suspend();
+    let receiver = storage.open_log(group(GROUP)).unwrap();
+    assert_eq!(receiver.unfinished_copy_last_index(), Some(59));
+    let killed = disk.copy();
+    assert_eq!(go_on(&killed, open(&killed), &export, &log), missing);
+    assert_eq!(go_on(&disk, storage, &export, &log), missing);
+    for is_deleted_first in [false, true] {
+        let (disk, storage, installer) = begun(&export);
+        let delete = || storage.delete_logs(&[group(GROUP)]).unwrap();
+        is_deleted_first.then(delete);
+        installer.suspend();
+        (!is_deleted_first).then(delete);
+        storage.wait_for_removals();
+        assert!(!is_left(&storage) && files(&disk).is_empty());
+    }
+}
+
+#[test]
+fn a_copy_without_records_costs_one_fsync() {
+    let (_from, log, _) = exported();
+    let empty = log.build_manifest(log.log_end_offset(), 59, &[]).unwrap();
+    let disk = FaultyDisk::new();
+    let storage = open_without_recycling(&disk);
+    let install = |id| {
+        let before = disk.syncs();
+        let installer = storage.begin_install(group(id), empty.clone()).unwrap();
+        installer.commit(Bytes::new()).unwrap();
+        disk.syncs() - before
+    };
+    // The first one announces new files in the WAL. The storage prepares its next WAL file in the background.
+    assert_eq!((1..10).map(install).min(), Some(1));
+    let (_storage, copy) = open_with_log(&disk.crash_copy());
+    assert_eq!(copy.last_entry_id(), log.last_entry_id());
 }
