@@ -165,6 +165,7 @@ fn installer_progress(
         raft_group_id: group.0,
         copied_bytes: installer.received_bytes(),
         total_bytes: installer.manifest().total_bytes(),
+        reread_bytes: installer.reread_bytes(),
         lacking_bytes: 0,
         is_repair: kind == CopyKind::Repair,
     }

@@ -229,6 +229,21 @@ fn a_copy_that_starts_again_progresses_only_beyond_its_best() {
 }
 
 #[test]
+fn a_copy_progresses_while_its_restarted_broker_reads_it_again() {
+    let mut case = Case::new(1);
+    assert_eq!(ages_of_copy(&mut case, &[(50, 100), (50, 100)]), [0, 1]);
+    let ages = [0, 20, 50, 50].map(|reread_bytes| {
+        let report = v1::CopyProgress {
+            reread_bytes,
+            ..copy(0, 50, 100)
+        };
+        case.second(&[needs_copy(0, 100)], &[report]);
+        case.needed().progress_age_ms.unwrap() / 1_000
+    });
+    assert_eq!(ages, [2, 0, 0, 1]);
+}
+
+#[test]
 fn a_copy_still_progresses_after_it_drops_expired_segments_or_gets_a_larger_total() {
     let reports = [
         (50, 100),

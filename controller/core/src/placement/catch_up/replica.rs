@@ -84,6 +84,10 @@ impl ReplicaGap {
         self.copy.map_or(0, |copy| copy.copied_bytes)
     }
 
+    fn reread_bytes(&self) -> u64 {
+        self.copy.map_or(0, |copy| copy.reread_bytes)
+    }
+
     fn is_closed(&self) -> bool {
         self.copy.is_none() && self.entries == Some(0)
     }
@@ -94,7 +98,7 @@ pub struct ReplicaAdvance {
     pub closed_bytes: Option<i128>,
     /// It has received bytes of a copy, or entries that close its gap.
     pub has_gained: bool,
-    /// It has also got further than at any time since it fell behind.
+    /// It has also got further than at any time since it fell behind, or it checks its copy after a restart.
     pub is_progress: bool,
 }
 
@@ -175,7 +179,9 @@ impl TrackedReplica {
         let has_copied = gap.copied_bytes() > before.copied_bytes();
         let has_appended =
             (before.position.is_some() || before.needs_copy) && gap.position > before.position;
-        if has_copied || has_appended {
+        // A broker reads each byte of an earlier process only once, so this cannot go on for ever.
+        let has_reread = gap.reread_bytes() > before.reread_bytes();
+        if has_copied || has_appended || has_reread {
             self.received_at = Some(now);
         }
         let is_closing = match gap.bytes {
@@ -189,7 +195,7 @@ impl TrackedReplica {
             Some(copy) => self.best.record_copy(copy.copied_bytes, copy.total_bytes),
             None => !gap.needs_copy && self.best.record_gap(gap.bytes, gap.entries),
         };
-        let is_progress = is_best && (has_copied || has_appended);
+        let is_progress = has_reread || (is_best && (has_copied || has_appended));
         ReplicaAdvance {
             closed_bytes,
             has_gained: is_progress || has_copied || (has_appended && is_closing),
