@@ -135,7 +135,8 @@ settings! {
         /// Limit for all copies from other brokers together, in bytes per second; 0: no limit. Copies slow down by
         /// themselves when commits are late, but they share the network and the cores with clients.
         copy_bytes_per_second: u64 = 0;
-        /// Logs copied from other brokers at the same time. As many again may be fetched for replicas that return.
+        /// Logs that are copied from other brokers at the same time for moves. Repairs, replicas that return and the
+        /// replicas of an empty disk each have as many slots of their own, and go before moves.
         copies_max: usize = 4, at_least 1;
     }
 }

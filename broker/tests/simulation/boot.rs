@@ -76,7 +76,7 @@ impl Boot {
         let (replicas, metrics) = (ReplicaRegistry::default(), BrokerMetrics::default());
         let stuck_after = Duration::from_millis(settings.disk_stuck_ms);
         let watch = DiskWatch::new(storage.clone(), stuck_after, Gauge::default());
-        let (behind, copy_requests) = mpsc::channel(16);
+        let (behind, copy_requests) = mpsc::channel(1024);
         let options = PeerTransportOptions {
             link_bytes: cluster.plan.pools.link_bytes,
             broker_id,

@@ -13,6 +13,7 @@
 mod batches;
 mod boot;
 mod bucket;
+mod catch_up;
 mod clients;
 mod controller;
 mod copies;

@@ -12,14 +12,14 @@ use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_broker_replication::throttle::ReplicationThrottle;
 use chronik_client::ClusterView;
 use chronik_storage::{Storage, StorageError, ThreadPool};
-use chronik_types::cluster_image::Partition;
-use chronik_types::id::BrokerId;
+use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::watch;
 use tonic::Code;
 
+use super::queue::CatchUpPriority;
 use super::remote_segments::SegmentsConnector;
 use super::source::{CatchUpSource, CatchUpSourceError};
-use super::unfinished::InterruptedCopies;
 
 /// Shared by all copies of this broker.
 pub struct CatchUpContext {
@@ -27,10 +27,12 @@ pub struct CatchUpContext {
     pub replicas: ReplicaRegistry,
     pub view: watch::Receiver<ClusterView>,
     pub connector: Arc<dyn SegmentsConnector>,
-    pub throttle: ReplicationThrottle,
+    /// Counts all bytes, and holds back those of moves.
+    pub move_throttle: ReplicationThrottle,
+    /// Has the same rate, and holds back all other bytes, which thus never wait behind those of moves.
+    pub urgent_throttle: ReplicationThrottle,
     /// Writes and verifies received data.
     pub background: ThreadPool,
-    pub unfinished: InterruptedCopies,
     pub copies: CopiesInProgress,
     pub metrics: BrokerMetrics,
 }
@@ -72,25 +74,49 @@ impl CatchUpContext {
         let mut seen = HashSet::from([replica.replica_id().broker_id]);
         let in_sync = leader.iter().map(|id| id.broker_id).chain(replica.isr());
         let in_sync = in_sync.filter(|broker| seen.insert(*broker)).collect();
-        let (image, topic_partition) = (
-            self.view.borrow().image.clone(),
-            replica.log_config().topic_partition,
-        );
-        let partition = image
-            .topic(topic_partition.topic_id)
-            .and_then(|topic| topic.partition(topic_partition.partition));
-        let assigned = partition.into_iter().flat_map(Partition::brokers);
+        let image = self.view.borrow().image.clone();
+        let assigned = partition_of(&image, replica).into_iter();
+        let assigned = assigned.flat_map(Partition::brokers);
         [
             in_sync,
             assigned.filter(|broker| seen.insert(*broker)).collect(),
         ]
     }
 
-    /// Counts bytes from another broker, and waits until the rate allows more.
-    pub async fn count_and_throttle(&self, size_bytes: usize) {
-        self.metrics.copied_bytes.inc_by(size_bytes as u64);
-        self.throttle.charge_and_wait(size_bytes).await;
+    /// How urgent a copy for the group's replica is.
+    pub fn copy_priority(&self, group: RaftGroupId) -> CatchUpPriority {
+        let Some(replica) = self.replicas.get(group) else {
+            return CatchUpPriority::Move;
+        };
+        if replica.log().committed_index().is_some() {
+            return CatchUpPriority::Returning;
+        }
+        let image = self.view.borrow().image.clone();
+        let is_added = |partition: &Partition| {
+            let adding = partition.adding_brokers();
+            adding.contains(&replica.replica_id().broker_id)
+        };
+        match partition_of(&image, &replica).is_none_or(is_added) {
+            true => CatchUpPriority::Move,
+            false => CatchUpPriority::Refill,
+        }
     }
+
+    /// Counts bytes from another broker, and waits until the rate allows more.
+    pub async fn count_and_throttle(&self, priority: CatchUpPriority, size_bytes: usize) {
+        self.metrics.copied_bytes.inc_by(size_bytes as u64);
+        self.move_throttle.charge(size_bytes);
+        match priority {
+            CatchUpPriority::Move => self.move_throttle.wait_until_paid().await,
+            _ => self.urgent_throttle.charge_and_wait(size_bytes).await,
+        }
+    }
+}
+
+fn partition_of<'a>(image: &'a ClusterImage, replica: &Replica) -> Option<&'a Partition> {
+    let topic_partition = replica.log_config().topic_partition;
+    let topic = image.topic(topic_partition.topic_id)?;
+    topic.partition(topic_partition.partition)
 }
 
 impl CatchUpError {

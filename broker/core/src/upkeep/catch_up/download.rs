@@ -15,6 +15,7 @@ use futures::StreamExt;
 use tracing::debug;
 
 use super::context::{CatchUpContext, CatchUpError};
+use super::queue::CatchUpPriority;
 use super::source::CatchUpSource;
 
 /// Segments of one copy that are fetched at the same time.
@@ -26,6 +27,7 @@ struct SegmentDownload<'a> {
     shared: &'a CatchUpContext,
     installer: &'a Arc<LogCopyInstaller>,
     sources: Vec<DownloadSource>,
+    priority: CatchUpPriority,
     /// A segment has failed, so the others stop too.
     is_abandoned: AtomicBool,
 }
@@ -64,6 +66,7 @@ pub async fn download_segments(
     let download = SegmentDownload {
         shared,
         installer,
+        priority: shared.copy_priority(sources[0].group()),
         sources: sources.iter().map(source).collect(),
         is_abandoned: AtomicBool::new(false),
     };
@@ -133,7 +136,7 @@ impl SegmentDownload<'_> {
                 let (size, installer) = (bytes.len(), self.installer.clone());
                 let write = move || installer.write(segment, file, position, &bytes);
                 self.run_in_background(write).await?;
-                self.shared.count_and_throttle(size).await;
+                self.shared.count_and_throttle(self.priority, size).await;
             }
         }
         if is_abandoned() {

@@ -14,6 +14,7 @@ use chronik_types::id::BrokerId;
 use tracing::info;
 
 use super::context::{CatchUpContext, CatchUpError};
+use super::queue::CatchUpPriority::Move;
 use super::source::{CatchUpSource, FileChunks, SourceLogDescription};
 
 /// An append takes entries until it has so many bytes, or so many of them.
@@ -101,7 +102,7 @@ impl<'a> MissedEntries<'a> {
                         fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                         match is_voter {
                             true => _ = shared.metrics.copied_bytes.inc_by(bytes.len() as u64),
-                            false => shared.count_and_throttle(bytes.len()).await,
+                            false => shared.count_and_throttle(Move, bytes.len()).await,
                         }
                     }
                     DecoderStep::Entry(entry) => {

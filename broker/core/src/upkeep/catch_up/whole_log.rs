@@ -27,14 +27,13 @@ pub async fn replace_log(
     if !replica.needs_copy(&description.last_log_id) {
         return Ok(false);
     }
-    let (began, group) = (Instant::now(), replica.group_id());
+    let began = Instant::now();
     let partition = replica.log().name();
     replica.check_same_history(term, &description.manifest)?;
-    delete_below_copy_start(replica, &description).await?;
+    delete_below_copy_start(shared, replica, &description).await?;
     let installer = loop {
         let installer;
-        (installer, description) =
-            begin_or_resume_install(shared, replica, &origin, description).await?;
+        (installer, description) = begin_or_resume_install(replica, &origin, description).await?;
         term = term.max(description.term.unwrap_or(term));
         let received_bytes = installer.received_bytes();
         let Err(error) = download_missing(shared, replica, &origin, &installer).await else {
@@ -46,7 +45,7 @@ pub async fn replace_log(
             && !shared.storage.is_disk_full()
             && let Some(installer) = Arc::into_inner(installer)
         {
-            shared.unfinished.put(group, installer, Instant::now());
+            installer.suspend();
         }
         // Retention has probably deleted a segment, and the copy can go on without it.
         if !(error.is_segment_unavailable() && has_progressed) {
@@ -60,7 +59,7 @@ pub async fn replace_log(
     let released = match released.await {
         Ok(released) => released,
         Err(error) => {
-            shared.unfinished.put(group, installer, Instant::now());
+            installer.suspend();
             return Err(error.into());
         }
     };
@@ -82,8 +81,9 @@ pub async fn replace_log(
 }
 
 /// Deletes the replica's records below the start of the copy, and waits until their space is freed if that is all of
-/// them. The replica keeps its last log id, and so its weight in elections.
+/// them and the copy needs it. The replica keeps its last log id, and so its weight in elections.
 async fn delete_below_copy_start(
+    shared: &CatchUpContext,
     replica: &Arc<Replica>,
     description: &SourceLogDescription,
 ) -> Result<(), CatchUpError> {
@@ -95,7 +95,11 @@ async fn delete_below_copy_start(
         &description.manifest,
         &description.state,
     )?)?;
-    if log.log_start_offset() < replica.high_watermark() {
+    let space = shared.storage.folders().data.space();
+    let room_bytes = space.available_bytes.saturating_sub(space.reserve_bytes);
+    if log.log_start_offset() < replica.high_watermark()
+        || description.manifest.total_bytes() < room_bytes
+    {
         return Ok(());
     }
     if let Err(error) = replica.purge(u64::MAX).await {
@@ -106,15 +110,13 @@ async fn delete_below_copy_start(
 
 /// Returns an installer that has kept what it can of earlier attempts, and the description whose state belongs to it.
 async fn begin_or_resume_install(
-    shared: &CatchUpContext,
     replica: &Replica,
     origin: &CatchUpSource,
     mut description: SourceLogDescription,
 ) -> Result<(Arc<LogCopyInstaller>, SourceLogDescription), CatchUpError> {
     // If the replica has been removed meanwhile, a lookup by its group would create the log again.
-    let (log, group) = (replica.log().clone(), replica.group_id());
-    let earlier = (shared.unfinished.take(group)).or_else(|| log.take_unfinished_copy());
-    let Some(earlier) = earlier else {
+    let log = replica.log().clone();
+    let Some(earlier) = log.take_unfinished_copy() else {
         let manifest = description.manifest.clone();
         let installer = run_blocking(move || log.begin_install(manifest)).await?;
         return Ok((Arc::new(installer), description));
@@ -124,7 +126,7 @@ async fn begin_or_resume_install(
         description = match origin.describe_log(split_points).await {
             Ok(description) => description,
             Err(error) => {
-                shared.unfinished.put(group, earlier, Instant::now());
+                earlier.suspend();
                 return Err(error.into());
             }
         };
