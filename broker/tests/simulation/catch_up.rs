@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_replication::leadership::hand_over_to;
 use chronik_broker_replication::replica::{ReadIsolation, Replica, RequiredAcks};
 use chronik_controller_metadata::command::Command;
-use chronik_types::cluster_image::ClusterSettings;
+use chronik_types::cluster_image::{ClusterSettings, DrainMode};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -252,8 +251,9 @@ fn a_copy_of_a_compacted_log_stays_with_its_source_under_a_new_leader() {
     let mut replicas = rig.world.replicas(GROUP).map(|it| it.replica_id());
     let successor = replicas.find(|id| *id != source.replica_id()).unwrap();
     drop(replicas);
-    let process = &rig.running(source.replica_id().broker_id).process;
-    process.spawn(async move { _ = hand_over_to(&source, &[successor]).await });
+    let (broker_id, drain) = (source.replica_id().broker_id, DrainMode::Leaders);
+    let command = Command::SetBrokerDrain { broker_id, drain };
+    rig.world.cluster.controller.lock().propose(command);
     rig.step_until(|rig| rig.leads(successor.broker_id, GROUP));
     rig.world.start(RECEIVER).unwrap();
     rig.finish_move(size_bytes, earlier_bytes);
