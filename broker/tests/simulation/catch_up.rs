@@ -7,7 +7,6 @@ use std::time::Duration;
 use chronik_broker_replication::replica::{ReadIsolation, Replica, RequiredAcks};
 use chronik_controller_metadata::command::Command;
 use chronik_types::cluster_image::{ClusterSettings, DrainMode};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 
@@ -31,7 +30,6 @@ fn start(assignments: &[&[i32]], cleanup: CleanupPolicy) -> Rig {
         ..GroupPlan::new(id, broker_ids(brokers), 1, SEGMENT_BYTES)
     };
     let mut rig = Rig::start(1, |plan| Plan {
-        level: ClusterLevel::TOP,
         brokers: broker_ids(&[1, 2, 3]),
         groups: assignments.iter().zip(1..).map(group).collect(),
         fsync_max_ms: 2,
