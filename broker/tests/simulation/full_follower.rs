@@ -90,8 +90,9 @@ impl StuckPartition {
     }
 
     fn offline_problem(&self) -> Option<String> {
-        let mut all = problems(&self.rig.world).into_iter();
-        all.find(|problem| problem.starts_with("offline"))
+        let all = problems(&self.rig.world).into_iter();
+        all.map(|problem| problem.detail)
+            .find(|detail| detail.starts_with("offline"))
     }
 
     /// Returns whether the record was acknowledged.
