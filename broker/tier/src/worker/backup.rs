@@ -18,6 +18,8 @@ pub struct LocalLogSummary {
     pub size_bytes: u64,
     /// Its parts that end above the backup's end.
     pub newer_segments: Vec<SegmentSummary>,
+    /// A replacement would fail at the damage, and no new record would be backed up until the repair.
+    pub is_damaged: bool,
 }
 
 /// Whether compaction has removed more than half of what the backup has.
@@ -39,10 +41,9 @@ pub fn needs_replacing(
     let is_unknown = manifest.size_bytes() != state.size_bytes;
     let is_untidy = state.size_bytes - state.size_bytes / 4 > local.size_bytes
         || state.size_bytes < manifest.pages.len() as u64 * SMALL_PAGE_BYTES;
-    is_overtaken
-        || is_unknown
-        || is_mostly_compacted_away(state, local.size_bytes)
-        || is_cleaning_due && is_untidy
+    let is_worthwhile =
+        is_mostly_compacted_away(state, local.size_bytes) || is_cleaning_due && is_untidy;
+    is_overtaken || is_unknown || is_worthwhile && !local.is_damaged
 }
 
 /// Whether the backup may have values that compaction has removed from `log`, the leader's segments. Only those that
@@ -110,7 +111,8 @@ mod tests {
                 ..PartitionManifest::default()
             };
             let newer = log.iter().filter(|one| one.next_offset.0 > end_offset);
-            let local = LocalLogSummary {
+            let mut local = LocalLogSummary {
+                is_damaged: false,
                 size_bytes: 1_000,
                 newer_segments: newer.copied().collect(),
             };
@@ -119,6 +121,9 @@ mod tests {
                 expected,
                 "{state:?}"
             );
+            local.is_damaged = true;
+            let is_due = needs_replacing(&state, &manifest, &local, is_cleaning_due);
+            assert_eq!(is_due, end_offset < 100, "with damage: {state:?}");
         }
     }
 

@@ -348,11 +348,13 @@ impl TierPass {
         let local = backup::LocalLogSummary {
             size_bytes: log.size_bytes(),
             newer_segments: log.segments_above(Offset(manifest.end_offset)),
+            is_damaged: log.is_damaged(),
         };
         if backup::needs_replacing(state, manifest, &local, self.work.deletes_orphans) {
             return Ok(true);
         }
         if !self.work.deletes_orphans
+            || local.is_damaged
             || !backup::may_hold_compacted_values(manifest, &log.segments())
         {
             return Ok(false);
