@@ -183,6 +183,9 @@ impl RetentionHolds {
         if decision.log_start > start {
             // Before the deletion, whose outcome may stay unknown.
             warn_of_unread_deletions(&replica, &groups, start, decision.log_start);
+            // The records below an earlier proposal are counted already.
+            let proposed = replica.engine().proposed_log_start();
+            let unread = unread.max(proposed.unwrap_or_default());
             let is_deleted =
                 delete_records_below(&replica, decision.log_start, &self.retention_runs).await;
             if is_deleted && decision.log_start > unread {

@@ -50,7 +50,8 @@ pub fn retention_target_unless_held(
     target.filter(|_| !is_held)
 }
 
-/// Raises the log start, and counts that in `runs`. Returns whether it is known to be committed.
+/// Raises the log start, and counts that in `runs`. Returns whether this call has committed or proposed it. A full
+/// follower already deletes on the proposal.
 pub fn delete_records_below<'a>(
     replica: &'a Arc<Replica>,
     target: Offset,
@@ -73,7 +74,12 @@ pub fn delete_records_below<'a>(
                 info!(%partition, %log_start_offset, "partition retention deleted old records");
                 true
             }
-            // The entry is committed later, or a later check proposes it again.
+            Err(_) if replica.engine().proposed_log_start() >= Some(target) => {
+                runs.inc();
+                info!(%partition, log_start_offset = %target, "partition retention gave up old records before the commit");
+                true
+            }
+            // A later check proposes it again.
             Err(error @ (LogStartError::NotProposed(_) | LogStartError::OutOfRange { .. })) => {
                 debug!(%partition, %error, "partition retention postponed");
                 false

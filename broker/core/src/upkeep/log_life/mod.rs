@@ -269,7 +269,11 @@ async fn maintain_replica(
 /// Applies retention by time and size if this replica leads. It need not have committed in its term, since that may
 /// take the room which retention frees on a follower.
 async fn apply_retention(shared: &MaintenanceContext, replica: &Arc<Replica>) {
-    if !replica.watch_leadership().borrow().is_leader
+    let leadership = *replica.watch_leadership().borrow();
+    // Until a leader is ready, it may not have applied the entry that makes its log rely on the bucket.
+    let may_lack_tier_state = !leadership.ready && replica.log_config().tier.may_have_objects();
+    if !leadership.is_leader
+        || may_lack_tier_state
         || replica
             .tier_state()
             .is_some_and(|tier| tier.relies_on_bucket())
