@@ -70,10 +70,17 @@ impl RecoveryCleanup<'_> {
             let copy = find_leftover_copy(disk, &dir, &mut names, is_taken).map_err(|e| {
                 StorageOpenError::io("cannot look for an unfinished copy in", &dir, e)
             })?;
+            // Removing a segment takes all its files, but the copy keeps some of them.
+            let is_of_copy = |id: SegmentId| {
+                copy.as_ref()
+                    .is_some_and(|it| it.generation == id.generation)
+            };
             for name in names {
                 let path = dir.join(&name);
                 let done = match (parse_file_name(&name), log) {
-                    (Some((id, _)), Some(log)) if self.is_segment_superseded(id, log) => {
+                    (Some((id, _)), Some(log))
+                        if !is_of_copy(id) && self.is_segment_superseded(id, log) =>
+                    {
                         leftovers.superseded.insert((group, id));
                         Ok(())
                     }

@@ -139,10 +139,7 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
             },
             () = &mut log_starts => {}
             () = damage.changed() => worker.update_damage(),
-            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {
-                // The storage sends no notice when a damaged log is deleted.
-                worker.update_damage();
-            }
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
             () = sleep_until(clean_up_at.unwrap_or_else(Instant::now)), if clean_up_at.is_some() => {
                 worker.clean_up();
             }
@@ -275,7 +272,8 @@ impl CatchUpWorker {
             copies,
             ..
         } = &*self.shared;
-        let unneeded = unfinished::unneeded_copies(&self.shared, self.broker_id);
+        let waiting = self.waiting_for_space.keys().copied();
+        let unneeded = unfinished::unneeded_copies(&self.shared, self.broker_id, waiting);
         if !unneeded.is_empty() {
             let storage = storage.clone();
             let remove = move |group| storage.remove_unfinished_copy(group);

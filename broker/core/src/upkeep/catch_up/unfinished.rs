@@ -7,10 +7,18 @@ use chronik_client::ClusterView;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use super::context::CatchUpContext;
+use super::queue::CatchUpPriority;
 
-/// The groups whose unfinished copies are of no use any more, or take room that a full disk needs.
-pub fn unneeded_copies(shared: &CatchUpContext, broker_id: BrokerId) -> Vec<RaftGroupId> {
-    let is_disk_full = shared.storage.is_disk_full();
+/// The groups whose unfinished copies are of no use any more, or take room that a full disk needs. Those of moves also
+/// give way if more urgent work is among the groups that are `waiting_for_space`.
+pub fn unneeded_copies(
+    shared: &CatchUpContext,
+    broker_id: BrokerId,
+    mut waiting_for_space: impl Iterator<Item = RaftGroupId>,
+) -> Vec<RaftGroupId> {
+    let is_disk_full = shared.storage.folders().data.space().is_full;
+    let is_move = |group| shared.copy_priority(group) == CatchUpPriority::Move;
+    let is_room_needed = waiting_for_space.any(|group| !is_move(group));
     let is_unneeded = |group: &RaftGroupId| match shared.replicas.get(*group) {
         Some(replica) => {
             let log = replica.log();
@@ -21,7 +29,7 @@ pub fn unneeded_copies(shared: &CatchUpContext, broker_id: BrokerId) -> Vec<Raft
     };
     let groups = shared.storage.unfinished_copies().into_iter();
     groups
-        .filter(|group| is_disk_full || is_unneeded(group))
+        .filter(|group| is_disk_full || is_room_needed && is_move(*group) || is_unneeded(group))
         .collect()
 }
 

@@ -16,6 +16,10 @@ use super::context::{CatchUpContext, CatchUpError, run_blocking};
 use super::download::{download_segments, reserve_disk_space};
 use super::source::{CatchUpSource, SourceLogDescription};
 
+/// A copy below this size does not wait for the removal of the expired log, which would take longer than the copy. A
+/// larger one does: that removal can take its generation, and a restart would then discard what it has received.
+const SMALL_COPY_BYTES: u64 = 64 << 20;
+
 /// Replaces the replica's log with the described one, whose replica has seen `term`. Returns false if the log does not
 /// need that.
 pub async fn replace_log(
@@ -42,7 +46,7 @@ pub async fn replace_log(
         let has_progressed = installer.received_bytes() > received_bytes;
         // What was received must not keep a disk full.
         if !error.is_local_storage_error()
-            && !shared.storage.is_disk_full()
+            && !replica.log().is_disk_full()
             && let Some(installer) = Arc::into_inner(installer)
         {
             installer.suspend();
@@ -81,7 +85,7 @@ pub async fn replace_log(
 }
 
 /// Deletes the replica's records below the start of the copy, and waits until their space is freed if that is all of
-/// them and the copy needs it. The replica keeps its last log id, and so its weight in elections.
+/// them, unless the copy is small. The replica keeps its last log id, and so its weight in elections.
 async fn delete_below_copy_start(
     shared: &CatchUpContext,
     replica: &Arc<Replica>,
@@ -98,7 +102,7 @@ async fn delete_below_copy_start(
     let space = shared.storage.folders().data.space();
     let room_bytes = space.available_bytes.saturating_sub(space.reserve_bytes);
     if log.log_start_offset() < replica.high_watermark()
-        || description.manifest.total_bytes() < room_bytes
+        || description.manifest.total_bytes() < room_bytes.min(SMALL_COPY_BYTES)
     {
         return Ok(());
     }
