@@ -17,7 +17,7 @@ use chronik_service::memory::MemoryMeter;
 use chronik_storage::{Storage, StorageFolder};
 use chronik_telemetry::rpc::control_plane_server_span;
 use chronik_types::cluster_image::Partition;
-use chronik_types::id::{BrokerId, ReplicaId};
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
@@ -112,6 +112,11 @@ impl BrokerHealthService {
                 None => report.not_running.push(partition.raft_group_id.0),
             }
         }
+        // A kept log has no replica that could be refilled, and is reported as kept.
+        let not_running = BTreeSet::from_iter(&report.not_running);
+        report.incomplete.retain(|group| {
+            not_running.contains(group) || self.replicas.get(RaftGroupId(*group)).is_some()
+        });
         report
     }
 }
