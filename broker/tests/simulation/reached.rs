@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// All that they can meet.
-pub const EVENTS: [&str; 19] = [
+pub const EVENTS: [&str; 18] = [
     "copy overtaken",
     "last copies moved away",
     "restart with known damage",
@@ -14,7 +14,6 @@ pub const EVENTS: [&str; 19] = [
     "fsync failed",
     "config changed",
     "level raised",
-    "log start unknown",
     "acknowledged beyond a majority",
     "batch sent again",
     "saved producers compared",

@@ -194,6 +194,22 @@ impl Run {
         else {
             return Ok(());
         };
+        // An only replica knows after a restart that all its entries are committed.
+        let mut brokers = partition_of(&self.world.image(), group)
+            .unwrap()
+            .planned_brokers();
+        if let [only] = brokers[..] {
+            brokers.extend(
+                cluster
+                    .plan
+                    .brokers
+                    .iter()
+                    .filter(|id| **id != only)
+                    .take(2),
+            );
+            cluster.controller.lock().reassign(group, Some(brokers));
+            self.wait_for(FAILURE, Run::unsettled)?;
+        }
         self.clients.write_steadily();
         self.pass(100)?;
         self.clients.stop_writing();
