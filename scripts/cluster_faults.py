@@ -125,8 +125,8 @@ FAULTS = [
         (
             Edit(
                 CORE + "upkeep/catch_up/rebuild.rs",
-                "purge_peer_compacted_entries(replica, &description).await;",
-                "if !PLANTED { CORRECT }",
+                "async fn purge_for_repair(replica: &Replica, index: u64) {",
+                "CORRECT if PLANTED { return; }",
             ),
         ),
     ),
