@@ -338,7 +338,7 @@ impl RangeRepair {
                 Ok(()) | Err(StorageError::Corrupt { .. }) => {}
                 Err(error) => return Err(error),
             }
-            last_removed = last_removed.max(Some(marker).filter(|_| !is_kept));
+            last_removed = last_removed.max((!is_kept).then_some(marker));
         }
         Ok(last_removed)
     }

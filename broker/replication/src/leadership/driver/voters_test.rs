@@ -9,7 +9,7 @@ use chronik_types::id::BrokerId;
 use tokio::sync::watch;
 
 use super::hand_back_test::{GROUP, Scene, image, partition};
-use crate::leadership::HandOverOutcome;
+use crate::leadership::hand_over::HandOverOutcome;
 use crate::peers::LinkState::{OneWay, Up};
 use crate::testing::values::{broker, links};
 
