@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Plants the faults of cluster_faults.py, and counts the seeds that the simulation needs to find each.
+"""Plants the faults of cluster_faults.py and blind_faults.py, and counts the seeds that find each.
 
 Usage: plant-cluster-faults.py [WORD...]. With words, only the faults whose names contain one are searched for.
 
@@ -14,6 +14,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from blind_faults import BLIND_FAULTS
 from cluster_faults import FAULTS, Fault
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -27,7 +28,7 @@ def planted_source() -> dict[str, bytes]:
     """The files of the project, with all faults in them."""
     listed = subprocess.check_output(["git", "ls-files", "-co", "--exclude-standard", "-z"], cwd=ROOT, encoding="utf-8")
     files = {name: (ROOT / name).read_bytes() for name in listed.split("\0") if (ROOT / name).is_file()}
-    for fault in FAULTS:
+    for fault in FAULTS + BLIND_FAULTS:
         is_on = f'std::env::var("{SWITCH}").is_ok_and(|name| name == "{fault.name}")'
         for file, correct, faulty in fault.edits:
             source = files[file].decode()
@@ -75,7 +76,7 @@ def search(program: str, fault: Fault) -> str | None:
 
 def main() -> None:
     words = sys.argv[1:] or [""]
-    faults = [fault for fault in FAULTS if any(word in fault.name for word in words)]
+    faults = [fault for fault in FAULTS + BLIND_FAULTS if any(word in fault.name for word in words)]
     program = build()
     missed = 0
     for fault in faults:
