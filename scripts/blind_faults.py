@@ -3,8 +3,8 @@
 from cluster_faults import Edit, Fault
 
 BLIND_FAULTS = [
-    # A follower commits a deposed leader's tail after a probe or a heartbeat: it serves and keeps records that nobody
-    # committed.
+    # A follower commits a deposed leader's tail after a probe or a heartbeat: it serves and keeps records that were
+    # never committed.
     Fault(
         "follower commits beyond the request",
         ".",
@@ -109,8 +109,8 @@ BLIND_FAULTS = [
             ),
         ),
     ),
-    # The marker's higher epoch fences nobody: a late batch of the ended transaction, confirmed by its epoch, opens a
-    # new one.
+    # The marker's higher epoch does not fence the producer: a late batch of the ended transaction, confirmed by its
+    # epoch, opens a new one.
     Fault(
         "a marker does not raise the producer's epoch",
         ".",

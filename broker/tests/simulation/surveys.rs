@@ -1,4 +1,4 @@
-//! What an operator is told about a partition whose incomplete replicas cannot elect a leader.
+//! Tests the warning about a partition whose incomplete replicas cannot elect a leader.
 
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};

@@ -135,7 +135,8 @@ impl Replica {
     }
 
     /// Includes what this leader has only proposed, if a follower that leads later can propose it again. In a tiered
-    /// log it could not tell those records from ones in the bucket. A mirror's log start depends on its other entries.
+    /// log, that follower could not distinguish those records from ones in the bucket. A mirror's log start depends on
+    /// its other entries.
     fn log_start_for_full_followers(&self) -> Offset {
         let may_be_early = self.log.cluster_level().get() >= ClusterLevel::V0_6
             && !self.may_use_tier()
