@@ -58,6 +58,15 @@ impl Disk for FaultyDisk {
         inner.change_name(from, NameChange::Rename(from.to_owned(), to.to_owned()))
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut inner = self.inner.lock();
+        let inode = *inner.names.get(from).ok_or(io::ErrorKind::NotFound)?;
+        if inner.names.contains_key(to) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        inner.change_name(to, NameChange::Create(to.to_owned(), inode))
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.wait_to_remove(path);
         let mut inner = self.inner.lock();

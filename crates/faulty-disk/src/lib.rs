@@ -343,10 +343,11 @@ impl Inner {
     }
 
     fn used_bytes(&self) -> u64 {
-        let sizes = self
-            .names
-            .values()
-            .map(|inode| self.inodes[*inode].size_on_disk());
+        // A file with two names counts once.
+        let mut is_counted = vec![false; self.inodes.len()];
+        let inodes = (self.names.values())
+            .filter(|inode| !std::mem::replace(&mut is_counted[**inode], true));
+        let sizes = inodes.map(|inode| self.inodes[*inode].size_on_disk());
         sizes.map(|size| size as u64).sum()
     }
 

@@ -26,6 +26,8 @@ pub trait Disk: Send + Sync {
     }
     /// Replaces `to` atomically: after a crash it is the old or the new file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file a second name, which must be free. Its bytes stay until both names are removed.
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;

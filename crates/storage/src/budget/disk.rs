@@ -79,6 +79,10 @@ impl Disk for BudgetedDisk {
         self.budget.disk.rename(from, to)
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.budget.disk.hard_link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.budget.disk.remove_file(path)
     }

@@ -85,6 +85,7 @@ impl LogFlusher {
             FlusherWork::Close(reply) => (self.close(), Some(reply)),
             FlusherWork::Trim(log) => (self.trim(&log), None),
             FlusherWork::Roll(log, reply) => (self.roll(&log), Some(reply)),
+            FlusherWork::RollDurably(log, reply) => (self.roll_durably(&log), Some(reply)),
             FlusherWork::FlushNow(log, reply) => (self.writer.flush(&log), Some(reply)),
             FlusherWork::Install(request, reply) => (self.install_log_copy(*request), Some(reply)),
             FlusherWork::Replace(log, replacement, reply) => {

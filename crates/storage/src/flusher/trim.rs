@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use chronik_types::offset::Offset;
+
 use super::LogFlusher;
 use crate::counters::StorageCounters;
 use crate::error::StorageError;
-use crate::partition_log::SharedLog;
+use crate::partition_log::{ReplacementOrigin, SegmentReplacement, SharedLog};
 use crate::segment::{Segment, SegmentId};
+use crate::wal::WalRecord;
 
 impl LogFlusher {
     /// Deletes segments and entries that are durably below the log start and purged.
@@ -67,5 +70,32 @@ impl LogFlusher {
             last.is_sealed = true;
         }
         Ok(())
+    }
+
+    /// Also records the segments as sealed. It flushes nothing during their fsyncs, so it is only for rare events.
+    pub(super) fn roll_durably(&mut self, log: &Arc<SharedLog>) -> Result<(), StorageError> {
+        log.check_usable(&log.lock())?;
+        self.roll(log)?;
+        self.begin_log_checkpoint(log);
+        self.end_checkpoint()?;
+        // Replay skips that checkpoint if it has no new entries. So the last segment also replaces itself, as sealed.
+        let Some(last) = log
+            .lock()
+            .segments
+            .last()
+            .copied()
+            .filter(|it| it.is_sealed)
+        else {
+            return Ok(());
+        };
+        let seal = SegmentReplacement {
+            old: vec![last.id()],
+            new: vec![last],
+            cleaned_offset: Offset::ZERO,
+            origin: ReplacementOrigin::Compaction,
+        };
+        let record = WalRecord::replace(log.group, &seal.encode(self.core.level.get()));
+        let write = self.writer.queue_wal_record(record, false);
+        self.writer.wait_until_durable(write).map(drop)
     }
 }

@@ -49,7 +49,7 @@ struct PendingWork {
     to_flush: VecDeque<Arc<SharedLog>>,
     to_delete: VecDeque<(Vec<RaftGroupId>, FlusherReplySender)>,
     to_trim: VecDeque<Arc<SharedLog>>,
-    to_roll: VecDeque<(Arc<SharedLog>, FlusherReplySender)>,
+    to_roll: VecDeque<FlusherWork>,
     to_flush_now: VecDeque<(Arc<SharedLog>, FlusherReplySender)>,
     to_install: VecDeque<(InstallRequest, FlusherReplySender)>,
     to_replace: VecDeque<(Arc<SharedLog>, SegmentReplacement, FlusherReplySender)>,
@@ -82,6 +82,7 @@ pub enum FlusherWork {
     Delete(Vec<RaftGroupId>, FlusherReplySender),
     Trim(Arc<SharedLog>),
     Roll(Arc<SharedLog>, FlusherReplySender),
+    RollDurably(Arc<SharedLog>, FlusherReplySender),
     FlushNow(Arc<SharedLog>, FlusherReplySender),
     Install(Box<InstallRequest>, FlusherReplySender),
     Replace(Arc<SharedLog>, Box<SegmentReplacement>, FlusherReplySender),
@@ -169,8 +170,8 @@ impl PendingWork {
         if let Some((log, reply)) = self.to_flush_now.pop_front() {
             return Some(FlusherWork::FlushNow(log, reply));
         }
-        if let Some((log, reply)) = self.to_roll.pop_front() {
-            return Some(FlusherWork::Roll(log, reply));
+        if let Some(roll) = self.to_roll.pop_front() {
+            return Some(roll);
         }
         // Last, since it may begin a checkpoint.
         let (log, replacement, reply) = self.to_replace.pop_front()?;
@@ -274,7 +275,18 @@ impl FlusherQueue {
 
     /// Waits until all committed entries are in segments and the last segment is sealed.
     pub fn roll_and_wait(&self, log: Arc<SharedLog>) -> Result<(), StorageError> {
-        self.submit_and_wait(|pending, reply| pending.to_roll.push_back((log, reply)))
+        self.submit_and_wait(|pending, reply| {
+            pending.to_roll.push_back(FlusherWork::Roll(log, reply))
+        })
+    }
+
+    /// Like `roll_and_wait`, and also waits until no crash can open or shorten these segments again.
+    pub fn roll_durably_and_wait(&self, log: Arc<SharedLog>) -> Result<(), StorageError> {
+        self.submit_and_wait(|pending, reply| {
+            pending
+                .to_roll
+                .push_back(FlusherWork::RollDurably(log, reply))
+        })
     }
 
     /// Waits until all committed entries are in segments, though not fsynced.

@@ -5,6 +5,7 @@
 //! crash before it leaves files that no log refers to. The next start keeps those of a copy of a
 //! whole log, so that the next install can continue it, and removes the rest.
 
+mod hard_links;
 mod interruption;
 
 use std::ops::ControlFlow;

@@ -3,7 +3,7 @@
 //! entries from them.
 //!
 //! Invariant: a transfer names committed entries, so any replica can send them unless it has compacted them. What is
-//! received becomes a log, or a part of one, in one step, and only after every byte was checked.
+//! received from another broker becomes a log, or a part of one, in one step, and only after every byte was checked.
 
 mod describe;
 mod description;

@@ -56,6 +56,13 @@ impl Disk for HollowDisk {
         Ok(())
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut files = self.files.lock();
+        let file = files.get(from).ok_or(ErrorKind::NotFound)?.clone();
+        files.insert(to.to_owned(), file);
+        Ok(())
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.files.lock().remove(path).ok_or(ErrorKind::NotFound)?;
         Ok(())

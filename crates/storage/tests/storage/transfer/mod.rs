@@ -2,6 +2,7 @@
 //! refused, and a log is replaced as a whole or not at all.
 
 mod entries;
+mod hard_links;
 mod restart;
 
 use bytes::Bytes;
