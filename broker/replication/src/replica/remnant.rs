@@ -11,11 +11,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use bytes::Bytes;
-use chronik_storage::{
-    LogCopyInstaller, LogEntry, LogEntryPayload, LogManifest, PartitionLog, SegmentFile, Storage,
-    StorageError,
-};
+use chronik_storage::{LogEntry, LogEntryPayload, PartitionLog, Storage, StorageError};
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use tokio::sync::watch;
@@ -29,7 +25,6 @@ const REMNANT_BIT: u64 = 1 << 62;
 /// After a restore of the controllers, the ids of Raft groups are times in microseconds, which need 51 bits.
 const NUMBER_SHIFT: u32 = 56;
 const NUMBERS: u64 = 64;
-const CHUNK_BYTES: usize = 1 << 20;
 
 /// The remnants that were made since the reconciler last took them.
 pub type NewRemnants = watch::Sender<BTreeSet<RaftGroupId>>;
@@ -62,134 +57,81 @@ pub fn committed_end_offset(log: &PartitionLog) -> Offset {
     })
 }
 
-/// Copies the log's records into a remnant, or into several if damaged segments lie between them. `theirs` is the state
-/// of the log's replacement. Returns the end of the records.
+/// Makes a remnant with the log's records. `theirs` is the state of the log's replacement. Returns the end of the
+/// records.
 pub(super) async fn keep_records(
     log: &PartitionLog,
     storage: &Storage,
     theirs: AppliedState,
     new_remnants: &NewRemnants,
 ) -> io::Result<Offset> {
-    let mut writer = RemnantWriter {
-        source: log.clone(),
-        storage: storage.clone(),
+    let remnant = begin_remnant(log, storage)?;
+    let group = remnant.group_id();
+    let mut announcement = RemnantAnnouncement {
+        group: Some(group),
         new_remnants,
-        made: Vec::new(),
     };
-    let written = writer.write_all(theirs).await;
-    // The source still has these records, and the next attempt needs the room.
-    if written.is_err() {
-        writer.delete_last(writer.made.len()).await?;
+    let filled = fill_remnant(&remnant, log, theirs).await;
+    // The source still has these records, and the next attempt makes another remnant.
+    if filled.is_err() {
+        let storage = storage.clone();
+        run_blocking(move || storage.delete_logs(&[group])).await?;
+        announcement.group = None;
     }
-    written
+    filled.map(|()| remnant.log_end_offset())
 }
 
-/// It hands its remnants to the reconciler when it is dropped, also if they are unfinished.
-struct RemnantWriter<'a> {
-    source: PartitionLog,
-    storage: Storage,
+/// Hands a remnant to the reconciler when it is dropped, also if the remnant is unfinished.
+struct RemnantAnnouncement<'a> {
+    group: Option<RaftGroupId>,
     new_remnants: &'a NewRemnants,
-    made: Vec<RaftGroupId>,
 }
 
-impl RemnantWriter<'_> {
-    async fn write_all(&mut self, theirs: AppliedState) -> io::Result<Offset> {
-        let source = self.source.clone();
-        let size_bytes = usize::try_from(source.disk_bytes()).unwrap_or(usize::MAX);
-        source
-            .check_disk_space(size_bytes)
-            .map_err(io::Error::other)?;
-        let committed = source.committed_index();
-        let uncommitted = entries_after(&source, committed);
-        let uncommitted = uncommitted.ok_or_else(|| io::Error::other("the log has changed"))?;
-        let remnant = match committed {
-            Some(index) => {
-                let describe = move || source.build_manifest(Offset::ZERO, index, &[]);
-                let manifest = run_blocking(describe).await?;
-                let state = AppliedState {
-                    high_watermark: manifest.next_offset,
-                    membership: theirs.membership,
-                    tier: theirs.tier,
-                    ..AppliedState::default()
-                };
-                let state = state.encode(self.storage.cluster_level().get());
-                self.copy_segments(manifest, state).await?
-            }
-            None => self.begin_remnant()?,
-        };
-        for entry in uncommitted {
-            let index = entry.index;
-            write_durably(|done| remnant.append(vec![entry], done)).await?;
-            // Otherwise it would stay in memory. The saved state says which records were committed.
-            remnant.set_committed(index);
-        }
-        Ok(remnant.log_end_offset())
-    }
-
-    /// Returns the remnant that ends where the manifest does.
-    async fn copy_segments(
-        &mut self,
-        mut manifest: LogManifest,
-        state: Bytes,
-    ) -> io::Result<PartitionLog> {
-        loop {
-            let (remnant, source) = (self.begin_remnant()?, self.source.clone());
-            let (target, mut rest, state) = (remnant.clone(), manifest, state.clone());
-            let copy = move || {
-                let mut installer = target.begin_install(rest.clone())?;
-                let Some(damaged) = copy_until_damage(&source, &installer)? else {
-                    return installer.commit(state).map(|()| None);
-                };
-                if let Some(before) = manifest_before(&rest, damaged) {
-                    installer = installer.resume_with_manifest(before)?;
-                    installer.commit(state)?;
-                }
-                rest.log_start_offset = rest.segments[damaged].next_offset;
-                rest.segments.drain(..=damaged);
-                Ok(Some(rest))
-            };
-            match run_blocking(copy).await? {
-                Some(rest) => manifest = rest,
-                None => return Ok(remnant),
-            }
-            if remnant.last_entry_id().is_none() {
-                self.delete_last(1).await?;
-            }
-        }
-    }
-
-    fn begin_remnant(&mut self) -> io::Result<PartitionLog> {
-        let (source, taken) = (self.source.group_id(), self.storage.group_ids());
-        let ids = (0..NUMBERS).map(|number| REMNANT_BIT | number << NUMBER_SHIFT | source.0);
-        let mut ids = ids
-            .map(RaftGroupId)
-            .filter(|id| source_group(*id) == source);
-        let id = ids.find(|id| !taken.contains(id));
-        let id = id.ok_or_else(|| io::Error::other("the partition has too many kept logs"))?;
-        let remnant = self.storage.open_log(id).map_err(io::Error::other)?;
-        remnant.set_name(self.source.name());
-        self.made.push(id);
-        Ok(remnant)
-    }
-
-    async fn delete_last(&mut self, count: usize) -> io::Result<()> {
-        let kept_count = self.made.len() - count;
-        let (storage, groups) = (self.storage.clone(), self.made[kept_count..].to_vec());
-        if count > 0 {
-            run_blocking(move || storage.delete_logs(&groups)).await?;
-        }
-        self.made.truncate(kept_count);
-        Ok(())
-    }
-}
-
-impl Drop for RemnantWriter<'_> {
+impl Drop for RemnantAnnouncement<'_> {
     fn drop(&mut self) {
-        self.new_remnants.send_if_modified(|all| {
-            all.extend(&self.made);
-            !self.made.is_empty()
-        });
+        (self.new_remnants).send_if_modified(|all| self.group.is_some_and(|it| all.insert(it)));
     }
+}
+
+fn begin_remnant(log: &PartitionLog, storage: &Storage) -> io::Result<PartitionLog> {
+    let (source, taken) = (log.group_id(), storage.group_ids());
+    let ids = (0..NUMBERS).map(|number| REMNANT_BIT | number << NUMBER_SHIFT | source.0);
+    let mut ids = ids
+        .map(RaftGroupId)
+        .filter(|id| source_group(*id) == source);
+    let id = ids.find(|id| !taken.contains(id));
+    let id = id.ok_or_else(|| io::Error::other("the partition has too many kept logs"))?;
+    let remnant = storage.open_log(id).map_err(io::Error::other)?;
+    remnant.set_name(log.name());
+    Ok(remnant)
+}
+
+/// The remnant shares the files of the committed entries with its source, and gets the later entries as appends.
+async fn fill_remnant(
+    remnant: &PartitionLog,
+    source: &PartitionLog,
+    theirs: AppliedState,
+) -> io::Result<()> {
+    let level = source.cluster_level().get();
+    let state = move |high_watermark| {
+        let state = AppliedState {
+            high_watermark,
+            membership: theirs.membership,
+            tier: theirs.tier,
+            ..AppliedState::default()
+        };
+        state.encode(level)
+    };
+    let logs = (remnant.clone(), source.clone());
+    run_blocking(move || logs.0.link_segments_of(&logs.1, state)).await?;
+    let later = entries_after(source, remnant.committed_index());
+    for entry in later.ok_or_else(|| io::Error::other("the log has changed"))? {
+        let index = entry.index;
+        write_durably(|done| remnant.append(vec![entry], done)).await?;
+        // Otherwise it would stay in memory. The saved state says which records were committed.
+        remnant.set_committed(index);
+    }
+    Ok(())
 }
 
 /// The entries after the one with this index. `None` if they have left the memory, which only committed ones do.
@@ -197,51 +139,6 @@ fn entries_after(log: &PartitionLog, index: Option<u64>) -> Option<Vec<LogEntry>
     let first = index.map_or(log.first_index(), |index| index + 1);
     let end = log.last_entry_id().map_or(first, |(last, _)| last + 1);
     log.read_entries_cached(first..end.max(first), usize::MAX)
-}
-
-/// Returns the position of the first segment that is damaged, if there is one.
-fn copy_until_damage(
-    source: &PartitionLog,
-    installer: &LogCopyInstaller,
-) -> Result<Option<usize>, StorageError> {
-    for (at, segment) in installer.manifest().segments.iter().enumerate() {
-        let copy = || {
-            let files = source.segment_source(&segment.into())?;
-            for file in SegmentFile::BOTH {
-                while let position = installer.received_file_bytes(at, file)
-                    && let bytes = files.read_chunk(file, position, CHUNK_BYTES)?
-                    && !bytes.is_empty()
-                {
-                    installer.write(at, file, position, &bytes)?;
-                }
-            }
-            match installer.check_segment(at) {
-                // Only the source's own damage is a reason to leave a segment out.
-                Err(StorageError::Corrupt { .. }) => {
-                    files.verify().and(Err(StorageError::Unavailable))
-                }
-                checked => checked,
-            }
-        };
-        match copy() {
-            Err(StorageError::Corrupt { .. }) => return Ok(Some(at)),
-            copied => copied?,
-        }
-    }
-    Ok(None)
-}
-
-/// The manifest of the segments before the one at this position. `None` if there are none.
-fn manifest_before(manifest: &LogManifest, at: usize) -> Option<LogManifest> {
-    let mut before = manifest.clone();
-    before.segments.truncate(at);
-    let last = *before.segments.last()?;
-    before.next_offset = last.next_offset;
-    before.cleaned_offset = before.cleaned_offset.min(last.next_offset);
-    before.last_index = last.next_index - 1;
-    before.last_term = manifest.term_at(before.last_index)?;
-    (before.term_starts).retain(|start| start.first_index < last.next_index);
-    Some(before)
 }
 
 async fn run_blocking<T: Send + 'static>(
