@@ -163,7 +163,7 @@ FAULTS = [
         (
             Edit(
                 REPLICATION + "replica/log_start.rs",
-                "self.delete_applied(ReleasedRecords::below_log_start(starts.committed))?;",
+                "self.delete_applied(ReleasedRecords::below_log_start(starts.released))?;",
                 "if !PLANTED { CORRECT }",
             ),
         ),

@@ -209,6 +209,41 @@ fn a_repair_waits_neither_for_the_slots_nor_for_the_bytes_of_throttled_moves() {
 }
 
 #[test]
+fn consumers_of_a_damaged_leader_do_not_wait_for_unrelated_moves() {
+    let mut rig = start(&[&[3, 1, 2], &[1], &[1], &[1]], CleanupPolicy::KeepAll);
+    rig.write_to_all(0..60);
+    rig.throttle(Some(SEGMENT_BYTES));
+    for group in rig.groups().skip(1) {
+        let target = Some(broker_ids(&[1, 3]));
+        rig.world.cluster.controller.lock().reassign(group, target);
+    }
+    rig.step_until(|rig| rig.fetched_bytes() > 2 * SEGMENT_BYTES);
+    let damaged = rig.leader_of(GROUP);
+    assert_eq!(damaged.replica_id().broker_id, RECEIVER);
+    let (log, disk) = (damaged.log(), &rig.world.hosts[&RECEIVER].disk);
+    rig.running(RECEIVER).process.enter(|| {
+        let manifest = log.build_files_manifest(log.committed_index().unwrap());
+        let is_first = |path: &std::path::PathBuf| path.ends_with(format!("1/{:020}.log", 0));
+        let path = disk.paths().into_iter().find(is_first).unwrap();
+        let mut bytes = disk.content(&path).unwrap();
+        bytes[100] ^= 1;
+        disk.set_content(&path, bytes);
+        let source = log.segment_source(&(&manifest.unwrap().segments[0]).into());
+        assert!(source.unwrap().verify().is_err());
+    });
+    let found_ms = rig.world.now_ms;
+    rig.step_until(|rig| broker_ids(&[1, 2]).iter().any(|id| rig.leads(*id, GROUP)));
+    let took_ms = rig.world.now_ms - found_ms;
+    assert!(took_ms < 100, "{took_ms} ms");
+    let records = rig
+        .leader_of(GROUP)
+        .log()
+        .read(Offset::ZERO, Offset(60), usize::MAX);
+    assert_eq!(records.unwrap().len(), 60);
+    assert!(!rig.groups().skip(1).any(|it| rig.is_receiver_in_sync(it)));
+}
+
+#[test]
 fn a_copy_stays_while_its_only_source_is_down_for_minutes() {
     let mut rig = start(&[&[1]], CleanupPolicy::KeepAll);
     rig.write_to_all(0..200);

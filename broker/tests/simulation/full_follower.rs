@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use chronik_broker_replication::replica::{Replica, RequiredAcks};
-use chronik_controller_metadata::command::{Command, SetTopicConfigs};
+use chronik_controller_metadata::command::{Command, CommandOutcome, SetTopicConfigs};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -30,6 +30,23 @@ const RESERVE_BYTES: u64 = 6 << 20;
 const RECORDS_BEFORE_FULL: i64 = 60;
 const RECORD_COUNT: i64 = 340;
 const LOW_RETENTION_BYTES: i64 = 256 << 10;
+
+impl Rig {
+    /// For a config that a `GroupPlan` cannot express.
+    pub fn set_topic_config(&self, group: RaftGroupId, name: &str, value: &str) {
+        let (image, topic_id) = (self.world.image(), topic_of(group));
+        let expected = image.topic(topic_id).unwrap().configs.clone();
+        let mut configs = expected.clone();
+        configs.insert(name.to_owned(), value.to_owned());
+        let command = Command::SetTopicConfigs(SetTopicConfigs {
+            topic_id,
+            expected,
+            configs,
+        });
+        let outcome = self.world.cluster.controller.lock().propose(command);
+        assert_eq!(outcome, Some(CommandOutcome::Topics(vec![Ok(topic_id)])));
+    }
+}
 
 /// A partition that is offline.
 struct StuckPartition {
@@ -105,19 +122,6 @@ impl StuckPartition {
         matches!(response.unwrap().outcome, RequestOutcome::Produced(Ok(_)))
     }
 
-    fn set_retention_bytes(&mut self, bytes: i64) {
-        let (image, topic_id) = (self.rig.world.image(), topic_of(GROUP));
-        let expected = image.topic(topic_id).unwrap().configs.clone();
-        let mut configs = expected.clone();
-        configs.insert(RETENTION_BYTES.to_owned(), bytes.to_string());
-        let command = Command::SetTopicConfigs(SetTopicConfigs {
-            topic_id,
-            expected,
-            configs,
-        });
-        self.rig.world.cluster.controller.lock().propose(command);
-    }
-
     /// Returns the new log start, or `None` after an error.
     fn delete_records(&mut self, offset: Offset, limit: Duration) -> Option<Offset> {
         let (replica, (sender, results)) = (self.replica(self.leader), mpsc::channel());
@@ -145,7 +149,20 @@ impl StuckPartition {
 fn a_lower_retention_frees_the_full_follower_and_writes_are_acknowledged_again() {
     for lost in [OTHER, FIRST_LEADER] {
         let mut stuck = StuckPartition::after_losing(lost, ClusterLevel::TOP);
-        stuck.set_retention_bytes(LOW_RETENTION_BYTES);
+        let bytes = LOW_RETENTION_BYTES.to_string();
+        stuck.rig.set_topic_config(GROUP, RETENTION_BYTES, &bytes);
+        // The deletion counts before its commit, because the follower acts on the proposal.
+        let runs = stuck
+            .rig
+            .running(stuck.leader)
+            .metrics
+            .retention_runs
+            .clone();
+        assert_eq!(runs.get(), 0);
+        stuck.rig.step_until(|_| runs.get() > 0);
+        let committed_start = stuck.replica(stuck.leader).log_start_offset();
+        assert_eq!((runs.get(), committed_start), (1, Offset::ZERO));
+
         stuck.assert_comes_back();
         let (leader, follower) = (stuck.replica(stuck.leader), stuck.replica(FULL));
         stuck.rig.step_until(|_| {

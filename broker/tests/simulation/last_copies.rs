@@ -7,7 +7,8 @@ use chronik_broker_replication::replica::{ReadIsolation, Replica, RequiredAcks, 
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::BatchHeader;
+use chronik_types::record_batch::batch_headers;
+use chronik_types::topic_config::REMOTE_LOG_DELETE_ON_DISABLE;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -28,8 +29,13 @@ const RETRIES_MS: u64 = 1_500;
 
 /// Five brokers, and a tiered partition on the first three.
 fn start(local_bytes: u64) -> Rig {
+    start_with(CleanupPolicy::Tier { local_bytes })
+}
+
+/// The brokers have a bucket only if the partition is tiered.
+fn start_with(cleanup: CleanupPolicy) -> Rig {
     let group = GroupPlan {
-        cleanup: CleanupPolicy::Tier { local_bytes },
+        cleanup,
         ..GroupPlan::new(GROUP.0, [1, 2, 3].map(BrokerId).into(), 2, 8 << 10)
     };
     let mut rig = Rig::start(1, |plan| Plan {
@@ -81,8 +87,8 @@ fn readable_end(rig: &mut Rig, mut next: Offset) -> i64 {
         && let RequestOutcome::Read(Ok(read)) =
             ask_leader(rig, Ask::ReadAny(next, ReadIsolation::ReadCommitted))
     {
-        for batch in read.records {
-            let header = BatchHeader::parse(&batch).unwrap();
+        for batch in read.records.iter().flat_map(|it| batch_headers(it)) {
+            let (_, header) = batch.unwrap();
             assert_eq!(header.base_offset, next);
             next = header.next_offset();
         }
@@ -192,6 +198,19 @@ fn a_move_deletes_no_last_copy_of_tiered_records() {
 }
 
 #[test]
+fn without_a_bucket_delete_on_disable_keeps_no_moved_log() {
+    let mut rig = start_with(CleanupPolicy::KeepAll);
+    write(&mut rig, RECORDS);
+    rig.set_topic_config(GROUP, REMOTE_LOG_DELETE_ON_DISABLE, "true");
+    move_to(&mut rig, [4, 2, 3]);
+    rig.step_until(|rig| {
+        assert_eq!(kept_count(rig, 1), 0);
+        logs(rig, 1).is_empty()
+    });
+    assert_eq!(readable_count(&mut rig), RECORDS);
+}
+
+#[test]
 fn a_kept_log_serves_again_when_the_bucket_has_lost_its_whole_partition() {
     let mut rig = with_records_on_two_followers();
     let server = rig.world.cluster.bucket.server.clone();
@@ -289,7 +308,7 @@ fn a_copy_leaves_no_remnant_if_the_bucket_has_the_records() {
 }
 
 #[test]
-fn a_copy_keeps_the_records_on_both_sides_of_a_damaged_segment() {
+fn a_copy_keeps_the_readable_records_of_a_damaged_segment() {
     let mut rig = with_records_on_a_broker_that_is_down();
     let network = rig.world.cluster.network.clone();
     let peers = [1, 2].map(BrokerId);
@@ -317,11 +336,11 @@ fn a_copy_keeps_the_records_on_both_sides_of_a_damaged_segment() {
         .into_iter()
         .filter(|id| remnant::is_remnant(*id));
     let kept = kept.map(|id| rig.running(BrokerId(3)).storage.open_log(id).unwrap());
-    let kept = Vec::from_iter(kept.map(|log| log.log_start_offset().0..log.log_end_offset().0));
-    assert_eq!(
-        kept,
-        [0..damaged.base_offset.0, damaged.next_offset.0..RECORDS]
-    );
+    let [kept] = Vec::from_iter(kept).try_into().ok().unwrap();
+    let is_lost = |offset: &i64| kept.read(Offset(*offset), Offset(RECORDS), 1).is_err();
+    let lost = || Vec::from_iter((0..RECORDS).filter(is_lost));
+    let lost = rig.running(BrokerId(3)).process.enter(lost);
+    assert_eq!(lost, [damaged.next_offset.0 - 1]);
 
     set_bucket_down(&rig, false);
     rig.step_until(|rig| logs(rig, 3) == [GROUP]);

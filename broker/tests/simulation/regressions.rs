@@ -10,6 +10,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
+use futures::FutureExt;
 
 use crate::batches::{encode, keyed_record};
 use crate::controller::partition_of;
@@ -83,15 +84,61 @@ fn a_compacted_log_is_repaired_on_a_full_disk() {
     check_repair_of_compacted_log(ClusterLevel::TOP, true);
 }
 
-fn check_repair_of_compacted_log(level: ClusterLevel, is_full: bool) {
-    let mut rig = start(CleanupPolicy::Compaction, level);
-    let (damaged, peers) = (BROKERS[2], &BROKERS[..2]);
-    write_and_compact(&mut rig, 0..40, &BROKERS);
-    let network = rig.world.cluster.network.clone();
-    peers.iter().for_each(|peer| network.refuse(damaged, *peer));
-    let replica = rig.world.replica(damaged, GROUP).unwrap();
-    rig.step_until(|_| replica.log().size_bytes() < 25_000);
-    let disk = rig.world.hosts[&damaged].disk.clone();
+#[test]
+fn a_repair_waits_for_the_compaction_of_its_peers_and_fetches_one_range() {
+    let mut rig = start(CleanupPolicy::Compaction, ClusterLevel::TOP);
+    let replicas = BROKERS.map(|broker| rig.world.replica(broker, GROUP).unwrap());
+    let (damaged, log) = (BROKERS[2], replicas[2].log());
+    let peers = replicas[..2].iter();
+    let pauses = Vec::from_iter(peers.map(|it| it.lock_compaction().now_or_never().unwrap()));
+    write_and_compact(&mut rig, 0..150, &[damaged]);
+    rig.step_until(|_| log.size_bytes() < 100_000);
+    flip_bit_in_first_segment(&rig, damaged);
+    let read_all = || log.read(Offset::ZERO, log.log_end_offset(), usize::MAX);
+    assert!(rig.running(damaged).process.enter(read_all).is_err());
+    rig.step_until(|rig| {
+        rig.running(damaged).metrics.rebuilds_failed.get() > 1 || !log.is_damaged()
+    });
+    drop(pauses);
+    rig.step_until(|_| !log.is_damaged());
+    let fetched_bytes = rig.running(damaged).metrics.copied_bytes.get();
+    assert!(fetched_bytes < log.size_bytes() / 4, "{fetched_bytes}");
+}
+
+/// The only replica is never repaired.
+#[test]
+fn the_backup_of_a_damaged_compacted_log_goes_on() {
+    let group = |id, cleanup| GroupPlan {
+        cleanup,
+        ..GroupPlan::new(id, vec![LEADER], 1, 8 << 10)
+    };
+    // The tiered partition gives the cluster its bucket.
+    let tiered = group(2, CleanupPolicy::Tier { local_bytes: 1 });
+    let mut rig = Rig::start(1, |plan| Plan {
+        brokers: vec![LEADER],
+        groups: vec![group(GROUP.0, CleanupPolicy::Compaction), tiered],
+        pools: Pools::beside_log(64 << 20),
+        ..plan
+    });
+    rig.step_until(|rig| rig.leads(LEADER, GROUP));
+    let replica = rig.world.replica(LEADER, GROUP).unwrap();
+    let (log, is_backed_up) = (replica.log(), |_: &Rig| {
+        (replica.tier_state()).is_some_and(|it| it.end_offset == replica.high_watermark())
+    });
+    while !try_write(&mut rig, 0) {}
+    write(&mut rig, (0..40).chain(0..40));
+    rig.step_until(|rig| is_backed_up(rig) && log.size_bytes() < 35_000);
+    flip_bit_in_first_segment(&rig, LEADER);
+    let read_all = || log.read(Offset::ZERO, log.log_end_offset(), usize::MAX);
+    assert!(rig.running(LEADER).process.enter(read_all).is_err());
+
+    write(&mut rig, (0..200).map(|number| 40 + number % 10));
+    rig.step_until(|rig| is_backed_up(rig) && log.size_bytes() < 70_000);
+    assert!(log.is_damaged());
+}
+
+fn flip_bit_in_first_segment(rig: &Rig, broker: BrokerId) {
+    let disk = &rig.world.hosts[&broker].disk;
     let logs = disk
         .paths()
         .into_iter()
@@ -104,6 +151,17 @@ fn check_repair_of_compacted_log(level: ClusterLevel, is_full: bool) {
         .unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     disk.set_content(&path, bytes);
+}
+
+fn check_repair_of_compacted_log(level: ClusterLevel, is_full: bool) {
+    let mut rig = start(CleanupPolicy::Compaction, level);
+    let (damaged, peers) = (BROKERS[2], &BROKERS[..2]);
+    write_and_compact(&mut rig, 0..40, &BROKERS);
+    let network = rig.world.cluster.network.clone();
+    peers.iter().for_each(|peer| network.refuse(damaged, *peer));
+    let replica = rig.world.replica(damaged, GROUP).unwrap();
+    rig.step_until(|_| replica.log().size_bytes() < 25_000);
+    flip_bit_in_first_segment(&rig, damaged);
     // A new process has no records in memory.
     let end = replica.high_watermark();
     drop(replica);

@@ -23,6 +23,8 @@ use futures::stream::{BoxStream, try_unfold};
 use prometheus_client::metrics::counter::Counter;
 use tonic::{Request, Response, Status};
 
+use crate::upkeep::log_life;
+
 /// Small, so that the messages of clients and of Raft do not wait long behind a chunk.
 const CHUNK_SIZE: usize = 256 * 1024;
 
@@ -66,16 +68,19 @@ impl Segments for SegmentsService {
         let replica = self.replica(request.raft_group_id)?;
         request.split_at_indexes.sort_unstable();
         request.split_at_indexes.dedup();
-        let mut next_markers = NextMarkers::default();
+        let (mut next_markers, mut awaits_compaction) = (NextMarkers::default(), false);
         let described = match (request.rebuild, request.range) {
             (_, Some(range)) => {
+                let cleaned_offset_min = Offset(range.cleaned_offset_min);
                 let described = replica.describe_range_for_rebuild(RepairRange {
                     indexes: range.first_index..range.next_index,
                     offsets: Offset(range.base_offset)..Offset(range.next_offset),
-                    cleaned_offset_min: Offset(range.cleaned_offset_min),
+                    cleaned_offset_min,
                 });
                 described.await.map(|(manifest, markers)| {
                     next_markers = markers;
+                    awaits_compaction = manifest.cleaned_offset < cleaned_offset_min
+                        && log_life::will_compact(&replica);
                     (manifest, Bytes::new())
                 })
             }
@@ -104,6 +109,7 @@ impl Segments for SegmentsService {
                 .map(|(producer, offset)| (producer.0, offset.0))
                 .collect(),
             next_markers_end: next_markers.end.0,
+            awaits_compaction,
         }))
     }
 
@@ -146,10 +152,10 @@ impl Segments for SegmentsService {
     ) -> Result<Response<v1::GetLogStartsResponse>, Status> {
         let starts_of = |(group, requester): (u64, v1::ReplicaId)| {
             let replica = self.replicas.get(RaftGroupId(group))?;
-            let LogStartOffsets { committed, local } =
+            let LogStartOffsets { released, local } =
                 replica.log_starts_for_member(requester.into())?;
             let starts = v1::get_log_starts_response::LogStarts {
-                log_start_offset: committed.0,
+                log_start_offset: released.0,
                 local_start_offset: local.0,
             };
             Some((group, starts))
@@ -166,8 +172,9 @@ impl SegmentFileStream {
         self: Arc<Self>,
         position: u64,
     ) -> Result<Option<(v1::CopyChunk, u64)>, Status> {
-        self.replica.record_copy_read();
-        if self.is_for_repair && self.source.is_compacted() {
+        if !self.is_for_repair {
+            self.replica.record_copy_read();
+        } else if self.source.is_compacted() {
             self.replica.record_rebuild_of_compacted();
         }
         let stream = self.clone();

@@ -352,10 +352,10 @@ async fn a_follower_takes_over_a_log_start_only_from_its_group_and_for_applied_r
     recovered.incarnation += 1;
     assert_eq!(leader.log_starts_for_member(recovered), None);
     let start = leader.log_starts_for_member(follower.replica_id()).unwrap();
-    assert_eq!((start.committed, start.local), (Offset(20), Offset(20)));
+    assert_eq!((start.released, start.local), (Offset(20), Offset(20)));
     // This replica has not seen in a bucket what its leader has deleted only locally.
     let only_local = LogStartOffsets {
-        committed: Offset(0),
+        released: Offset(0),
         ..start
     };
     follower.adopt_log_starts(only_local).unwrap();
@@ -385,7 +385,7 @@ async fn a_proposed_log_start_is_offered_unless_replicas_may_rely_on_the_bucket(
         let raised = leader.raise_log_start(Some(Offset(1)), Instant::now());
         assert_eq!(raised.await, Err(AppendError::TimedOut.into()));
         let offered = leader.log_starts_for_member(cluster.nodes[1].id).unwrap();
-        assert_eq!(offered.committed, Offset(expected));
+        assert_eq!(offered.released, Offset(expected));
         cluster.router.heal();
         cluster.stop_all().await;
     }
@@ -399,7 +399,7 @@ async fn a_leader_that_has_deleted_ahead_of_the_commit_confirms_only_a_committed
     }
     let leader = cluster.replica(0).clone();
     let early = LogStartOffsets {
-        committed: Offset(3),
+        released: Offset(3),
         local: Offset::ZERO,
     };
     leader.adopt_log_starts(early).unwrap();

@@ -27,8 +27,8 @@ use super::raft::entry::{ControlEntry, EntryData};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogStartOffsets {
     /// Retention or a user has given up the records below it. The entry that says so may not be committed yet.
-    pub committed: Offset,
-    /// The records from `committed` up to it are only in the bucket.
+    pub released: Offset,
+    /// The records from `released` up to it are only in the bucket.
     pub local: Offset,
 }
 
@@ -39,7 +39,7 @@ impl LogStartOffsets {
         state: &[u8],
     ) -> Result<LogStartOffsets, LogCopyError> {
         Ok(LogStartOffsets {
-            committed: AppliedState::decode(state)?.log_start_offset,
+            released: AppliedState::decode(state)?.log_start_offset,
             local: manifest.log_start_offset,
         })
     }
@@ -111,7 +111,7 @@ impl Replica {
             .state
             .with_membership(|it| it.members().contains(&member));
         is_member.then(|| LogStartOffsets {
-            committed: self.log_start_for_full_followers(),
+            released: self.log_start_for_full_followers(),
             local: self.log.log_start_offset(),
         })
     }
@@ -119,7 +119,7 @@ impl Replica {
     /// Deletes what another member has deleted, without waiting for the entries that allow it. Records that are only
     /// in the bucket there are left to the tier, which first looks for them in this broker's.
     pub fn adopt_log_starts(&self, starts: LogStartOffsets) -> Result<(), StorageError> {
-        self.delete_applied(ReleasedRecords::below_log_start(starts.committed))?;
+        self.delete_applied(ReleasedRecords::below_log_start(starts.released))?;
         self.state
             .uploaded_by_leader
             .fetch_max(starts.local.0, Ordering::Relaxed);

@@ -93,6 +93,7 @@ pub use raft::engine::EngineStatus;
 pub use read::tiered::{TierReader, TieredBatches, TieredLog};
 pub use read::watermark::{ReadIsolation, ReadLimits};
 pub use read::{EpochEnd, ReadRequest, ReadResult};
+pub use rebuild::REBUILD_TTL;
 pub use tier_state::TierState;
 pub use write::disk_space::PeerDisks;
 pub use write::queue::{AppendFuture, AppendedOffset, ENTRY_SIZE_MAX, ProduceItem, RequiredAcks};

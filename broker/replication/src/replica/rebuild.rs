@@ -13,9 +13,9 @@ use super::Replica;
 use super::copy::LogCopyError;
 use crate::disk::blocking;
 
-/// A replica that has requested nothing for this long is rebuilt or gone. Longer than the delays between attempts to
-/// rebuild.
-const REBUILD_TTL: Duration = Duration::from_secs(75);
+/// An attempt to rebuild that has read nothing for this long has ended. The next one begins anew, so this is well below
+/// the longest delay between them: a rebuild that always fails must not keep this replica from compacting.
+pub const REBUILD_TTL: Duration = Duration::from_secs(30);
 
 /// When a replica that is being rebuilt last read a compacted segment here.
 pub type CompactedReadTime = Mutex<Option<Instant>>;

@@ -426,6 +426,7 @@ impl TierWorker {
                 && state.relies_on_bucket(),
             shrinks_backup: uploads
                 && is_backed_up
+                && !replica.log().is_damaged()
                 && backup::is_mostly_compacted_away(&state, replica.log().size_bytes()),
         };
         led.is_busy = work != DueTierWork::default()

@@ -46,6 +46,10 @@ pub struct DueCompaction {
 }
 
 impl PartitionLog {
+    pub fn is_compacting(&self) -> bool {
+        self.log.lock().is_compacting
+    }
+
     /// Whether and why the log should be compacted at `now_ms` (milliseconds since the Unix epoch),
     /// below `limit`. Entries that are not purged yet count too.
     pub fn compaction_due(

@@ -44,6 +44,8 @@ pub enum CatchUpError {
     NoReplica,
     #[error("no other replica in sync can be reached")]
     NoPeer,
+    #[error("broker {0} has to compact its log first")]
+    SourceMustCompact(BrokerId),
     #[error(transparent)]
     CatchUpSource(#[from] CatchUpSourceError),
     #[error(transparent)]

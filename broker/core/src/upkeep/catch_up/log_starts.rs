@@ -60,7 +60,7 @@ async fn follow_leader_log_starts(
     for replica in followers {
         if let Some(starts) = response.starts.get(&replica.group_id().0) {
             replica.adopt_log_starts(LogStartOffsets {
-                committed: Offset(starts.log_start_offset),
+                released: Offset(starts.log_start_offset),
                 local: Offset(starts.local_start_offset),
             })?;
         }

@@ -25,6 +25,7 @@ use chronik_broker_replication::disk::blocking;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::peers::LogCopyRequest;
 use chronik_broker_replication::replica::copy_progress::CopiesInProgress;
+use chronik_broker_replication::replica::remnant;
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_broker_replication::throttle::ReplicationThrottle;
 use chronik_client::ClusterView;
@@ -180,7 +181,9 @@ impl CatchUpWorker {
     }
 
     fn update_damage(&mut self) {
-        let damaged = self.shared.storage.damaged_logs();
+        let mut damaged = self.shared.storage.damaged_logs();
+        // No replica ever runs on a remnant, and health reports it as a kept log.
+        damaged.retain(|damage| !remnant::is_remnant(damage.group));
         let count = i64::try_from(damaged.len()).unwrap_or(i64::MAX);
         self.shared.metrics.logs_damaged.set(count);
         let groups = damaged.into_iter().map(|damage| damage.group).collect();
@@ -251,6 +254,8 @@ impl CatchUpWorker {
                 self.shared.metrics.rebuilds.inc_by(u64::from(is_rebuilt));
                 return;
             }
+            // The replica is not open yet, or the log is a kept one.
+            Err((CatchUpError::NoReplica, _)) => return,
             Err(failure) => failure,
         };
         self.shared.metrics.rebuilds_failed.inc();
@@ -272,8 +277,7 @@ impl CatchUpWorker {
             copies,
             ..
         } = &*self.shared;
-        let waiting = self.waiting_for_space.keys().copied();
-        let unneeded = unfinished::unneeded_copies(&self.shared, self.broker_id, waiting);
+        let unneeded = unfinished::unneeded_copies(&self.shared, self.broker_id);
         if !unneeded.is_empty() {
             let storage = storage.clone();
             let remove = move |group| storage.remove_unfinished_copy(group);

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use chronik_broker_replication::failures::RetryDelays;
 use chronik_broker_replication::peers::LogCopyRequest;
+use chronik_broker_replication::replica::REBUILD_TTL;
 use chronik_types::id::RaftGroupId;
 use tokio::time::Instant;
 
 /// Delay after a failed job. The leader repeats its request meanwhile.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 pub const COPY_DELAY_MAX: Duration = Duration::from_secs(30);
-pub const REPAIR_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Between two attempts, the sources have time to begin a compaction.
+pub const REPAIR_DELAY_MAX: Duration = REBUILD_TTL.saturating_mul(2);
 /// A leader repeats its request every second, for as long as it leads and the replica needs a copy.
 const REQUEST_AGE_MAX: Duration = Duration::from_secs(10);
 

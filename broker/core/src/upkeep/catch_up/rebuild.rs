@@ -230,12 +230,13 @@ async fn repair_damaged_segments(
 }
 
 /// Replaces each damaged segment by what a peer's compaction has left of its entries, as long as that is safe.
-/// Otherwise the whole compacted part has to be replaced, which includes the later segments.
+/// Otherwise the whole compacted part has to be replaced, which includes the later segments. So it fails instead if a
+/// peer can help after its next compaction.
 async fn repair_compacted_segments(
     shared: &CatchUpContext,
     replica: &Replica,
 ) -> Result<(), CatchUpError> {
-    let mut from_index = 0;
+    let (mut from_index, mut outcome) = (0, Ok(()));
     while let Some(next_index) =
         (replica.log().plan_range_repair(from_index)).map(|it| it.next_index())
     {
@@ -252,6 +253,7 @@ async fn repair_compacted_segments(
             match repaired {
                 Ok(()) => break,
                 Err(error @ CatchUpError::InsufficientSpace(_)) => return Err(error),
+                Err(error @ CatchUpError::SourceMustCompact(_)) => outcome = Err(error),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
                     let partition = replica.log().name();
@@ -261,7 +263,10 @@ async fn repair_compacted_segments(
         }
         from_index = next_index;
     }
-    Ok(())
+    match replica.log().is_damaged() {
+        true => outcome,
+        false => Ok(()),
+    }
 }
 
 /// Repairs the first damaged segment from this entry on.
@@ -277,6 +282,9 @@ async fn repair_ranges_from(
     let began = Instant::now();
     while let Some(range) = repair.next_range() {
         let described = source.describe_range(&range).await?;
+        if described.awaits_compaction {
+            return Err(CatchUpError::SourceMustCompact(source.broker));
+        }
         if described.manifest.segments.iter().any(|it| it.is_compacted) {
             purge_for_repair(replica, range.indexes.end - 1).await;
         }

@@ -64,6 +64,8 @@ pub struct SourceLogDescription {
     pub sends_any_entries: bool,
     /// Only for a range.
     pub next_markers: NextMarkers,
+    /// Only for a range: the source can serve the repair after a compaction, which is due.
+    pub awaits_compaction: bool,
 }
 
 /// One replica to copy from.
@@ -189,6 +191,7 @@ impl CatchUpSource {
             is_damaged: described.is_damaged,
             term: described.term,
             sends_any_entries: described.sends_any_entries,
+            awaits_compaction: described.awaits_compaction,
             next_markers: NextMarkers {
                 offsets: (described.next_marker_offsets.into_iter())
                     .map(|(producer, offset)| (ProducerId(producer), Offset(offset)))

@@ -15,6 +15,7 @@ use chronik_storage::{
 };
 use chronik_types::broker_config::CLEANER_RATE;
 use chronik_types::clock::now_ms;
+use chronik_types::offset::Offset;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -41,14 +42,40 @@ fn compaction_settings(replica: &Replica, config: &LogConfig) -> CompactionSetti
     }
 }
 
-/// The compaction to run now. `None` if there is not enough to compact, or if it waits for another replica.
-pub fn due_compaction(replica: &Replica, config: &LogConfig) -> Option<DueCompaction> {
+/// A backup that compaction has overtaken must be replaced, which a damaged leader cannot do. So that one compacts only
+/// what the backup has, while its disk has room.
+fn compaction_limit(replica: &Replica) -> Offset {
+    let (log, stable) = (replica.log(), replica.read_limits().last_stable_offset);
+    let must_append =
+        log.is_damaged() && !log.is_disk_full() && replica.watch_leadership().borrow().is_leader;
+    let backup = replica
+        .tier_state()
+        .filter(|tier| tier.is_backup && must_append);
+    backup.map_or(stable, |backup| backup.end_offset.min(stable))
+}
+
+/// Whether a compaction that raises the log's clean offset runs, or is due and waits neither for room nor for a member.
+pub fn will_compact(replica: &Replica) -> bool {
+    let (log, config) = (replica.log(), replica.log_config());
+    let can_begin =
+        |due: DueCompaction| !replica.has_member_behind(due.last_index) && !log.is_disk_full();
+    config.compacts
+        && !log.is_damaged()
+        && (log.is_compacting() || needed_compaction(replica, &config).is_some_and(can_begin))
+}
+
+fn needed_compaction(replica: &Replica, config: &LogConfig) -> Option<DueCompaction> {
     // The configs contradict the log, as after a restore of the controllers.
     if replica.tier_state().is_some_and(|tier| !tier.is_closed) {
         return None;
     }
-    let (log, limit) = (replica.log(), replica.read_limits().last_stable_offset);
-    let due = log.compaction_due(&compaction_settings(replica, config), limit, now_ms());
+    let limit = compaction_limit(replica);
+    (replica.log()).compaction_due(&compaction_settings(replica, config), limit, now_ms())
+}
+
+/// The compaction to run now. `None` if there is not enough to compact, or if it waits for another replica.
+pub fn due_compaction(replica: &Replica, config: &LogConfig) -> Option<DueCompaction> {
+    let (log, due) = (replica.log(), needed_compaction(replica, config));
     let has_member_behind = replica.has_member_behind(due.map_or(0, |due| due.last_index));
     let mut waiting_since = replica.compaction_waiting_since();
     // One wait for each absence: after the first compaction, that member has to copy the log anyway.
@@ -86,7 +113,7 @@ pub async fn compact_if_due(shared: &Arc<MaintenanceContext>, replica: &Arc<Repl
     let request = CompactionRequest {
         settings: compaction_settings(replica, &config),
         now_ms: now_ms(),
-        limit: replica.read_limits().last_stable_offset,
+        limit: compaction_limit(replica),
         active_producers: replica.active_producers().collect::<HashMap<_, _>>(),
         map_max_bytes: shared.limits.map_max_bytes / COMPACTIONS_MAX,
         merge_window_ms: config.merge_window_ms(),

@@ -26,6 +26,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+pub use self::compact::will_compact;
 pub use self::compaction_queue::COMPACTIONS_MAX;
 use chronik_broker_replication::metrics::BrokerMetrics;
 use chronik_broker_replication::replica::Replica;
@@ -294,11 +295,83 @@ async fn apply_retention(shared: &MaintenanceContext, replica: &Arc<Replica>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use chronik_broker_replication::replica::LogConfig;
     use chronik_broker_testing::batches::transactional;
     use chronik_broker_testing::cluster::Cluster;
     use chronik_storage::producer_state::{CoordinatorConfirmation, NO_MARKER};
+    use chronik_types::offset::Offset;
 
     use super::*;
+
+    /// Retention offers each log to the hold before it deletes anything.
+    #[derive(Default)]
+    struct RecordingHold {
+        was_offered: AtomicBool,
+    }
+
+    impl RetentionHold for RecordingHold {
+        fn wants_check(&self, _: &Replica, _: u64) -> bool {
+            false
+        }
+
+        fn try_hold(
+            &self,
+            _: &Arc<Replica>,
+            _: &LogConfig,
+            _: Vec<SegmentExtent>,
+            _: Option<Offset>,
+        ) -> bool {
+            self.was_offered.store(true, Ordering::Relaxed);
+            true
+        }
+    }
+
+    async fn applies_retention(replica: &Arc<Replica>) -> bool {
+        let hold = Arc::new(RecordingHold::default());
+        let shared = MaintenanceContext {
+            replicas: ReplicaRegistry::default(),
+            image: Arc::new(ArcSwap::from_pointee(ClusterImage::default())),
+            hold: hold.clone(),
+            limits: CompactionLimits {
+                broker_id: replica.replica_id().broker_id,
+                bytes_per_second: None,
+                map_max_bytes: 0,
+            },
+            throttle: ReplicationThrottle::with_own_rate(None),
+            background: ThreadPool::new("compaction", 1, None).unwrap(),
+            metrics: BrokerMetrics::default(),
+            stop: CancellationToken::new(),
+        };
+        apply_retention(&shared, replica).await;
+        hold.was_offered.load(Ordering::Relaxed)
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_is_not_ready_applies_retention_unless_its_topic_is_tiered() {
+        let mut cluster = Cluster::start(3, 2).await;
+        cluster.wait_for_followers(0).await;
+        let replica = cluster.replica(1).clone();
+        assert!(!applies_retention(&replica).await, "it follows");
+        let delayed = cluster.router.append_responses().write_owned().await;
+        let before_first_commit = async {
+            cluster.wait_for_leadership(1, |it| it.is_leader).await;
+            assert!(!replica.watch_leadership().borrow().ready);
+            assert!(applies_retention(&replica).await, "it has no tier");
+            cluster
+                .state
+                .send_modify(|it| it.log.tier.is_enabled = true);
+            assert!(
+                !applies_retention(&replica).await,
+                "it may rely on the bucket"
+            );
+            drop(delayed);
+        };
+        tokio::join!(cluster.elect(1), before_first_commit);
+        assert!(applies_retention(&replica).await, "it has uploaded nothing");
+        cluster.stop_all().await;
+    }
 
     #[tokio::test]
     async fn a_transaction_that_stays_open_is_counted_where_its_partition_is_led() {

@@ -35,6 +35,12 @@ impl PartitionLog {
         copies.read_leftover_copy(self.log.group, |copy| copy.manifest.last_index)
     }
 
+    /// The bytes that it has received.
+    pub fn unfinished_copy_bytes(&self) -> Option<u64> {
+        let copies = &self.log.core.unfinished;
+        copies.read_leftover_copy(self.log.group, PartialCopy::total_bytes)
+    }
+
     /// The compacted segments that it has begun. Only the replica that has sent them can continue them.
     pub fn unfinished_compacted_segments(&self) -> Vec<ManifestSegment> {
         let begun = |copy: &PartialCopy| {

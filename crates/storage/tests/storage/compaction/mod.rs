@@ -1,11 +1,13 @@
 //! Compaction. `kept` tests the rules case by case. `model` checks that after any writes, compactions, copies and power
 //! failures, the last committed value of each key is found at its own offset, and nothing is invented. `committed`
 //! tests `read_committed`, `checkpoints` what a compaction records, `growth` its cost, `room` a full disk, `age`
-//! the times of segments, and `repair` and `repair_model` damage. This file has shared helpers.
+//! the times of segments, `copies` an unfinished copy beside it, and `repair` and `repair_model` damage. This file has
+//! shared helpers.
 
 mod age;
 mod checkpoints;
 mod committed;
+mod copies;
 mod growth;
 mod kept;
 mod model;
