@@ -41,8 +41,8 @@ pub struct BrokerReports {
 }
 
 impl BrokerReports {
-    /// Fetches the reports twice if the first ones may only show a change in progress. A partition is offline only if
-    /// both say so, since leaders may be changing all the time.
+    /// Fetches the reports twice if the first ones may only show a change in progress. A partition counts as
+    /// writable if either says so, since leaders may be changing all the time.
     pub fn fetch(controller: &ControllerHandle) -> BoxFuture<'_, Self> {
         Box::pin(async move {
             let first = Self::fetch_once(controller).await;

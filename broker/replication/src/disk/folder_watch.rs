@@ -26,6 +26,7 @@ use crate::disk::earlier_processes;
 use crate::disk::folder::DataFolder;
 use crate::disk::peer_processes::PeerProcesses;
 use crate::metrics::BrokerMetrics;
+use crate::replicas::ReplicaRegistry;
 
 /// Contains its own creation time, which a copy of the file does not keep.
 const BIRTH_FILE: &str = "folder-birth";
@@ -78,11 +79,21 @@ impl FolderWatch {
     }
 
     /// Runs until `stop` is cancelled.
-    pub fn run(self, metrics: BrokerMetrics, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(self.run_until_stopped(metrics, stop))
+    pub fn run(
+        self,
+        replicas: ReplicaRegistry,
+        metrics: BrokerMetrics,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_until_stopped(replicas, metrics, stop))
     }
 
-    async fn run_until_stopped(self, metrics: BrokerMetrics, stop: CancellationToken) {
+    async fn run_until_stopped(
+        self,
+        replicas: ReplicaRegistry,
+        metrics: BrokerMetrics,
+        stop: CancellationToken,
+    ) {
         let probes = self
             .storage
             .folders()
@@ -91,7 +102,7 @@ impl FolderWatch {
         // A save waits for the disk, and must not delay the report that it is full.
         let publishing = async {
             while !stop.is_cancelled() {
-                self.publish_disk_state(&metrics);
+                self.publish_disk_state(&replicas, &metrics);
                 stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
             }
         };
@@ -132,7 +143,7 @@ impl FolderWatch {
         }
     }
 
-    fn publish_disk_state(&self, metrics: &BrokerMetrics) {
+    fn publish_disk_state(&self, replicas: &ReplicaRegistry, metrics: &BrokerMetrics) {
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let stats = self.storage.stats();
         self.folder.set_full(self.storage.is_disk_full());
@@ -142,7 +153,9 @@ impl FolderWatch {
         metrics.disk_reserved_bytes.set(gauge(stats.reserve_bytes));
         metrics.writes.publish(&stats);
         metrics.scrub.publish(&stats);
-        let incomplete = self.storage.incomplete_logs().len();
+        // No leader refills a kept log.
+        let incomplete = self.storage.incomplete_logs().into_iter();
+        let incomplete = incomplete.filter(|it| replicas.get(*it).is_some()).count();
         metrics.replicas_incomplete.set(gauge(incomplete as u64));
     }
 

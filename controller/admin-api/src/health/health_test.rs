@@ -109,6 +109,11 @@ fn a_listed_leader_without_a_majority_makes_its_partition_offline() {
     check_reports(cut_off, &[links, &offline(cause, remedy)]);
     let stalled = offline("no leader accepts records", "");
     check_reports(|all| all[0].led.clear(), &[&stalled]);
+    let one_link = "connections between brokers that fail: broker 1 to broker 2";
+    check_reports(
+        |all| (all[0].led, all[0].unreachable_peers) = (Vec::new(), vec![2]),
+        &[one_link, &stalled],
+    );
     // Another broker has taken over, and the image does not show it yet.
     check_reports(|all| all.swap(0, 1), &[]);
     let closed = "replicas that are assigned but do not run: t-0 on broker 2, t-0 on broker 3";

@@ -107,14 +107,22 @@ impl<'a> ObstacleFinder<'a> {
         }
     }
 
-    /// Without the replicas that a move is still filling, which no commit needs.
+    /// Without the replicas that a move is still filling, which no commit needs. There are none if the leader and an
+    /// in-sync majority are fine, because the rest then does not explain why the partition is offline.
     fn find_all(&self, partition: &Partition) -> Vec<(BrokerId, ReplicaObstacle)> {
         let adding = partition.adding_brokers();
         let needed = |id: &BrokerId| !adding.contains(id) || partition.isr.contains(id);
         let brokers = partition.brokers().filter(needed);
-        brokers
-            .filter_map(|id| Some((id, self.find(partition, id)?)))
-            .collect()
+        let found = Vec::from_iter(brokers.filter_map(|id| Some((id, self.find(partition, id)?))));
+        let is_fine = |broker| found.iter().all(|(id, _)| *id != broker);
+        let fine_count = partition.isr.iter().filter(|id| is_fine(**id)).count();
+        // A move may need two majorities.
+        let has_majority =
+            partition.reassignment.is_none() && 2 * fine_count > partition.replicas.len();
+        match has_majority && partition.leader.is_some_and(is_fine) {
+            true => Vec::new(),
+            false => found,
+        }
     }
 
     fn find(&self, partition: &Partition, id: BrokerId) -> Option<ReplicaObstacle> {
