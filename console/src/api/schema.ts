@@ -220,6 +220,7 @@ export interface components {
       catch_up?: components["schemas"]["CatchUpSummary"] | null;
       done: boolean;
       drain: components["schemas"]["DrainKind"];
+      last_copy_check?: components["schemas"]["LastCopyCheck"] | null;
       leader_count: number;
       moving_count: number;
       replica_count: number;
@@ -423,6 +424,7 @@ export interface components {
       source?: string | null;
       without_controller?: boolean;
     };
+    LastCopyCheck: "running" | "failed" | "skipped";
     LetterRange: {
       end_offset: Int;
       partition: number;

@@ -185,10 +185,12 @@ async fn drain_status(
         dto::DrainKind::Replicas => Some(replica_count),
     };
     // The operator is going to discard its disk.
-    let waits_for = match drain == dto::DrainKind::Replicas && replica_count == 0 {
-        true => kept_logs::possible_last_copy(&api.controller, image, broker).await,
+    let check = match drain == dto::DrainKind::Replicas && replica_count == 0 {
+        true => kept_logs::check_last_copies(&api.controller, image, broker).await,
         false => None,
     };
+    let (last_copy_check, waits_for) =
+        check.map_or((None, None), |(state, why)| (Some(state.into()), why));
     Ok(Json(dto::Drain {
         broker_id,
         drain: drain.into(),
@@ -200,6 +202,7 @@ async fn drain_status(
         stuck_leader_count: stuck_count,
         done: left == Some(0) && waits_for.is_none(),
         waits_for,
+        last_copy_check,
         catch_up: None,
     }))
 }

@@ -1,7 +1,7 @@
 //! `chronik broker` commands: list, describe, drain and unregister brokers.
 
 use anyhow::Context as _;
-use chronik_rest_types::{Broker, Brokers, Drain, NewDrain};
+use chronik_rest_types::{Broker, Brokers, Drain, LastCopyCheck, NewDrain};
 use clap::Subcommand;
 use reqwest::Method;
 use serde::de::IgnoredAny;
@@ -170,7 +170,14 @@ fn render_drain(drain: &Drain) -> String {
         ("done", cell(&drain.done)),
     ];
     let waits_for = drain.waits_for.as_ref().map(|why| format!("{why}\n"));
-    render_labelled(26, &lines) + &waits_for.unwrap_or_default()
+    let skipped = match drain.last_copy_check == Some(LastCopyCheck::Skipped.into()) {
+        true => {
+            "the broker is down, so it may have the last copy of tiered records: run `chronik tier check` before \
+                 you discard its disk\n"
+        }
+        false => "",
+    };
+    render_labelled(26, &lines) + &waits_for.unwrap_or_default() + skipped
 }
 
 async fn list(access: &AccessFlags) -> anyhow::Result<()> {

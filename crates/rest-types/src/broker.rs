@@ -67,6 +67,18 @@ pub struct NewDrain {
     pub decommission: bool,
 }
 
+/// The search for last copies of tiered records on the disk of a decommissioned broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LastCopyCheck {
+    /// The broker compares its logs with the bucket.
+    Running,
+    /// The broker keeps a log, or does not respond.
+    Failed,
+    /// The broker is fenced, and its disk counts as lost.
+    Skipped,
+}
+
 /// What is left to do for a drain.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Drain {
@@ -84,6 +96,10 @@ pub struct Drain {
     /// Set while a decommissioned broker has no replicas, but may have the last copy of tiered records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
+    /// Set once a decommissioned broker has no replicas, unless its disk is known to have no last copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<LastCopyCheck>)]
+    pub last_copy_check: Option<ExtensibleEnum<LastCopyCheck>>,
     /// True if nothing is left to move, or to wait for.
     pub done: bool,
     /// All moves of the cluster while a decommission has moves, and otherwise as in the cluster's health.

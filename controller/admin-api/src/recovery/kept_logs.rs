@@ -10,7 +10,9 @@ use chronik_controller_core::holdings::fetch_holdings;
 use chronik_controller_metadata::recovery::BrokerHoldings;
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, JsonBody};
-use chronik_rest_types::{HealthProblem, KeptLog, KeptLogDeletion, KeptLogs, ProblemKind};
+use chronik_rest_types::{
+    HealthProblem, KeptLog, KeptLogDeletion, KeptLogs, LastCopyCheck, ProblemKind,
+};
 use chronik_types::cluster_image::{Broker, ClusterImage, Topic};
 use chronik_types::id::BrokerId;
 use chronik_types::topic_config::tier::TopicTierConfig;
@@ -73,23 +75,31 @@ pub(super) fn kept_logs_problem(holdings: &BrokerHoldings) -> Option<HealthProbl
     Some(problem)
 }
 
-/// Why the disk of a broker without replicas may have the last copy of tiered records. A fenced broker is taken as
-/// lost, so that its decommission can end.
-pub(crate) async fn possible_last_copy(
+/// `None` if the disk of a broker without replicas has no last copy of tiered records. Otherwise, the state of the
+/// search and what a decommission waits for. A fenced broker is taken as lost, so that its decommission can end.
+pub(crate) async fn check_last_copies(
     controller: &ControllerHandle,
     image: &ClusterImage,
     broker: &Broker,
-) -> Option<String> {
-    let is_tiered = |topic: &Topic| TopicTierConfig::new(&topic.configs).may_have_objects();
-    if broker.fenced || !image.topics.values().any(|topic| is_tiered(topic)) {
+) -> Option<(LastCopyCheck, Option<String>)> {
+    if !image.topics.values().any(|topic| is_tiered(topic)) {
         return None;
     }
-    let id = broker.broker_id;
+    if broker.fenced {
+        return Some((LastCopyCheck::Skipped, None));
+    }
     let holdings = fetch_holdings(controller, image, Vec::new(), HEALTH_TIMEOUT).await;
+    check_held_logs(image, &holdings, broker.broker_id)
+}
+
+fn check_held_logs(
+    image: &ClusterImage,
+    holdings: &BrokerHoldings,
+    id: BrokerId,
+) -> Option<(LastCopyCheck, Option<String>)> {
     let Some(logs) = holdings.logs.get(&id) else {
-        return Some(format!(
-            "broker {id} does not report which logs it has left"
-        ));
+        let why = format!("broker {id} does not report which logs it has left");
+        return Some((LastCopyCheck::Failed, Some(why)));
     };
     // A kept log has no check while its partition has no leader, or if the broker cannot show that it has moved.
     let is_of_tiered_topic = |log: &v1::HeldLog| {
@@ -103,5 +113,70 @@ pub(crate) async fn possible_last_copy(
         "" => "is a kept log of a tiered topic (see `chronik broker kept-logs`)",
         reason => reason,
     };
-    Some(format!("{} on broker {id} {reason}", log.name))
+    let state = match log.is_kept {
+        true => LastCopyCheck::Failed,
+        false => LastCopyCheck::Running,
+    };
+    Some((state, Some(format!("{} on broker {id} {reason}", log.name))))
+}
+
+fn is_tiered(topic: &Topic) -> bool {
+    TopicTierConfig::new(&topic.configs).may_have_objects()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use chronik_controller_fixtures::{configs, image, topic_id};
+    use chronik_types::id::RaftGroupId;
+    use chronik_types::topic_config::REMOTE_STORAGE_ENABLE;
+
+    use super::*;
+
+    const BROKER: BrokerId = BrokerId(1);
+
+    /// Each log is its name, whether it is kept, and its reason. Topic `t` is plain, and `in-bucket` is tiered.
+    fn check(logs: &[(&str, bool, &str)]) -> Option<(LastCopyCheck, String)> {
+        let mut image = image(2, &[&[2]]);
+        image.put_topic(Arc::new(Topic {
+            topic_id: topic_id(2),
+            name: "in-bucket".into(),
+            configs: configs(&[(REMOTE_STORAGE_ENABLE, "true")]),
+            partitions: Default::default(),
+        }));
+        let logs = (1..).zip(logs).map(|(group, &(name, is_kept, reason))| {
+            let log = v1::HeldLog {
+                name: name.to_owned(),
+                is_kept,
+                kept_reason: reason.to_owned(),
+                ..v1::HeldLog::default()
+            };
+            (RaftGroupId(group), log)
+        });
+        let holdings = BrokerHoldings {
+            logs: BTreeMap::from([(BROKER, logs.collect())]),
+            ..BrokerHoldings::default()
+        };
+        let (state, waits_for) = check_held_logs(&image, &holdings, BROKER)?;
+        Some((state, waits_for.unwrap()))
+    }
+
+    #[test]
+    fn a_decommission_waits_for_a_kept_log_of_a_tiered_topic_that_has_no_check() {
+        let (plain, unchecked) = (("t-0", true, ""), ("in-bucket-0", true, ""));
+        let checked = ("in-bucket-1", false, "is being checked");
+        assert_eq!(check(&[]), None);
+        assert_eq!(check(&[plain]), None);
+        let running = "in-bucket-1 on broker 1 is being checked".to_owned();
+        assert_eq!(
+            check(&[plain, checked]),
+            Some((LastCopyCheck::Running, running))
+        );
+        let kept = "in-bucket-0 on broker 1 is a kept log of a tiered topic (see `chronik broker kept-logs`)";
+        let failed = Some((LastCopyCheck::Failed, kept.to_owned()));
+        assert_eq!(check(&[unchecked]), failed);
+        assert_eq!(check(&[unchecked, checked, plain]), failed);
+    }
 }

@@ -2,11 +2,14 @@
 //!
 //! Invariant: success means that the requested state was seen. A move that was cancelled or replaced is a failure.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use chronik_rest_types::{Drain, DrainKind, NewReassignment, Reassignment, Reassignments};
+use chronik_rest_types::{
+    Drain, DrainKind, LastCopyCheck, NewReassignment, Reassignment, Reassignments,
+};
 
 use super::{fetch_current_partitions, partition_key};
 use crate::catch_up::{self, CatchUpTracker};
@@ -104,6 +107,7 @@ pub async fn for_drain(
     let noun = if is_decommission { "replica" } else { "leader" };
     let status = WaitStatus::new(progress::bar(Some(left(begun) as u64)));
     let replicas = CatchUpTracker::default();
+    let was_disk_needed = Cell::new(begun.waits_for.is_some());
     poll_with_grace_period(BLOCKED_MAX, async || {
         let now = client.get::<Drain>(path).await?;
         ensure!(
@@ -113,11 +117,12 @@ pub async fn for_drain(
         status.bar.set_position(left(begun).saturating_sub(left(&now)) as u64);
         let message = format!("{} left", count_with_noun(left(&now), noun));
         status.show(catch_up::prefix_with_summary(now.catch_up.as_ref(), message));
+        was_disk_needed.set(was_disk_needed.get() || now.waits_for.is_some());
+        if waits_for_disk_check(&now, was_disk_needed.get())? {
+            return Ok(None);
+        }
         if now.done {
             return Ok(Some(now));
-        }
-        if let Some(why) = &now.waits_for {
-            bail!("the broker has no replicas left, but its disk is still needed: {why}");
         }
         ensure!(
             !is_drain_blocked(&now, &replicas),
@@ -127,6 +132,22 @@ pub async fn for_drain(
         Ok(None)
     })
     .await
+}
+
+/// A check of the broker's logs against the bucket may take any time. It is an error if the check has failed, or if the
+/// broker has gone down since its disk `was_needed`.
+fn waits_for_disk_check(drain: &Drain, was_needed: bool) -> anyhow::Result<bool> {
+    let is = |state: LastCopyCheck| drain.last_copy_check == Some(state.into());
+    ensure!(
+        !(was_needed && is(LastCopyCheck::Skipped)),
+        "the broker has gone down while its disk was still needed: start it again"
+    );
+    match &drain.waits_for {
+        Some(why) if !is(LastCopyCheck::Running) => {
+            bail!("the broker has no replicas left, but its disk is still needed: {why}")
+        }
+        why => Ok(why.is_some()),
+    }
 }
 
 /// A replica that is catching up can take over when it is in sync, however long that takes.
@@ -169,6 +190,22 @@ mod tests {
 
     use super::*;
     use crate::releases_test::read;
+
+    #[test]
+    fn a_decommission_waits_for_a_running_check_and_fails_if_that_is_cut_short() {
+        let outcome = |check: Option<&str>, waits_for: Option<&str>, was_needed| {
+            let drain = json!({
+                "broker_id": 1, "drain": "replicas", "leader_count": 0, "replica_count": 0, "moving_count": 0,
+                "stuck_leader_count": 0, "done": waits_for.is_none(), "waits_for": waits_for, "last_copy_check": check,
+            });
+            waits_for_disk_check(&read(drain), was_needed).ok()
+        };
+        assert_eq!(outcome(Some("running"), Some("t-0"), true), Some(true));
+        assert_eq!(outcome(Some("failed"), Some("t-0"), true), None);
+        assert_eq!(outcome(Some("skipped"), None, true), None);
+        assert_eq!(outcome(Some("skipped"), None, false), Some(false));
+        assert_eq!(outcome(None, None, true), Some(false));
+    }
 
     #[test]
     fn a_drain_is_not_blocked_while_a_replica_catches_up() {
