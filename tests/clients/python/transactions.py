@@ -7,6 +7,8 @@ Usage: transactions.py BOOTSTRAP
     begin <producer>
     send <producer> <topic> <partition> <value>    waits until the record is delivered
     queue <producer> <topic> <partition> <value>   does not wait
+    keys <producer> <topic> <first> <end> <value>  queues a record to partition 0 for each number from the first to
+                                                   before the end, with that number as a key of eight digits
     offset <producer> <group> <topic> <offset>     commits the offset of partition 0 with the transaction
     brokers <producer>                             refreshes its metadata
     flush <producer>                               waits until each queued record is delivered or has failed
@@ -68,6 +70,10 @@ def run(producers, command, name, rest):
     elif command == "queue":
         topic, partition, value = rest
         producer.produce(topic, value, partition=int(partition))
+    elif command == "keys":
+        topic, first, end, value = rest
+        for key in range(int(first), int(end)):
+            producer.produce(topic, value, key=f"{key:08}", partition=0)
     elif command == "offset":
         group, topic, offset = rest
         metadata = Consumer({"group.id": group}).consumer_group_metadata()

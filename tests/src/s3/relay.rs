@@ -194,6 +194,23 @@ impl Request {
         self.forward_with(&body)
     }
 
+    /// The server's response, but a page of an S3 listing has its objects in reverse order.
+    pub fn forward_with_reversed_listing(&self) -> Vec<u8> {
+        const END_TAG: &str = "</Contents>";
+        let response = self.forward();
+        if !self.is("GET", "list-type=2") {
+            return response;
+        }
+        let page = String::from_utf8(response).expect("a listing is text");
+        let Some((start, last)) = page.find("<Contents>").zip(page.rfind(END_TAG)) else {
+            return page.into();
+        };
+        let end = last + END_TAG.len();
+        let mut objects = Vec::from_iter(page[start..end].split_inclusive(END_TAG));
+        objects.reverse();
+        format!("{}{}{}", &page[..start], objects.concat(), &page[end..]).into()
+    }
+
     /// Sends the server's response over a slow link. Nothing is left to return.
     pub fn forward_slowly(&self, bytes_per_second: usize) -> Vec<u8> {
         let response = self.forward();

@@ -318,6 +318,16 @@ fn topics_that_a_restored_backup_lacks_come_back_with_their_records() {
     }
     assert_eq!(cluster.rest().partitions("raised").unwrap().len(), 2);
     wait_for_health(&cluster, r#""healthy": true"#);
+
+    // Without a bucket, no topic can have been tiered, whatever the controllers have forgotten.
+    let source = cluster.rest().wait_for_leader("moved", 0);
+    let log_count = || log_files::folders(&cluster, &format!("broker-{source}")).len();
+    let count_before = log_count();
+    move_to(&cluster, "moved", source % 3 + 1);
+    wait_for("the moved log to be deleted", DEADLINE, || {
+        let count = log_count();
+        holds(count < count_before, format!("{count} logs"))
+    });
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -1,5 +1,10 @@
 //! A repair fetches only the damaged segment, although no other replica has a file with the same bounds.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use chronik_tests::transactions::Producers;
+
 use super::*;
 
 const SEGMENTS: u64 = 24;
@@ -39,6 +44,47 @@ impl AgedCluster {
         assert_eq!(attempts, [Ok(1), Ok(0)], "successes and failures");
         self.copied_bytes(broker)
     }
+
+    /// Writes ten segments in transactions, and aborts one in four. Each transaction repeats keys of the one before it.
+    /// Returns the last committed value of each key.
+    fn write_transactions(&self) -> BTreeMap<String, String> {
+        let (mut producers, mut committed) = (Producers::start(&self.cluster), BTreeMap::new());
+        producers.run(&["open p aged linger.ms=100"]);
+        for number in 0..40 {
+            let (first, value) = (150 * number, format!("{number:04}").repeat(250));
+            let (end, is_aborted) = (first + 250, number % 4 == 1);
+            let records = format!("keys p {TOPIC} {first} {end} {value}");
+            let outcome = if is_aborted { "abort p" } else { "commit p" };
+            // Without the flush, an abort would drop the records in the client.
+            producers.run(&["begin p", &records, "flush p", outcome]);
+            if !is_aborted {
+                committed.extend((first..end).map(|key| (format!("{key:08}"), value.clone())));
+            }
+        }
+        producers.finish();
+        committed
+    }
+
+    /// The last value of each key that a consumer with read_committed gets.
+    fn committed_values(&self) -> BTreeMap<String, String> {
+        let options =
+            "-p 0 -o beginning -X isolation.level=read_committed -X check.crcs=true -f %k:%s\n";
+        let output = self.log.kcat.read(options);
+        let mut values = BTreeMap::new();
+        for line in output.lines() {
+            let (key, value) = line.split_once(':').expect("a key and a value");
+            values.insert(key.to_owned(), value.to_owned());
+        }
+        values
+    }
+
+    /// The topic's files of records on a broker, with their sizes. The coordinators' logs have later Raft groups.
+    fn topic_files(&self, broker: i64) -> Vec<(PathBuf, u64)> {
+        let mut files = log_files::files(&self.cluster, &name(broker), "log");
+        files.retain(|path| path.parent().is_some_and(|it| it.ends_with("partitions/1")));
+        let with_size = |path: PathBuf| path.metadata().ok().map(|it| (path, it.len()));
+        files.into_iter().filter_map(with_size).collect()
+    }
 }
 
 #[test]
@@ -66,6 +112,43 @@ fn one_bad_byte_in_a_compacted_log_costs_one_segment() {
     let what = "fetched for one bad byte of a compacted log";
     assert_at_most(what, fetched, REPAIR_BYTES_MAX);
     aged.finish_at(3);
+}
+
+#[test]
+fn one_bad_byte_in_a_compacted_log_with_transactions_costs_at_most_two_segments() {
+    let cluster = scrubbing_cluster("aged-transactions-bad-byte");
+    let aged = AgedCluster::fill(cluster, CleanupPolicy::Never, 0);
+    let expected = aged.write_transactions();
+    wait_for("the last marker", DEADLINE, || {
+        holds(aged.committed_values() == expected, "other values")
+    });
+    aged.alter(
+        "--set cleanup.policy=compact --set min.cleanable.dirty.ratio=0 --set segment.ms=100",
+    );
+    // Only a replica that has compacted as far can help. The margin is for markers and the headers of batches.
+    let compacted_size = expected.len() as u64 * RECORD_BYTES;
+    for broker in [1, 2, 3] {
+        wait_for(&format!("broker {broker} to compact"), DEADLINE, || {
+            let size: u64 = aged.topic_files(broker).iter().map(|it| it.1).sum();
+            holds(size.abs_diff(compacted_size) < SEGMENT_BYTES / 40, size)
+        });
+    }
+
+    let before = aged.copied_bytes(3);
+    let mut files = aged.topic_files(3);
+    files.retain(|(_, size)| *size > SEGMENT_BYTES / 10);
+    log_files::flip_a_bit(&files[files.len() * 2 / 3].0);
+    let fetched = aged.wait_for_repair(3) - before;
+    // The next segment may have to come along for a marker.
+    let what = format!("fetched for one bad byte of {compacted_size} with transactions");
+    assert_at_most(&what, fetched, 2 * REPAIR_BYTES_MAX);
+    aged.make_leader(3);
+    let values = aged.committed_values();
+    let wrong = expected
+        .iter()
+        .find(|(key, value)| values.get(*key) != Some(*value));
+    assert_eq!((wrong, values.len()), (None, expected.len()));
+    aged.cluster.assert_no_panic();
 }
 
 #[test]

@@ -173,3 +173,24 @@ fn a_moved_replica_keeps_the_last_copy_until_it_has_put_it_back() {
     tiered.assert_whole(TOPIC, 100);
     tiered.stop();
 }
+
+#[test]
+fn with_mutual_tls_a_moved_log_is_checked_and_deleted() {
+    let tiered = TieredCluster::start_with("tier-moved-with-tls", |relay| {
+        options(relay, &[AT_ONCE]).with_service_tls()
+    });
+    tiered.create(
+        TOPIC,
+        json!({"segment.ms": "100", "local.retention.ms": "-2"}),
+    );
+    write(&tiered.cluster, TOPIC, 0, 50);
+    wait_for_upload(&tiered, TOPIC, 50);
+    move_to_first_broker(&tiered);
+    let operator = tiered.operator();
+    let drain = operator.chronik("broker drain 2 --decommission --wait");
+    assert!(
+        drain["done"] == true && drain["last_copy_check"].is_null(),
+        "{drain}"
+    );
+    tiered.stop();
+}

@@ -1,7 +1,7 @@
 //! The runbooks of docs/recover.md for bad manifests, and for a topic that moves to another cluster.
 
 use chronik_tests::kcat::Kcat;
-use chronik_tests::s3::relay::error;
+use chronik_tests::s3::relay::{Request, error};
 use chronik_tests::tiered::runbooks::{
     copy, kill_services, production, refuse_writes, small, start_empty, wait_for_backup,
     wait_for_health,
@@ -10,6 +10,30 @@ use chronik_tests::tiered::{outcomes, wait_until_seen_as_lost};
 use chronik_tests::tools::run_franz_go;
 
 use super::*;
+
+/// Gives the cluster that has this topic more backups than it keeps, and makes it write another.
+fn assert_oldest_backups_are_deleted(tiered: &TieredCluster, topic: &str) {
+    const BACKUPS_KEPT: usize = 100;
+    const ADDED_TOPIC: &str = "after-old-backups";
+    let has = |key: &str, text: &str| String::from_utf8_lossy(&tiered.s3.get(key)).contains(text);
+    let all = tiered.s3.keys("backups/");
+    let own = all.iter().rfind(|key| has(key, topic)).expect("a backup");
+    let folder = &own[..=own.rfind('/').expect("it is in a folder")];
+    let newer = tiered.s3.keys(folder);
+    let older = format!("{folder}{:020}-{:012}[001-{BACKUPS_KEPT}].json", 0, 0);
+    tiered.s3.put(&older, &tiered.s3.get(own));
+    tiered
+        .cluster
+        .rest()
+        .create_topic(ADDED_TOPIC, 1, 1, json!({}));
+    wait_for("the oldest backups to be deleted", DEADLINE, || {
+        let keys = tiered.s3.keys(folder);
+        let lost = newer.iter().find(|key| !keys.contains(key));
+        assert_eq!(lost, None, "one of the newest backups is deleted");
+        let is_done = keys.len() == BACKUPS_KEPT && has(&keys[BACKUPS_KEPT - 1], ADDED_TOPIC);
+        holds(is_done, format!("{} backups", keys.len()))
+    });
+}
 
 #[test]
 fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
@@ -30,7 +54,8 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
     let late = tiered.topic_id("late");
     wait_for_health(&tiered.cluster, "AccessDenied");
     kill_services(&mut tiered.cluster);
-    tiered.relay.heal();
+    // From here on, the newest backup is not the last one listed, as in Amazon's directory buckets.
+    tiered.relay.set(Request::forward_with_reversed_listing);
     tiered.s3.put(&cut, &tiered.s3.get(&cut)[..50]);
     tiered.s3.delete(&gone);
 
@@ -43,6 +68,7 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
             .create_topic(&format!("new{number}"), 1, 1, json!({}));
     }
     wait_for_backup(&tiered, "new9");
+    assert_oldest_backups_are_deleted(&tiered, "new9");
     wait_until_seen_as_lost(&operator, "tier restore");
     let restored = operator.run("tier restore");
     assert!(!restored.success, "{restored:?}");
