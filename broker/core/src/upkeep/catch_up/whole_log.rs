@@ -51,6 +51,10 @@ pub async fn replace_log(
         {
             installer.suspend();
         }
+        // A new leader may have sent the entries meanwhile.
+        if !replica.needs_copy(&description.last_log_id) {
+            return Ok(false);
+        }
         // Retention has probably deleted a segment, and the copy can go on without it.
         if !(error.is_segment_unavailable() && has_progressed) {
             return Err(error);
