@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use chronik_broker_core::rpc::segments::SegmentsService;
 use chronik_broker_core::upkeep::catch_up::{CopyChunkStream, RemoteSegments, SegmentsConnector};
@@ -19,13 +18,11 @@ use chronik_types::offset::Offset;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Request, Response, Status};
 
 use crate::invariants::copies_fetch_what_is_missing::FetchedSegment;
 use crate::network::Network;
-
-const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 type SegmentsCall = Box<dyn FnOnce(SegmentsService) -> BoxFuture<'static, ()> + Send>;
 
@@ -40,7 +37,7 @@ pub struct SegmentServers {
     /// The groups in which a replica has fetched the segment that continues its log, until the run takes them.
     pub continued: Arc<Mutex<Vec<RaftGroupId>>>,
     /// The brokers whose calls make no progress, while their Raft links work.
-    pub stalls: Arc<Mutex<BTreeMap<BrokerId, CopyStall>>>,
+    pub stalls: watch::Sender<BTreeMap<BrokerId, CopyStall>>,
 }
 
 /// Which calls of a broker wait, as behind a throttle or other copies.
@@ -62,18 +59,25 @@ impl SegmentServers {
         }
     }
 
+    /// `None` ends the broker's stall.
+    pub fn set_stall(&self, broker: BrokerId, stall: Option<CopyStall>) {
+        self.stalls.send_modify(|stalls| {
+            stalls.remove(&broker);
+            stalls.extend(stall.map(|stall| (broker, stall)));
+        });
+    }
+
     async fn wait_while_stalled(&self, caller: BrokerId, is_read: bool) {
-        let is_stalled = || match self.stalls.lock().get_mut(&caller) {
-            Some(CopyStall::AllCalls) => true,
-            Some(stall) if is_read => {
-                *stall = CopyStall::BegunReads;
-                true
-            }
-            _ => false,
-        };
-        while is_stalled() {
-            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+        if is_read && self.stalls.borrow().get(&caller) == Some(&CopyStall::Reads) {
+            self.set_stall(caller, Some(CopyStall::BegunReads));
         }
+        let mut stalls = self.stalls.subscribe();
+        let resumed = stalls.wait_for(|stalls| match stalls.get(&caller) {
+            Some(CopyStall::AllCalls) => false,
+            Some(CopyStall::Reads | CopyStall::BegunReads) => !is_read,
+            None => true,
+        });
+        resumed.await.expect("this holds a sender");
     }
 }
 

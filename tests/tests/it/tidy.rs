@@ -113,7 +113,6 @@ fn tests_sleep_only_between_two_checks() {
         "tests/src/bin/chronik-scale/main.rs",
         // Lets simulated time pass.
         "broker/tests/simulation/boot.rs",
-        "broker/tests/simulation/copies.rs",
         "broker/tests/simulation/network.rs",
         "broker/tests/simulation/session.rs",
         "broker/raft/tests/raft/mixed/group.rs",

@@ -90,12 +90,7 @@ impl Faults {
         until_ms: u64,
         world: &World,
     ) {
-        world
-            .cluster
-            .segment_servers
-            .stalls
-            .lock()
-            .insert(id, stall);
+        world.cluster.segment_servers.set_stall(id, Some(stall));
         let fault = format!("the copies of broker {id} stall: {stall:?}");
         self.lasts(until_ms, fault, move |world| resume_copies(id, world));
     }
@@ -151,7 +146,7 @@ impl Faults {
             let mut target = [&[leader], &followers[..], &[spare]].concat();
             reassign(world, group, target.clone());
             let is_copying = move |world: &World| {
-                let stalls = world.cluster.segment_servers.stalls.lock();
+                let stalls = world.cluster.segment_servers.stalls.borrow();
                 stalls.get(&spare) == Some(&CopyStall::BegunReads)
             };
             faults.when(world, is_copying, move |faults, world| {
@@ -311,7 +306,7 @@ fn reassign(world: &World, group: RaftGroupId, target: Vec<BrokerId>) {
 }
 
 fn resume_copies(id: BrokerId, world: &World) {
-    world.cluster.segment_servers.stalls.lock().remove(&id);
+    world.cluster.segment_servers.set_stall(id, None);
 }
 
 /// Returns whether the replica has purged this entry. Until then, it is asked now and then to purge all that it may. It
