@@ -1,4 +1,7 @@
-"""More faults for plant-cluster-faults.py. A model chose them from the product's code, without reading the checks."""
+"""More faults for plant-cluster-faults.py. A model chose them from the product's code, without reading the checks.
+
+The simulation has sequences for the kinds of some of them, so only new faults can measure what it finds unprepared.
+"""
 
 from cluster_faults import Edit, Fault
 

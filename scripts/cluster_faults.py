@@ -284,6 +284,11 @@ FAULTS = [
         (Edit(REPLICATION + "leadership/membership/goal.rs", "*new == self.leader ||", "PLANTED || CORRECT"),),
     ),
     Fault(
+        "a move replaces voters without regard to racks",
+        "a move makes a majority depend on rack",
+        (Edit(REPLICATION + "leadership/membership/goal.rs", "!depends(next) ||", "PLANTED || CORRECT"),),
+    ),
+    Fault(
         "a move deletes a log without proof",
         "deletes the last copy",
         (Edit(CORE + "reconcile/release.rs", "reason == TOPIC_DELETED", "CORRECT || PLANTED"),),

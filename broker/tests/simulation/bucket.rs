@@ -17,6 +17,9 @@ use rand::seq::IndexedRandom;
 use crate::plan::topic_of;
 use crate::trace::event;
 
+/// Longer than a request takes with all its retries.
+pub const SLOW_REQUEST_MAX_MS: u64 = 10_000;
+
 /// Clones share everything.
 #[derive(Clone, Default)]
 pub struct SimulatedBucket {
@@ -29,14 +32,17 @@ pub struct BucketFaults {
     /// The share of requests that are lost, and likewise of responses.
     pub lost_share: f64,
     pub extra_delay_max_ms: u64,
-    pub healed_at_ms: Option<u64>,
+    healed_at_ms: Option<u64>,
     /// When each partition last lost objects.
     pub lost_at_ms: BTreeMap<RaftGroupId, u64>,
 }
 
 impl BucketFaults {
-    pub fn is_disturbed(&self) -> bool {
-        self.lost_share > 0.0 || self.extra_delay_max_ms > 0
+    /// Whether a request that ends now may have been lost or delayed.
+    pub fn may_be_slow(&self, now_ms: u64) -> bool {
+        self.lost_share > 0.0
+            || self.extra_delay_max_ms > 0
+            || (self.healed_at_ms).is_some_and(|at_ms| now_ms < at_ms + SLOW_REQUEST_MAX_MS)
     }
 }
 
@@ -61,11 +67,23 @@ impl SimulatedBucket {
         }
     }
 
-    /// Removes one object of a partition, or all of them.
+    /// Removes one object of a partition, its segments, or all its objects.
     pub fn lose_objects(&self, group: RaftGroupId, now_ms: u64, random: &mut StdRng) {
         let keys = self.server.keys(&location_of(group).prefix());
-        let count = if random.random() { 1 } else { keys.len() };
-        self.lose(group, keys.sample(random, count), now_ms);
+        match random.random_range(0..4) {
+            0 => self.lose_all_objects(group, now_ms),
+            1 => self.lose_segments(group, now_ms),
+            _ => self.lose(group, keys.sample(random, 1), now_ms),
+        }
+    }
+
+    /// The manifest stays, as with a lifecycle rule for the large objects.
+    pub fn lose_segments(&self, group: RaftGroupId, now_ms: u64) {
+        let keys = self.server.keys(&location_of(group).prefix());
+        let segments = keys
+            .iter()
+            .filter(|key| key.ends_with(layout::SEGMENT_SUFFIX));
+        self.lose(group, segments, now_ms);
     }
 
     pub fn lose_all_objects(&self, group: RaftGroupId, now_ms: u64) {

@@ -125,8 +125,7 @@ impl Clients {
 
     pub fn step(&mut self, world: &mut World, invariants: &mut Invariants) -> Result<(), String> {
         let now_ms = world.now_ms;
-        self.transit
-            .step(now_ms, &mut world.hosts, &mut world.random);
+        self.transit.step(world);
         for (request, response) in self.transit.arrived() {
             match response {
                 RequestOutcome::Produced(result) => {
@@ -166,9 +165,12 @@ impl Clients {
         for producer in &mut self.producers {
             let group = producer.group;
             match producer.handle_response(request, result.clone(), &mut world.random)? {
-                Some(Outcome::Acked(appended, key)) => {
-                    invariants.acked.acked(group, appended.base_offset, key)?
-                }
+                Some(Outcome::Acked(appended, key)) => invariants.acked.acked(
+                    group,
+                    appended.base_offset,
+                    key,
+                    &invariants.replicas,
+                )?,
                 Some(Outcome::OnLeader(appended, key)) => {
                     invariants.order.placed(key, appended.base_offset)?
                 }
@@ -179,14 +181,13 @@ impl Clients {
             }
         }
         for one in &mut self.transactions {
-            let (random, whole) = (&mut world.random, &mut invariants.transactions);
-            if let Some((appended, key)) =
-                one.handle_response(world.now_ms, request, result.clone(), random, whole)?
-            {
-                invariants
-                    .acked
-                    .acked(one.group, appended.base_offset, key)?;
-            }
+            one.handle_response(
+                world.now_ms,
+                request,
+                result.clone(),
+                &mut world.random,
+                invariants,
+            )?;
         }
         Ok(())
     }

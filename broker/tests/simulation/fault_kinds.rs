@@ -90,8 +90,16 @@ pub enum FaultSequence {
     DivergentTail,
     /// Likewise, and until the other replicas have purged those entries.
     PurgedDivergentTail,
+    /// A busy leader is replaced, returns while its log is the longest, and crashes after the truncation.
+    ShortenedLog,
+    /// An idle leader is replaced, and gets the writes that follow those of its successor.
+    UnnoticedSuccessor,
+    /// Of two new replicas, one is out of reach until the other votes.
+    MoveWithLateReplica,
     /// A copy stalls until a new leader has sent the same entries.
     OvertakenCopy,
+    /// A follower of a tiered log has a full disk until it has dropped records that it does not list as uploaded.
+    FullFollowerOfTier,
     /// A new leader has no old records on its disk, the bucket loses them, and the other replicas move away.
     MoveOfLastCopies,
     /// A broker restarts after it has found damage, and before it could repair that.
@@ -112,6 +120,8 @@ pub enum Focus {
     Repairs,
     /// Replicas whose logs contradict or overtake what they fetch from a leader's files.
     DivergentTails,
+    /// Leaders that change sooner than clients give up, in a cluster of three racks.
+    Leaders,
 }
 
 impl Focus {
@@ -121,6 +131,7 @@ impl Focus {
             _ if sabotage != Sabotage::None => Focus::None,
             1 => Focus::DivergentTails,
             2 => Focus::Tier,
+            3 => Focus::Leaders,
             4 => Focus::Repairs,
             5 => Focus::OldImages,
             _ => Focus::None,
@@ -132,9 +143,14 @@ impl Focus {
         use FaultSequence as S;
         match self {
             Focus::None | Focus::OldImages => &[],
-            Focus::Tier => &[S::MoveOfLastCopies],
+            Focus::Tier => &[S::FullFollowerOfTier, S::MoveOfLastCopies],
             Focus::Repairs => &[S::RestartWithDamage],
             Focus::DivergentTails => &[S::OvertakenCopy, S::PurgedDivergentTail],
+            Focus::Leaders => &[
+                S::UnnoticedSuccessor,
+                S::ShortenedLog,
+                S::MoveWithLateReplica,
+            ],
         }
     }
 
@@ -164,7 +180,18 @@ impl Focus {
             ),
             Focus::DivergentTails => matches!(
                 kind,
-                Sequence(S::DivergentTail | S::PurgedDivergentTail | S::CrashAfterChange)
+                Sequence(
+                    S::DivergentTail
+                        | S::PurgedDivergentTail
+                        | S::ShortenedLog
+                        | S::CrashAfterChange
+                )
+            ),
+            Focus::Leaders => matches!(
+                kind,
+                Sequence(S::ShortenedLog | S::UnnoticedSuccessor)
+                    | Machine(M::Pause | M::OrderlyStop)
+                    | Operator(OperatorAction::PreferOtherLeader)
             ),
         }
     }
@@ -285,12 +312,12 @@ const SEQUENCES: [FaultSequence; 9] = {
     use FaultSequence as S;
     [
         S::DivergentTail,
-        S::DivergentTail,
         S::PurgedDivergentTail,
+        S::ShortenedLog,
+        S::UnnoticedSuccessor,
         S::OvertakenCopy,
         S::MoveOfLastCopies,
         S::RestartWithDamage,
-        S::CrashAfterChange,
         S::CrashAfterChange,
         S::CrashAfterChange,
     ]

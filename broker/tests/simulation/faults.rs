@@ -4,12 +4,14 @@
 
 mod damage;
 mod lasting;
+mod leaders;
 mod links;
 mod machines;
 mod sequences;
 mod services;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
@@ -24,6 +26,9 @@ use crate::trace::event;
 use crate::world::World;
 
 type Repair = Box<dyn FnOnce(&mut World) -> Result<(), String>>;
+
+/// The numbers of some faults, by which a sequence ends them before their time.
+struct BegunFaults(RangeInclusive<u64>);
 
 pub struct Faults {
     next_at_ms: u64,
@@ -114,6 +119,7 @@ impl Faults {
         event!("everything is healed");
         self.dying.clear();
         self.triggers.clear();
+        world.write_routes.clear();
         let cluster = world.cluster.clone();
         for host in world.hosts.values_mut() {
             if host.is_dying || host.is_asked_to_stop() {
@@ -135,6 +141,19 @@ impl Faults {
     ) {
         self.count += 1;
         self.repairs.insert((at_ms, self.count), Box::new(repair));
+    }
+
+    fn begin(&mut self, strike: impl FnOnce(&mut Faults)) -> BegunFaults {
+        let first = self.count + 1;
+        strike(self);
+        BegunFaults(first..=self.count)
+    }
+
+    /// Makes their repairs in the next step. At their own time, those could end the faults of a later sequence.
+    fn repair_early(&mut self, faults: BegunFaults) {
+        let early = (self.repairs).extract_if(.., |(_, number), _| faults.0.contains(number));
+        let early = Vec::from_iter(early.map(|((_, number), repair)| ((0, number), repair)));
+        self.repairs.extend(early);
     }
 
     /// Notes a fault that has begun, and ends it at `until_ms` with a repair that cannot fail.

@@ -8,7 +8,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 pub use self::group::{CleanupPolicy, GroupPlan, topic_of};
 use crate::fault_kinds::{FaultKind, Focus};
@@ -28,6 +28,8 @@ const BYTES_PER_SECOND_MAX: u64 = 4 << 20;
 const RACKS: [&str; 3] = ["a", "b", "c"];
 /// Leaves time for random faults after the opening of a focus.
 const FOCUSED_FAULT_MS_MIN: u64 = 8_000;
+/// The opening of the tier is the longest.
+const TIER_FAULT_MS_MIN: u64 = 10_000;
 
 /// What is broken on purpose, to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,6 +155,7 @@ impl Plan {
         let broker_count = match focus {
             // Their openings need a broker to move to.
             Focus::Tier | Focus::DivergentTails => pick(&[4, 4, 5], random),
+            Focus::Leaders => 5,
             Focus::Repairs => pick(&[3, 3, 4, 5], random),
             Focus::None | Focus::OldImages => pick(&[3, 3, 3, 3, 3, 4, 5, 5, 5, 1], random),
         };
@@ -202,6 +205,7 @@ impl Plan {
     fn prepare_for_focus(&mut self, random: &mut StdRng) {
         let cleanup = match self.focus {
             Focus::None | Focus::OldImages => return,
+            Focus::Leaders => return self.prepare_for_leaders(random),
             Focus::Tier => CleanupPolicy::Tier {
                 local_bytes: pick(&[16 << 10, 256 << 10], random),
             },
@@ -215,12 +219,26 @@ impl Plan {
         let group = &mut self.groups[0];
         (group.brokers, group.cleanup, group.segment_bytes) = (brokers, cleanup, 8 << 10);
         group.min_insync_replicas = group.min_insync_replicas.min(3);
-        self.fault_ms = self.fault_ms.max(FOCUSED_FAULT_MS_MIN);
+        self.fault_ms = self.fault_ms.max(match self.focus {
+            Focus::Tier => TIER_FAULT_MS_MIN,
+            _ => FOCUSED_FAULT_MS_MIN,
+        });
         self.has_lasting_faults |= self.focus == Focus::Repairs;
         if self.focus == Focus::DivergentTails {
             // A log that has purged its first entry cannot overtake a copy.
             self.copy_from_bytes = 64 << 20;
         }
+    }
+
+    /// Gives the first group a replica in each rack. It takes writes with acks=all while one is cut off.
+    fn prepare_for_leaders(&mut self, random: &mut StdRng) {
+        let group = &mut self.groups[0];
+        group.brokers = self.brokers[..RACKS.len()].to_vec();
+        group.brokers.shuffle(random);
+        group.min_insync_replicas = group.min_insync_replicas.min(2);
+        self.rack_count = RACKS.len();
+        self.fault_ms = self.fault_ms.max(FOCUSED_FAULT_MS_MIN);
+        self.has_lasting_faults = true;
     }
 
     fn limit_load_and_disks(&mut self) {

@@ -6,8 +6,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// All that they can meet.
-pub const EVENTS: [&str; 18] = [
+pub const EVENTS: [&str; 24] = [
     "copy overtaken",
+    "crash after a truncation",
+    "writes routed to a replaced leader",
+    "successor crashed",
+    "voter replaced across racks",
     "last copies moved away",
     "restart with known damage",
     "leader damaged",
@@ -16,12 +20,14 @@ pub const EVENTS: [&str; 18] = [
     "level raised",
     "acknowledged beyond a majority",
     "batch sent again",
+    "batch sent after its marker",
     "saved producers compared",
     "batch partly compacted",
     "aborted batch removed",
     "tombstone removed",
     "marker removed",
     "reader passed by retention",
+    "log start unknown",
     "aborted records read from the bucket",
     "record found by time",
     "records deleted",

@@ -153,6 +153,13 @@ impl Reader {
         let (group, now_ms, host) = (self.group, world.now_ms, &world.hosts[&self.target]);
         // The response may have been in flight when the process ended.
         let is_recent = |at: Option<u64>| at.is_some_and(|at| at + 1_000 > now_ms);
+        let (has_lost_objects, is_bucket_slow) = {
+            let faults = world.cluster.bucket.faults.lock();
+            (
+                faults.lost_at_ms.contains_key(&group),
+                faults.may_be_slow(now_ms),
+            )
+        };
         let mut hint = None;
         match error {
             ReplicaReadError::NotLeader { leader } => hint = leader.map(|hint| hint.broker_id),
@@ -164,15 +171,14 @@ impl Reader {
                 reached::note("reader passed by retention");
                 self.skip_to(*log_start_offset);
             }
-            ReplicaReadError::Tier(_) => {
+            ReplicaReadError::Tier(_) if has_lost_objects => {
                 // An operator would delete what the bucket has lost.
-                let faults = world.cluster.bucket.faults.lock();
-                if let Some(replica) = world.replica(host.id, group)
-                    && faults.lost_at_ms.contains_key(&group)
-                {
+                if let Some(replica) = world.replica(host.id, group) {
                     self.skip_to(replica.local_start_offset());
                 }
             }
+            // A pause, too, lets a request to the bucket time out.
+            ReplicaReadError::Tier(_) if is_bucket_slow || is_recent(host.frozen_at) => {}
             // Only a broker that cannot read its disk may return this error.
             ReplicaReadError::Corrupt(_)
                 if is_recent(host.unreadable_at) || host.has_flipped_bit => {}

@@ -19,6 +19,7 @@ use crate::invariants::last_copies_stay::{
     LastCopiesStay, has_damaged_last_copy, keeps_lost_records,
 };
 use crate::invariants::life_despite_faults::LifeDespiteFaults;
+use crate::invariants::moves_keep_racks::MovesKeepRacks;
 use crate::invariants::new_voters_have_the_log::NewVotersHaveTheLog;
 use crate::invariants::{
     Invariants, files_are_released, gets_quiet, health_is_true, logs_stay_bounded,
@@ -59,6 +60,7 @@ struct Run {
     known_damage: KnownDamageStays,
     last_copies: LastCopiesStay,
     new_voters: NewVotersHaveTheLog,
+    racks: MovesKeepRacks,
     coverage: Coverage,
     /// The groups whose topics exist.
     groups: BTreeSet<RaftGroupId>,
@@ -86,6 +88,7 @@ pub fn run(
         known_damage: KnownDamageStays::default(),
         last_copies: LastCopiesStay::default(),
         new_voters: NewVotersHaveTheLog::default(),
+        racks: MovesKeepRacks::default(),
         coverage: Coverage::default(),
         groups: BTreeSet::new(),
         life: None,
@@ -323,6 +326,7 @@ impl Run {
         }
         if self.world.cluster.plan.sabotage == Sabotage::None {
             self.new_voters.check(&self.world)?;
+            self.racks.check(&self.world)?;
         }
         if let Some(life) = &mut self.life {
             life.check(&self.world, &self.observer.elections)?;

@@ -16,10 +16,11 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use crate::batches::Numbers;
-use crate::invariants::BatchKey;
-use crate::invariants::transactions_are_whole::TransactionsAreWhole;
-use crate::plan::{GroupPlan, Plan};
+use crate::invariants::transactions_are_whole::{TransactionsAreWhole, check_acked_marker};
+use crate::invariants::{BatchKey, Invariants};
+use crate::plan::{GroupPlan, Plan, pick};
 use crate::producer::{RESPONSE_TIMEOUT_MS, is_quiet, producer_id};
+use crate::reached;
 use crate::requests::Ask;
 use crate::trace::event;
 use crate::transit::Transit;
@@ -32,6 +33,9 @@ const GIVES_UP: f64 = 0.001;
 const GIVES_UP_AFTER_ERROR: f64 = 0.2;
 /// How often a batch or a marker is sent twice, so that the second meets the first in flight.
 const REPEATS: f64 = 0.05;
+/// How often a gateway holds a batch up until the producer has aborted, and how long after the marker it is sent on.
+const HELD_UP: f64 = 0.04;
+const HELD_UP_MS: [u64; 6] = [1, 1, 2, 5, 20, 500];
 const BATCHES_MAX: u32 = 4;
 /// How often the producer pauses after a batch, so that compaction, uploads and restarts meet an open transaction.
 const PAUSES: f64 = 0.02;
@@ -55,6 +59,8 @@ pub struct Transactions {
     batches_left: u32,
     has_begun: bool,
     batch: Option<(Bytes, BatchKey)>,
+    /// A batch that a gateway holds up, and until when.
+    held_up: Option<(Ask, u64)>,
     confirmation: Option<CoordinatorConfirmation>,
     /// As the partition reported it last.
     last_marker: Offset,
@@ -87,6 +93,7 @@ impl Transactions {
             batches_left: 0,
             has_begun: false,
             batch: None,
+            held_up: None,
             confirmation: None,
             last_marker: Offset(-1),
             is_commit: None,
@@ -123,6 +130,10 @@ impl Transactions {
         random: &mut StdRng,
         whole: &mut TransactionsAreWhole,
     ) {
+        if let Some((ask, _)) = self.held_up.take_if(|(_, until_ms)| *until_ms <= now_ms) {
+            reached::note("batch sent after its marker");
+            transit.send(self.client, self.target, self.group, ask, random);
+        }
         if let Some((_, until_ms)) = self.asked {
             let is_late = until_ms <= now_ms;
             let gives_up = self.is_commit.is_none() && random.random_bool(GIVES_UP);
@@ -147,16 +158,20 @@ impl Transactions {
                 0 => self.decide(random.random_bool(COMMITS), whole),
                 _ => self.make_batch(random, whole),
             }
+            if self.held_up.is_none()
+                && let Some(ask) = self.produce_request()
+                && random.random_bool(HELD_UP)
+            {
+                self.held_up = Some((ask, now_ms + pick(&HELD_UP_MS, random)));
+                self.give_up(whole);
+            }
         }
-        let (client, ask) = match (&self.batch, self.is_commit) {
+        let (client, ask) = match (self.produce_request(), self.is_commit) {
             (_, Some(is_commit)) => (
                 COORDINATORS_FROM + self.client,
                 Ask::End(self.marker(is_commit)),
             ),
-            (Some((bytes, _)), None) => {
-                let ask = Ask::Produce(bytes.clone(), RequiredAcks::All, self.confirmation);
-                (self.client, ask)
-            }
+            (Some(ask), None) => (self.client, ask),
             (None, None) => return,
         };
         if random.random_bool(REPEATS) {
@@ -164,6 +179,15 @@ impl Transactions {
         }
         let request = transit.send(client, self.target, self.group, ask, random);
         self.asked = Some((request, now_ms + RESPONSE_TIMEOUT_MS));
+    }
+
+    fn produce_request(&self) -> Option<Ask> {
+        let (bytes, _) = self.batch.as_ref()?;
+        Some(Ask::Produce(
+            bytes.clone(),
+            RequiredAcks::All,
+            self.confirmation,
+        ))
     }
 
     fn marker(&self, is_commit: bool) -> MarkerWriteRequest {
@@ -205,22 +229,27 @@ impl Transactions {
         self.batch = Some((bytes, key));
     }
 
-    /// Handles a response. Returns the batch if it was acknowledged.
     pub fn handle_response(
         &mut self,
         now_ms: u64,
         request: u64,
         result: Result<AppendedOffset, AppendError>,
         random: &mut StdRng,
-        whole: &mut TransactionsAreWhole,
-    ) -> Result<Option<(AppendedOffset, BatchKey)>, String> {
+        invariants: &mut Invariants,
+    ) -> Result<(), String> {
         if self.asked.take_if(|(asked, _)| *asked == request).is_none() {
-            return Ok(None);
+            return Ok(());
         }
         let error = match result {
-            Ok(_) if self.is_commit.is_some() => {
+            Ok(appended) if let Some(is_commit) = self.is_commit => {
+                if let [found, ..] = invariants
+                    .replicas
+                    .log_from(self.group, appended.base_offset)
+                {
+                    check_acked_marker(&self.marker(is_commit), found)?;
+                }
                 self.ended(random);
-                return Ok(None);
+                return Ok(());
             }
             Ok(appended) => {
                 self.has_succeeded = true;
@@ -229,7 +258,8 @@ impl Transactions {
                 if random.random_bool(PAUSES) {
                     self.resume_at_ms += random.random_range(0..PAUSE_MAX_MS);
                 }
-                return Ok(self.batch.take().map(|(_, key)| (appended, key)));
+                let ((_, key), at) = (self.batch.take().unwrap(), appended.base_offset);
+                return (invariants.acked).acked(self.group, at, key, &invariants.replicas);
             }
             Err(error) => error,
         };
@@ -248,7 +278,7 @@ impl Transactions {
                 // again.
                 self.last_marker = *last_marker;
                 self.confirmation = Some(CoordinatorConfirmation::SinceMarker(*last_marker));
-                return Ok(None);
+                return Ok(());
             }
             AppendError::NotLeader { leader } => leader.map(|hint| hint.broker_id),
             AppendError::TimedOut
@@ -260,9 +290,9 @@ impl Transactions {
         };
         self.turn_elsewhere(hint, now_ms, random);
         if self.is_commit.is_none() && random.random_bool(GIVES_UP_AFTER_ERROR) {
-            self.give_up(whole);
+            self.give_up(&mut invariants.transactions);
         }
-        Ok(None)
+        Ok(())
     }
 
     fn ended(&mut self, random: &mut StdRng) {

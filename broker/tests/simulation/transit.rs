@@ -8,7 +8,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::requests::{Ask, Request, RequestOutcome, Response};
-use crate::world::Hosts;
+use crate::world::{World, WriteRoute};
 
 /// Requests and responses in flight, by arrival time and by the order in which they were sent.
 #[derive(Default)]
@@ -18,6 +18,7 @@ pub struct Transit {
     now_ms: u64,
     requests: BTreeMap<(u64, u64), (BrokerId, Request)>,
     responses: BTreeMap<(u64, u64), Response>,
+    write_routes: BTreeMap<RaftGroupId, WriteRoute>,
     /// Arrival time of each client's last request to a broker.
     last: BTreeMap<(usize, BrokerId), u64>,
 }
@@ -41,6 +42,10 @@ impl Transit {
     ) -> u64 {
         self.count += 1;
         let id = self.count;
+        let is_write = matches!(ask, Ask::Produce(..) | Ask::End(_));
+        let route =
+            (self.write_routes.get(&group)).filter(|it| is_write && self.now_ms < it.until_ms);
+        let broker = route.map_or(broker, |route| route.broker);
         let last = self.last.entry((client, broker)).or_insert(0);
         let at_ms = (self.now_ms + random.random_range(0..=self.latency_max_ms)).max(*last);
         *last = at_ms;
@@ -50,8 +55,10 @@ impl Transit {
     }
 
     /// Delivers requests that are due, and collects the responses that brokers have given.
-    pub fn step(&mut self, now_ms: u64, hosts: &mut Hosts, random: &mut StdRng) {
+    pub fn step(&mut self, world: &mut World) {
+        let (now_ms, hosts, random) = (world.now_ms, &world.hosts, &mut world.random);
         self.now_ms = now_ms;
+        self.write_routes.clone_from(&world.write_routes);
         while let Some(entry) = self.requests.first_entry()
             && entry.key().0 <= now_ms
         {
@@ -61,7 +68,7 @@ impl Transit {
                 running.requests.send(request).ok();
             }
         }
-        for host in hosts.values_mut() {
+        for host in hosts.values() {
             let Some(running) = &host.running else {
                 continue;
             };

@@ -38,10 +38,18 @@ pub struct Cluster {
 
 pub type Hosts = BTreeMap<BrokerId, Host>;
 
+/// Until this time, the gateways send a partition's writes to this broker, whichever leads.
+#[derive(Clone, Copy)]
+pub struct WriteRoute {
+    pub broker: BrokerId,
+    pub until_ms: u64,
+}
+
 pub struct World {
     pub hosts: Hosts,
     pub cluster: Arc<Cluster>,
     pub configs: ConfigHistory,
+    pub write_routes: BTreeMap<RaftGroupId, WriteRoute>,
     pub random: StdRng,
     pub now_ms: u64,
     /// Last, so that the processes end on the simulated clock.
@@ -73,6 +81,7 @@ impl World {
             hosts,
             configs: ConfigHistory::new(&cluster.plan.groups),
             cluster,
+            write_routes: BTreeMap::new(),
             random,
             now_ms: 0,
             simulated,

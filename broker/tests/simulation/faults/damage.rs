@@ -22,6 +22,8 @@ use crate::world::World;
 const FLIPS_MAX: usize = 4;
 /// Time between two looks for sealed segments.
 const LOOK_INTERVAL_MS: u64 = 20;
+/// Time between two attempts to make a broker the leader. It is a multiple of the time between two looks.
+const HAND_OVER_INTERVAL_MS: u64 = 500;
 /// Longer than an orderly stop takes.
 const STOP_MAX_MS: u64 = 3_000;
 
@@ -54,12 +56,16 @@ impl Faults {
         self.stall_copies(id, CopyStall::AllCalls, until_ms, world);
         for group in world.image().partitions().map(|one| one.raft_group_id) {
             let is_ready = move |world: &World| {
-                if world.now_ms.is_multiple_of(500) {
+                // The controllers take an undamaged log back, and those elections would count as the cluster's own.
+                if !world.now_ms.is_multiple_of(LOOK_INTERVAL_MS)
+                    || sealed_files(world, id, group).is_empty()
+                {
+                    return false;
+                }
+                if world.now_ms.is_multiple_of(HAND_OVER_INTERVAL_MS) {
                     hand_over(world, group, id);
                 }
                 leads(world, id, group)
-                    && world.now_ms.is_multiple_of(LOOK_INTERVAL_MS)
-                    && !sealed_files(world, id, group).is_empty()
             };
             self.when(world, is_ready, move |_, world| {
                 if damage(id, group, world) {

@@ -2,10 +2,11 @@
 //!
 //! Invariant: they strike one broker, its links and the controllers. All other brokers run, and reach each other.
 
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use super::sequences::leads;
 use super::{Faults, random_broker};
 use crate::controller::CONTROLLER;
 use crate::fault_kinds::{ControllerFault, Focus};
@@ -19,6 +20,8 @@ const FOR_EVER: u64 = u64::MAX;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BrokerCondition {
     Down,
+    /// It goes down just as partitions are handed over to it.
+    DownAsSuccessor,
     Full,
     /// As a follower, it confirms entries late.
     SlowWithBadLinks,
@@ -29,8 +32,9 @@ enum BrokerCondition {
     Damaged,
 }
 
-const CONDITIONS: [BrokerCondition; 6] = [
+const CONDITIONS: [BrokerCondition; 7] = [
     BrokerCondition::Down,
+    BrokerCondition::DownAsSuccessor,
     BrokerCondition::Full,
     BrokerCondition::SlowWithBadLinks,
     BrokerCondition::DistantWithBadLinks,
@@ -65,14 +69,22 @@ impl Faults {
         let leader = world.leader(group).filter(|_| world.random.random());
         let condition = match cluster.plan.focus {
             Focus::Repairs => BrokerCondition::Damaged,
+            Focus::Leaders => BrokerCondition::DownAsSuccessor,
             _ => pick(&CONDITIONS, &mut world.random),
         };
         let weak = (cluster.plan.weak_broker).filter(|_| condition == BrokerCondition::Damaged);
-        let id = weak.or(leader.map(|leader| leader.replica_id().broker_id));
+        let follower =
+            find_successor(world).filter(|_| condition == BrokerCondition::DownAsSuccessor);
+        let id = weak.or(follower.map(|(id, _)| id));
+        let id = id.or(leader.map(|leader| leader.replica_id().broker_id));
         let id = id.unwrap_or_else(|| random_broker(world));
         event!("the faults of broker {id} last");
         match condition {
             BrokerCondition::Down => self.crash(id, FOR_EVER, world),
+            BrokerCondition::DownAsSuccessor => {
+                let group = follower.map_or(group, |(_, group)| group);
+                self.crash_successor(id, group, FOR_EVER, world);
+            }
             BrokerCondition::Full => self.fill_disk(id, FOR_EVER, world),
             BrokerCondition::SlowWithBadLinks => self.slow_disk(id, FOR_EVER, world),
             BrokerCondition::DistantWithBadLinks => {
@@ -86,7 +98,10 @@ impl Faults {
         }
         let has_link_faults = !matches!(
             condition,
-            BrokerCondition::Down | BrokerCondition::Full | BrokerCondition::Damaged
+            BrokerCondition::Down
+                | BrokerCondition::DownAsSuccessor
+                | BrokerCondition::Full
+                | BrokerCondition::Damaged
         );
         for &other in cluster.plan.brokers.iter().chain(&[CONTROLLER]) {
             for (from, to) in [(id, other), (other, id)] {
@@ -108,4 +123,22 @@ impl Faults {
             ),
         }
     }
+}
+
+/// A broker that can take a partition over, and without which that keeps its majority and its preferred leader.
+fn find_successor(world: &World) -> Option<(BrokerId, RaftGroupId)> {
+    let image = world.image();
+    image.partitions().find_map(|partition| {
+        let (group, brokers) = (partition.raft_group_id, partition.planned_brokers());
+        let follows = |id: &&BrokerId| {
+            world.replica(**id, group).is_some()
+                && !image.brokers[*id].fenced
+                && !leads(world, **id, group)
+        };
+        let successor = brokers[1..]
+            .iter()
+            .find(follows)
+            .filter(|_| brokers.len() >= 3);
+        successor.map(|id| (*id, group))
+    })
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker_replication::leadership::{SuccessorFinder, hand_over_all};
-use chronik_broker_replication::replica::Replica;
+use chronik_broker_replication::replica::{RaftMembers, Replica};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
+use tokio::sync::watch;
 
 use super::machines::kill;
 use super::{Faults, random_broker};
@@ -23,9 +24,11 @@ use crate::trace::event;
 use crate::world::World;
 
 /// How long a step waits for its condition.
-const STEP_MAX_MS: u64 = 5_000;
+pub(super) const STEP_MAX_MS: u64 = 5_000;
 /// Longer than `last_copies_stay` excuses a replica for not having seen a loss.
 const LOSS_SEEN_MS: u64 = 700;
+/// Longer than a replica takes to look for records past their local retention, and to check the bucket.
+const TRIM_MS: u64 = 400;
 /// A local retention that no log of a run reaches.
 const AMPLE_BYTES: u64 = 1 << 30;
 
@@ -49,7 +52,11 @@ impl Faults {
         match sequence {
             FaultSequence::DivergentTail => self.isolate_busy_leader(group, false, world),
             FaultSequence::PurgedDivergentTail => self.isolate_busy_leader(group, true, world),
+            FaultSequence::ShortenedLog => self.shorten_log(group, world),
+            FaultSequence::UnnoticedSuccessor => self.replace_idle_leader(group, world),
+            FaultSequence::MoveWithLateReplica => self.move_with_late_replica(group, world),
             FaultSequence::OvertakenCopy => self.overtake_copy(group, world),
+            FaultSequence::FullFollowerOfTier => self.fill_follower_of_tier(group, world),
             FaultSequence::MoveOfLastCopies => self.move_last_copies(group, world),
             FaultSequence::RestartWithDamage => self.restart_with_damage(group, world),
             FaultSequence::CrashAfterChange => self.crash_after_change(group, world),
@@ -67,6 +74,16 @@ impl Faults {
             is_due: Box::new(is_due),
             step: Box::new(step),
         });
+    }
+
+    pub(super) fn after(
+        &mut self,
+        world: &World,
+        delay_ms: u64,
+        step: impl FnOnce(&mut Faults, &mut World) + 'static,
+    ) {
+        let at_ms = world.now_ms + delay_ms;
+        self.when(world, move |world| world.now_ms >= at_ms, step);
     }
 
     pub(super) fn fire_triggers(&mut self, world: &mut World) {
@@ -97,31 +114,64 @@ impl Faults {
 
     /// The leader goes on taking records for a moment, which no other replica gets.
     fn isolate_busy_leader(&mut self, group: RaftGroupId, waits_for_purge: bool, world: &World) {
-        let is_busy = move |world: &World| {
-            let indexes = world.leader(group).map(|leader| leader.log_indexes());
-            indexes.is_some_and(|indexes| indexes.last > indexes.applied)
-        };
-        self.when(world, is_busy, move |faults, world| {
-            let id = broker_of(&world.leader(group).unwrap());
-            faults.isolate(&[id], world.now_ms + STEP_MAX_MS, world);
-            let is_passed = move |world: &World| {
-                let (Some(old), Some(new)) = (world.replica(id, group), world.leader(group)) else {
-                    return false;
+        self.when(
+            world,
+            move |world| has_busy_leader(world, group),
+            move |faults, world| {
+                let id = broker_of(&world.leader(group).unwrap());
+                let isolation =
+                    faults.begin(|it| it.isolate(&[id], world.now_ms + STEP_MAX_MS, world));
+                let is_passed = move |world: &World| {
+                    let (Some(old), Some(new)) = (world.replica(id, group), world.leader(group))
+                    else {
+                        return false;
+                    };
+                    let tail_end = old.log().last_entry_id().map(|(index, _)| index);
+                    new.log().committed_index() > tail_end
+                        && (!waits_for_purge || {
+                            let others = world.replicas(group).filter(|it| broker_of(it) != id);
+                            others.filter(|it| !purge_past(world, it, tail_end)).count() == 0
+                        })
                 };
-                let tail_end = old.log().last_entry_id().map(|(index, _)| index);
-                new.log().committed_index() > tail_end
-                    && (!waits_for_purge || {
-                        let others = world.replicas(group).filter(|it| broker_of(it) != id);
-                        others.filter(|it| !purge_past(world, it, tail_end)).count() == 0
-                    })
-            };
-            faults.when(world, is_passed, move |_, world| {
-                event!("broker {id} is no longer isolated");
-                for &other in &world.cluster.plan.brokers {
-                    world.cluster.network.heal(id, other);
-                    world.cluster.network.heal(other, id);
-                }
-            });
+                faults.when(world, is_passed, move |faults, _| {
+                    faults.repair_early(isolation)
+                });
+            },
+        );
+    }
+
+    /// Two replicas move at once, to the racks that they leave. One of the new brokers is out of reach until the other
+    /// votes.
+    fn move_with_late_replica(&mut self, group: RaftGroupId, world: &World) {
+        let (plan, image) = (&world.cluster.plan, world.image());
+        let Some(present) = partition_of(&image, group).map(|it| it.planned_brokers()) else {
+            return;
+        };
+        let spares = Vec::from_iter(
+            plan.brokers
+                .iter()
+                .copied()
+                .filter(|id| !present.contains(id)),
+        );
+        let stays = |id: &&BrokerId| {
+            !plan
+                .rack_mates(**id)
+                .iter()
+                .any(|mate| spares.contains(mate))
+        };
+        let (&[late, early], Some(&staying)) = (&spares[..], present.iter().find(stays)) else {
+            return;
+        };
+        let isolation = self.begin(|it| it.isolate(&[late], world.now_ms + STEP_MAX_MS, world));
+        reassign(world, group, vec![staying, late, early]);
+        let votes = move |world: &World| {
+            let members = world
+                .leader(group)
+                .and_then(|it| RaftMembers::from_replica(&it));
+            members.is_some_and(|it| it.all_voters().iter().any(|id| id.broker_id == early))
+        };
+        self.when(world, votes, move |faults, _| {
+            faults.repair_early(isolation)
         });
     }
 
@@ -167,6 +217,32 @@ impl Faults {
         });
     }
 
+    /// The follower lacks the entries about further uploads, and drops those records because its leader has.
+    fn fill_follower_of_tier(&mut self, group: RaftGroupId, world: &mut World) {
+        let cleanup = world.configs.latest(group).cleanup;
+        end_local_retention(group, world);
+        let find_follower = move |world: &World| {
+            let leader = broker_of(&*world.leader(group)?);
+            let mut followers = world.replicas(group).filter(|it| broker_of(it) != leader);
+            followers
+                .find(|it| it.uploaded_end() > Offset::ZERO)
+                .map(|it| broker_of(&it))
+        };
+        let has_uploaded = move |world: &World| find_follower(world).is_some();
+        self.when(world, has_uploaded, move |faults, world| {
+            let id = find_follower(world).unwrap();
+            let full_disk = faults.begin(|it| it.fill_disk(id, world.now_ms + STEP_MAX_MS, world));
+            let has_dropped = move |world: &World| {
+                (world.replica(id, group))
+                    .is_some_and(|it| it.local_start_offset() > it.uploaded_end())
+            };
+            faults.when(world, has_dropped, move |faults, world| {
+                faults.repair_early(full_disk);
+                world.change_configs(group, |configs| configs.cleanup = cleanup);
+            });
+        });
+    }
+
     fn move_last_copies(&mut self, group: RaftGroupId, world: &mut World) {
         let cleanup = world.configs.latest(group).cleanup;
         let ample = CleanupPolicy::Tier {
@@ -197,14 +273,32 @@ impl Faults {
                         .is_some_and(|it| it.reassignment.is_none())
             };
             faults.when(world, has_moved, move |faults, world| {
-                (world.cluster.bucket).lose_all_objects(group, world.now_ms);
-                let seen_at_ms = world.now_ms + LOSS_SEEN_MS;
-                let is_seen = move |world: &World| world.now_ms >= seen_at_ms;
-                faults.when(world, is_seen, move |_, world| {
+                faults.lose_uploads(group, world, move |world| {
                     reached::note("last copies moved away");
                     reassign(world, group, vec![spare]);
                     world.change_configs(group, |configs| configs.cleanup = cleanup);
                 });
+            });
+        });
+    }
+
+    /// The bucket loses the segments that its manifest names, and the local retention ends. Then the manifest may go
+    /// too. `next` follows once no broker can be unaware of the loss.
+    fn lose_uploads(
+        &mut self,
+        group: RaftGroupId,
+        world: &World,
+        next: impl FnOnce(&mut World) + 'static,
+    ) {
+        world.cluster.bucket.lose_segments(group, world.now_ms);
+        self.after(world, LOSS_SEEN_MS, move |faults, world| {
+            end_local_retention(group, world);
+            faults.after(world, TRIM_MS, move |faults, world| {
+                if world.random.random() {
+                    return next(world);
+                }
+                world.cluster.bucket.lose_all_objects(group, world.now_ms);
+                faults.after(world, LOSS_SEEN_MS, move |_, world| next(world));
             });
         });
     }
@@ -240,9 +334,7 @@ impl Faults {
             return;
         };
         world.host(id).fsync_max_ms = 0;
-        world.change_configs(group, |configs| {
-            configs.cleanup = CleanupPolicy::Tier { local_bytes: 0 }
-        });
+        end_local_retention(group, world);
         // The WAL has the new start one step later.
         let mut was_trimmed = false;
         let is_written = move |world: &World| {
@@ -289,12 +381,17 @@ impl SpareBroker {
     }
 }
 
-fn broker_of(replica: &Replica) -> BrokerId {
+pub(super) fn broker_of(replica: &Replica) -> BrokerId {
     replica.replica_id().broker_id
 }
 
 pub(super) fn leads(world: &World, id: BrokerId, group: RaftGroupId) -> bool {
     world.leader(group).is_some_and(|it| broker_of(&it) == id)
+}
+
+pub(super) fn has_busy_leader(world: &World, group: RaftGroupId) -> bool {
+    let indexes = world.leader(group).map(|leader| leader.log_indexes());
+    indexes.is_some_and(|indexes| indexes.last > indexes.applied)
 }
 
 fn reassign(world: &World, group: RaftGroupId, target: Vec<BrokerId>) {
@@ -303,6 +400,12 @@ fn reassign(world: &World, group: RaftGroupId, target: Vec<BrokerId>) {
         .controller
         .lock()
         .reassign(group, Some(target));
+}
+
+fn end_local_retention(group: RaftGroupId, world: &mut World) {
+    world.change_configs(group, |configs| {
+        configs.cleanup = CleanupPolicy::Tier { local_bytes: 0 }
+    });
 }
 
 fn resume_copies(id: BrokerId, world: &World) {
@@ -323,7 +426,7 @@ fn purge_past(world: &World, replica: &Arc<Replica>, index: Option<u64>) -> bool
     is_purged
 }
 
-/// Asks the group's leader to hand over to this broker, if that is in sync.
+/// Asks the group's leader to hand over to this broker and to no other, if that is in sync.
 pub(super) fn hand_over(world: &World, group: RaftGroupId, to: BrokerId) {
     let (Some(leader), Some(successor)) = (world.leader(group), world.replica(to, group)) else {
         return;
@@ -334,11 +437,12 @@ pub(super) fn hand_over(world: &World, group: RaftGroupId, to: BrokerId) {
             .as_ref()
             .unwrap()
             .health;
+        let mut links = health.links.borrow().clone();
+        links.0.retain(|id, _| *id == to);
         let successors = SuccessorFinder {
-            links: health.links.clone(),
+            links: watch::channel(links).1,
             view: health.view.clone(),
         };
-        // The brokers that are given as the ISR are asked first.
         let led = vec![(leader.clone(), vec![to])];
         spawn_beside(world, &leader, async move {
             hand_over_all(led, &successors, Duration::from_secs(1)).await;

@@ -20,7 +20,14 @@ impl AckedRecordsSurvive {
         group: RaftGroupId,
         base_offset: Offset,
         key: BatchKey,
+        committed: &ReplicasAgree,
     ) -> Result<(), String> {
+        // The check at the end leaves out the topics that were deleted.
+        if let [batch, ..] = committed.log_from(group, base_offset)
+            && (batch.base_offset, batch.key) != (base_offset, key)
+        {
+            return Err(other_batch_error(group, base_offset, batch));
+        }
         match self.acked.insert((group, base_offset), key) {
             Some(other) if other != key => Err(format!(
                 "two batches were acknowledged at offset {base_offset} of group {group}"
@@ -32,10 +39,9 @@ impl AckedRecordsSurvive {
     /// Checks a newly committed batch.
     pub fn committed(&self, group: RaftGroupId, batch: &Stored) -> Result<(), String> {
         match self.acked.get(&(group, batch.base_offset)) {
-            Some(key) if *key != batch.key => Err(format!(
-                "acknowledged at {} of group {group}, but another batch was committed there: {batch:?}",
-                batch.base_offset
-            )),
+            Some(key) if *key != batch.key => {
+                Err(other_batch_error(group, batch.base_offset, batch))
+            }
             _ => Ok(()),
         }
     }
@@ -68,4 +74,10 @@ impl AckedRecordsSurvive {
     pub fn count(&self) -> usize {
         self.acked.len()
     }
+}
+
+fn other_batch_error(group: RaftGroupId, offset: Offset, batch: &Stored) -> String {
+    format!(
+        "acknowledged at {offset} of group {group}, but another batch was committed there: {batch:?}"
+    )
 }

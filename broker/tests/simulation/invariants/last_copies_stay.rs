@@ -14,14 +14,13 @@ use chronik_types::offset::Offset;
 use super::known_damage_stays::segment_of_file;
 use super::replicas_agree::ReplicasAgree;
 use super::stored;
-use crate::bucket::location_of;
+use crate::bucket::{SLOW_REQUEST_MAX_MS, location_of};
 use crate::controller::partition_of;
 use crate::host::Host;
 use crate::world::World;
 
 /// Longer than a check of the bucket takes, with its retries, unless the process is paused.
 const CHECK_MAX_MS: u64 = 500;
-const SLOW_CHECK_MAX_MS: u64 = 10_000;
 
 /// The offsets of tiered topics that the disks have, whether a replica runs on them or not.
 #[derive(Default)]
@@ -130,7 +129,12 @@ pub fn has_damaged_last_copy(world: &World, replica: &Replica) -> bool {
 pub fn keeps_lost_records(world: &World, host: &Host) -> bool {
     let mut logs = tiered_logs(world, host)
         .filter(|(_, log)| world.replica(host.id, log.group_id()).is_none());
-    logs.any(|(group, log)| has_bucket_lost(world, group, &offsets_of(&log)))
+    logs.any(|(_, log)| has_lost_records(world, &log))
+}
+
+/// Whether the bucket has lost objects of the log's partition, and lacks records that the log has.
+pub fn has_lost_records(world: &World, log: &PartitionLog) -> bool {
+    has_bucket_lost(world, source_group(log.group_id()), &offsets_of(log))
 }
 
 fn has_bucket_lost(world: &World, group: RaftGroupId, offsets: &Range<Offset>) -> bool {
@@ -185,9 +189,8 @@ fn may_be_unaware_of_loss(world: &World, host: &Host, group: RaftGroupId) -> boo
     let faults = world.cluster.bucket.faults.lock();
     let is_recent =
         |at_ms: Option<u64>, time_ms| at_ms.is_some_and(|at_ms| world.now_ms < at_ms + time_ms);
-    let is_slow = faults.is_disturbed() || is_recent(faults.healed_at_ms, SLOW_CHECK_MAX_MS);
-    let check_ms = if is_slow {
-        SLOW_CHECK_MAX_MS
+    let check_ms = if faults.may_be_slow(world.now_ms) {
+        SLOW_REQUEST_MAX_MS
     } else {
         CHECK_MAX_MS
     };

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use chronik_broker_replication::replica::{Replica, remnant};
-use chronik_storage::SegmentState;
+use chronik_storage::{PartitionLog, SegmentState};
 use chronik_types::offset::Offset;
 
+use super::last_copies_stay::has_lost_records;
 use super::life_despite_faults::healthy_voters;
 use super::replicas_agree::ReplicasAgree;
 use crate::controller::partition_of;
@@ -106,18 +107,14 @@ pub fn missing(
             .partitions()
             .filter(|partition| partition.replica_on_broker(host.id).is_some());
         let assigned = BTreeSet::from_iter(assigned.map(|partition| partition.raft_group_id));
-        let logs = host
-            .running
-            .iter()
-            .flat_map(|running| running.storage.group_ids());
         // A log stays while the bucket lacks records of it, unless its topic is deleted.
-        let may_be_last_copy = |group| {
-            let faults = world.cluster.bucket.faults.lock();
-            faults.lost_at_ms.contains_key(&group) && partition_of(&image, group).is_some()
+        let is_last_copy = |log: &PartitionLog| {
+            partition_of(&image, remnant::source_group(log.group_id())).is_some()
+                && has_lost_records(world, log)
         };
-        let left = logs.filter(|group| {
-            !assigned.contains(group) && !may_be_last_copy(remnant::source_group(*group))
-        });
+        let logs = host.logs().into_iter();
+        let left = logs.filter(|log| !assigned.contains(&log.group_id()) && !is_last_copy(log));
+        let left = left.map(|log| log.group_id());
         missing
             .extend(left.map(|group| format!("broker {} keeps the log of group {group}", host.id)));
     }

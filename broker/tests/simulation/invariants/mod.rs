@@ -19,6 +19,7 @@ pub mod leaders_never_go_back;
 pub mod life_despite_faults;
 pub mod logs_keep_their_ids;
 pub mod logs_stay_bounded;
+pub mod moves_keep_racks;
 pub mod new_voters_have_the_log;
 pub mod one_leader_per_epoch;
 pub mod order_holds;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_storage::AbortedTransaction;
+use chronik_storage::producer_state::MarkerWriteRequest;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::{ProducerId, RaftGroupId};
 use chronik_types::record_batch::BatchHeader;
@@ -36,6 +37,26 @@ struct InLog {
     open: Option<u32>,
     /// The first one that may still get batches.
     next: u32,
+}
+
+/// Checks the acknowledgement of a marker. `found` is the committed batch at the offset that it names.
+pub fn check_acked_marker(marker: &MarkerWriteRequest, found: &Stored) -> Result<(), String> {
+    let written = (
+        found.header.producer_id,
+        found.header.producer_epoch,
+        found.commits,
+    );
+    match written
+        == (
+            marker.producer_id,
+            marker.producer_epoch,
+            Some(marker.is_commit),
+        ) {
+        true => Ok(()),
+        false => Err(format!(
+            "{marker:?} was acknowledged, but another batch was committed there: {found:?}"
+        )),
+    }
 }
 
 impl TransactionsAreWhole {
