@@ -21,7 +21,8 @@ pub struct MovesKeepRacks {
 /// A leader may act on any earlier assignment, so none is forgotten.
 #[derive(Default)]
 struct AssignmentHistory {
-    assignments: BTreeSet<BTreeSet<BrokerId>>,
+    /// Oldest first.
+    assignments: Vec<BTreeSet<BrokerId>>,
     /// The racks without which the group has rightly had no majority.
     needed_racks: BTreeSet<&'static str>,
 }
@@ -36,7 +37,9 @@ impl MovesKeepRacks {
                 history
                     .needed_racks
                     .extend(racks_of_majority(plan, &brokers));
-                history.assignments.insert(brokers);
+                if history.assignments.last() != Some(&brokers) {
+                    history.assignments.push(brokers);
+                }
             }
         }
         if plan.rack_count == 0 || !world.now_ms.is_multiple_of(CHECK_INTERVAL_MS) {
@@ -59,11 +62,11 @@ impl AssignmentHistory {
     fn check(&mut self, plan: &Plan, voters: &BTreeSet<BrokerId>) -> Result<(), String> {
         let mut needed = racks_of_majority(plan, voters);
         // At the end of a move, a leader that leaves votes beside the new replicas until it has handed over.
-        if self
-            .assignments
-            .iter()
-            .any(|brokers| brokers.is_subset(voters))
-        {
+        let is_end_of_move = |(at, brokers): (usize, &BTreeSet<BrokerId>)| {
+            let was_assigned = |id| self.assignments[..at].iter().any(|it| it.contains(id));
+            brokers.is_subset(voters) && voters.difference(brokers).all(was_assigned)
+        };
+        if self.assignments.iter().enumerate().any(is_end_of_move) {
             self.needed_racks.extend(needed);
             return Ok(());
         }
