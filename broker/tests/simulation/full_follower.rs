@@ -5,7 +5,6 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use chronik_broker_replication::replica::{Replica, RequiredAcks};
-use chronik_controller_metadata::command::{Command, CommandOutcome, SetTopicConfigs};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -14,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::batches::{encode, keyed_record};
 use crate::invariants::health_is_true::problems;
-use crate::plan::{GroupPlan, Plan, Pools, topic_of};
+use crate::plan::{GroupPlan, Plan, Pools};
 use crate::requests::{Ask, Request, RequestOutcome};
 use crate::rig::Rig;
 
@@ -30,23 +29,6 @@ const RESERVE_BYTES: u64 = 6 << 20;
 const RECORDS_BEFORE_FULL: i64 = 60;
 const RECORD_COUNT: i64 = 340;
 const LOW_RETENTION_BYTES: i64 = 256 << 10;
-
-impl Rig {
-    /// For a config that a `GroupPlan` cannot express.
-    pub fn set_topic_config(&self, group: RaftGroupId, name: &str, value: &str) {
-        let (image, topic_id) = (self.world.image(), topic_of(group));
-        let expected = image.topic(topic_id).unwrap().configs.clone();
-        let mut configs = expected.clone();
-        configs.insert(name.to_owned(), value.to_owned());
-        let command = Command::SetTopicConfigs(SetTopicConfigs {
-            topic_id,
-            expected,
-            configs,
-        });
-        let outcome = self.world.cluster.controller.lock().propose(command);
-        assert_eq!(outcome, Some(CommandOutcome::Topics(vec![Ok(topic_id)])));
-    }
-}
 
 /// A partition that is offline.
 struct StuckPartition {

@@ -134,7 +134,12 @@ fn the_backup_of_a_damaged_compacted_log_goes_on() {
 
     write(&mut rig, (0..200).map(|number| 40 + number % 10));
     rig.step_until(|rig| is_backed_up(rig) && log.size_bytes() < 70_000);
-    assert!(log.is_damaged());
+
+    // A backup that no longer grows holds nothing up.
+    rig.set_topic_config(GROUP, "remote.log.copy.disable", "true");
+    write(&mut rig, (0..200).map(|number| 40 + number % 10));
+    rig.step_until(|_| log.size_bytes() < 70_000);
+    assert!(log.is_damaged() && !is_backed_up(&rig));
 }
 
 fn flip_bit_in_first_segment(rig: &Rig, broker: BrokerId) {

@@ -1,5 +1,6 @@
 //! A cluster without random faults or clients, for tests that decide every request and fault themselves.
 
+use chronik_controller_metadata::command::{Command, CommandOutcome, SetTopicConfigs};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::SeedableRng;
@@ -8,7 +9,7 @@ use rand::rngs::StdRng;
 use crate::fault_kinds::Focus;
 use crate::host::Running;
 use crate::machine::Simulated;
-use crate::plan::{LARGE_RESERVE_BYTES, Plan, Sabotage};
+use crate::plan::{LARGE_RESERVE_BYTES, Plan, Sabotage, topic_of};
 use crate::requests::{Request, Response};
 use crate::world::World;
 
@@ -57,6 +58,21 @@ impl Rig {
 
     pub fn send(&self, broker: BrokerId, request: Request) {
         self.running(broker).requests.send(request).unwrap();
+    }
+
+    /// For a config that a `GroupPlan` cannot express.
+    pub fn set_topic_config(&self, group: RaftGroupId, name: &str, value: &str) {
+        let (image, topic_id) = (self.world.image(), topic_of(group));
+        let expected = image.topic(topic_id).unwrap().configs.clone();
+        let mut configs = expected.clone();
+        configs.insert(name.to_owned(), value.to_owned());
+        let command = Command::SetTopicConfigs(SetTopicConfigs {
+            topic_id,
+            expected,
+            configs,
+        });
+        let outcome = self.world.cluster.controller.lock().propose(command);
+        assert_eq!(outcome, Some(CommandOutcome::Topics(vec![Ok(topic_id)])));
     }
 
     pub fn step_until(&mut self, is_done: impl Fn(&Rig) -> bool) {

@@ -279,6 +279,8 @@ impl CatchUpWorker {
         } = &*self.shared;
         let unneeded = unfinished::unneeded_copies(&self.shared, self.broker_id);
         if !unneeded.is_empty() {
+            // Their next attempts find out what they still lack. An outdated lack would cost further copies.
+            copies.forget_waiting(|_| true);
             let storage = storage.clone();
             let remove = move |group| storage.remove_unfinished_copy(group);
             drop(blocking::spawn(|| unneeded.into_iter().for_each(remove)));

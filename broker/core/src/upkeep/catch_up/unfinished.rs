@@ -34,17 +34,14 @@ fn moves_that_give_way(shared: &CatchUpContext, suspended: &[RaftGroupId]) -> Ve
     let waiting = shared.copies.progress().into_iter();
     let waiting = waiting.map(|it| (it.lacking_bytes, RaftGroupId(it.raft_group_id)));
     let urgent = waiting.filter(|(lacking_bytes, group)| *lacking_bytes > 0 && !is_move(*group));
-    let Some((lacking_bytes, urgent)) = urgent.min() else {
+    let Some((lacking_bytes, _)) = urgent.min() else {
         return Vec::new();
     };
     let moves = suspended.iter().filter_map(|group| {
         let replica = shared.replicas.get(*group).filter(|_| is_move(*group))?;
         Some((replica.log().unfinished_copy_bytes()?, *group))
     });
-    let chosen = choose_copies_to_free(moves.collect(), lacking_bytes);
-    // Its next attempt finds out what it still lacks.
-    (shared.copies).forget_waiting(|group| group == urgent && !chosen.is_empty());
-    chosen
+    choose_copies_to_free(moves.collect(), lacking_bytes)
 }
 
 /// The smallest of the copies, each given with its bytes, until they cover the lack. None if all together do not.

@@ -43,15 +43,21 @@ fn compaction_settings(replica: &Replica, config: &LogConfig) -> CompactionSetti
 }
 
 /// A backup that compaction has overtaken must be replaced, which a damaged leader cannot do. So that one compacts only
-/// what the backup has, while its disk has room.
+/// what the backup has, while its disk has room and the backup can grow.
 fn compaction_limit(replica: &Replica) -> Offset {
     let (log, stable) = (replica.log(), replica.read_limits().last_stable_offset);
-    let must_append =
-        log.is_damaged() && !log.is_disk_full() && replica.watch_leadership().borrow().is_leader;
+    let must_append = log.is_damaged()
+        && !log.is_disk_full()
+        && replica.watch_leadership().borrow().is_leader
+        && !replica.log_config().tier.is_copy_disabled;
+    let is_overtaken = |end: &Offset| log.segments_above(*end).iter().any(|it| it.is_compacted);
     let backup = replica
         .tier_state()
         .filter(|tier| tier.is_backup && must_append);
-    backup.map_or(stable, |backup| backup.end_offset.min(stable))
+    let backup_end = backup
+        .map(|it| it.end_offset)
+        .filter(|end| !is_overtaken(end));
+    backup_end.map_or(stable, |end| end.min(stable))
 }
 
 /// Whether a compaction that raises the log's clean offset runs, or is due and waits neither for room nor for a member.
