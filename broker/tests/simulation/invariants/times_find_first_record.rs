@@ -47,7 +47,8 @@ pub fn check(
 ) -> Result<(), String> {
     let time_ms = search.time_ms;
     let end = (search.found).map_or(search.offsets.end, |found| found.offset);
-    let passed = search.offsets.start..end;
+    // A leader that was replaced does not know that its successor has deleted objects from the bucket.
+    let passed = search.offsets.start.max(committed.log_start(group))..end;
     let is_match = |batch: &&Stored| batch.header.max_timestamp >= time_ms;
     // Records without keys have the timestamp of their batch.
     let must_be_found = |batch: &&Stored| match committed.compacted(group) {
