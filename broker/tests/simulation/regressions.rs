@@ -142,6 +142,55 @@ fn the_backup_of_a_damaged_compacted_log_goes_on() {
     assert!(log.is_damaged() && !is_backed_up(&rig));
 }
 
+#[test]
+fn the_only_replica_is_repaired_once_its_disk_can_be_read_again() {
+    for cleanup in [CleanupPolicy::KeepAll, CleanupPolicy::Compaction] {
+        let group = GroupPlan {
+            cleanup,
+            ..GroupPlan::new(GROUP.0, vec![LEADER], 1, 8 << 10)
+        };
+        let mut rig = Rig::start(1, |plan| Plan {
+            brokers: vec![LEADER],
+            groups: vec![group],
+            pools: Pools::beside_log(64 << 20),
+            ..plan
+        });
+        rig.step_until(|rig| rig.leads(LEADER, GROUP));
+        write(&mut rig, (0..40).chain(0..40));
+        let written_ms = rig.world.now_ms;
+        rig.step_until(|rig| rig.world.now_ms > written_ms + 3_000);
+        let log = rig.world.replica(LEADER, GROUP).unwrap().log().clone();
+        let disk = rig.world.hosts[&LEADER].disk.clone();
+        let read_all = || {
+            log.read(Offset::ZERO, log.log_end_offset(), usize::MAX)
+                .unwrap()
+                .concat()
+        };
+        let records = rig.running(LEADER).process.enter(|| {
+            let (records, last_index) = (read_all(), log.committed_index().unwrap());
+            let segments = log.build_files_manifest(last_index).unwrap().segments;
+            let segment = segments.iter().find(|it| it.log_bytes > 0).unwrap();
+            assert_eq!(
+                segment.is_compacted,
+                matches!(cleanup, CleanupPolicy::Compaction)
+            );
+            let source = log.segment_source(&segment.into()).unwrap();
+            disk.inject(Fault {
+                operation: Operation::Read,
+                path_contains: ".log",
+                after: 0,
+                error: ErrorKind::Other,
+            });
+            assert!(source.verify().is_err() && log.is_damaged());
+            records
+        });
+        rig.step_until(|rig| rig.running(LEADER).metrics.rebuilds_failed.get() > 1);
+        disk.clear_faults();
+        rig.step_until(|_| !log.is_damaged());
+        assert_eq!(rig.running(LEADER).process.enter(read_all), records);
+    }
+}
+
 fn flip_bit_in_first_segment(rig: &Rig, broker: BrokerId) {
     let disk = &rig.world.hosts[&broker].disk;
     let logs = disk

@@ -25,6 +25,8 @@ pub struct DamagedSegment {
     pub tombstones_kept_from: Offset,
     /// Its mark is durable.
     pub is_stored: bool,
+    /// How often this process was asked to rewrite it.
+    pub rewrite_call_count: u64,
 }
 
 impl LogDamage {
@@ -70,6 +72,7 @@ impl LogState {
             damage,
             tombstones_kept_from: self.tombstones_kept_from(),
             is_stored: false,
+            rewrite_call_count: 0,
         });
         true
     }

@@ -119,6 +119,7 @@ impl LogState {
                 damage,
                 tombstones_kept_from,
                 is_stored: true,
+                rewrite_call_count: 0,
             });
         }
         Ok(())
@@ -178,6 +179,7 @@ mod tests {
             damage: damage.clone(),
             tombstones_kept_from: Offset(40),
             is_stored: false,
+            rewrite_call_count: 0,
         });
         assert_eq!(
             (damage_mark_name(id).as_str(), &text[8..]),

@@ -35,6 +35,8 @@ pub enum ReplacementOrigin {
     Replica,
     /// Like `Replica`, but compacted segments of this log may stay around them. It is stored as `Replica`.
     ReplicaRange { cleaned_after: Offset },
+    /// The bytes of the one old segment. It is stored as `Replica`.
+    Rewrite,
 }
 
 /// Segments that replace others, and how far the log is clean afterwards.
@@ -64,7 +66,9 @@ impl SegmentReplacement {
         match self.origin {
             ReplacementOrigin::Compaction if self.new.is_empty() => out.push(KIND_NO_SEGMENT),
             ReplacementOrigin::Compaction => out.push(KIND_COMPACTED),
-            ReplacementOrigin::Replica | ReplacementOrigin::ReplicaRange { .. } => {
+            ReplacementOrigin::Replica
+            | ReplacementOrigin::ReplicaRange { .. }
+            | ReplacementOrigin::Rewrite => {
                 out.push(KIND_REBUILT);
                 out.extend_from_slice(&(self.new.len() as u32).to_le_bytes());
             }
@@ -143,7 +147,9 @@ impl LogState {
             ReplacementOrigin::Compaction => {
                 self.cleaned_offset = self.cleaned_offset.max(replacement.cleaned_offset);
             }
-            ReplacementOrigin::Replica | ReplacementOrigin::ReplicaRange { .. } => {
+            ReplacementOrigin::Replica
+            | ReplacementOrigin::ReplicaRange { .. }
+            | ReplacementOrigin::Rewrite => {
                 self.is_compaction_outdated = true;
                 // The next segment may have the offset of a replaced one, or of the last new one,
                 // or of one that is still being received. The new generation keeps its name unique.

@@ -1,6 +1,6 @@
 //! Copies a log's content to another broker. `describe` lists it as segments, `segment_source` sends those, and
-//! `install` receives them. `rebuild` and `range_repair` replace only damaged segments, and `entry_decoder` reads
-//! entries from them.
+//! `install` receives them. `rebuild`, `range_repair` and `rewrite` replace only damaged segments, and
+//! `entry_decoder` reads entries from them.
 //!
 //! Invariant: a transfer names committed entries, so any replica can send them unless it has compacted them. What is
 //! received from another broker becomes a log, or a part of one, in one step, and only after every byte was checked.
@@ -12,6 +12,7 @@ mod install;
 mod range_repair;
 mod rebuild;
 mod resume;
+mod rewrite;
 mod segment_source;
 mod unfinished;
 

@@ -77,6 +77,20 @@ impl PartitionLog {
         let Some(damaged) = state.segments.iter().find(is_next).copied() else {
             return Ok(None);
         };
+        drop(state);
+        let old = vec![damaged.id()];
+        let installer = self.begin_segment_of_same_entries(&damaged)?;
+        Ok(Some((installer, SegmentRebuild { old })))
+    }
+
+    pub(super) fn begin_segment_of_same_entries(
+        &self,
+        damaged: &Segment,
+    ) -> Result<LogCopyInstaller, StorageError> {
+        let state = self.log.lock();
+        state
+            .range_of_segments(&[damaged.id()])
+            .ok_or(StorageError::Superseded)?;
         let last_index = damaged.next_index.saturating_sub(1);
         let manifest = LogManifest {
             log_start_offset: damaged.base_offset,
@@ -85,14 +99,10 @@ impl PartitionLog {
             last_term: state.stored_term_at(last_index),
             term_starts: state.terms_up_to(last_index),
             cleaned_offset: state.cleaned_offset,
-            segments: vec![ManifestSegment::from_segment(&damaged)],
+            segments: vec![ManifestSegment::from_segment(damaged)],
         };
         drop(state);
-        let old = vec![damaged.id()];
-        Ok(Some((
-            LogCopyInstaller::for_repair(self.log.clone(), manifest)?,
-            SegmentRebuild { old },
-        )))
+        LogCopyInstaller::for_repair(self.log.clone(), manifest)
     }
 
     /// Starts to replace the damaged segments, and as few others as possible, by segments of
@@ -234,7 +244,7 @@ impl LogState {
         }
         // The same entries again change no record, whatever was compacted around them.
         if let ([old], [new]) = (&self.segments[range.clone()], &new[..])
-            && !old.is_compacted
+            && (!old.is_compacted || replacement.origin == ReplacementOrigin::Rewrite)
             && ManifestSegment::from_segment(old) == *new
         {
             return Some(self.cleaned_offset);

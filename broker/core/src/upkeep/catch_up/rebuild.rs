@@ -42,6 +42,18 @@ pub async fn rebuild_damaged_log(
         Ok(is_rebuilt) => return Ok(is_rebuilt),
         Err(failure) => failure,
     };
+    let (log, began) = (replica.log().clone(), Instant::now());
+    match run_blocking(move || log.rewrite_readable_segments()).await {
+        Ok(()) if !replica.log().is_damaged() => {
+            log_rebuilt(&replica, began);
+            return Ok(true);
+        }
+        Ok(()) => {}
+        Err(error) => {
+            let cause = &error as &dyn std::error::Error;
+            debug!(partition = %replica.log().name(), error = cause, "damaged segments not rewritten");
+        }
+    }
     let engine = replica.engine();
     match engine.wait_until_started().await {
         _ if engine.awaits_survey() => {}
