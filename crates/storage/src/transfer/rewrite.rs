@@ -10,31 +10,48 @@ use crate::partition_log::{PartitionLog, ReplacementOrigin};
 use crate::segment::Segment;
 
 const CHUNK_BYTES: usize = 1 << 20;
+/// Lasting damage is read again at one of this many calls, after more often at first.
+const CALLS_BETWEEN_READS_MAX: u64 = 64;
 
 impl PartitionLog {
-    /// Replaces the damaged segments that are sealed and can be read after all. Each is read only at the first call,
-    /// the second, the fourth and so on, so lasting damage costs few reads. Waits for the disk.
+    /// Replaces the damaged segments that can be read after all, and whose copy fits on the disk. Returns the first
+    /// error that is no damage. Waits for the disk.
     pub fn rewrite_readable_segments(&self) -> Result<(), StorageError> {
-        let due = {
-            let state = &mut *self.log.lock();
-            let due = state.damaged.iter_mut().filter_map(|damaged| {
-                let mut segments = state.segments.iter();
-                let segment = segments.find(|it| it.id() == damaged.id && it.is_sealed)?;
-                damaged.rewrite_call_count += 1;
-                (damaged.rewrite_call_count.is_power_of_two()).then_some(*segment)
-            });
-            Vec::from_iter(due)
+        let damaged = {
+            let state = self.log.lock();
+            // A segment without records is never sealed.
+            let is_next =
+                |it: &&Segment| state.is_segment_damaged(it) && (it.is_sealed || it.log_bytes == 0);
+            Vec::from_iter(state.segments.iter().filter(is_next).copied())
         };
-        for segment in due {
-            match self.rewrite_segment(&segment) {
+        let mut outcome = Ok(());
+        for segment in damaged {
+            match self.rewrite_segment_if_due(&segment) {
                 Err(StorageError::Corrupt { .. }) => {}
-                rewritten => rewritten?,
+                rewritten => outcome = outcome.and(rewritten),
             }
         }
-        Ok(())
+        outcome
     }
 
-    fn rewrite_segment(&self, segment: &Segment) -> Result<(), StorageError> {
+    /// Counts the call. It is true for the first, the second, the fourth and so on.
+    fn is_rewrite_due(&self, segment: &Segment) -> bool {
+        let mut state = self.log.lock();
+        let damaged = state.damaged.iter_mut().find(|it| it.id == segment.id());
+        damaged.is_some_and(|damaged| {
+            damaged.rewrite_call_count += 1;
+            let count = damaged.rewrite_call_count;
+            count.is_power_of_two() || count.is_multiple_of(CALLS_BETWEEN_READS_MAX)
+        })
+    }
+
+    fn rewrite_segment_if_due(&self, segment: &Segment) -> Result<(), StorageError> {
+        let folder = self.log.core.folders.check_space_for_compaction()?;
+        let size_bytes = usize::try_from(segment.disk_bytes()).unwrap_or(usize::MAX);
+        folder.check_space_above(folder.repair_floor(), size_bytes)?;
+        if !self.is_rewrite_due(segment) {
+            return Ok(());
+        }
         let files = self.segment_source(&(&ManifestSegment::from_segment(segment)).into())?;
         files.verify()?;
         let mut installer = self.begin_segment_of_same_entries(segment)?;

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use chronik_faulty_disk::Operation;
+use chronik_faulty_disk::{Fault, Operation};
 
 use super::*;
 
@@ -97,4 +97,36 @@ fn a_new_log_with_the_same_file_names_is_not_damaged() {
     fill_mixed(&log, 0..60);
     storage.close().unwrap();
     assert!(files(&disk).contains(&path) && !starts_damaged(&disk.copy()));
+}
+
+#[test]
+fn a_segment_that_could_not_be_read_is_rewritten_only_if_its_copy_fits() {
+    let (disk, storage, log) = replica(60, 3000);
+    let records = read_all(&log);
+    log.roll().unwrap();
+    storage.close().unwrap();
+    drop((storage, log));
+    let (_storage, log) = open_with_log(&disk);
+    disk.inject(Fault {
+        operation: Operation::Read,
+        path_contains: ".log",
+        after: 0,
+        error: ErrorKind::Other,
+    });
+    assert!(try_read_all(&log).is_err() && log.is_damaged());
+    disk.clear_faults();
+
+    disk.set_capacity(Some(disk.used_bytes() + 500));
+    let read_bytes = disk.read_bytes();
+    for _ in 0..2 {
+        assert!(log.rewrite_readable_segments().is_err());
+    }
+    assert_eq!(disk.read_bytes(), read_bytes);
+    disk.set_capacity(None);
+    log.rewrite_readable_segments().unwrap();
+    let (_restarted, again) = open_with_log(&disk.crash_copy());
+    for log in [log, again] {
+        assert!(!log.is_damaged());
+        assert_eq!(read_all(&log), records);
+    }
 }
