@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::Context as _;
 use chronik_proto::v1;
 use chronik_storage::{Storage, StorageFolder};
+use chronik_types::id::RaftGroupId;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use prost::Message;
@@ -26,7 +27,6 @@ use crate::disk::earlier_processes;
 use crate::disk::folder::DataFolder;
 use crate::disk::peer_processes::PeerProcesses;
 use crate::metrics::BrokerMetrics;
-use crate::replicas::ReplicaRegistry;
 
 /// Contains its own creation time, which a copy of the file does not keep.
 const BIRTH_FILE: &str = "folder-birth";
@@ -81,16 +81,16 @@ impl FolderWatch {
     /// Runs until `stop` is cancelled.
     pub fn run(
         self,
-        replicas: ReplicaRegistry,
+        has_replica: impl Fn(RaftGroupId) -> bool + Send + Sync + 'static,
         metrics: BrokerMetrics,
         stop: CancellationToken,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(self.run_until_stopped(replicas, metrics, stop))
+        Box::pin(self.run_until_stopped(has_replica, metrics, stop))
     }
 
     async fn run_until_stopped(
         self,
-        replicas: ReplicaRegistry,
+        has_replica: impl Fn(RaftGroupId) -> bool,
         metrics: BrokerMetrics,
         stop: CancellationToken,
     ) {
@@ -102,7 +102,7 @@ impl FolderWatch {
         // A save waits for the disk, and must not delay the report that it is full.
         let publishing = async {
             while !stop.is_cancelled() {
-                self.publish_disk_state(&replicas, &metrics);
+                self.publish_disk_state(&has_replica, &metrics);
                 stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
             }
         };
@@ -143,7 +143,11 @@ impl FolderWatch {
         }
     }
 
-    fn publish_disk_state(&self, replicas: &ReplicaRegistry, metrics: &BrokerMetrics) {
+    fn publish_disk_state(
+        &self,
+        has_replica: impl Fn(RaftGroupId) -> bool,
+        metrics: &BrokerMetrics,
+    ) {
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let stats = self.storage.stats();
         self.folder.set_full(self.storage.is_disk_full());
@@ -155,7 +159,7 @@ impl FolderWatch {
         metrics.scrub.publish(&stats);
         // No leader refills a kept log.
         let incomplete = self.storage.incomplete_logs().into_iter();
-        let incomplete = incomplete.filter(|it| replicas.get(*it).is_some()).count();
+        let incomplete = incomplete.filter(|it| has_replica(*it)).count();
         metrics.replicas_incomplete.set(gauge(incomplete as u64));
     }
 

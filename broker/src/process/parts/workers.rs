@@ -46,11 +46,10 @@ impl BrokerComponents {
     ) -> ComponentHandles {
         let settings = &config.replication;
         let (led_events, led) = mpsc::unbounded_channel();
-        let folder_watch = self.folder_watch.run(
-            self.replicas.clone(),
-            self.metrics.clone(),
-            self.stop.clone(),
-        );
+        let replicas = self.replicas.clone();
+        let has_replica = move |group| replicas.get(group).is_some();
+        let folder_watch =
+            (self.folder_watch).run(has_replica, self.metrics.clone(), self.stop.clone());
         tasks.spawn(named_task("folder watch", folder_watch));
         let driver = LeadershipDriverOptions {
             broker_id: self.broker_id,
