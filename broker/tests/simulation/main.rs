@@ -222,8 +222,8 @@ fn a_seed_gives_the_same_run_twice() {
     let lines = |seed| {
         let (result, text) = run_alone(seed, Sabotage::None, &whole);
         assert!(result.is_ok(), "seed {seed}: {result:?}");
-        // The test runner prints the duration.
-        let is_kept = |line: &&str| !line.starts_with("test result:");
+        // The test runner prints the duration, and a notice after a minute.
+        let is_kept = |line: &&str| !line.starts_with("test ");
         text.lines()
             .filter(is_kept)
             .map(str::to_owned)
