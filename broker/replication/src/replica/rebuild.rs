@@ -13,8 +13,8 @@ use super::Replica;
 use super::copy::LogCopyError;
 use crate::disk::blocking;
 
-/// An attempt to rebuild that has read nothing for this long has ended. The next one begins anew, so this is well below
-/// the longest delay between them: a rebuild that always fails must not keep this replica from compacting.
+/// Compaction waits this long after another replica's last read for a rebuild. That is shorter than the longest delay
+/// between attempts, so a rebuild that always fails does not keep this replica from compacting.
 pub const REBUILD_TTL: Duration = Duration::from_secs(30);
 
 /// When a replica that is being rebuilt last read a compacted segment here.

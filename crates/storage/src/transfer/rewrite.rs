@@ -10,7 +10,7 @@ use crate::partition_log::{PartitionLog, ReplacementOrigin};
 use crate::segment::Segment;
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// Lasting damage is read again at one of this many calls, after more often at first.
+/// The number of calls between two reads of a damaged segment doubles up to this limit.
 const CALLS_BETWEEN_READS_MAX: u64 = 64;
 
 impl PartitionLog {
@@ -34,7 +34,7 @@ impl PartitionLog {
         outcome
     }
 
-    /// Counts the call. It is true for the first, the second, the fourth and so on.
+    /// Counts the call, and returns whether the segment is read again in this one.
     fn is_rewrite_due(&self, segment: &Segment) -> bool {
         let mut state = self.log.lock();
         let damaged = state.damaged.iter_mut().find(|it| it.id == segment.id());
