@@ -198,7 +198,7 @@ BLIND_FAULTS = [
         ".",
         (
             Edit(
-                "broker/core/src/upkeep/retention.rs",
+                "broker/core/src/maintenance/retention.rs",
                 ("left.checked_sub(segment.size_bytes)"),
                 (
                     "(if PLANTED { (*left > 0).then_some(u64::saturating_sub(*left, segment.size_bytes)) } else "
@@ -226,7 +226,7 @@ BLIND_FAULTS = [
         ".",
         (
             Edit(
-                "broker/core/src/upkeep/catch_up/missed_entries.rs",
+                "broker/core/src/maintenance/catch_up/missed_entries.rs",
                 ("entry.index == self.last_index"),
                 ("if PLANTED { entry.index + 1 == self.last_index } else { CORRECT }"),
             ),

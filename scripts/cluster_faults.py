@@ -124,7 +124,7 @@ FAULTS = [
         "damaged logs",
         (
             Edit(
-                CORE + "upkeep/catch_up/rebuild.rs",
+                CORE + "maintenance/catch_up/repair.rs",
                 "async fn purge_for_repair(replica: &Replica, index: u64) {",
                 "CORRECT if PLANTED { return; }",
             ),
@@ -135,12 +135,12 @@ FAULTS = [
         "fetches what it has",
         (
             Edit(
-                CORE + "upkeep/log_life/mod.rs",
+                CORE + "maintenance/log_life/mod.rs",
                 "None => replica.purge_for_new_replica().await,",
                 "None if PLANTED => replica.purge(u64::MAX).await, CORRECT",
             ),
             Edit(
-                CORE + "upkeep/catch_up/mod.rs",
+                CORE + "maintenance/catch_up/mod.rs",
                 "MissedEntries::find(&replica, &request, &description)",
                 "CORRECT.filter(|_| !PLANTED)",
             ),
@@ -173,7 +173,7 @@ FAULTS = [
         "records were deleted unasked",
         (
             Edit(
-                CORE + "upkeep/retention.rs",
+                CORE + "maintenance/retention.rs",
                 "by_time.max(self.excess_segment_count(segments))",
                 "(CORRECT + usize::from(PLANTED && self.bytes >= 0)).min(segments.len())",
             ),
@@ -261,7 +261,7 @@ FAULTS = [
         "no recovery after healing|no progress with lasting faults",
         (
             Edit(
-                CORE + "upkeep/catch_up/missed_entries.rs",
+                CORE + "maintenance/catch_up/missed_entries.rs",
                 "// Raft sends the entries after the purged ones.",
                 "let committed = if PLANTED { replica.log().last_entry_id()?.0 } else { committed }; CORRECT",
             ),

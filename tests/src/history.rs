@@ -46,7 +46,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Options {
     /// For a cluster that gets `AgedLogs`.
-    pub fn with_busy_upkeep(self) -> Self {
+    pub fn with_busy_maintenance(self) -> Self {
         self.with_settings("", &BROKER_SETTINGS)
     }
 }
@@ -61,7 +61,7 @@ pub struct AgedLogs {
 pub struct WrittenHistory(Vec<KeyedLog>);
 
 impl AgedLogs {
-    /// The cluster must run `with_busy_upkeep`.
+    /// The cluster must run `with_busy_maintenance`.
     pub fn begin(cluster: &Cluster) -> Self {
         let kcat = |topic: &str| Kcat::of(cluster, topic, DEADLINE);
         Self::begin_at(&cluster.rest(), &cluster.file(""), kcat)

@@ -5,9 +5,9 @@
 //! it.
 
 pub mod controller_client;
+pub mod maintenance;
 pub mod reconcile;
 pub mod reporter;
-pub mod upkeep;
 
 pub mod coordinator_calls;
 mod coordinator_log;

@@ -82,8 +82,8 @@ pub struct BrokerMetrics {
     pub copied_bytes: Counter,
     pub copied_bytes_served: Counter,
     pub logs_damaged: Gauge,
-    pub rebuilds: Counter,
-    pub rebuilds_failed: Counter,
+    pub repairs: Counter,
+    pub repairs_failed: Counter,
     pub retention_runs: Counter,
     pub compactions: Counter,
     /// Records that a share group will not get again although it never accepted or rejected them.
@@ -204,12 +204,12 @@ impl BrokerMetrics {
                 COPIED_BYTES_SERVED,
                 "Bytes of segment files sent to other brokers",
             ),
-            rebuilds: register_metric(
+            repairs: register_metric(
                 registry,
                 REBUILDS,
                 "Logs whose damaged files were replaced from another replica",
             ),
-            rebuilds_failed: register_metric(
+            repairs_failed: register_metric(
                 registry,
                 REBUILDS_FAILED,
                 "Rebuilds of damaged logs that failed and will be retried",

@@ -1,6 +1,6 @@
 //! Reads a topic's hold from the cluster image.
 
-use chronik_broker_core::upkeep::retention::RetentionLimits;
+use chronik_broker_core::maintenance::retention::RetentionLimits;
 use chronik_broker_replication::replica::LogConfig;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;

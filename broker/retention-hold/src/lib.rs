@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use chronik_broker_core::controller_client::BrokerControllerClient;
-use chronik_broker_core::upkeep::deletion::{RetentionHold, delete_records_below};
-use chronik_broker_core::upkeep::retention::{RetentionLimits, SegmentExtent};
+use chronik_broker_core::maintenance::deletion::{RetentionHold, delete_records_below};
+use chronik_broker_core::maintenance::retention::{RetentionLimits, SegmentExtent};
 use chronik_broker_replication::replica::{LogConfig, Replica};
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_client::ClusterView;

@@ -8,7 +8,7 @@
 //!
 //! Invariant: the new log start is the old one or the end of a segment, and never above the expired end.
 
-use chronik_broker_core::upkeep::retention::{RetentionLimits, SegmentExtent};
+use chronik_broker_core::maintenance::retention::{RetentionLimits, SegmentExtent};
 use chronik_types::offset::Offset;
 
 /// Health warns from this share of the limit on.

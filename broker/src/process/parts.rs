@@ -16,6 +16,7 @@ use chronik_broker_core::controller_client::{
     BrokerClientOptions, BrokerControllerClient, BrokerRegistration, HeldLogs,
 };
 use chronik_broker_core::gauges::ReplicaGauges;
+use chronik_broker_core::maintenance::log_life::COMPACTIONS_MAX;
 use chronik_broker_core::observer::ClusterObserver;
 use chronik_broker_core::readiness::ReadinessMonitor;
 use chronik_broker_core::reconcile::{ReplicaReconciler, ReplicaReconcilerOptions};
@@ -23,7 +24,6 @@ use chronik_broker_core::rpc::health::BrokerHealthService;
 use chronik_broker_core::rpc::holdings::HoldingsService;
 use chronik_broker_core::rpc::routes::{ControlServices, control_routes};
 use chronik_broker_core::share::{SharePartitionRegistry, ShareService};
-use chronik_broker_core::upkeep::log_life::COMPACTIONS_MAX;
 use chronik_broker_dead_letters::{DeadLetterMetrics, DeadLetterProducer};
 use chronik_broker_mirror::{BrokerMirrorFeature, MirrorSupervisorOptions};
 use chronik_broker_replication::disk::file_system::FileSystems;

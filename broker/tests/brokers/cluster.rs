@@ -17,5 +17,5 @@ mod lost_entries_test;
 mod metrics_test;
 mod mirror_test;
 mod overload_test;
-mod rebuild_test;
+mod repair_test;
 mod transactions_test;

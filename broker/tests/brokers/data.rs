@@ -4,7 +4,7 @@ mod disk_test;
 mod follower_test;
 mod refusal_test;
 mod session_test;
-mod stand_still_test;
+mod stall_test;
 mod transaction_test;
 
 use std::sync::Arc;

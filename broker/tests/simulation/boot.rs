@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker::config::{Config, ReplicationSettings};
+use chronik_broker_core::maintenance::catch_up::{CatchUpOptions, run_catch_up};
+use chronik_broker_core::maintenance::deletion::RetentionHold;
+use chronik_broker_core::maintenance::log_life::{
+    CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
+};
+use chronik_broker_core::maintenance::retention::SegmentExtent;
 use chronik_broker_core::reconcile::{ReplicaReconciler, ReplicaReconcilerOptions};
 use chronik_broker_core::reporter::{PartitionReporterOptions, run_reporter};
 use chronik_broker_core::rpc::health::BrokerHealthService;
 use chronik_broker_core::rpc::segments::SegmentsService;
-use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
-use chronik_broker_core::upkeep::deletion::RetentionHold;
-use chronik_broker_core::upkeep::log_life::{
-    CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
-};
-use chronik_broker_core::upkeep::retention::SegmentExtent;
 use chronik_broker_replication::disk::folder::DataFolder;
 use chronik_broker_replication::disk::watch::DiskWatch;
 use chronik_broker_replication::leadership::{
@@ -50,7 +50,7 @@ use crate::world::Cluster;
 const HAND_OVER_LIMIT: Duration = Duration::from_millis(2_500);
 /// These two are shorter than their defaults, so that short runs see the ISR change and logs shrink.
 const LAG_MAX: Duration = Duration::from_secs(2);
-const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The reconciler finds no files here, and could write none. It has none to write without a restore of the controllers.
 const NO_FOLDER: &str = "/proc/self/no-data-folder";
 
@@ -154,7 +154,7 @@ impl Boot {
     pub async fn run(mut self, stop: CancellationToken) {
         let (session, cluster) = (self.session.clone(), self.cluster.clone());
         let (groups, group_events) = mpsc::unbounded_channel();
-        let mut reconciler = self.start_upkeep(groups);
+        let mut reconciler = self.start_maintenance(groups);
         let saved = session.view.borrow().clone();
         reconciler.reconcile(&saved).await;
         tokio::spawn(reconciler.run(session.view.subscribe()));
@@ -205,15 +205,15 @@ impl Boot {
     }
 
     /// Starts retention, compaction and the tier. Returns the reconciler, whose replicas use them.
-    fn start_upkeep(&self, groups: mpsc::UnboundedSender<GroupEvent>) -> ReplicaReconciler {
+    fn start_maintenance(&self, groups: mpsc::UnboundedSender<GroupEvent>) -> ReplicaReconciler {
         let (session, plan) = (&self.session, &self.cluster.plan);
-        let (wanted, upkeep_wanted) = mpsc::unbounded_channel();
+        let (wanted, maintenance_wanted) = mpsc::unbounded_channel();
         tokio::spawn(run_log_maintenance(LogMaintenanceOptions {
             replicas: self.replicas.clone(),
             image: session.image.clone(),
-            requests: upkeep_wanted,
-            check_interval: UPKEEP_INTERVAL,
-            compaction_check_interval: UPKEEP_INTERVAL,
+            requests: maintenance_wanted,
+            check_interval: MAINTENANCE_INTERVAL,
+            compaction_check_interval: MAINTENANCE_INTERVAL,
             hold: Arc::new(NoHold),
             compaction: CompactionLimits {
                 broker_id: session.broker_id,
@@ -285,7 +285,7 @@ impl Boot {
                 backup_after_ms: 2_000,
                 ..TierSettings::default()
             },
-            retention_interval: UPKEEP_INTERVAL,
+            retention_interval: MAINTENANCE_INTERVAL,
             hold: Arc::new(NoHold),
             cache_bytes: 16 << 20,
             uploads_max: 2,

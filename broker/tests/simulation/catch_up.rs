@@ -201,7 +201,7 @@ fn a_repair_waits_neither_for_the_slots_nor_for_the_bytes_of_throttled_moves() {
     );
     rig.send(RECEIVER, Request { id: 0, group, ask });
     let began_ms = rig.world.now_ms;
-    rig.step_until(|rig| rig.running(RECEIVER).metrics.rebuilds.get() == 1);
+    rig.step_until(|rig| rig.running(RECEIVER).metrics.repairs.get() == 1);
     // Its own segment takes a second at this rate, and the six that the moves fetch at a time would take six more.
     let took_ms = rig.world.now_ms - began_ms;
     assert!(took_ms < 3_000, "{took_ms} ms");

@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_broker_core::maintenance::catch_up::{
+    CopyChunkStream, RemoteSegments, SegmentsConnector,
+};
 use chronik_broker_core::rpc::segments::SegmentsService;
-use chronik_broker_core::upkeep::catch_up::{CopyChunkStream, RemoteSegments, SegmentsConnector};
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_client::rpc::InvalidAddress;
 use chronik_proto::v1;

@@ -58,7 +58,7 @@ impl Coverage {
         for running in world.hosts.values().flat_map(|host| &host.running) {
             let (metrics, view) = (&running.metrics, running.health.view.borrow());
             self.raise("copy installed", metrics.raft.snapshot_transfers.get());
-            self.raise("log repaired", metrics.rebuilds.get());
+            self.raise("log repaired", metrics.repairs.get());
             self.raise("retention", metrics.retention_runs.get());
             self.raise("compaction", metrics.compactions.get());
             let is_outdated = !view.live && (1..image.revision).contains(&view.image.revision);

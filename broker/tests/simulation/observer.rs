@@ -223,7 +223,7 @@ fn check_log_start(
 
 fn rewrite_counts(host: &Host) -> (u64, u64) {
     let metrics = &host.running.as_ref().unwrap().metrics;
-    (metrics.compactions.get(), metrics.rebuilds.get())
+    (metrics.compactions.get(), metrics.repairs.get())
 }
 
 impl ObservedReplica {

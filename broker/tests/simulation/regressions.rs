@@ -97,7 +97,7 @@ fn a_repair_waits_for_the_compaction_of_its_peers_and_fetches_one_range() {
     let read_all = || log.read(Offset::ZERO, log.log_end_offset(), usize::MAX);
     assert!(rig.running(damaged).process.enter(read_all).is_err());
     rig.step_until(|rig| {
-        rig.running(damaged).metrics.rebuilds_failed.get() > 1 || !log.is_damaged()
+        rig.running(damaged).metrics.repairs_failed.get() > 1 || !log.is_damaged()
     });
     drop(pauses);
     rig.step_until(|_| !log.is_damaged());
@@ -184,7 +184,7 @@ fn the_only_replica_is_repaired_once_its_disk_can_be_read_again() {
             assert!(source.verify().is_err() && log.is_damaged());
             records
         });
-        rig.step_until(|rig| rig.running(LEADER).metrics.rebuilds_failed.get() > 1);
+        rig.step_until(|rig| rig.running(LEADER).metrics.repairs_failed.get() > 1);
         disk.clear_faults();
         rig.step_until(|_| !log.is_damaged());
         assert_eq!(rig.running(LEADER).process.enter(read_all), records);

@@ -97,7 +97,7 @@ async fn a_restarted_controller_is_ready_once_it_is_reached_and_has_caught_up() 
 async fn a_controller_announces_its_new_ip_although_the_leader_has_reached_it_first() {
     let (mut group, switches) = behind_proxies().await;
     group.session_timeout_ms = 60_000;
-    // A late heartbeat must not start a round of greetings.
+    // A late heartbeat must not start a round of probes.
     group.raft.heartbeat_interval_ms = 250;
     group.raft.election_timeout_min_ms = 2000;
     group.raft.election_timeout_max_ms = 2500;

@@ -110,7 +110,7 @@ pub enum StorageError {
     InvalidManifest { why: Arc<str> },
     /// The copy ends too early or does not fit the log. A later copy may fit.
     #[error("Raft group {group}: damaged segments cannot be rebuilt from this copy: {why}")]
-    NotRebuilt {
+    NotRepaired {
         group: RaftGroupId,
         why: &'static str,
     },
@@ -150,7 +150,7 @@ impl StorageError {
     pub(crate) fn failed_before_wal_write(&self) -> bool {
         matches!(
             self,
-            StorageError::Superseded | StorageError::Deleted(_) | StorageError::NotRebuilt { .. }
+            StorageError::Superseded | StorageError::Deleted(_) | StorageError::NotRepaired { .. }
         ) || self.is_out_of_space()
     }
 

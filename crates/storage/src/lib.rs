@@ -80,6 +80,6 @@ pub use throttle::ThreadPriority;
 pub use timestamp_window::TimestampWindow;
 pub use transfer::{
     DecoderStep, EntryDecoder, LogCopyInstaller, NextMarkers, RangeRepair, RepairRange,
-    RequestedSegment, SegmentRebuild, SegmentSource,
+    RequestedSegment, SegmentRepair, SegmentSource,
 };
 pub use wal::{DiskProgress, WriteBatch};

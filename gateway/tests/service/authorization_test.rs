@@ -88,7 +88,7 @@ impl Cluster {
         .await;
     }
 
-    /// What has reached the brokers and the controller since the last call, apart from the gateway's own upkeep.
+    /// What has reached the brokers and the controller since the last call, apart from the gateway's own maintenance.
     fn take_reached(&self) -> BTreeSet<String> {
         let mut reached = std::mem::take(&mut *self.controller.process.called.lock());
         for FakeBroker { process, state, .. } in &self.brokers {

@@ -19,7 +19,8 @@ const AT_FULL_SPEED: [&str; 6] = ["-partitions", "6", "-records", "300000", "-ti
 
 #[test]
 fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
-    let mut cluster = Cluster::start_with("kill-leader", Options::default().with_busy_upkeep());
+    let mut cluster =
+        Cluster::start_with("kill-leader", Options::default().with_busy_maintenance());
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("kill-leader", 6, 3, CleanupPolicy::Never.configs());
@@ -52,7 +53,7 @@ fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
 
 #[test]
 fn acked_records_survive_kill_9_of_every_process_at_once() {
-    let mut cluster = Cluster::start_with("kill-all", Options::default().with_busy_upkeep());
+    let mut cluster = Cluster::start_with("kill-all", Options::default().with_busy_maintenance());
     let history = AgedLogs::begin(&cluster);
     cluster
         .rest()
@@ -99,7 +100,10 @@ fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
 
 #[test]
 fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
-    let mut cluster = Cluster::start_with("handover", Options::one_controller().with_busy_upkeep());
+    let mut cluster = Cluster::start_with(
+        "handover",
+        Options::one_controller().with_busy_maintenance(),
+    );
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("handover", 12, 3, json!({}));

@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 #[test]
 fn killed_leaders_are_replaced_and_no_record_is_lost_or_repeated() {
-    let mut cluster = Cluster::start_with(TOPIC, Options::one_controller().with_busy_upkeep());
+    let mut cluster = Cluster::start_with(TOPIC, Options::one_controller().with_busy_maintenance());
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic(TOPIC, 1, 3, json!({"min.insync.replicas": "2"}));

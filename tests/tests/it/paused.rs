@@ -24,7 +24,7 @@ fn counted(cluster: &Cluster, state: &str) -> Result<f64, String> {
 
 #[test]
 fn a_paused_broker_is_replaced_and_no_record_is_lost() {
-    let mut cluster = Cluster::start_with("paused", Options::default().with_busy_upkeep());
+    let mut cluster = Cluster::start_with("paused", Options::default().with_busy_maintenance());
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     // With one of three replicas down, acks=all continues where two are enough; `strict` requires all three.

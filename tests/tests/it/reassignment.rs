@@ -23,7 +23,7 @@ const PRODUCE_DEADLINE: Duration = Duration::from_secs(300);
 fn cluster(name: &str, brokers: u16) -> Cluster {
     let options = Options {
         brokers,
-        ..Options::default().with_busy_upkeep()
+        ..Options::default().with_busy_maintenance()
     };
     Cluster::start_with(name, options)
 }

@@ -99,7 +99,7 @@ fn open(release: &Path) -> (ExternalFolders, Cluster) {
 }
 
 /// Retention and compaction run at once.
-fn with_quick_upkeep() -> Options {
+fn with_quick_maintenance() -> Options {
     content::options().with_setting("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", 200)
 }
 
@@ -251,7 +251,7 @@ fn schemas_queues_and_holds_of_a_release_continue_before_and_after_finalize() {
             level_4::assert_served(cluster);
         };
         for is_finalized in [false, true] {
-            let (_outside, mut cluster) = open_with(release, with_quick_upkeep());
+            let (_outside, mut cluster) = open_with(release, with_quick_maintenance());
             assert_served(&cluster);
             if is_finalized {
                 finalize(&cluster, release);
@@ -274,7 +274,7 @@ fn the_old_logs_of_a_release_move_and_shrink_before_and_after_finalize() {
         for is_finalized in [false, true] {
             let options = Options {
                 brokers: 2,
-                ..with_quick_upkeep()
+                ..with_quick_maintenance()
             };
             let (_outside, mut cluster) = open_with(release, options);
             if is_finalized {

@@ -52,7 +52,7 @@ fn a_million_records_go_through_a_rolling_restart_and_a_move_of_every_partition(
     let options = Options {
         brokers: 4,
         alone: true,
-        ..Options::default().with_busy_upkeep()
+        ..Options::default().with_busy_maintenance()
     };
     let mut cluster = Cluster::start_with("rolling", options);
     let history = AgedLogs::begin(&cluster);

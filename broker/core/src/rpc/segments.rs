@@ -23,7 +23,7 @@ use futures::stream::{BoxStream, try_unfold};
 use prometheus_client::metrics::counter::Counter;
 use tonic::{Request, Response, Status};
 
-use crate::upkeep::log_life;
+use crate::maintenance::log_life;
 
 /// Small, so that the messages of clients and of Raft do not wait long behind a chunk.
 const CHUNK_SIZE: usize = 256 * 1024;
@@ -72,7 +72,7 @@ impl Segments for SegmentsService {
         let described = match (request.rebuild, request.range) {
             (_, Some(range)) => {
                 let cleaned_offset_min = Offset(range.cleaned_offset_min);
-                let described = replica.describe_range_for_rebuild(RepairRange {
+                let described = replica.describe_range_for_repair(RepairRange {
                     indexes: range.first_index..range.next_index,
                     offsets: Offset(range.base_offset)..Offset(range.next_offset),
                     cleaned_offset_min,
@@ -87,12 +87,12 @@ impl Segments for SegmentsService {
             (None, None) => (replica.describe_copy(request.split_at_indexes).await)
                 .map(|copy| (copy.manifest, copy.state)),
             (Some(rebuild), None) => {
-                let files = replica.describe_files_for_rebuild(rebuild.upto_index);
+                let files = replica.describe_files_for_repair(rebuild.upto_index);
                 files.await.map(|manifest| (manifest, Bytes::new()))
             }
         };
         let (manifest, state) = described.map_err(|error| match error {
-            LogCopyError::Storage(StorageError::NotRebuilt { .. }) => {
+            LogCopyError::Storage(StorageError::NotRepaired { .. }) => {
                 Status::out_of_range(error.to_string())
             }
             _ => Status::unavailable(error.to_string()),
@@ -175,7 +175,7 @@ impl SegmentFileStream {
         if !self.is_for_repair {
             self.replica.record_copy_read();
         } else if self.source.is_compacted() {
-            self.replica.record_rebuild_of_compacted();
+            self.replica.record_repair_of_compacted();
         }
         let stream = self.clone();
         let read = move || stream.source.read_chunk(stream.file, position, CHUNK_SIZE);

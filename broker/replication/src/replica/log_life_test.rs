@@ -133,7 +133,7 @@ async fn old_records_are_read_after_a_purge_and_a_restart() {
     cluster.stop_all().await;
 }
 
-/// Upkeep purges everything below the log start, which is the whole Raft log while there are no records. Without
+/// Maintenance purges everything below the log start, which is the whole Raft log while there are no records. Without
 /// an exception, a follower that missed one election would then have to copy the log.
 #[tokio::test]
 async fn a_log_without_records_is_not_purged() {

@@ -28,9 +28,9 @@ mod growth;
 pub mod lag;
 pub(crate) mod log_start;
 mod missed_entries;
-mod rebuild;
 pub mod recovery;
 pub mod remnant;
+mod repair_source;
 mod tier_state;
 
 #[cfg(test)]
@@ -93,7 +93,7 @@ pub use raft::engine::EngineStatus;
 pub use read::tiered::{TierReader, TieredBatches, TieredLog};
 pub use read::watermark::{ReadIsolation, ReadLimits};
 pub use read::{EpochEnd, ReadRequest, ReadResult};
-pub use rebuild::REBUILD_TTL;
+pub use repair_source::REPAIR_TTL;
 pub use tier_state::TierState;
 pub use write::disk_space::PeerDisks;
 pub use write::queue::{AppendFuture, AppendedOffset, ENTRY_SIZE_MAX, ProduceItem, RequiredAcks};

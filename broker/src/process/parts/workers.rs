@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_broker_core::controller_client::BrokerControllerClient;
-use chronik_broker_core::reporter::{PartitionReporterOptions, run_reporter};
-use chronik_broker_core::upkeep::catch_up::{CatchUpOptions, run_catch_up};
-use chronik_broker_core::upkeep::log_life::{
+use chronik_broker_core::maintenance::catch_up::{CatchUpOptions, run_catch_up};
+use chronik_broker_core::maintenance::log_life::{
     CompactionLimits, LogMaintenanceOptions, run_log_maintenance,
 };
+use chronik_broker_core::reporter::{PartitionReporterOptions, run_reporter};
 use chronik_broker_replication::leadership::{LeadershipDriverOptions, run_driver};
 use chronik_broker_replication::peers::PeerTransport;
 use chronik_broker_replication::replica::copy_progress::CopiesInProgress;

@@ -94,7 +94,7 @@ pub fn missing(
             // After it has served a repair, a replica waits for longer than a run lasts.
             let must_compact = cleanup == CleanupPolicy::Compaction
                 && lasting.is_none()
-                && !replica.serves_rebuild_of_compacted();
+                && !replica.serves_repair_of_compacted();
             if must_compact
                 && replica.log().size_bytes() > committed.live_bytes(group) + EMPTY_BATCHES_BYTES
             {

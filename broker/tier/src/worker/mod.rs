@@ -56,7 +56,7 @@ use crate::reads::ReplicaBucketReader;
 pub use metrics::BrokerTierMetrics;
 pub use rules::partition_total_bytes;
 
-use chronik_broker_core::upkeep::deletion::RetentionHold;
+use chronik_broker_core::maintenance::deletion::RetentionHold;
 use chronik_broker_replication::replica::Replica;
 use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_broker_replication::throttle::ReplicationThrottle;

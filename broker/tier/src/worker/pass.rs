@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_core::upkeep::deletion::retention_target_unless_held;
+use chronik_broker_core::maintenance::deletion::retention_target_unless_held;
 use chronik_broker_replication::replica::{AppendError, LogStartError, Replica, TierState};
 use chronik_storage::StorageError;
 use chronik_telemetry::step::ControlPlaneSpan;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: only records below the last stable offset are uploaded, so every transaction in the bucket has ended.
 
-use chronik_broker_core::upkeep::deletion::RetentionHold;
-use chronik_broker_core::upkeep::retention::{RetentionLimits, SegmentExtent};
+use chronik_broker_core::maintenance::deletion::RetentionHold;
+use chronik_broker_core::maintenance::retention::{RetentionLimits, SegmentExtent};
 use chronik_broker_replication::replica::{ReadLimits, Replica};
 use chronik_storage::{SegmentState, SegmentSummary};
 use chronik_tier::manifest::BucketSegment;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use chronik_broker_core::upkeep::retention::RetentionLimits;
+use chronik_broker_core::maintenance::retention::RetentionLimits;
 use chronik_broker_replication::replica::{AppendError, Replica, TierState};
 use chronik_proto::v1;
 use chronik_tier::manifest::PartitionManifest;

@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_replica_stands_still_once_its_broker_has_received_nothing_for_two_minutes() {
-        let (mut standstill, start) = (MoveStallDetector::default(), Instant::now());
+        let (mut detector, start) = (MoveStallDetector::default(), Instant::now());
         let [copied, queued, stuck] =
             [(1, 4), (2, 4), (3, 5)].map(|(group, id)| (RaftGroupId(group), BrokerId(id)));
         let mut observe = |second: u64, bytes: u64| {
@@ -81,18 +81,15 @@ mod tests {
                 (queued, (None, None)),
                 (stuck, (Some(7), None)),
             ];
-            standstill.detect_stalled(positions, start + Duration::from_secs(second))
+            detector.detect_stalled(positions, start + Duration::from_secs(second))
         };
         assert!(observe(0, 1).is_empty());
         assert!(observe(119, 2).is_empty());
         assert_eq!(observe(120, 2), HashSet::from([stuck]));
         assert_eq!(observe(239, 2), HashSet::from([copied, queued, stuck]));
         assert_eq!(observe(240, 3), HashSet::from([stuck]));
-        assert_eq!(
-            standstill.recently_stalled(),
-            HashSet::from([queued, stuck])
-        );
-        standstill.detect_stalled(Vec::new(), start + 2 * AVOIDED_FOR);
-        assert!(standstill.recently_stalled().is_empty());
+        assert_eq!(detector.recently_stalled(), HashSet::from([queued, stuck]));
+        detector.detect_stalled(Vec::new(), start + 2 * AVOIDED_FOR);
+        assert!(detector.recently_stalled().is_empty());
     }
 }

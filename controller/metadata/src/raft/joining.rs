@@ -21,7 +21,7 @@ use crate::identity::{ControllerIdentity, ControllerNodeId, INCARNATION_END};
 use crate::image_feed::ImageFeed;
 use crate::peers::ControllerPeers;
 use crate::raft::founding::{BootstrapBlocker, BootstrapDecision, decide_bootstrap};
-use crate::raft::greeting::ProbeResults;
+use crate::raft::probe::ProbeResults;
 use crate::raft::{RaftNode, UnstartedNode};
 use crate::state::PendingRestore;
 

@@ -5,15 +5,15 @@ pub mod caught_up;
 mod codec;
 pub(crate) mod founding;
 mod gauges;
-mod greeting;
 pub mod joining;
 mod log_bound;
 mod log_store;
 mod membership;
+mod membership_watch;
 mod network;
 mod node;
 mod peer_rpc;
-mod presence;
+mod probe;
 mod quorum;
 mod state_machine;
 mod type_config;
@@ -26,8 +26,8 @@ mod fuzz_test;
 mod tests;
 
 pub use codec::restored_raft_state;
-pub use greeting::{InvalidAddresses, check_addresses};
 pub use membership::ControllerRemovalError;
+pub use membership_watch::NOT_A_MEMBER_MESSAGE;
 pub use network::ControllerRaftService;
 pub use node::{
     ProposeError, RaftLeadership, RaftNode, RaftStartError, RaftStatus, SnapshotUnavailable,
@@ -35,5 +35,5 @@ pub use node::{
 };
 pub use peer_rpc::fetch_peer_description;
 pub use peer_rpc::fetch_state_hashes;
-pub use presence::NOT_A_MEMBER_MESSAGE;
+pub use probe::{InvalidAddresses, check_addresses};
 pub use quorum::{MemberProgress, QuorumState};

@@ -26,8 +26,8 @@ use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::greeting::ANY_CONTROLLER;
 use super::node::{ControllersRaft, RaftNode};
+use super::probe::ANY_CONTROLLER;
 use super::state_machine::ControllerRaftSnapshot;
 use super::type_config::{RaftVote, SnapshotMeta, StoredMembership, TypeConfig};
 use super::{codec, peer_rpc};

@@ -84,11 +84,11 @@ impl PartitionLog {
         drop(state);
         let is_uncuttable = |last: &Segment| last.is_compacted && last.next_index > upto_index + 1;
         if segments.last().is_some_and(is_uncuttable) {
-            return Err(self.not_rebuilt_error("its last segment was compacted and cannot be cut"));
+            return Err(self.not_repaired_error("its last segment was compacted and cannot be cut"));
         }
         let segments = self.describe_split_segments(&segments, upto_index, &[])?;
         let last = segments.last();
-        let last = last.ok_or_else(|| self.not_rebuilt_error("no segments are left"))?;
+        let last = last.ok_or_else(|| self.not_repaired_error("no segments are left"))?;
         Ok(LogManifest {
             log_start_offset: log_start.min(last.next_offset),
             next_offset: last.next_offset,
@@ -112,7 +112,7 @@ impl PartitionLog {
         let state = log.lock();
         log.check_usable(&state)?;
         if indexes.is_empty() || indexes.end > state.flushed_next {
-            return Err(self.not_rebuilt_error("it does not have these entries"));
+            return Err(self.not_repaired_error("it does not have these entries"));
         }
         let (last_index, cleaned_offset) = (indexes.end - 1, state.cleaned_offset);
         let (stored, term_starts) = state.segments_and_terms_through(last_index, offsets.start);
@@ -128,7 +128,7 @@ impl PartitionLog {
         let (first, last) = segments
             .first()
             .zip(segments.last())
-            .ok_or_else(|| self.not_rebuilt_error("no segments are left"))?;
+            .ok_or_else(|| self.not_repaired_error("no segments are left"))?;
         Ok(LogManifest {
             log_start_offset: first.base_offset,
             next_offset: last.next_offset,

@@ -10,7 +10,7 @@ mod description;
 mod entry_decoder;
 mod install;
 mod range_repair;
-mod rebuild;
+mod repair;
 mod resume;
 mod rewrite;
 mod segment_source;
@@ -19,7 +19,7 @@ mod unfinished;
 pub use entry_decoder::{DecoderStep, EntryDecoder};
 pub use install::LogCopyInstaller;
 pub use range_repair::{NextMarkers, RangeRepair, RepairRange};
-pub use rebuild::SegmentRebuild;
+pub use repair::SegmentRepair;
 pub use segment_source::{RequestedSegment, SegmentSource};
 pub use unfinished::{
     UnfinishedFilesGuard, find_leftover_copy, is_copy_description_file, remove_leftover_copy,

@@ -18,7 +18,7 @@ use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 
 use super::install::LogCopyInstaller;
-use super::rebuild::commit_replacement;
+use super::repair::commit_replacement;
 use crate::error::StorageError;
 use crate::manifest::{LogManifest, ManifestSegment};
 use crate::partition_log::state::LogState;
@@ -344,7 +344,7 @@ impl RangeRepair {
     }
 
     fn refusal(&self, why: &'static str) -> StorageError {
-        self.log.not_rebuilt_error(why)
+        self.log.not_repaired_error(why)
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the damage ends with its segment here too. The new files have the same bytes, and all were checked.
 
-use super::rebuild::commit_replacement;
+use super::repair::commit_replacement;
 use crate::error::StorageError;
 use crate::manifest::{ManifestSegment, SegmentFile};
 use crate::partition_log::{PartitionLog, ReplacementOrigin};

@@ -321,15 +321,15 @@ pub fn receive_all(storage: &Storage, id: RaftGroupId, export: &Export) -> LogCo
     installer
 }
 
-/// Replaces damaged segments by those of a peer, as `broker/core/src/upkeep/catch_up` does over the network.
+/// Replaces damaged segments by those of a peer, as `broker/core/src/maintenance/catch_up` does over the network.
 /// Returns false if nothing is damaged.
 pub fn rebuild(log: &PartitionLog, peer: &PartitionLog, all: bool) -> Result<bool, StorageError> {
-    let Some(upto) = log.prepare_rebuild_end_index(all)? else {
+    let Some(upto) = log.prepare_repair_end_index(all)? else {
         return Ok(false);
     };
     let export = peer.export_files(upto)?;
     let manifest = export.manifest().clone();
-    let Some((installer, rebuild)) = log.begin_rebuild(manifest)? else {
+    let Some((installer, rebuild)) = log.begin_repair_from_segments(manifest)? else {
         return Ok(false);
     };
     let wanted = installer.manifest().segments.clone();

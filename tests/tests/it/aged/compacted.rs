@@ -14,7 +14,7 @@ fn compaction_waits_for_a_follower_that_missed_a_record() {
     let compactions = aged.count(1, "compactions").unwrap();
     let (missed, mut later) = (aged.log.end, BTreeSet::new());
     aged.alter("--set segment.ms=100");
-    // The upkeep that seals a segment also decides about compaction. So that has had its turn after several segments.
+    // The maintenance that seals a segment also decides about compaction. So that has had its turn after several segments.
     wait_for("missed records to be sealed", DEADLINE, || {
         aged.log.write(1);
         later.extend(aged.segment_starts(1).split_off(&missed));

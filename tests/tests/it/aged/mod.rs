@@ -41,7 +41,7 @@ struct AgedCluster {
 fn options() -> Options {
     let options = Options {
         brokers: 4,
-        ..Options::one_controller().with_busy_upkeep()
+        ..Options::one_controller().with_busy_maintenance()
     };
     options
         // The WAL is small beside these logs, as it is beside real ones.

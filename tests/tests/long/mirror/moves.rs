@@ -8,7 +8,7 @@ use super::{assert_catches_up, assert_read_only, create_mirror, run, start_pair}
 
 #[test]
 fn a_moved_replica_goes_on_copying_and_can_be_promoted() {
-    let options = Options::one_controller().with_busy_upkeep();
+    let options = Options::one_controller().with_busy_maintenance();
     let (east, west) = start_pair("moves", options);
     assert_takes_transactions(&east);
     create_mirror(&east, &west, "--topics orders --replication-factor 1");

@@ -34,7 +34,7 @@ use crate::replica::manifest_view::ManifestView;
 use crate::replica::mirror_entry::MirrorEntry;
 use crate::replica::read::tiered::TierReader;
 use crate::replica::read::watermark::{PartitionWatermarks, ReadLimits};
-use crate::replica::rebuild::CompactedReadTime;
+use crate::replica::repair_source::CompactedReadTime;
 use crate::replica::tier_state::TierState;
 
 /// Added to the size of each entry, so that many small entries also lead to a save.

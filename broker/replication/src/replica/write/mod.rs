@@ -15,5 +15,5 @@ pub(super) mod queue;
 pub(super) mod record_rules;
 pub(super) mod refusals;
 pub(super) mod sequence;
-pub(super) mod stand_still;
+pub(super) mod stall;
 pub(super) mod validation;

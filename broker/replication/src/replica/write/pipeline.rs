@@ -21,7 +21,7 @@ use super::in_flight::LocalAppendStage;
 use super::proposal::{EntryProposal, ProposalOutcome};
 use super::queue::{ENTRY_SIZE_MAX, QueuedItem};
 use super::sequence::sequence_items;
-use super::stand_still::wait_and_reject_if_stalled;
+use super::stall::wait_and_reject_if_stalled;
 use crate::replica::{AppendError, ReadIsolation, Replica};
 
 /// No entry follows once this much is in flight. It is what a partition takes per round trip.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::pipeline::ProposalPipeline;
 use super::queue::{ENTRY_SIZE_MAX, QueuedItem};
-use super::stand_still::wait_and_reject_if_stalled;
+use super::stall::wait_and_reject_if_stalled;
 use super::validation;
 use crate::replica::Replica;
 

@@ -1,7 +1,7 @@
 //! Produce items of one partition that wait to be proposed, and the futures that return their outcome.
 //!
 //! Invariant: first in, first out. No item is rejected because of load: its request has already waited for its share of
-//! the broker's memory. Only a partition that has committed nothing for seconds rejects items (`stand_still`). An item
+//! the broker's memory. Only a partition that has committed nothing for seconds rejects items (`stall`). An item
 //! gets at most one response.
 
 use std::collections::VecDeque;

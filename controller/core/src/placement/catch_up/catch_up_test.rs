@@ -398,7 +398,7 @@ fn a_repair_and_a_lack_of_room_are_shown_while_they_are_reported() {
 }
 
 #[test]
-fn moves_have_a_summary_of_their_own_and_only_they_can_stand_still() {
+fn moves_have_a_summary_of_their_own_and_only_they_can_stall() {
     let mut case = Case::new(4);
     (0..2).for_each(|index| case.add_by_move(index, true));
     case.add_by_move(2, false);

@@ -63,11 +63,11 @@ impl Scene {
     fn assert_waits(&mut self, seconds: u64, why: &str) {
         assert_eq!(self.after(0), []);
         assert_eq!(self.after(seconds), []);
-        let (presence, settings) = (&self.balancer.uptime, &self.balancer.conditions.settings);
+        let (uptime, settings) = (&self.balancer.uptime, &self.balancer.conditions.settings);
         let said = format!(
             "{:?} {:?}",
-            presence.allowed_scope(&self.image, settings, self.now),
-            presence.down_brokers(&self.image, settings, self.now)
+            uptime.allowed_scope(&self.image, settings, self.now),
+            uptime.down_brokers(&self.image, settings, self.now)
         );
         assert!(said.contains(why), "{said}");
     }

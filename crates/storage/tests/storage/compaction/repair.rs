@@ -187,7 +187,7 @@ fn a_replica_that_has_compacted_less_is_refused_and_compacts() {
     assert_eq!(due(&peer, 100), None);
     let refused = repair(&log, &peer);
     assert!(
-        matches!(refused, Err(StorageError::NotRebuilt { .. })),
+        matches!(refused, Err(StorageError::NotRepaired { .. })),
         "{refused:?}"
     );
     assert_eq!(due(&peer, 100), Some(CompactionReason::Repair));
@@ -210,7 +210,7 @@ fn a_description_of_level_4_is_refused() {
     let manifest = LogManifest::decode(&manifest.encode(ClusterLevel::V0_4)).unwrap();
     let refused = planned.begin(manifest, next_markers).map(drop);
     assert!(
-        matches!(refused, Err(StorageError::NotRebuilt { .. })),
+        matches!(refused, Err(StorageError::NotRepaired { .. })),
         "{refused:?}"
     );
     repair(&log, &peer).unwrap();

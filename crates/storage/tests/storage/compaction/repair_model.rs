@@ -105,7 +105,7 @@ impl Replicas {
             }
             Step::Restart => self.start(self.all[0].0.copy()),
             Step::Repair(steps_max) => match self.repair(steps_max) {
-                Ok(()) | Err(StorageError::NotRebuilt { .. }) => {}
+                Ok(()) | Err(StorageError::NotRepaired { .. }) => {}
                 Err(error) => panic!("{error}"),
             },
         }

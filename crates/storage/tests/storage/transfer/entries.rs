@@ -166,7 +166,7 @@ fn a_rebuild_from_the_files_of_a_peer_finishes_although_retention_deletes_its_fi
     assert!(try_read_all(&log).is_err());
     let export = peer.export_files(segments[3].last_index).unwrap();
     let (installer, rebuild) = log
-        .begin_rebuild(export.manifest().clone())
+        .begin_repair_from_segments(export.manifest().clone())
         .unwrap()
         .unwrap();
     send_rest(&export, &installer, 0);

@@ -193,7 +193,7 @@ async fn applied_entries_can_be_purged_after_a_crash_that_lost_their_commit() {
     assert_eq!(back.replica.log().first_index(), 5);
 }
 
-/// Upkeep of the log saves the replica's state, concurrently with the replica itself. If an older state were saved
+/// Maintenance of the log saves the replica's state, concurrently with the replica itself. If an older state were saved
 /// last, the log would refuse a purge.
 #[tokio::test]
 async fn of_two_concurrent_saves_the_newer_state_is_kept() {

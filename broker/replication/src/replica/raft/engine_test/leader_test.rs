@@ -97,8 +97,8 @@ async fn a_connected_follower_that_lags_holds_a_purge_back() {
 }
 
 #[tokio::test]
-async fn upkeep_is_requested_when_a_purge_is_no_longer_held_back() {
-    let (wanted, mut upkeep) = mpsc::unbounded_channel();
+async fn maintenance_is_requested_when_a_purge_is_no_longer_held_back() {
+    let (wanted, mut maintenance) = mpsc::unbounded_channel();
     let dependencies = ReplicaDependencies {
         maintenance_requests: Some(wanted),
         ..ReplicaDependencies::default()
@@ -119,9 +119,9 @@ async fn upkeep_is_requested_when_a_purge_is_no_longer_held_back() {
         Some(1)
     );
     bench.step();
-    assert!(upkeep.is_empty());
+    assert!(maintenance.is_empty());
     bench.confirm(false);
-    assert_eq!(upkeep.try_recv(), Ok(RaftGroupId(1)));
+    assert_eq!(maintenance.try_recv(), Ok(RaftGroupId(1)));
     assert_eq!(
         bench
             .replica

@@ -169,7 +169,7 @@ proptest! {
                             // A segment that is deleted meanwhile takes its damage along.
                             matches!(
                                 error,
-                                StorageError::NotRebuilt { .. } | StorageError::Superseded
+                                StorageError::NotRepaired { .. } | StorageError::Superseded
                             ),
                             "{error}"
                         ),

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::greeting::ProbeResults;
 use super::joining::{FIRST_WARNING_AFTER, REMINDER_INTERVAL};
 use super::membership::JoinOutcome;
 use super::node::{RaftLeadership, RaftNode};
+use super::probe::ProbeResults;
 use crate::identity::ControllerNodeId;
 
 /// Pause between two requests to join.

@@ -15,14 +15,14 @@ use crate::disk::blocking;
 
 /// Compaction waits this long after another replica's last read for a rebuild. That is shorter than the longest delay
 /// between attempts, so a rebuild that always fails does not keep this replica from compacting.
-pub const REBUILD_TTL: Duration = Duration::from_secs(30);
+pub const REPAIR_TTL: Duration = Duration::from_secs(30);
 
 /// When a replica that is being rebuilt last read a compacted segment here.
 pub type CompactedReadTime = Mutex<Option<Instant>>;
 
 impl Replica {
     /// The log's files up to entry `upto_index`, for another broker's replica that rebuilds its own.
-    pub fn describe_files_for_rebuild(
+    pub fn describe_files_for_repair(
         &self,
         upto_index: u64,
     ) -> BoxFuture<'_, Result<LogManifest, LogCopyError>> {
@@ -34,7 +34,7 @@ impl Replica {
     }
 
     /// What is left here of some entries, for another broker's replica whose compacted segment is damaged.
-    pub async fn describe_range_for_rebuild(
+    pub async fn describe_range_for_repair(
         &self,
         range: RepairRange,
     ) -> Result<(LogManifest, NextMarkers), LogCopyError> {
@@ -46,13 +46,13 @@ impl Replica {
     }
 
     /// Records that a replica which is being rebuilt reads a compacted segment.
-    pub fn record_rebuild_of_compacted(&self) {
+    pub fn record_repair_of_compacted(&self) {
         *self.state.compacted_read_at.lock() = Some(Instant::now());
     }
 
     /// Whether a compaction here would make another replica begin its rebuild again.
-    pub fn serves_rebuild_of_compacted(&self) -> bool {
+    pub fn serves_repair_of_compacted(&self) -> bool {
         let read_at = *self.state.compacted_read_at.lock();
-        read_at.is_some_and(|at| at.elapsed() < REBUILD_TTL)
+        read_at.is_some_and(|at| at.elapsed() < REPAIR_TTL)
     }
 }

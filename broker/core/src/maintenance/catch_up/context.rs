@@ -124,8 +124,10 @@ fn partition_of<'a>(image: &'a ClusterImage, replica: &Replica) -> Option<&'a Pa
 impl CatchUpError {
     /// Whether another replica has responded, but has deleted or compacted the entries that were asked for.
     pub(super) fn is_peer_missing_entries(&self) -> bool {
-        matches!(self, CatchUpError::Storage(StorageError::NotRebuilt { .. }))
-            || self.grpc_code() == Some(Code::OutOfRange)
+        matches!(
+            self,
+            CatchUpError::Storage(StorageError::NotRepaired { .. })
+        ) || self.grpc_code() == Some(Code::OutOfRange)
     }
 
     /// Whether a source does not have a segment as it was asked for.

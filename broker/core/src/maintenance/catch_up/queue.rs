@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_broker_replication::failures::RetryDelays;
 use chronik_broker_replication::peers::LogCopyRequest;
-use chronik_broker_replication::replica::REBUILD_TTL;
+use chronik_broker_replication::replica::REPAIR_TTL;
 use chronik_types::id::RaftGroupId;
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 pub const COPY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Between two attempts, the sources have time to begin a compaction.
-pub const REPAIR_DELAY_MAX: Duration = REBUILD_TTL.saturating_mul(2);
+pub const REPAIR_DELAY_MAX: Duration = REPAIR_TTL.saturating_mul(2);
 /// A leader repeats its request every second, for as long as it leads and the replica needs a copy.
 const REQUEST_AGE_MAX: Duration = Duration::from_secs(10);
 

@@ -90,7 +90,7 @@ pub fn due_compaction(replica: &Replica, config: &LogConfig) -> Option<DueCompac
     let (due, since) = (due?, since.unwrap_or_else(Instant::now));
     let now = CompactionCircumstances {
         is_copied: (has_member_behind && replica.was_copy_read_within(COPY_PAUSE_MAX))
-            || replica.serves_rebuild_of_compacted(),
+            || replica.serves_repair_of_compacted(),
         has_member_behind,
         waited: since.elapsed(),
         is_disk_full: log.is_disk_full(),

@@ -82,7 +82,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::upkeep::catch_up::{RemoteSegments, SegmentsConnector};
+    use crate::maintenance::catch_up::{RemoteSegments, SegmentsConnector};
 
     const MOVED: RaftGroupId = RaftGroupId(98);
     /// Also the reserve of a WAL folder.

@@ -92,7 +92,7 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
     }
     let refused = rebuild(&log, &other, false).unwrap_err();
     assert!(
-        matches!(refused, StorageError::NotRebuilt { .. }),
+        matches!(refused, StorageError::NotRepaired { .. }),
         "{refused}"
     );
     storage.wait_for_removals();
@@ -219,5 +219,5 @@ fn damage_is_forgotten_with_deleted_segments() {
     purge(&log, second.first_index).unwrap();
     eventually("the damage is gone", || !log.is_damaged());
     assert!(has_changed(&mut changes));
-    assert_eq!(log.prepare_rebuild_end_index(false).unwrap(), None);
+    assert_eq!(log.prepare_repair_end_index(false).unwrap(), None);
 }

@@ -10,8 +10,8 @@ mod log_starts;
 mod missed_entries;
 mod origin;
 mod queue;
-mod rebuild;
 mod remote_segments;
+mod repair;
 mod source;
 mod unfinished;
 mod whole_log;
@@ -195,7 +195,7 @@ impl CatchUpWorker {
         while let Some((group, job)) = self.queue.pop(Instant::now()) {
             let shared = self.shared.clone();
             let work = match job {
-                CatchUpJob::Repair => rebuild::rebuild_damaged_log(shared, group).boxed(),
+                CatchUpJob::Repair => repair::rebuild_damaged_log(shared, group).boxed(),
                 CatchUpJob::Copy(request) => {
                     let replica = shared.replicas.get(group);
                     let step = replica.map(|it| it.trace_assignment_event("broker.copy_log"));
@@ -251,14 +251,14 @@ impl CatchUpWorker {
     fn report_repair(&self, group: RaftGroupId, result: Result<bool, (CatchUpError, Duration)>) {
         let (error, delay) = match result {
             Ok(is_rebuilt) => {
-                self.shared.metrics.rebuilds.inc_by(u64::from(is_rebuilt));
+                self.shared.metrics.repairs.inc_by(u64::from(is_rebuilt));
                 return;
             }
             // The replica is not open yet, or the log is a kept one.
             Err((CatchUpError::NoReplica, _)) => return,
             Err(failure) => failure,
         };
-        self.shared.metrics.rebuilds_failed.inc();
+        self.shared.metrics.repairs_failed.inc();
         let retry_in_s = delay.as_secs_f64();
         let error = &error as &dyn std::error::Error;
         warn!(

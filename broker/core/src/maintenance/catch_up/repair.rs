@@ -13,7 +13,7 @@ use std::time::Instant;
 use chronik_broker_replication::replica::copy_progress::CopyKind;
 use chronik_broker_replication::replica::{EngineStatus, Replica};
 use chronik_proto::v1;
-use chronik_storage::{LogCopyInstaller, SegmentRebuild};
+use chronik_storage::{LogCopyInstaller, SegmentRepair};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use tracing::{debug, info};
 
@@ -172,11 +172,13 @@ async fn replace_segments(
                 purge_for_repair(replica, last.next_index - 1).await;
             }
             let log = replica.log().clone();
-            let replaced = match run_blocking(move || log.begin_rebuild(description.manifest)).await
-            {
-                Ok(Some(begun)) => download_and_commit(shared, replica, begun, &[source]).await,
-                other => other.map(drop),
-            };
+            let replaced =
+                match run_blocking(move || log.begin_repair_from_segments(description.manifest))
+                    .await
+                {
+                    Ok(Some(begun)) => download_and_commit(shared, replica, begun, &[source]).await,
+                    other => other.map(drop),
+                };
             match replaced {
                 Ok(()) => return Ok(true),
                 Err(error @ CatchUpError::InsufficientSpace(_)) => return Err(error),
@@ -199,8 +201,8 @@ async fn rebuild_last_index(
     let log = replica.log().clone();
     match extent {
         RebuildExtent::Damaged => Ok(log.last_damaged_index()),
-        RebuildExtent::Sealed => run_blocking(move || log.prepare_rebuild_end_index(false)).await,
-        RebuildExtent::Committed => run_blocking(move || log.prepare_rebuild_end_index(true)).await,
+        RebuildExtent::Sealed => run_blocking(move || log.prepare_repair_end_index(false)).await,
+        RebuildExtent::Committed => run_blocking(move || log.prepare_repair_end_index(true)).await,
     }
 }
 
@@ -224,7 +226,7 @@ async fn repair_damaged_segments(
             .concat()
             .into_iter();
         let sources = brokers
-            .filter_map(|broker| source_for_rebuild(shared, replica, broker, last_index).ok());
+            .filter_map(|broker| source_for_repair(shared, replica, broker, last_index).ok());
         match download_and_commit(shared, replica, begun, &Vec::from_iter(sources)).await {
             Ok(()) => {}
             Err(error @ CatchUpError::InsufficientSpace(_)) => return Err(error),
@@ -253,7 +255,7 @@ async fn repair_compacted_segments(
         (replica.log().plan_range_repair(from_index)).map(|it| it.next_index())
     {
         for broker in shared.source_brokers_by_priority(replica).concat() {
-            let source = source_for_rebuild(shared, replica, broker, next_index - 1);
+            let source = source_for_repair(shared, replica, broker, next_index - 1);
             let Ok(source) = source else { continue };
             let repaired = match repair_ranges_from(shared, replica, from_index, &source).await {
                 // The peer has compacted again since it described the entries.
@@ -326,7 +328,7 @@ fn record_failure(failure: &mut CatchUpError, error: CatchUpError) {
 }
 
 /// The replica on `broker`, which is asked for files up to this entry.
-fn source_for_rebuild(
+fn source_for_repair(
     shared: &CatchUpContext,
     replica: &Replica,
     broker: BrokerId,
@@ -346,7 +348,7 @@ async fn describe_peers(
     failure: &mut CatchUpError,
 ) -> Vec<DescribedPeer> {
     let describe = async |broker| {
-        let source = source_for_rebuild(shared, replica, broker, upto_index)?;
+        let source = source_for_repair(shared, replica, broker, upto_index)?;
         let description = source.describe_log(Vec::new()).await?;
         Ok::<_, CatchUpError>((source, description))
     };
@@ -369,7 +371,7 @@ async fn describe_peers(
 async fn download_and_commit(
     shared: &CatchUpContext,
     replica: &Replica,
-    (installer, rebuild): (LogCopyInstaller, SegmentRebuild),
+    (installer, rebuild): (LogCopyInstaller, SegmentRepair),
     sources: &[CatchUpSource],
 ) -> Result<(), CatchUpError> {
     let began = Instant::now();

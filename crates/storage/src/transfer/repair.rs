@@ -2,7 +2,7 @@
 //!
 //! Usually that sends just the entries of a damaged segment (`begin_repair`), or what it has left of a compacted one
 //! (`range_repair`). If those cannot take its place, or the replica is of a release before 0.5, it sends its
-//! own segments instead (`begin_rebuild`). The two replicas may have divided the same entries differently:
+//! own segments instead (`begin_repair_from_segments`). The two replicas may have divided the same entries differently:
 //!
 //! ```text
 //! own    |   a   |   b X   |   c   |  d  |- tail ->      X: damaged
@@ -28,7 +28,7 @@ use crate::segment::{Segment, SegmentId};
 
 /// The segments that will be replaced. It belongs to the installer that receives the new ones.
 #[derive(Debug)]
-pub struct SegmentRebuild {
+pub struct SegmentRepair {
     old: Vec<SegmentId>,
 }
 
@@ -36,7 +36,7 @@ impl PartitionLog {
     /// The last entry that another replica's files must include, so that damaged segments can be
     /// rebuilt from them. With `all`, the end of what is committed. `None`: nothing is damaged. May
     /// write entries from memory to segments.
-    pub fn prepare_rebuild_end_index(&self, all: bool) -> Result<Option<u64>, StorageError> {
+    pub fn prepare_repair_end_index(&self, all: bool) -> Result<Option<u64>, StorageError> {
         let log = &self.log;
         // Only the last segment can be open.
         let is_open = |state: &LogState| {
@@ -62,11 +62,11 @@ impl PartitionLog {
     }
 
     /// Starts to replace the first damaged segment from entry `from_index` on that is not compacted, by one with the
-    /// same entries. `None`: there is none. Call `prepare_rebuild_end_index` first, which seals it. Waits for the disk.
+    /// same entries. `None`: there is none. Call `prepare_repair_end_index` first, which seals it. Waits for the disk.
     pub fn begin_repair(
         &self,
         from_index: u64,
-    ) -> Result<Option<(LogCopyInstaller, SegmentRebuild)>, StorageError> {
+    ) -> Result<Option<(LogCopyInstaller, SegmentRepair)>, StorageError> {
         let state = self.log.lock();
         self.log.check_usable(&state)?;
         let is_next = |segment: &&Segment| {
@@ -80,7 +80,7 @@ impl PartitionLog {
         drop(state);
         let old = vec![damaged.id()];
         let installer = self.begin_segment_of_same_entries(&damaged)?;
-        Ok(Some((installer, SegmentRebuild { old })))
+        Ok(Some((installer, SegmentRepair { old })))
     }
 
     pub(super) fn begin_segment_of_same_entries(
@@ -108,10 +108,10 @@ impl PartitionLog {
     /// Starts to replace the damaged segments, and as few others as possible, by segments of
     /// `manifest`, which comes from `build_files_manifest`. The installer's manifest has those that must
     /// be received. `None`: nothing is damaged. Waits for the disk.
-    pub fn begin_rebuild(
+    pub fn begin_repair_from_segments(
         &self,
         manifest: LogManifest,
-    ) -> Result<Option<(LogCopyInstaller, SegmentRebuild)>, StorageError> {
+    ) -> Result<Option<(LogCopyInstaller, SegmentRepair)>, StorageError> {
         manifest.check()?;
         let (old, theirs) = {
             let state = self.log.lock();
@@ -121,7 +121,7 @@ impl PartitionLog {
             }
             let (range, theirs) = state
                 .choose_rebuild_ranges(&manifest)
-                .map_err(|why| self.not_rebuilt_error(why))?;
+                .map_err(|why| self.not_repaired_error(why))?;
             let old = state.segments[range].iter().map(Segment::id);
             (old.collect(), theirs)
         };
@@ -130,18 +130,18 @@ impl PartitionLog {
             ..manifest
         };
         let installer = LogCopyInstaller::new(self.log.clone(), manifest)?;
-        Ok(Some((installer, SegmentRebuild { old })))
+        Ok(Some((installer, SegmentRepair { old })))
     }
 
-    pub(super) fn not_rebuilt_error(&self, why: &'static str) -> StorageError {
-        StorageError::NotRebuilt {
+    pub(super) fn not_repaired_error(&self, why: &'static str) -> StorageError {
+        StorageError::NotRepaired {
             group: self.log.group,
             why,
         }
     }
 }
 
-impl SegmentRebuild {
+impl SegmentRepair {
     /// Replaces the damaged segments by the received ones, which must be complete. Durable when
     /// this returns. Waits for the disk.
     pub fn commit(self, mut installer: LogCopyInstaller) -> Result<(), StorageError> {
@@ -372,5 +372,5 @@ impl LogState {
 }
 
 #[cfg(test)]
-#[path = "rebuild_test.rs"]
+#[path = "repair_test.rs"]
 mod tests;
