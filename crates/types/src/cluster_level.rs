@@ -1,7 +1,7 @@
 //! The cluster level: which commands and stored formats the services may use.
 //!
-//! Invariant: below a level, nothing is stored or sent that the release before that level cannot read. Levels up to 1
-//! are not stored, so an upgraded cluster has the same image as before until the upgrade is finalized.
+//! Invariant: below a level, nothing is stored or sent that the release before that level cannot read. No service works
+//! below the floor, so only `legacy` modules name a lower level.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,28 +14,17 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterLevel(pub u32);
 
 impl ClusterLevel {
-    /// A member of the first release, which has no transactions, is still registered.
-    pub const BASE: Self = Self(0);
-    /// Consumer and share groups, and configs of brokers. Reached without a command, as release 0.1 does.
-    pub const V0_1: Self = Self(1);
-    /// Users, ACLs, quotas, mirrors, the balancer, recorded deletions, recoveries, and backups of compacted topics.
-    pub const V0_2: Self = Self(2);
-    /// Everything that release 0.2 cannot read.
-    pub const V0_3: Self = Self(3);
-    /// Everything that release 0.3 cannot read.
-    pub const V0_4: Self = Self(4);
-    /// Everything that release 0.4 cannot read.
-    pub const V0_5: Self = Self(5);
+    /// The level of the previous release. The controllers raise older data to it before any service serves.
+    pub const FLOOR: Self = Self(5);
     /// Everything that release 0.5 cannot read.
     pub const V0_6: Self = Self(6);
     /// The highest level that this program supports.
     pub const TOP: Self = Self::V0_6;
-
-    /// The highest level that a member supports. Releases without levels report 0.
-    pub fn from_reported(number: u32) -> Self {
-        Self(number).max(Self::V0_1)
-    }
 }
+
+/// What an operator has to do when this program meets a running member or cluster below the floor.
+pub const BELOW_FLOOR_ADVICE: &str = "a rolling upgrade must pass through a finalized release 0.5; \
+    or else stop all services, and then start them all with the new program";
 
 impl fmt::Display for ClusterLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -45,7 +34,7 @@ impl fmt::Display for ClusterLevel {
 
 /// A value that is stored or replicated. Its writer checks it against the cluster's level.
 pub trait LevelGated {
-    /// The lowest level at which this value may be written, and at least level 1. `tests/formats/` pins the results.
+    /// The lowest level at which this value may be written, and at least the floor. `tests/formats/` pins the results.
     fn needed_level(&self) -> ClusterLevel;
 }
 
@@ -53,12 +42,12 @@ impl<T: LevelGated> LevelGated for Vec<T> {
     fn needed_level(&self) -> ClusterLevel {
         self.iter()
             .map(T::needed_level)
-            .fold(ClusterLevel::V0_1, Ord::max)
+            .fold(ClusterLevel::FLOOR, Ord::max)
     }
 }
 
 /// The level that a service has recorded in its data folder, which is the level at which it may write. It starts at
-/// level 1 and never falls. Clones share it.
+/// the floor and never falls. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct RecordedLevel(Arc<AtomicU32>);
 
@@ -69,7 +58,7 @@ impl RecordedLevel {
 
     #[inline]
     pub fn get(&self) -> ClusterLevel {
-        ClusterLevel(self.0.load(Ordering::Acquire)).max(ClusterLevel::V0_1)
+        ClusterLevel(self.0.load(Ordering::Acquire)).max(ClusterLevel::FLOOR)
     }
 
     /// Call this only after the level is durable in the data folder.

@@ -27,6 +27,7 @@ pub mod group_index;
 mod image_difference;
 pub mod lineage;
 pub mod listener;
+pub mod legacy;
 pub mod members;
 pub mod mirror;
 pub mod re2;
