@@ -273,9 +273,6 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         copy = Path(folder)
         shutil.copytree(CRATE / "tests/raft", copy / "tests")
-        # openraft would take most of the time to compile.
-        root = copy / "tests/main.rs"
-        root.write_text(root.read_text(encoding="utf-8").replace("mod mixed;", ""), encoding="utf-8")
         for fault, source in planted.items():
             shutil.copytree(CRATE / "src", copy / "src", dirs_exist_ok=True)
             (copy / "src" / fault.file).write_text(source, encoding="utf-8")

@@ -2,7 +2,7 @@
 //! messages and finished writes, and carries out the [`RaftAction`]s that result.
 //!
 //! Read it beside Diego Ongaro's dissertation, "Consensus: Bridging Theory and Practice". A § names a section of that,
-//! and the modules are in reading order. It differs from the dissertation where released brokers do:
+//! and the modules are in reading order. It differs from the dissertation in these points:
 //!
 //! - Log indexes begin at 0. Entry 0 is the first membership, and the only entry of term 0.
 //! - There is no term without a vote ([`Vote`]). So a replica learns no term from a vote request that it refuses.

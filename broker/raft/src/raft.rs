@@ -105,6 +105,9 @@ impl<D, R> Raft<D, R> {
             RaftRequest::Vote(request) => RaftResponse::Vote(self.on_vote(request, hears_leader)),
             RaftRequest::Heartbeat(request) => RaftResponse::Append(self.on_heartbeat(request)?),
             RaftRequest::Snapshot(request) => RaftResponse::Snapshot(self.on_snapshot(request)),
+            RaftRequest::TimeoutNow(request) if request.successor != self.id => {
+                return Err(RaftRequestError::Invalid);
+            }
             RaftRequest::TimeoutNow(request) => {
                 RaftResponse::TimeoutNow(self.on_timeout_now(request))
             }

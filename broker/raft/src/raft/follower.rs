@@ -101,10 +101,6 @@ impl<D, R> Raft<D, R> {
         if request.vote != self.vote || !self.vote.is_committed || self.is_leader() {
             return TimeoutNowResponse::OtherVote(self.vote);
         }
-        // Released leaders send it to all voters.
-        if request.successor != self.id {
-            return TimeoutNowResponse::Accepted;
-        }
         let last_log_id = request.last_log_id;
         // The entries that are still to come may make it a voter.
         let may_vote = self.is_eligible_candidate() || self.log.last() < last_log_id;

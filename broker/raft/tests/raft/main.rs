@@ -1,10 +1,9 @@
-//! The proofs of the Raft core: a model check, groups with members of openraft, and examples.
+//! The proofs of the Raft core: a model check, and examples.
 //!
 //! `make test-raft` runs them with larger bounds, and shows that the model check finds planted faults.
 
 mod disk;
 mod examples;
-mod mixed;
 mod model;
 
 use std::collections::BTreeSet;
