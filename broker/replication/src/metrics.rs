@@ -43,8 +43,8 @@ pub const COPIES_INSTALLED: &str = "chronik_broker_copies_installed";
 pub const COPIES_FAILED: &str = "chronik_broker_copies_failed";
 pub const LOGS_DAMAGED: &str = "chronik_broker_logs_damaged";
 pub const LOGS_KEPT: &str = "chronik_broker_logs_kept";
-pub const REBUILDS: &str = "chronik_broker_rebuilds";
-pub const REBUILDS_FAILED: &str = "chronik_broker_rebuilds_failed";
+pub const REPAIRS: &str = "chronik_broker_rebuilds";
+pub const REPAIRS_FAILED: &str = "chronik_broker_rebuilds_failed";
 pub const RETENTION_RUNS: &str = "chronik_broker_retention_runs";
 pub const COMPACTIONS: &str = "chronik_broker_compactions";
 pub const SHARE_RECORDS_GIVEN_UP: &str = "chronik_broker_share_records_given_up";
@@ -206,12 +206,12 @@ impl BrokerMetrics {
             ),
             repairs: register_metric(
                 registry,
-                REBUILDS,
+                REPAIRS,
                 "Logs whose damaged files were replaced from another replica",
             ),
             repairs_failed: register_metric(
                 registry,
-                REBUILDS_FAILED,
+                REPAIRS_FAILED,
                 "Rebuilds of damaged logs that failed and will be retried",
             ),
             retention_runs: register_metric(

@@ -1,9 +1,28 @@
 //! Requests to the service `Data`, as a gateway sends them.
 
 use bytes::Bytes;
-use chronik_proto::v1;
+use chronik_proto::pieces::FetchResponseJoiner;
 use chronik_proto::v1::data_client::DataClient;
+use chronik_proto::{LINK_HEADER, v1};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt, future};
 use tonic::transport::Channel;
+use tonic::{Request, Status};
+use uuid::Uuid;
+
+/// Opens a fetch stream on a link of its own, and returns its whole responses.
+pub async fn open_fetch_stream(
+    client: &mut DataClient<Channel>,
+    requests: impl Stream<Item = v1::FetchRequest> + Send + 'static,
+) -> BoxStream<'static, Result<v1::FetchResponse, Status>> {
+    let mut request = Request::new(requests);
+    let link = Uuid::new_v4().to_string().parse().unwrap();
+    request.metadata_mut().insert(LINK_HEADER, link);
+    let messages = client.fetch(request).await.unwrap().into_inner();
+    let mut joiner = FetchResponseJoiner::default();
+    let join = move |message| future::ok(joiner.add(message));
+    messages.try_filter_map(join).boxed()
+}
 
 pub async fn list_offset(
     client: &mut DataClient<Channel>,

@@ -20,7 +20,7 @@ use chronik_broker_replication::replicas::ReplicaRegistry;
 use chronik_broker_replication::rpc::data::DataService;
 use chronik_broker_testing::batches::{value, with_records};
 use chronik_broker_testing::cluster::{Cluster, LIMIT};
-use chronik_broker_testing::requests::{list_offset, produce};
+use chronik_broker_testing::requests::{list_offset, open_fetch_stream, produce};
 use chronik_broker_testing::wait::wait_for;
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
@@ -29,11 +29,12 @@ use chronik_proto::v1::data_server::DataServer;
 use chronik_storage::Storage;
 use chronik_types::id::RaftGroupId;
 use chronik_types::record_batch::batch_headers;
+use futures::stream::{BoxStream, StreamExt};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
-use tonic::Streaming;
+use tonic::Status;
 use tonic::transport::{Channel, Server};
 
 const GROUP: u64 = 1;
@@ -104,7 +105,7 @@ async fn serve_in(
 /// A stream in both directions.
 struct Talk<Q, A> {
     requests: mpsc::Sender<Q>,
-    responses: Streaming<A>,
+    responses: BoxStream<'static, Result<A, Status>>,
 }
 
 impl<Q, A> Talk<Q, A> {
@@ -116,7 +117,7 @@ impl<Q, A> Talk<Q, A> {
     }
 
     async fn next_response(&mut self) -> A {
-        let response = timeout(LIMIT, self.responses.message()).await;
+        let response = timeout(LIMIT, self.responses.next()).await;
         response.unwrap().unwrap().unwrap()
     }
 }
@@ -141,7 +142,7 @@ impl FetchStream {
 async fn produce_stream(client: &mut DataClient<Channel>) -> ProduceStream {
     let (requests, receiver) = mpsc::channel(64);
     let response = client.produce(ReceiverStream::new(receiver)).await;
-    let responses = response.unwrap().into_inner();
+    let responses = response.unwrap().into_inner().boxed();
     Talk {
         requests,
         responses,
@@ -150,8 +151,7 @@ async fn produce_stream(client: &mut DataClient<Channel>) -> ProduceStream {
 
 async fn fetch_stream(client: &mut DataClient<Channel>) -> FetchStream {
     let (requests, receiver) = mpsc::channel(64);
-    let response = client.fetch(ReceiverStream::new(receiver)).await;
-    let responses = response.unwrap().into_inner();
+    let responses = open_fetch_stream(client, ReceiverStream::new(receiver)).await;
     Talk {
         requests,
         responses,
@@ -208,10 +208,9 @@ fn finish(request_id: u64) -> v1::FetchRequest {
 }
 
 fn base_offsets(result: &v1::PartitionFetchResult) -> Vec<i64> {
-    let headers = result
-        .records
-        .iter()
-        .flat_map(|bytes| batch_headers(bytes).map(|b| b.unwrap().1));
+    // A piece may end within a batch.
+    let records = result.records.concat();
+    let headers = batch_headers(&records).map(|b| b.unwrap().1);
     headers.map(|header| header.base_offset.0).collect()
 }
 

@@ -11,7 +11,9 @@ use chronik_proto::v1;
 use chronik_proto::v1::sessions_server::{Sessions, SessionsServer};
 use chronik_proto::v1::watch_server::{Watch, WatchServer};
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
+use chronik_types::facts::ClusterFact;
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use futures::stream::{BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -49,10 +51,11 @@ impl Drop for Serving {
 
 impl FakeController {
     pub async fn serve() -> Serving {
-        let image = ClusterImage {
+        let mut image = ClusterImage {
             cluster_id: "test".to_owned(),
             ..Default::default()
         };
+        image.set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
         let controller = FakeController {
             image: Arc::new(Mutex::new(image)),
             revision: watch::Sender::new(0),
@@ -148,8 +151,12 @@ impl FakeController {
 
     pub fn delete_topic(&self, name: &str) {
         self.change(|image| {
-            let topic_id = image.topic_by_name(name).unwrap().topic_id;
-            image.remove_topic(topic_id);
+            let topic = image.topic_by_name(name).unwrap().clone();
+            let groups = topic.partitions.iter().map(|p| p.raft_group_id);
+            for fact in image.raft_group_deletion_facts(groups) {
+                image.set_fact(fact);
+            }
+            image.remove_topic(topic.topic_id);
         });
     }
 

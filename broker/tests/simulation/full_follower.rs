@@ -207,7 +207,7 @@ fn a_follower_that_leads_after_the_entry_was_lost_commits_its_own_log_start() {
 /// Release 0.5 would take such a follower's log start for a committed one.
 #[test]
 fn no_follower_deletes_ahead_of_the_commit_before_the_upgrade_is_finalized() {
-    let mut stuck = StuckPartition::after_losing(OTHER, ClusterLevel::V0_5);
+    let mut stuck = StuckPartition::after_losing(OTHER, ClusterLevel::FLOOR);
     let raised = stuck.delete_records(Offset(RECORD_COUNT), Duration::from_secs(3));
     assert_eq!(raised, None);
     assert_eq!(stuck.replica(FULL).log_start_offset(), Offset::ZERO);

@@ -162,10 +162,11 @@ impl Plan {
         let brokers: Vec<BrokerId> = (1..=broker_count).map(BrokerId).collect();
         let weak_broker = (broker_count > 1).then_some(pick(&brokers, random));
         let log_bytes = pick(&[TINY_LOG_BYTES, TINY_LOG_BYTES, 1 << 20, 64 << 20], random);
+        let (floor, top) = (ClusterLevel::FLOOR, ClusterLevel::TOP);
         Plan {
             sabotage,
             focus,
-            level: ClusterLevel(ClusterLevel::TOP.0 - pick(&[0, 0, 0, 1, 1, 2], random)),
+            level: pick(&[top, top, top, floor, floor, floor], random),
             level_rises_at_ms: None,
             brokers,
             rack_count: pick(&[0, 2, 3], random),

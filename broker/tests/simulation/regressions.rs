@@ -73,10 +73,9 @@ fn write_and_compact(rig: &mut Rig, keys: std::ops::Range<u64>, compacting: &[Br
     }
 }
 
-/// Below level 5, the whole compacted part is replaced.
 #[test]
 fn a_compacted_log_is_repaired_after_its_peers_have_compacted_further() {
-    check_repair_of_compacted_log(ClusterLevel::V0_4, false);
+    check_repair_of_compacted_log(ClusterLevel::FLOOR, false);
 }
 
 #[test]

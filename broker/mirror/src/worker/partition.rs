@@ -11,7 +11,6 @@ use chronik_broker_replication::replica::{
     AppendError, MirrorEntry, MirrorFailure, MirrorGoal, MirrorPhase, Replica,
 };
 use chronik_types::clock::now_ms;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::leadership::PartitionLeadership;
 use chronik_types::mirror::MirrorState;
@@ -191,7 +190,7 @@ impl LedMirrorPartition {
                         next.synced_ms = 0;
                     }
                     let is_truncated = next.phase == MirrorPhase::Failed(MirrorFailure::Truncated);
-                    // Below level 3, a lost marker is stored as a truncation, and no recheck shows that it is back.
+                    // A log of release 0.2 has a lost marker as a truncation, and no recheck shows that it is back.
                     self.is_rechecking
                         .store(is_truncated && open_count == 0, Ordering::Release);
                     next
@@ -205,14 +204,8 @@ impl LedMirrorPartition {
             self.end_recheck();
         }
         if let Some((failure, (entry, end))) = confirmed_failure.zip(self.copy_position()) {
-            let is_finalized = replica.log().cluster_level().get() >= ClusterLevel::V0_3;
-            let stored = match failure {
-                // Release 0.2 cannot read it. A lost marker is a truncation too.
-                MirrorFailure::MarkerMissing if !is_finalized => MirrorFailure::Truncated,
-                other => other,
-            };
             let failed = MirrorEntry {
-                phase: MirrorPhase::Failed(stored),
+                phase: MirrorPhase::Failed(failure),
                 ..self.progress.lock().update_entry(entry, end)
             };
             replica

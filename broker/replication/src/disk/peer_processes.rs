@@ -206,13 +206,14 @@ mod tests {
             count("a", &[first, new_id_for_lock("b"), new_id_for_lock("c")]),
             2
         );
-        // Releases before 0.4 list no process, so a gap in the list says nothing about a folder on a new machine.
+        // The list may have begun again, so a gap in it says nothing about a folder on a new machine.
         assert_eq!(count("a", &[]), 2);
         assert_eq!(count("d", &[first]), 0);
     }
 
+    /// The file may still have a process of release 0.2 or earlier.
     #[tokio::test]
-    async fn a_release_that_names_no_lock_is_no_clone_and_hides_no_replaced_folder() {
+    async fn a_process_that_names_no_lock_is_no_clone_and_hides_no_replaced_folder() {
         let known = PeerProcesses::default();
         let [original, upgraded, copy] = ["a", "a", "b"].map(new_id_for_lock);
         for process in [original, copy, Uuid::new_v4()] {

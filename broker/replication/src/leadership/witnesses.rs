@@ -92,7 +92,6 @@ mod tests {
     fn members_that_a_later_membership_or_image_has_removed_are_not_heard() {
         let moved_on = (12, true, [1, 2, 5].as_slice());
         assert_eq!(required(&[1, 2, 3], 30, &[MOVED, moved_on]), [1, 2, 5]);
-        // Brokers of 0.4 name no members, so only the replica's own log is known.
         assert_eq!(required(&[1, 2, 4], 0, &[FIRST]), [1, 2, 4]);
         assert_eq!(required(&[1, 2, 3], 45, &[MOVED]), [1, 2, 3]);
     }

@@ -209,14 +209,20 @@ async fn next_frame(inbound: &mut InboundFrames) -> Result<v1::PeerFrame, DialEr
 #[cfg(test)]
 mod tests {
     use futures::future::BoxFuture;
-    use tokio::sync::watch;
+    use tokio::sync::{Notify, watch};
     use v1::peer_message::Message;
 
     use super::*;
     use crate::peers::queue::FrameStream;
 
-    /// Takes longer for a look-up than a connection may take. Broker 2 listens on the second of its addresses.
-    struct SlowNames;
+    const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
+
+    /// A look-up ends only after it was reported as slow, and takes longer than a connection may. Broker 2 listens on
+    /// the second of its addresses.
+    #[derive(Default)]
+    struct SlowNames {
+        is_reported: Notify,
+    }
 
     impl PeerConnector for SlowNames {
         fn shard_count(&self) -> usize {
@@ -225,7 +231,8 @@ mod tests {
 
         fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Vec<String>>> {
             Box::pin(async {
-                sleep(LinkTiming::default().connect_timeout * 3).await;
+                self.is_reported.notified().await;
+                sleep(CONNECT_TIMEOUT * 3).await;
                 Ok(vec!["closed".to_owned(), "open".to_owned()])
             })
         }
@@ -242,6 +249,7 @@ mod tests {
                 broker_id: 2,
                 to_broker_id: 1,
                 incarnation_id: chronik_proto::uuid_bytes(Uuid::max()),
+                shard_count: 2,
                 ..Default::default()
             };
             let messages = vec![v1::PeerMessage {
@@ -268,23 +276,16 @@ mod tests {
             1 << 20,
             Default::default(),
         );
-        let mut was_slow = false;
-        let dialled = connect_by_name(
-            &link,
-            &SlowNames,
-            "peer",
-            endpoints,
-            LinkTiming::default(),
-            || was_slow = true,
-        )
-        .await;
-        let dialled = dialled.unwrap();
+        let timing = LinkTiming {
+            connect_timeout: CONNECT_TIMEOUT,
+            ..LinkTiming::default()
+        };
+        let names = SlowNames::default();
+        let on_slow = || names.is_reported.notify_one();
+        let connect = connect_by_name(&link, &names, "peer", endpoints, timing, on_slow);
+        let dialled = timeout(Duration::from_secs(40), connect).await;
+        let dialled = dialled.expect("the look-up is reported as slow").unwrap();
         assert_eq!(dialled.incarnation, Uuid::max());
-        // Its hello is that of release 0.1.
-        assert_eq!(
-            (dialled.connections.0.len(), dialled.has_windows),
-            (1, false)
-        );
-        assert!(was_slow);
+        assert_eq!(dialled.connections.0.len(), 4);
     }
 }

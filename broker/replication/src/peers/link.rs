@@ -71,11 +71,13 @@ impl PeerLink {
         budget_bytes: usize,
         metrics: BrokerMetrics,
     ) -> Arc<PeerLink> {
+        let budget = LinkBudget::new(budget_bytes);
+        let window = SessionWindow::new(Duration::ZERO, budget.common_bytes());
         Arc::new(PeerLink {
             peer,
             connections: Mutex::default(),
-            budget: LinkBudget::new(budget_bytes),
-            session_window: ArcSwap::from_pointee(SessionWindow::FIXED),
+            budget,
+            session_window: ArcSwap::from_pointee(window),
             metrics,
             read_memory: MemoryPool::new(budget_bytes / 8 * 3),
             catch_up_memory: MemoryPool::new(budget_bytes / 8),
@@ -133,33 +135,20 @@ impl PeerLink {
         **self.session_window.load()
     }
 
-    /// Must not be called for a peer before 0.2.
     pub(super) fn set_round_trip(&self, round_trip: Duration) {
         let window = SessionWindow::new(round_trip, self.budget.common_bytes());
         self.session_window.store(Arc::new(window));
     }
 
     /// Switches to new connections. Everything that is open on the old ones fails.
-    pub(super) fn on_connected(
-        &self,
-        connections: &[Arc<PeerConnection>],
-        incarnation: Uuid,
-        has_windows: bool,
-    ) {
-        if has_windows {
-            let now = Instant::now();
-            for (connection, share) in connections
-                .iter()
-                .zip(WindowShare::for_connections(connections.len(), now))
-            {
-                connection
-                    .queue
-                    .set_window(share, self.metrics.peer_appends_split.clone(), now);
-            }
-            self.set_round_trip(Duration::ZERO);
-        } else {
-            self.session_window.store(Arc::new(SessionWindow::FIXED));
+    pub(super) fn on_connected(&self, connections: &[Arc<PeerConnection>], incarnation: Uuid) {
+        let now = Instant::now();
+        let shares = WindowShare::for_connections(connections.len(), now);
+        for (connection, share) in connections.iter().zip(shares) {
+            let appends_split = self.metrics.peer_appends_split.clone();
+            connection.queue.set_window(share, appends_split, now);
         }
+        self.set_round_trip(Duration::ZERO);
         self.replace_connections(connections.to_vec());
         *self.responsive_period.lock() = Some((Instant::now(), Instant::now()));
         self.has_connected.notify_waiters();

@@ -87,7 +87,7 @@ impl RaftNetwork for GroupNetwork {
         let (link, route) = (self.peers.get_or_create_link(to.broker_id), self.route(to));
         let report = async move {
             let notice = v1::peer_request::Request::LostEntries(v1::LostEntries {});
-            // A broker before 0.2 refuses the notice, and is refilled all the same.
+            // A follower that misses the notice is refilled all the same.
             let _ = timeout(NOTICE_TIMEOUT, link.request(route, notice)).await;
         };
         self.peers.tasks().spawn(report.boxed());

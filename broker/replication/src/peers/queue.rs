@@ -35,7 +35,7 @@ pub struct ConnectionClosed;
 struct QueueState {
     control: VecDeque<Message>,
     sessions: AppendScheduler,
-    /// `None` if the peer returns no receipts.
+    /// `None` at the end that has accepted the connection, which sends no appends.
     window: Option<WindowShare>,
     was_used: bool,
     closed: bool,

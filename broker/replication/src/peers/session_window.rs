@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::append_scheduler::SizeClass;
 
 pub const SESSION_APPENDS_MAX: usize = 128;
-/// So many appends are sent without a pause. A peer before 0.2 gets no more.
-pub const BURST_APPENDS: usize = 8;
+/// So many appends are sent without a pause.
+const BURST_APPENDS: usize = 8;
 /// Covers the follower's fsync.
 pub const SESSION_BYTES_MIN: usize = 4 * 1024 * 1024;
 /// Added for the round trip: about 1 GB/s.
@@ -20,7 +20,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, Copy)]
 pub struct SessionWindow {
-    appends: usize,
     bytes: usize,
     linger: Duration,
     /// The round trip is so short that a small share of the link carries all that a disk can.
@@ -28,19 +27,10 @@ pub struct SessionWindow {
 }
 
 impl SessionWindow {
-    /// For a peer before 0.2.
-    pub const FIXED: SessionWindow = SessionWindow {
-        appends: BURST_APPENDS,
-        bytes: SESSION_BYTES_MIN,
-        linger: Duration::ZERO,
-        is_near: true,
-    };
-
     /// Leaves half of the link's budget to the other sessions.
     pub fn new(round_trip: Duration, budget_bytes: usize) -> SessionWindow {
         let bytes = SESSION_BYTES_MIN + round_trip.as_micros() as usize * BYTES_PER_MICROSECOND;
         SessionWindow {
-            appends: SESSION_APPENDS_MAX,
             bytes: bytes.min(budget_bytes / 2).max(SESSION_BYTES_MIN),
             linger: PAUSE_MIN.max(round_trip * 2 / SESSION_APPENDS_MAX as u32),
             is_near: round_trip <= NEAR_ROUND_TRIP_MAX,
@@ -49,7 +39,7 @@ impl SessionWindow {
 
     /// Whether so many appends of so many bytes in all may be in flight. One may have any size.
     pub fn allows(&self, appends: usize, bytes: usize) -> bool {
-        appends == 1 || (appends <= self.appends && bytes <= self.bytes)
+        appends == 1 || (appends <= SESSION_APPENDS_MAX && bytes <= self.bytes)
     }
 
     /// How long entries gather after an append of `last_bytes`, with so many appends in flight.

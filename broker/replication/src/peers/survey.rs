@@ -11,8 +11,7 @@ use super::codec::{self, InvalidPeerMessage, PeerRoute};
 use crate::replica::raft::network::RaftNetworkError;
 use crate::replica::raft::survey::{LoggedMembership, SurveyResponse};
 
-/// A vote request in this term only asks for the replica's state. No candidate has it, so brokers before 0.2 refuse the
-/// request, with the same response.
+/// A vote request in this term only asks for the replica's state. No candidate has it.
 pub const SURVEY_TERM: u64 = 0;
 
 impl PeerTransport {

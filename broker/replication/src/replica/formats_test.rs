@@ -87,7 +87,7 @@ fn each_level_writes_its_formats() {
             voted_for: replica(2),
             is_committed: true,
         };
-        let mut written = vec![
+        let written = [
             ("vote", encode_vote(&vote)),
             ("membership", encode_membership(&membership())),
             (
@@ -104,19 +104,15 @@ fn each_level_writes_its_formats() {
                 "replica state with a tier",
                 applied(Some(TIER), None).encode(level),
             ),
+            (
+                "mirror entry",
+                encode_control(ControlEntry::Mirror(mirror())),
+            ),
+            (
+                "replica state with a mirror",
+                applied(Some(TIER), Some(mirror())).encode(level),
+            ),
         ];
-        if level >= ClusterLevel::V0_2 {
-            written.extend([
-                (
-                    "mirror entry",
-                    encode_control(ControlEntry::Mirror(mirror())),
-                ),
-                (
-                    "replica state with a mirror",
-                    applied(Some(TIER), Some(mirror())).encode(level),
-                ),
-            ]);
-        }
         written
             .iter()
             .map(|(name, bytes)| (*name, hex(bytes)))

@@ -12,7 +12,6 @@
 
 use bytes::BufMut;
 use chronik_storage::versioned::{VersionedDecodeError, VersionedReader};
-use chronik_types::cluster_level::{ClusterLevel, LevelGated};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 
@@ -198,27 +197,10 @@ impl MirrorEntry {
     }
 }
 
-impl LevelGated for MirrorEntry {
-    fn needed_level(&self) -> ClusterLevel {
-        use MirrorFailure::*;
-        use MirrorPhase::*;
-        match self.phase {
-            Starting
-            | Copying
-            | Stopping
-            | Stopped
-            | Sealed
-            | Failed(
-                OtherCluster | Deleted | Recreated | Truncated | Broken | OldFormat | Overtaken
-                | TooManyTransactions,
-            ) => ClusterLevel::V0_2,
-            Failed(MarkerMissing) => ClusterLevel::V0_3,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use chronik_types::cluster_level::ClusterLevel;
+
     use super::*;
     use crate::replica::TierState;
     use crate::replica::raft::applied::AppliedState;

@@ -11,7 +11,6 @@ use chronik_storage::producer_state::{
     MarkerWriteRequest, ProducerDescription, ProducerTable, StagedProducers,
 };
 use chronik_types::clock::now_ms;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::leadership::PartitionLeadership;
 use chronik_types::mirror::{MirrorState, MirrorTopic};
 use chronik_types::offset::Offset;
@@ -49,8 +48,7 @@ pub(super) struct MirrorWriteGate {
     /// The error that clients get; `None` if they may write.
     pub refusal: Option<AppendError>,
     is_copy: bool,
-    /// Producers of two clusters may come here. If they share an id, equal records of both pass for retries. Below
-    /// level 3, a restarted producer could get such an id again.
+    /// Producers of two clusters may come here. If they share an id, equal records of both pass for retries.
     needs_unique_ids: bool,
     high_watermark: Offset,
 }
@@ -142,9 +140,7 @@ impl Replica {
 
     pub(super) fn mirror_gate(&self) -> MirrorWriteGate {
         let (entry, high_watermark) = self.mirror_entry();
-        let mut gate = MirrorWriteGate::new(self.mirror_goal(), entry, high_watermark);
-        gate.needs_unique_ids &= self.log.cluster_level().get() >= ClusterLevel::V0_3;
-        gate
+        MirrorWriteGate::new(self.mirror_goal(), entry, high_watermark)
     }
 
     /// Whether the log has yet to get its offsets, from the bucket or from a source. A consumer would take a position

@@ -180,7 +180,7 @@ impl LogConfig {
         let number = |name| topic_config::effective_number(configs, name);
         let tier = TopicTierConfig::new(configs);
         LogConfig {
-            // Earlier releases accepted any policy for internal topics.
+            // An internal topic may have any policy, if an earlier release has stored it.
             deletes: topic_config::has_cleanup_policy(configs, "delete") && !topic.is_internal(),
             // Controllers refuse this combination, but two changes at the same time could make it.
             compacts: (topic_config::has_cleanup_policy(configs, "compact") || topic.is_internal())

@@ -1,5 +1,5 @@
 //! A remnant has the records of a log that a copy has replaced, while the bucket may lack them. It is a log of its own,
-//! under an id that no Raft group has, so every release treats it as a kept log.
+//! under an id that no Raft group has, so it counts as a kept log.
 //!
 //! ```text
 //!  bit  62        61..56     55..0

@@ -1,4 +1,4 @@
-//! Provides log files to other replicas that rebuild damaged ones.
+//! Provides log files to other replicas that repair damaged ones.
 //!
 //! Invariant: only committed entries are provided.
 
@@ -13,15 +13,15 @@ use super::Replica;
 use super::copy::LogCopyError;
 use crate::disk::blocking;
 
-/// Compaction waits this long after another replica's last read for a rebuild. That is shorter than the longest delay
-/// between attempts, so a rebuild that always fails does not keep this replica from compacting.
+/// Compaction waits this long after another replica's last read for a repair. That is shorter than the longest delay
+/// between attempts, so a repair that always fails does not keep this replica from compacting.
 pub const REPAIR_TTL: Duration = Duration::from_secs(30);
 
-/// When a replica that is being rebuilt last read a compacted segment here.
+/// When a replica that is being repaired last read a compacted segment here.
 pub type CompactedReadTime = Mutex<Option<Instant>>;
 
 impl Replica {
-    /// The log's files up to entry `upto_index`, for another broker's replica that rebuilds its own.
+    /// The log's files up to entry `upto_index`, for another broker's replica that repairs its own.
     pub fn describe_files_for_repair(
         &self,
         upto_index: u64,
@@ -45,12 +45,12 @@ impl Replica {
         Ok(described.map_err(|_| LogCopyError::Cancelled)??)
     }
 
-    /// Records that a replica which is being rebuilt reads a compacted segment.
+    /// Records that a replica which is being repaired reads a compacted segment.
     pub fn record_repair_of_compacted(&self) {
         *self.state.compacted_read_at.lock() = Some(Instant::now());
     }
 
-    /// Whether a compaction here would make another replica begin its rebuild again.
+    /// Whether a compaction here would make another replica begin its repair again.
     pub fn serves_repair_of_compacted(&self) -> bool {
         let read_at = *self.state.compacted_read_at.lock();
         read_at.is_some_and(|at| at.elapsed() < REPAIR_TTL)

@@ -27,8 +27,7 @@ pub struct TierState {
     pub oldest_ms: i64,
     /// The tier was turned off, and the log start was raised for that.
     pub is_closed: bool,
-    /// The bucket has a backup of a compacted log, and the replicas have all its records. Implies `is_closed`. Releases
-    /// before 0.2 cannot read it.
+    /// The bucket has a backup of a compacted log, and the replicas have all its records. Implies `is_closed`.
     pub is_backup: bool,
     /// Revision of the image by which the tier was last turned on or off.
     pub revision: u64,

@@ -232,11 +232,9 @@ impl Data for DataService {
         let link = request
             .metadata()
             .get(LINK_HEADER)
-            .and_then(|id| Uuid::try_parse_ascii(id.as_bytes()).ok());
-        // A gateway of release 0.1 has one stream, and takes no pieces.
-        let gateway = self
-            .gateways
-            .get(link.unwrap_or_else(Uuid::new_v4), &self.fetch_memory);
+            .and_then(|id| Uuid::try_parse_ascii(id.as_bytes()).ok())
+            .ok_or_else(|| Status::invalid_argument("the fetch stream does not name its link"))?;
+        let gateway = self.gateways.get(link, &self.fetch_memory);
         let source = fetch::FetchContext {
             replicas: self.replicas.clone(),
             links: self.links.clone(),
@@ -248,9 +246,6 @@ impl Data for DataService {
             .open_stream(source.memory.clone(), source.readers.clone());
         let handler = fetch::FetchStreamHandler::new(source, self.sessions.clone(), shares);
         let responses = RequestResponseStream::new(request.into_inner(), handler);
-        if link.is_none() {
-            return Ok(Response::new(Box::pin(responses)));
-        }
         Ok(Response::new(Box::pin(interleave::interleave_responses(
             responses, gateway,
         ))))

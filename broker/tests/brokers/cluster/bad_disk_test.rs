@@ -246,7 +246,7 @@ async fn until_refused(cluster: &Cluster, controller: &FakeController) -> i32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_segment_that_the_leader_cannot_read_is_rebuilt_from_a_peer() {
+async fn a_segment_that_the_leader_cannot_read_is_repaired_from_a_peer() {
     let (mut cluster, controller) = start().await;
     let wrote: Vec<String> = (0..20).map(|number| format!("record {number}")).collect();
     for value in &wrote {
@@ -284,7 +284,7 @@ async fn a_segment_that_the_leader_cannot_read_is_rebuilt_from_a_peer() {
             .then_some(())
     };
     wait_for("a read finds the error", is_found).await;
-    until("the log is rebuilt", || !log.is_damaged()).await;
+    until("the log is repaired", || !log.is_damaged()).await;
     assert_eq!(read_log(&replica, Offset(0)).await, wrote);
     drop(replica);
     all_in_sync(&controller, "every replica is in sync").await;

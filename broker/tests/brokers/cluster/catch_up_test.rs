@@ -50,7 +50,7 @@ async fn miss_purged_records(cluster: &mut Cluster, controller: &FakeController)
     wrote
 }
 
-/// A leader of release 0.4 purges by size, and a leader that got its log as a copy has purged all of that.
+/// A leader that got its log as a copy has purged all of that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_fetches_only_the_entries_that_it_has_missed() {
     let (mut cluster, controller) = Cluster::start().await;

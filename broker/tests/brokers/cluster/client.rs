@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_broker_testing::batches;
-use chronik_broker_testing::requests::{list_offset, produce};
+use chronik_broker_testing::requests::{list_offset, open_fetch_stream, produce};
 use chronik_broker_testing::wait::wait_for;
 use chronik_proto::v1;
 use chronik_proto::v1::data_client::DataClient;
@@ -126,8 +126,8 @@ impl Cluster {
             kind: Some(v1::fetch_request::Kind::Start(start)),
         };
         let mut client = self.client(id).await;
-        let responses = client.fetch(left_open(request)).await;
-        let response = responses.unwrap().into_inner().next().await;
+        let mut responses = open_fetch_stream(&mut client, left_open(request)).await;
+        let response = responses.next().await;
         response.unwrap().unwrap().partitions.remove(0)
     }
 

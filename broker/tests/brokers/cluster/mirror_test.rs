@@ -8,15 +8,15 @@ mod switch_test;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_broker_replication::replica::{ReadIsolation, ReadRequest, ReadResult, Replica};
+use chronik_broker_replication::replica::{
+    MirrorPhase as LogPhase, ReadIsolation, ReadRequest, ReadResult, Replica,
+};
 use chronik_broker_testing::batches::{commit_marker, idempotent, transactional, value};
 use chronik_broker_testing::wait::{until, wait_for};
 use chronik_proto::v1::broker_mirrors_client::BrokerMirrorsClient;
 use chronik_proto::v1::{self, MirrorPartition, MirrorPhase, PartitionError};
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::facts::ClusterFact;
 use chronik_types::id::{RaftGroupId, TopicId};
 use chronik_types::mirror::{MirrorDefinition, MirrorState, MirrorTopic};
 use chronik_types::offset::Offset;
@@ -59,18 +59,8 @@ impl Test {
             bytes_per_second,
             ..MirrorDefinition::default()
         };
-        self.controller.change(|image| {
-            image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-            image.set_fact(mirror.to_fact());
-        });
-    }
-
-    async fn finalize(&self) {
         self.controller
-            .change(|image| image.set_fact(ClusterFact::Level(ClusterLevel::V0_3)));
-        let leader = self.leader(0).await;
-        let is_recorded = || leader.log().cluster_level().get() == ClusterLevel::V0_3;
-        until("the broker records the level", is_recorded).await;
+            .change(|image| image.set_fact(mirror.to_fact()));
     }
 
     fn set_state(&self, state: MirrorState) {
@@ -167,6 +157,29 @@ impl Test {
             replicas.find(|replica| replica.watch_leadership().borrow().ready)
         };
         wait_for("a leader is ready", look).await
+    }
+
+    /// Runs work with the first partition on the runtime of broker 1, where the tasks that it starts belong.
+    async fn on_leader<F>(&self, work: impl FnOnce(Arc<Replica>) -> F) -> F::Output
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.cluster.brokers[&1]
+            .runtime
+            .spawn(work(self.leader(0).await))
+            .await
+            .unwrap()
+    }
+
+    /// Commits another phase to the log of the first partition, whatever the image says.
+    async fn store_phase(&self, phase: LogPhase) {
+        let commit = |replica: Arc<Replica>| async move {
+            let leadership = *replica.watch_leadership().borrow();
+            let mut entry = replica.mirror_entry().0.unwrap();
+            entry.phase = phase;
+            replica.commit_mirror_entry(&leadership, entry).await
+        };
+        self.on_leader(commit).await.unwrap();
     }
 
     /// Reads with `read_committed`.

@@ -177,12 +177,8 @@ async fn slow_answers_cause_no_refusal_and_no_heartbeat() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_number_of_partitions_may_be_active() {
     const MANY: u64 = 36;
-    let (cluster, controller) = Cluster::tuned(|replication| {
-        // Earlier releases had this limit. The setting is still accepted.
-        replication.open_replicas_max = Some(8);
-        replication.rest_after_ms = 3_600_000;
-    })
-    .await;
+    let (cluster, controller) =
+        Cluster::tuned(|replication| replication.rest_after_ms = 3_600_000).await;
     create_topic(&controller, MANY as usize).await;
     preferred_leaders(&controller).await;
     // The image can show the preferred leaders while later campaigns of the first election still run.

@@ -1,5 +1,5 @@
 //! Damaged log files on one of three real brokers: it serves no wrong data, another replica takes the leadership, and
-//! the files are rebuilt automatically.
+//! the files are repaired automatically.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -147,7 +147,7 @@ async fn all_are_the_same(cluster: &Cluster, wrote: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_leader_hands_over_and_is_rebuilt() {
+async fn a_damaged_leader_hands_over_and_is_repaired() {
     let (mut cluster, controller) = Cluster::start().await;
     let mut wrote = written(&cluster, &controller).await;
     // Restart it, so that it reads from disk, not from memory.
@@ -188,14 +188,14 @@ async fn a_damaged_leader_hands_over_and_is_rebuilt() {
     assert!(leader != DAMAGED || !damaged.log().is_damaged());
     wrote.push("meanwhile".to_owned());
     assert_eq!(cluster.read(leader, GROUP, wrote.len()).await, wrote);
-    until("the log is rebuilt", || !damaged.log().is_damaged()).await;
+    until("the log is repaired", || !damaged.log().is_damaged()).await;
     all_are_the_same(&cluster, &wrote).await;
     until("the repaired replica leads again", || {
         leadership.borrow().ready
     })
     .await;
     drop(damaged);
-    // The rebuilt files survive a restart.
+    // The repaired files survive a restart.
     cluster.stop_in_order(DAMAGED).await;
     cluster.start_broker(DAMAGED, None);
     all_in_sync(&controller, "the restarted broker is in sync").await;
@@ -204,7 +204,7 @@ async fn a_damaged_leader_hands_over_and_is_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn missing_and_truncated_files_are_rebuilt_after_a_start() {
+async fn missing_and_truncated_files_are_repaired_after_a_start() {
     let (mut cluster, controller) = Cluster::start().await;
     let mut wrote = written(&cluster, &controller).await;
     for (number, extension, how) in [
@@ -219,7 +219,7 @@ async fn missing_and_truncated_files_are_rebuilt_after_a_start() {
         let damaged = cluster.started_replica_of(DAMAGED, GROUP).await;
         wrote.push(format!("while {extension} is {how:?}"));
         cluster.produce(GROUP, &wrote[wrote.len() - 1]).await;
-        until("the log is rebuilt", || !damaged.log().is_damaged()).await;
+        until("the log is repaired", || !damaged.log().is_damaged()).await;
         // The replacement of a damaged file has another name.
         until("the file is replaced", || !file.exists()).await;
         let names = |extension| {
@@ -317,7 +317,7 @@ async fn a_damaged_replica_that_reaches_no_other_purges_nothing() {
     damage(&cluster.files(DAMAGED, "log")[1], Damage::Short);
     cluster.start_broker(DAMAGED, None);
     let damaged = cluster.started_replica_of(DAMAGED, GROUP).await;
-    wait_for("two rebuilds have failed", async || {
+    wait_for("two repairs have failed", async || {
         let page = cluster.metrics_page().await;
         let series = "chronik_broker_rebuilds_failed_total ";
         let failed = page.lines().find_map(|line| line.strip_prefix(series))?;
@@ -331,7 +331,7 @@ async fn a_damaged_replica_that_reaches_no_other_purges_nothing() {
 
 /// The other replicas have sealed a segment in the middle of the damaged one, and deleted the first half.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_segment_that_begins_below_the_log_start_is_rebuilt() {
+async fn a_damaged_segment_that_begins_below_the_log_start_is_repaired() {
     let (mut cluster, controller) = Cluster::start().await;
     let mut wrote = written(&cluster, &controller).await;
     let others = BROKERS.into_iter().filter(|id| *id != DAMAGED);
@@ -355,7 +355,7 @@ async fn a_damaged_segment_that_begins_below_the_log_start_is_rebuilt() {
     cluster.delete_records(leader, 31).await;
     cluster.start_broker(DAMAGED, None);
     let damaged = cluster.started_replica_of(DAMAGED, GROUP).await;
-    until("the log is rebuilt", || {
+    until("the log is repaired", || {
         !damaged.log().is_damaged() && damaged.high_watermark() == Offset(33)
     })
     .await;

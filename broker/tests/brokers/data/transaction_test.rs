@@ -109,7 +109,7 @@ async fn a_transaction_is_written_ended_and_read() {
         first_offset: 0,
     };
     assert_eq!(read.aborted_transactions, [aborted]);
-    // A gateway of the release before cannot have consumers skip them.
+    // The record routes do not skip them by that list.
     let read = consumer.ask(fetch_committed(3, 0, false)).await;
     assert_eq!(base_offsets(&read), [0, 2, 3]);
     let headers = read.records.iter().map(|batch| BatchHeader::parse(batch));

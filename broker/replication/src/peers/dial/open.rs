@@ -28,8 +28,6 @@ pub(super) struct EstablishedLink {
     /// Tasks that read the other connections, and return why one ended.
     pub readers: JoinSet<DialError>,
     pub incarnation: Uuid,
-    /// False for a peer before 0.2.
-    pub has_windows: bool,
 }
 
 #[derive(Default)]
@@ -73,7 +71,6 @@ impl DialAttempt<'_> {
             inbound,
             readers,
             incarnation,
-            has_windows: hello.shard_count > 0,
         })
     }
 
@@ -83,10 +80,7 @@ impl DialAttempt<'_> {
         first: &v1::PeerHello,
     ) -> Result<JoinSet<DialError>, DialError> {
         let (own_shards, peer_shards) = (self.connector.shard_count(), first.shard_count as usize);
-        let count = match peer_shards {
-            0 => 1,
-            _ => own_shards.max(peer_shards).min(SHARD_CONNECTIONS_MAX),
-        };
+        let count = own_shards.max(peer_shards).min(SHARD_CONNECTIONS_MAX);
         let runtime = |index: usize| self.connector.runtime(index * own_shards / count);
         let mut opening = JoinSet::new();
         for index in 1..count {
@@ -144,6 +138,9 @@ impl DialAttempt<'_> {
     fn accept_hello(&self, hello: &v1::PeerHello) -> Result<Uuid, DialError> {
         if hello.broker_id != self.endpoints.to.0 {
             return Err(DialError::WrongBroker(hello.broker_id));
+        }
+        if hello.shard_count == 0 {
+            return Err(DialError::NoHello);
         }
         let process = chronik_proto::parse_uuid("incarnation_id", &hello.incarnation_id)
             .map_err(|_| DialError::NoHello)?;

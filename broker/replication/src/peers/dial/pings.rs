@@ -38,7 +38,7 @@ pub(super) async fn run_ping_loop(
     is_stuck: impl Fn() -> bool,
 ) -> DialError {
     let connections = &dialled.connections.0;
-    link.on_connected(connections, dialled.incarnation, dialled.has_windows);
+    link.on_connected(connections, dialled.incarnation);
     let mut silence = SilenceDetector::new(timing, Instant::now());
     let mut secondaries = SecondaryConnections::new(&connections[1..], timing);
     // The first ping leaves at once: it shows the peer that it is reached.
@@ -54,14 +54,13 @@ pub(super) async fn run_ping_loop(
                 Ok(frame) => {
                     silence.on_frame(Instant::now());
                     if let Some(pong) = connections[0].receive(frame) {
-                        let round_trip = endpoints.ping_time_base.elapsed().saturating_sub(Duration::from_micros(pong.sequence));
+                        let sent = Duration::from_micros(pong.sequence);
+                        let round_trip = endpoints.ping_time_base.elapsed().saturating_sub(sent);
                         link.on_pong(&pong, Instant::now() - round_trip, timing.silence);
                         one_way = pong.unreached;
                         step_down_stale_leaders(groups, &pong.later_terms);
-                        if dialled.has_windows {
-                            // One late pong changes nothing.
-                            link.set_round_trip(round_trip.min(last_round_trip));
-                        }
+                        // One late pong changes nothing.
+                        link.set_round_trip(round_trip.min(last_round_trip));
                         last_round_trip = round_trip;
                     }
                     // Only changes are published.

@@ -113,11 +113,10 @@ impl InboundConnection {
             RaftRequest::PreVote(request) if !request.is_forced => {
                 endpoint.contact_follower(route.from)
             }
-            // Released leaders send it to all voters.
-            RaftRequest::TimeoutNow(request) if request.successor == route.to => {
+            RaftRequest::TimeoutNow(_) => {
                 peers.metrics().leader_transfers.inc();
             }
-            RaftRequest::PreVote(_) | RaftRequest::Vote(_) | RaftRequest::TimeoutNow(_) => {}
+            RaftRequest::PreVote(_) | RaftRequest::Vote(_) => {}
         }
         let response = endpoint.request(request, has_live_leader);
         Box::pin(async move {

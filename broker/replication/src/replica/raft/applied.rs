@@ -19,11 +19,11 @@ use crate::replica::tier_state::TierState;
 
 /// Only for partitions that are or were part of a mirror.
 const VERSION_WITH_MIRROR: u8 = 4;
-/// Only for partitions that use the tier, so that earlier releases can read the states of all others.
+/// Only for partitions that use the tier.
 const VERSION_WITH_TIER: u8 = 3;
 /// Includes the log start offset.
 const VERSION: u8 = 2;
-/// The first version, from when the log start offset was always 0.
+/// Only read: the first version, from when the log start offset was always 0.
 const VERSION_WITHOUT_LOG_START: u8 = 1;
 
 /// The state as of one log index.
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn the_state_round_trips_and_survives_truncation() {
         let applied = applied();
-        let bytes = applied.encode(ClusterLevel::V0_1);
+        let bytes = applied.encode(ClusterLevel::FLOOR);
         let decoded = AppliedState::decode(&bytes).unwrap();
         assert_eq!(decoded.log_id, applied.log_id);
         assert_eq!(decoded.membership, applied.membership);
@@ -187,21 +187,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_state_with_a_tier_has_the_version_that_earlier_releases_refuse() {
+    fn only_a_state_with_a_tier_has_the_version_with_a_tier() {
         let tier = Some(TierState {
             log_id: 9,
             end_offset: Offset(1100),
             is_closed: true,
             ..TierState::default()
         });
-        let bytes = AppliedState { tier, ..applied() }.encode(ClusterLevel::V0_1);
-        assert_eq!((applied().encode(ClusterLevel::V0_1)[0], bytes[0]), (2, 3));
+        let bytes = AppliedState { tier, ..applied() }.encode(ClusterLevel::FLOOR);
+        assert_eq!((applied().encode(ClusterLevel::FLOOR)[0], bytes[0]), (2, 3));
         assert_eq!(AppliedState::decode(&bytes).unwrap().tier, tier);
     }
 
     #[test]
     fn a_state_of_the_first_version_is_read() {
-        let bytes = applied().encode(ClusterLevel::V0_1);
+        let bytes = applied().encode(ClusterLevel::FLOOR);
         let mut old = bytes[..bytes.len() - 8].to_vec();
         old[0] = VERSION_WITHOUT_LOG_START;
         let decoded = AppliedState::decode(&old).unwrap();
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_log_start_above_the_high_watermark_is_refused() {
-        let mut bytes = applied().encode(ClusterLevel::V0_1).to_vec();
+        let mut bytes = applied().encode(ClusterLevel::FLOOR).to_vec();
         let at = bytes.len() - 8;
         bytes[at..].copy_from_slice(&1235i64.to_be_bytes());
         assert!(AppliedState::decode(&bytes).is_err());

@@ -116,9 +116,9 @@ const CONTROL_MIRROR: u8 = 3;
 impl LevelGated for ControlEntry {
     fn needed_level(&self) -> ClusterLevel {
         match self {
-            ControlEntry::Tier(tier) if tier.is_backup => ClusterLevel::V0_2,
-            ControlEntry::LogStart(_) | ControlEntry::Tier(_) => ClusterLevel::V0_1,
-            ControlEntry::Mirror(entry) => entry.needed_level(),
+            ControlEntry::LogStart(_) | ControlEntry::Tier(_) | ControlEntry::Mirror(_) => {
+                ClusterLevel::FLOOR
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use super::stored;
 pub struct SurveyResponse {
     pub vote: Vote,
     pub last_log_id: Option<LogId>,
-    /// The last committed membership, and all later ones. A broker before 0.5 reports none.
+    /// The last committed membership, and all later ones.
     pub memberships: Vec<LoggedMembership>,
 }
 

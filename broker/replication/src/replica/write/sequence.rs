@@ -7,7 +7,6 @@ use std::sync::Arc;
 use chronik_storage::producer_state::{
     ProducerError, ProducerTable, StagedProducers, StagingDecision,
 };
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::leadership::PartitionLeadership;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
@@ -110,10 +109,7 @@ fn check_and_stage(
             let is_known = producers.contains(batch.producer_id);
             if !is_known && !staging.contains(batch.producer_id) {
                 // A coordinator's batch has a request that waits for it, and no producer that repeats it.
-                // Below level 3, an operator could not lower the expiration of producers.
-                if batch.has_sequence_numbers()
-                    && replica.log().cluster_level().get() >= ClusterLevel::V0_3
-                {
+                if batch.has_sequence_numbers() {
                     replica.state.admit_producer()?;
                 }
                 replica

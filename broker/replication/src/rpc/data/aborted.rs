@@ -1,6 +1,5 @@
-//! Removes the records of aborted transactions from responses to gateways of the previous release, as needed during an
-//! upgrade. Those gateways drop the list of aborted transactions, so consumers could not skip the records. The record
-//! routes of all gateways rely on it, too.
+//! Removes the records of aborted transactions from responses to readers that do not use the list of those
+//! transactions, such as the gateways' record routes and schema registry.
 //!
 //! Invariant: the emptied batches stay in the response with their offsets, so that consumers continue after them.
 

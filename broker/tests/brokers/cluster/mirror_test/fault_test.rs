@@ -1,5 +1,7 @@
 //! A source that loses records or sends wrong ones: the partition says why it stops, and keeps what it has.
 
+use chronik_broker_replication::replica::MirrorFailure;
+
 use super::*;
 
 #[tokio::test]
@@ -169,7 +171,6 @@ async fn a_broker_without_metadata_does_not_say_that_a_topic_is_deleted() {
 #[tokio::test]
 async fn a_transaction_whose_marker_may_be_lost_fails_the_copy_and_never_shows() {
     let mut test = Test::start(3, &[1]).await;
-    test.finalize().await;
     for partition in 0..3 {
         test.log(partition, |log| log.append(0, transactional(7, 0, 0, 2)));
     }
@@ -210,7 +211,6 @@ async fn a_transaction_whose_marker_may_be_lost_fails_the_copy_and_never_shows()
 #[tokio::test]
 async fn a_copy_that_stopped_before_a_mounted_transaction_goes_on_once_its_source_is_upgraded() {
     let test = Test::start(1, &[1]).await;
-    test.finalize().await;
     let mount = |second: Vec<u8>| {
         test.log(0, |log| {
             *log = Log {
@@ -232,15 +232,18 @@ async fn a_copy_that_stopped_before_a_mounted_transaction_goes_on_once_its_sourc
     test.cluster.end();
 }
 
+/// Release 0.2 has stored it in that way.
 #[tokio::test]
-async fn below_level_3_a_missing_marker_is_stored_as_a_truncation_that_no_retry_ends() {
+async fn no_retry_ends_a_missing_marker_that_is_stored_as_a_truncation() {
     let test = Test::start(1, &[1]).await;
     test.log(0, |log| {
         log.append(0, transactional(7, 0, 0, 2));
         log.stable_end = 2;
     });
     test.set_state(MirrorState::Copying);
-    test.fails(0, "truncated").await;
+    test.fails(0, "outcome is unknown").await;
+    test.store_phase(LogPhase::Failed(MirrorFailure::Truncated))
+        .await;
     test.log(0, |log| {
         log.append(2, transactional(7, 0, 2, 1));
         log.append(3, marker(true));
@@ -254,7 +257,6 @@ async fn below_level_3_a_missing_marker_is_stored_as_a_truncation_that_no_retry_
 #[tokio::test]
 async fn a_copy_that_is_past_a_lost_marker_takes_no_later_one() {
     let mut test = Test::start(2, &[1]).await;
-    test.finalize().await;
     let fill = |partition, first_epoch| {
         test.log(partition, |log| {
             *log = Log {
