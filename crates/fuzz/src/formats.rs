@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/formats");
 const ADVICE: &str = "see \"A stored format\" in docs/contributing/how-to-add.md";
+/// `ClusterLevel::FLOOR`. Nothing is written below it.
+const FLOOR: u32 = 5;
 
 /// Decodes JSON. Returns it encoded again, with the level that it needs, or serde's error.
 pub type Recode = fn(&str) -> Result<(String, u32), String>;
@@ -17,10 +19,11 @@ pub fn samples(level: u32, name: &str) -> Vec<String> {
     values.map(str::to_owned).collect()
 }
 
-/// Checks the names and values that each level up to `top` writes. A line holds until a later level replaces it.
+/// Checks the names and values that each level from the floor to `top` writes. A line holds until a later level
+/// replaces it.
 pub fn assert_pinned(top: u32, written: &dyn Fn(u32) -> Vec<(&'static str, String)>) {
     let mut changes = String::new();
-    for level in 1..=top {
+    for level in FLOOR..=top {
         for (name, value) in written(level) {
             let pinned = (1..=level).rev().find_map(|at| samples(at, name).pop());
             if pinned.as_ref() != Some(&value) {
@@ -34,15 +37,16 @@ pub fn assert_pinned(top: u32, written: &dyn Fn(u32) -> Vec<(&'static str, Strin
     );
 }
 
-/// Checks that each JSON sample is written as it is read, and needs the level of its file, and that every field and
-/// variant has a sample. The types must refuse unknown fields: serde's errors then list the known ones.
+/// Checks that each JSON sample is written as it is read, and needs the level of its file or else the floor, and that
+/// every field and variant has a sample. The types must refuse unknown fields: serde's errors then list the known ones.
 pub fn assert_json_pinned(top: u32, subjects: &[(&str, Recode)]) {
     let mut names = Names::default();
     for (name, recode) in subjects {
         let mut count = 0;
         for level in 1..=top {
             for sample in samples(level, name) {
-                assert_eq!(recode(&sample), Ok((sample.clone(), level)), "{ADVICE}");
+                let needed = level.max(FLOOR);
+                assert_eq!(recode(&sample), Ok((sample.clone(), needed)), "{ADVICE}");
                 names.find(&sample, *recode);
                 count += 1;
             }
@@ -59,6 +63,12 @@ pub fn assert_json_pinned(top: u32, subjects: &[(&str, Recode)]) {
 
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The bytes of a sample that `hex` wrote.
+pub fn unhex(sample: &str) -> Vec<u8> {
+    let byte = |at| u8::from_str_radix(&sample[at..at + 2], 16).expect("the sample is hexadecimal");
+    (0..sample.len()).step_by(2).map(byte).collect()
 }
 
 /// The values of a byte that `is_allowed` accepts, as a value for `assert_pinned`.

@@ -8,7 +8,6 @@ use std::borrow::Cow;
 use std::num::NonZeroU64;
 
 use crate::cluster_image::{ClusterImage, Topic};
-use crate::cluster_level::{ClusterLevel, LevelTooLow};
 use crate::connection_limits::{
     MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP,
     MAX_CONNECTIONS_PER_IP_OVERRIDES,
@@ -16,7 +15,7 @@ use crate::connection_limits::{
 use crate::id::BrokerId;
 use crate::resource_configs::{ALL_BROKERS, ConfigValues, ResourceConfigs, ResourceKind};
 use crate::topic_config::{
-    self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidTopicConfig, NEW_IN_0_4, TOPIC_CONFIGS,
+    self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidTopicConfig, TOPIC_CONFIGS,
 };
 
 pub const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
@@ -180,24 +179,10 @@ pub const WITHOUT_EFFECT: &[ConfigKey] = &[
     },
 ];
 
-/// The config with this name, if it came with release 0.3.
-pub fn find_config_added_in_0_3(name: &str) -> Option<&'static str> {
-    let names = WITH_EFFECT.iter().map(|key| key.name);
-    let mut names = names
-        .filter(|name| !CLUSTER_WIDE.contains(name))
-        .chain([LOG_DIRS_RATE]);
-    names.find(|new| *new == name)
-}
-
-/// Refuses a config that a member of an earlier release would ignore, until the upgrade is finalized.
-pub fn check_level(image: &ClusterImage, name: &str) -> Result<(), LevelTooLow> {
-    match keys().find(|(known, _)| *known == name) {
-        Some((name, key)) if CLUSTER_WIDE.contains(&name) || NEW_IN_0_4.contains(&key.name) => {
-            image.require_level(ClusterLevel::V0_4, name)
-        }
-        _ => find_config_added_in_0_3(name)
-            .map_or(Ok(()), |name| image.require_level(ClusterLevel::V0_3, name)),
-    }
+/// Whether the config is a throttle, a limit on connections or the expiration of producers.
+pub fn is_throttle_or_limit(name: &str) -> bool {
+    let has_effect = WITH_EFFECT.iter().any(|key| key.name == name);
+    name == LOG_DIRS_RATE || (has_effect && !CLUSTER_WIDE.contains(&name))
 }
 
 /// Why a broker config was refused.

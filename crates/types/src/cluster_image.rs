@@ -101,7 +101,7 @@ impl Default for ClusterSettings {
 pub struct GatewayEndpoint {
     pub host: String,
     pub port: u16,
-    /// `None` is the plaintext listener without a name. Others are stored from cluster level 2 on.
+    /// `None` is the plaintext listener without a name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listener: Option<NamedListener>,
 }
@@ -130,7 +130,7 @@ pub enum ReassignmentCause {
     Drain,
     /// An operator has asked for a rebalance.
     Balance,
-    /// A broker has been down for long. This cause and all later ones are the balancer's, from cluster level 2 on.
+    /// A broker has been down for long. This cause and all later ones are the balancer's.
     Heal,
     /// The replicas could be on more racks, or on one that `leader.racks` prefers.
     Racks,

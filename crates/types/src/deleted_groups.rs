@@ -13,7 +13,7 @@ use crate::facts::ClusterFact;
 use crate::id::RaftGroupId;
 
 impl ClusterImage {
-    /// Whether a user has deleted the group's topic. Deletions are recorded from `ClusterLevel::V0_2` on.
+    /// Whether a user has deleted the group's topic. Deletions from before level 2 are not recorded.
     pub fn is_raft_group_deleted(&self, group: RaftGroupId) -> bool {
         range_containing(&self.facts.deleted_groups, group.0).is_some()
     }

@@ -22,7 +22,7 @@ use crate::resource_configs::ResourceEntry;
 /// Part of the cluster image. Its versions share what has not changed, so they are quick to compare.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterFacts {
-    /// `None` below level 2; see `ClusterImage::level`.
+    /// `None` in the data of release 0.1; see `ClusterImage::level`.
     pub level: Option<ClusterLevel>,
     pub founding_id: Option<Uuid>,
     /// The id of each recent leadership of the controllers, by its first revision; see `lineage`.

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster_image::{ClusterImage, Partition, Topic};
-use crate::cluster_level::ClusterLevel;
 use crate::facts::ChangedItem;
 use crate::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
+use crate::legacy;
 use crate::resource_configs::{ALL_BROKERS, ConfigValues, ResourceConfigs, ResourceKind};
 use crate::topic_config::effective_value;
 
@@ -44,7 +44,7 @@ impl ClusterImage {
     pub fn can_raise_restore_revision(&self) -> bool {
         let mut brokers = self.brokers.values();
         !self.restores.is_empty()
-            && self.level() >= ClusterLevel::V0_3
+            && legacy::allows_raising_restore_revision(self)
             && brokers.all(|broker| self.registration_predates_restore(broker))
     }
 
@@ -59,7 +59,7 @@ impl ClusterImage {
         let is_earlier = |one: &ReplicaId| one.incarnation <= revision;
         let is_alone = now.established_replica_count() == 1 && now.replicas.iter().any(is_earlier);
         now.leader.is_none()
-            || (self.level() >= ClusterLevel::V0_3
+            || (legacy::allows_stranded_leaders(self)
                 && (now.is_under_replicated() || is_alone)
                 && staying.count() <= then.replicas.len() / 2)
     }
@@ -80,8 +80,7 @@ impl ClusterImage {
         before: &'a ClusterImage,
         group: &str,
     ) -> Option<&'a ConfigValues> {
-        // Below this level, a later change is not recorded and would look like a forgotten one.
-        if !self.is_revision_forgotten(before.revision) || self.level() < ClusterLevel::V0_2 {
+        if !self.is_revision_forgotten(before.revision) {
             return None;
         }
         let now = &self.resource_configs;
@@ -237,6 +236,7 @@ fn group_and_brokers(partition: &Partition) -> (RaftGroupId, BTreeSet<BrokerId>)
 mod tests {
     use super::*;
     use crate::cluster_image::{ControllerRestore, Reassignment, ReassignmentCause};
+    use crate::cluster_level::ClusterLevel;
     use crate::facts::ClusterFact;
 
     /// Broker 1 leads it, and is alone in sync.
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_leader_whose_majority_is_no_longer_assigned_is_stranded() {
         let mut image = ClusterImage::default();
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+        image.set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
         image.restores.push(ControllerRestore {
             backup_revision: 2,
             revision: 10,
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn a_move_from_after_any_later_restore_is_not_forgotten() {
         let mut image = ClusterImage::default();
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+        image.set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
         for (backup_revision, revision) in [(2, 10), (12, 20)] {
             image.restores.push(ControllerRestore {
                 backup_revision,

@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-use crate::cluster_image::ClusterImage;
-use crate::cluster_level::{ClusterLevel, LevelTooLow};
 use crate::resource_configs::{ConfigValues, split_list};
 use crate::topic_name;
 
@@ -50,11 +48,10 @@ pub struct GroupConfigKey {
     pub documentation: &'static str,
 }
 
-/// Where a config comes from. All but the first need cluster level 4.
+/// Where a config comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigOrigin {
-    Kafka4_3,
-    Kafka4_4,
+    Kafka,
     /// Kafka 4.4 accepts it, but describes it only where it is set.
     KafkaInternal,
     /// Kafka's clients see it only where it is set.
@@ -103,7 +100,7 @@ const OFFLOAD_DOC: &str = "No effect: long work always leaves the broker's shard
 const STREAMS_DOC: &str = "No effect: there are no streams groups";
 
 macro_rules! keys {
-    (@origin) => { ConfigOrigin::Kafka4_3 };
+    (@origin) => { ConfigOrigin::Kafka };
     (@origin $origin:ident) => { ConfigOrigin::$origin };
     ($($name:expr, $default:literal, $kind:expr, $documentation:expr $(, $origin:ident)?;)*) => {
         &[$(GroupConfigKey {
@@ -120,9 +117,9 @@ pub const GROUP_CONFIGS: &[GroupConfigKey] = keys! {
     CONSUMER_HEARTBEAT_INTERVAL_MS, "5000", HEARTBEAT_INTERVAL_KIND, "Time between two heartbeats of a consumer group's member";
     CONSUMER_SESSION_TIMEOUT_MS, "45000", SESSION_TIMEOUT_KIND, "A consumer group removes a member that is silent for this long";
     DEAD_LETTER_COPY_RECORD, "false", GroupConfigKind::Boolean,
-        "Whether a dead letter has the key and the value of its record", Kafka4_4;
+        "Whether a dead letter has the key and the value of its record";
     DEAD_LETTER_TOPIC, "", GroupConfigKind::TopicName,
-        "The topic that gets a letter for each record that a share group rejects or gives up", Kafka4_4;
+        "The topic that gets a letter for each record that a share group rejects or gives up";
     SHARE_ASSIGNMENT_INTERVAL_MS, "1000", ASSIGNMENT_INTERVAL_KIND,
         "Least time between two computations of a share group's assignment";
     "share.assignor.offload.enable", "true", GroupConfigKind::Boolean, OFFLOAD_DOC, KafkaInternal;
@@ -145,13 +142,13 @@ pub const GROUP_CONFIGS: &[GroupConfigKey] = keys! {
     SHARE_SESSION_TIMEOUT_MS, "45000", SESSION_TIMEOUT_KIND, "A share group removes a member that is silent for this long";
     "streams.acceptable.recovery.lag", "10000", ANY_NUMBER, STREAMS_DOC, KafkaInternal;
     "streams.assignment.interval.ms", "1000", ASSIGNMENT_INTERVAL_KIND, STREAMS_DOC;
-    "streams.assignor.name", "", GroupConfigKind::Text, STREAMS_DOC, Kafka4_4;
+    "streams.assignor.name", "", GroupConfigKind::Text, STREAMS_DOC;
     "streams.assignor.offload.enable", "true", GroupConfigKind::Boolean, STREAMS_DOC, KafkaInternal;
     "streams.heartbeat.interval.ms", "5000", HEARTBEAT_INTERVAL_KIND, STREAMS_DOC;
     "streams.initial.rebalance.delay.ms", "3000", ANY_NUMBER, STREAMS_DOC;
     "streams.num.standby.replicas", "0", GroupConfigKind::Number(0..=2, 0..=100), STREAMS_DOC;
     "streams.num.warmup.replicas", "2", GroupConfigKind::Number(0..=20, 0..=100), STREAMS_DOC, KafkaInternal;
-    "streams.rack.aware.assignment.tags", "", GroupConfigKind::List, STREAMS_DOC, Kafka4_4;
+    "streams.rack.aware.assignment.tags", "", GroupConfigKind::List, STREAMS_DOC;
     "streams.session.timeout.ms", "45000", SESSION_TIMEOUT_KIND, STREAMS_DOC;
     "streams.task.offset.interval.ms", "60000", ANY_NUMBER, STREAMS_DOC, KafkaInternal;
 };
@@ -206,7 +203,7 @@ impl GroupConfigKey {
 
     /// Whether DescribeConfigs lists it for a group that has not set it.
     pub fn is_always_described(&self) -> bool {
-        matches!(self.origin, ConfigOrigin::Kafka4_3 | ConfigOrigin::Kafka4_4)
+        self.origin == ConfigOrigin::Kafka
     }
 }
 
@@ -258,13 +255,6 @@ pub fn canonical_value(
         GroupConfigKind::TopicName | GroupConfigKind::Text => Ok(value.to_owned()),
         GroupConfigKind::List => Ok(split_list(value).join(",")),
     }
-}
-
-/// Refuses the configs that a broker of an earlier release would ignore, until the upgrade is finalized.
-pub fn check_level(image: &ClusterImage, configs: &ConfigValues) -> Result<(), LevelTooLow> {
-    let keys = configs.keys().filter_map(|name| find_key(name));
-    let mut new = keys.filter(|key| key.origin != ConfigOrigin::Kafka4_3);
-    new.try_for_each(|key| image.require_level(ClusterLevel::V0_4, key.name))
 }
 
 /// Checks that each session timeout is longer than its heartbeat interval.
@@ -343,17 +333,11 @@ mod tests {
     }
 
     #[test]
-    fn dead_letters_need_an_ordinary_topic_and_level_4() {
+    fn dead_letters_need_an_ordinary_topic() {
         let topic =
             |value| canonical_value(DEAD_LETTER_TOPIC, value, GroupConfigRanges::Kafka).ok();
         assert_eq!(topic(" dlq.jobs "), Some("dlq.jobs".to_owned()));
         assert_eq!([topic("__consumer_offsets"), topic("a b")], [None, None]);
-        let configs = ConfigValues::from([(DEAD_LETTER_TOPIC.to_owned(), "dlq.jobs".to_owned())]);
-        let mut image = ClusterImage::default();
-        for (level, is_allowed) in [(ClusterLevel::V0_3, false), (ClusterLevel::V0_4, true)] {
-            image.set_fact(crate::facts::ClusterFact::Level(level));
-            assert_eq!(check_level(&image, &configs).is_ok(), is_allowed);
-        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use crc_fast::{CrcAlgorithm, checksum};
 use uuid::Uuid;
 
-/// The version of UUIDs with a layout of their own. Releases before 0.3 use random ones, of version 4.
+/// The version of UUIDs with a layout of their own. Ids that releases before 0.3 stored are of version 4.
 const VERSION: u64 = 8;
 const VERSION_SHIFT: u32 = 12;
 

@@ -1,4 +1,4 @@
-//! What the image records about brokers and controllers beside their names. Needs `ClusterLevel::V0_2`.
+//! What the image records about brokers and controllers beside their names.
 
 use std::fmt;
 

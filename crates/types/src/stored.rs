@@ -1,5 +1,5 @@
 //! The form of `ClusterFact` in databases, log entries, snapshots, backups and gRPC messages: a `ResourceEntry` of
-//! strings, as release 0.2 reads and writes it. No other module depends on that form.
+//! strings. No other module depends on that form.
 //!
 //! Invariant: a resource is readable only if the fact that it gives is written as the same resource. So nothing that is
 //! damaged, missing or unknown in it turns into a default, and reading and writing it again loses nothing.
@@ -188,7 +188,7 @@ impl ClusterFact {
                 let configs = name.iter().map(|name| (TOPIC.to_owned(), name.clone()));
                 (Kind::DeletedTopic, id.to_string(), configs.collect())
             }
-            // Release 0.2 needs names that sort as numbers do.
+            // These names sort as numbers do.
             Self::DeletedGroups(start, end) => (
                 Kind::DeletedGroups,
                 format!("{start:020}"),
@@ -243,13 +243,10 @@ impl LevelGated for ResourceEntry {
     fn needed_level(&self) -> ClusterLevel {
         use ResourceKind::*;
         match self.kind {
-            ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
-            Cluster if self.name.starts_with(RESTORING_OFFSETS) => ClusterLevel::V0_4,
-            Partition if self.configs.contains_key(RECOVERY_END) => ClusterLevel::V0_4,
-            Cluster if is_new_in_0_3(&self.name) => ClusterLevel::V0_3,
-            Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
-            | MirrorTopic => ClusterLevel::V0_2,
-            GroupRole | Logouts => ClusterLevel::V0_3,
+            ClientMetrics | Group | DeletedTopic | Broker | Cluster | DeletedGroups | Partition
+            | Role | Credentials | Acl | Quota | Mirror | MirrorTopic | GroupRole | Logouts => {
+                ClusterLevel::FLOOR
+            }
         }
     }
 }
@@ -258,12 +255,6 @@ impl LevelGated for ClusterFact {
     fn needed_level(&self) -> ClusterLevel {
         self.to_resource().needed_level()
     }
-}
-
-/// Whether the resource of the cluster with this name needs level 3.
-fn is_new_in_0_3(name: &str) -> bool {
-    let prefix = name.split_once('/').map_or(name, |(prefix, _)| prefix);
-    [PAUSE, LEADERSHIP, CHANGED].contains(&prefix)
 }
 
 /// Whether the resource is about where members are. A restore drops those, because it founds a new group.

@@ -1,4 +1,4 @@
-//! Facts are stored as release 0.2 stores them, and damage to them is an error.
+//! Facts keep their stored form, and damage to them is an error.
 
 use super::*;
 use crate::resource_configs::ResourceKind as Kind;
@@ -54,7 +54,7 @@ fn stored() -> Vec<ResourceEntry> {
         cluster("ip/broker 1", "192.0.2.1"),
         cluster("ip/controller 1", "2001:db8::1"),
         cluster("leadership/7", "ID"),
-        cluster("level", "2"),
+        cluster("level", "5"),
         cluster("restoring-offsets/3", "37"),
         cluster("security-revision", "33"),
         resource(
@@ -71,13 +71,13 @@ fn stored() -> Vec<ResourceEntry> {
 }
 
 #[test]
-fn every_fact_is_read_and_written_in_the_form_of_release_0_2() {
+fn every_fact_is_read_and_written_in_its_stored_form() {
     let mut image = ClusterImage::default();
     image.apply(ImageChange::from_stored(stored()).unwrap());
     assert_eq!(image.stored_resources(), stored());
     assert_eq!(image.resource_configs.all(), stored()[1..2]);
 
-    assert_eq!(image.level(), ClusterLevel::V0_2);
+    assert_eq!(image.level(), ClusterLevel(5));
     assert_eq!(image.deletion_pause_revision(), Some(9));
     let deleted = [4, 5, 6, 7].map(|id| image.is_raft_group_deleted(RaftGroupId(id)));
     assert_eq!(deleted, [false, true, true, false]);

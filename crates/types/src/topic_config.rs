@@ -10,8 +10,7 @@ mod validation;
 
 use std::collections::BTreeMap;
 
-use crate::cluster_image::{ClusterImage, Partition};
-use crate::cluster_level::{ClusterLevel, LevelTooLow};
+use crate::cluster_image::Partition;
 use crate::record_batch::CompressionType;
 use crate::resource_configs::ConfigValues;
 use crate::resource_configs::split_list;
@@ -126,16 +125,6 @@ pub const RETENTION_MS: &str = "retention.ms";
 pub const SEGMENT_BYTES: &str = "segment.bytes";
 pub const SEGMENT_MS: &str = "segment.ms";
 
-/// The configs that only releases from 0.4 on know, beside the registry's.
-pub(crate) const NEW_IN_0_4: [&str; 7] = [
-    DEAD_LETTER_GROUP_ENABLE,
-    DELETE_PROTECTION_ENABLE,
-    MAX_DECOMPRESSED_MESSAGE_BYTES,
-    REMOTE_COPY_LAG_BYTES,
-    REMOTE_COPY_LAG_MS,
-    RETENTION_HOLD_BYTES,
-    RETENTION_HOLD_GROUPS,
-];
 /// Most names in a `ConfigKind::Names`.
 const NAMES_MAX: usize = 16;
 /// Longest value of any config, as in Apache Kafka.
@@ -179,15 +168,6 @@ pub fn canonical_value(name: &str, value: &str) -> Result<String, InvalidTopicCo
         value: value.to_owned(),
         expected,
     })
-}
-
-/// Refuses the configs that a member of an earlier release would ignore, until the upgrade is finalized.
-pub fn check_level(image: &ClusterImage, configs: &ConfigValues) -> Result<(), LevelTooLow> {
-    let mut set = NEW_IN_0_4
-        .into_iter()
-        .filter(|name| configs.contains_key(*name));
-    set.try_for_each(|name| image.require_level(ClusterLevel::V0_4, name))?;
-    check_registry_level(image, configs)
 }
 
 /// Checks rules that involve several configs of a topic.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::cluster_image::{ClusterImage, TRANSACTION_VERSION};
+use crate::cluster_image::ClusterImage;
 use crate::cluster_level::{ClusterLevel, LevelTooLow};
 use crate::facts::ClusterFact;
 use crate::id::{ControllerId, RaftGroupId, TopicId};
+use crate::legacy;
 use crate::members::MemberId;
 use crate::mirror::{MirrorDefinition, MirrorState, MirrorTopic};
 use crate::recovery::{RecordedRecovery, ReplicaHistory};
@@ -20,12 +21,10 @@ impl ClusterImage {
 }
 
 impl ClusterImage {
+    /// It is below the floor only in old data, until the controllers have raised it.
     pub fn level(&self) -> ClusterLevel {
-        match self.facts.level {
-            Some(level) => level,
-            None if self.transaction_version() >= TRANSACTION_VERSION => ClusterLevel::V0_1,
-            None => ClusterLevel::BASE,
-        }
+        let stored = self.facts.level;
+        stored.unwrap_or_else(|| legacy::implied_level(self))
     }
 
     pub fn require_level(
@@ -52,9 +51,9 @@ impl ClusterImage {
         self.facts.announced_ips.get(&member).copied()
     }
 
-    /// The fact that records `ip`; `None` if it is recorded already, or cannot be at the cluster's level.
+    /// The fact that records `ip`; `None` if it is recorded already, or while a log of release 0.1 is replayed.
     pub fn announced_ip_fact(&self, member: MemberId, ip: Option<IpAddr>) -> Option<ClusterFact> {
-        let is_new = self.level() >= ClusterLevel::V0_2 && self.announced_ip(member) != ip;
+        let is_new = legacy::records_announced_ips(self) && self.announced_ip(member) != ip;
         is_new.then_some(ClusterFact::AnnouncedIp(member, ip))
     }
 

@@ -8,7 +8,6 @@ use super::{
     effective_number, effective_value, has_cleanup_policy,
 };
 use crate::cluster_image::{ClusterImage, Topic};
-use crate::cluster_level::ClusterLevel;
 
 /// Stored with the configs of a topic that came from the bucket. It is no known config, so no request can set it.
 pub const MOUNT: &str = "chronik.mount";
@@ -88,9 +87,7 @@ pub fn is_compacted_and_not_tiered(configs: &BTreeMap<String, String>) -> bool {
 
 /// Whether the topic has a backup in the bucket, if the cluster has one. `remote.log.copy.disable` pauses it.
 pub fn is_backed_up(image: &ClusterImage, topic: &Topic) -> bool {
-    !topic.is_internal()
-        && is_compacted_and_not_tiered(&image.configs_with_defaults(topic, None))
-        && image.level() >= ClusterLevel::V0_2
+    !topic.is_internal() && is_compacted_and_not_tiered(&image.configs_with_defaults(topic, None))
 }
 
 pub(super) fn check_consistency(

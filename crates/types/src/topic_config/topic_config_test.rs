@@ -242,28 +242,6 @@ fn the_table_is_sorted_and_has_the_configs_of_the_registry() {
 }
 
 #[test]
-fn the_configs_of_the_registry_need_their_level() {
-    use crate::cluster_image::ClusterImage;
-    use crate::cluster_level::ClusterLevel;
-    use crate::facts::ClusterFact;
-    let mut image = ClusterImage::default();
-    for (level, allowed_count) in [
-        (ClusterLevel::V0_3, 0),
-        (ClusterLevel::V0_4, 7),
-        (ClusterLevel::V0_5, 9),
-    ] {
-        image.set_fact(ClusterFact::Level(level));
-        assert!(check_registry_level(&image, &configs(&[(RETENTION_MS, "5")])).is_ok());
-        let is_allowed =
-            |name: &&str| check_registry_level(&image, &configs(&[(name, "true")])).is_ok();
-        assert_eq!(
-            REGISTRY_CONFIGS.into_iter().filter(is_allowed).count(),
-            allowed_count
-        );
-    }
-}
-
-#[test]
 fn only_a_compacted_topic_of_one_partition_with_its_name_holds_the_schemas() {
     for (name, partition_count, policy, lacks) in [
         ("_schemas", 1, "compact", None),

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::{CLEANUP_POLICY, InvalidTopicConfig, effective_value, is_enabled};
-use crate::cluster_image::ClusterImage;
-use crate::cluster_level::{ClusterLevel, LevelTooLow};
 
 /// The topic in which a registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -121,24 +119,6 @@ impl SubjectStrategy {
 /// Whether a topic with these configs belongs to the built-in registry.
 pub fn is_registry_store(configs: &BTreeMap<String, String>) -> bool {
     is_enabled(configs, SCHEMA_REGISTRY_STORE)
-}
-
-/// Gateways and controllers of earlier releases would ignore the registry's configs.
-pub fn check_registry_level(
-    image: &ClusterImage,
-    configs: &BTreeMap<String, String>,
-) -> Result<(), LevelTooLow> {
-    let mut set = REGISTRY_CONFIGS
-        .into_iter()
-        .filter(|name| configs.contains_key(*name));
-    set.try_for_each(|name| image.require_level(level_of_registry_config(name), name))
-}
-
-pub fn level_of_registry_config(name: &str) -> ClusterLevel {
-    match name {
-        STRICT_PAYLOAD_VALIDATION | VALIDATION_CONTEXT => ClusterLevel::V0_5,
-        _ => ClusterLevel::V0_4,
-    }
 }
 
 /// Checks that only a fitting topic is given to the registry. `configs` are the topic's own, because a default can
