@@ -40,7 +40,7 @@ pub enum StorageError {
         first_index: u64,
         next_index: u64,
     },
-    /// The bytes are never served; the replica must be rebuilt from another one.
+    /// The bytes are never served; the replica must be repaired from another one.
     #[error("{} is corrupt at byte {position}: {why}", file.display())]
     Corrupt {
         file: PathBuf,
@@ -109,7 +109,7 @@ pub enum StorageError {
     #[error("segments from another broker are refused: {why}")]
     InvalidManifest { why: Arc<str> },
     /// The copy ends too early or does not fit the log. A later copy may fit.
-    #[error("Raft group {group}: damaged segments cannot be rebuilt from this copy: {why}")]
+    #[error("Raft group {group}: damaged segments cannot be repaired from this copy: {why}")]
     NotRepaired {
         group: RaftGroupId,
         why: &'static str,
@@ -127,7 +127,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether stored bytes are missing or changed, so that the replica must be rebuilt.
+    /// Whether stored bytes are missing or changed, so that the replica must be repaired.
     #[cfg(feature = "testing")]
     pub fn is_damage(&self) -> bool {
         matches!(self, StorageError::Corrupt { .. })

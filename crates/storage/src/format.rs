@@ -27,22 +27,17 @@ impl StoredFormat {
     #[inline]
     pub fn required_level(self, number: u8) -> ClusterLevel {
         match (self, number) {
-            (Self::WalRecord, 1..=10)
+            (Self::WalRecord, 1..=11)
             | (Self::WalPayload, 0..=4)
-            | (Self::Checkpoint, 1..=3)
-            | (Self::ProducerState, 1..=2)
-            | (Self::Manifest | Self::CopyDescription, 1)
-            | (Self::ReplicaState, 1..=3) => ClusterLevel::V0_1,
-            // Only a mirror's entry causes it. Its leader has checked the level, which a follower may get later.
-            (Self::ReplicaState, 4) => ClusterLevel::V0_1,
-            (Self::WalRecord, 11) | (Self::Checkpoint, 4) => ClusterLevel::V0_3,
-            (Self::Manifest, 2) => ClusterLevel::V0_5,
+            | (Self::Checkpoint | Self::ReplicaState, 1..=4)
+            | (Self::ProducerState | Self::Manifest, 1..=2)
+            | (Self::CopyDescription, 1) => ClusterLevel::FLOOR,
             (Self::CopyDescription, 2) => ClusterLevel::V0_6,
             _ => ClusterLevel(u32::MAX),
         }
     }
 
-    /// Returns `number`. Panics if `level` does not allow it: a stopped broker can still go back to an earlier release.
+    /// Returns `number`. Panics if `level` does not allow it: a stopped broker can still go back one release.
     #[inline]
     pub fn assert_allowed(self, number: u8, level: ClusterLevel) -> u8 {
         assert!(

@@ -173,15 +173,13 @@ fn wal_records(level: ClusterLevel) -> Lines {
             "WAL install",
             WalRecord::install(GROUP, &group(0).encode_with_version(level)),
         ),
-    ];
-    let segments = (level >= ClusterLevel::V0_3).then(|| {
         (
             "WAL segments",
             WalRecord::segments(GROUP, &group(0).encode_with_version(level)),
-        )
-    });
-    let records = records.into_iter().chain(segments);
+        ),
+    ];
     records
+        .into_iter()
         .map(|(name, record)| (name, record.parts().map(hex).collect()))
         .collect()
 }
@@ -332,18 +330,10 @@ fn every_kind_that_is_read_has_a_level() {
     assert!(StoredFormat::Checkpoint.required_level(VERSION) <= ClusterLevel::TOP);
 }
 
-/// A broker of 0.2 recovers its storage before it reads the level. Only an unknown checkpoint stops it in time.
-#[test]
-fn the_first_new_format_comes_with_a_new_checkpoint_version() {
-    let has_new_format = kinds(ClusterLevel::TOP) != kinds(ClusterLevel::V0_2);
-    assert_eq!(
-        StoredFormat::Checkpoint.required_level(VERSION) > ClusterLevel::V0_2,
-        has_new_format
-    );
-}
-
 #[test]
 fn a_writer_stops_below_the_level_of_its_format() {
-    assert!(catch_unwind(|| WalRecord::mark().assert_allowed(ClusterLevel::BASE)).is_err());
-    assert!(catch_unwind(|| group(0).encode_with_version(ClusterLevel::BASE)).is_err());
+    let write =
+        |level| catch_unwind(move || StoredFormat::CopyDescription.assert_allowed(2, level));
+    assert!(write(ClusterLevel::FLOOR).is_err());
+    assert!(write(ClusterLevel::V0_6).is_ok());
 }

@@ -22,6 +22,7 @@ mod scrub;
 mod budget;
 mod checkpoint;
 mod incomplete;
+mod legacy;
 mod manifest;
 mod memory;
 pub mod producer_state;

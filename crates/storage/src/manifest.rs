@@ -73,7 +73,7 @@ pub struct ManifestSegment {
     pub log_bytes: u64,
     pub sidecar_bytes: u64,
     pub is_compacted: bool,
-    /// Absent below cluster level 5.
+    /// The sender of a compacted segment names it. A stored description of release 0.4 or earlier lacks it.
     pub compacted_file: Option<CompactedFile>,
     pub created_ms: i64,
     pub appended_ms: i64,
@@ -198,8 +198,7 @@ impl LogManifest {
     }
 
     pub fn encode(&self, level: ClusterLevel) -> Bytes {
-        let has_files = StoredFormat::Manifest.required_level(VERSION_WITH_FILES) <= level
-            && self.segments.iter().any(|it| it.compacted_file.is_some());
+        let has_files = self.segments.iter().any(|it| it.compacted_file.is_some());
         let version = if has_files {
             VERSION_WITH_FILES
         } else {
@@ -237,7 +236,7 @@ impl LogManifest {
             ] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
-            match segment.compacted_file.filter(|_| has_files) {
+            match segment.compacted_file {
                 Some(file) => {
                     out.push(KIND_WITH_FILE);
                     out.extend_from_slice(file.storage_id.as_bytes());
@@ -447,17 +446,21 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_a_compacted_segment_is_named_only_from_level_5_on() {
+    fn the_format_with_a_compacted_segment_is_that_of_the_level() {
         assert_pinned(ClusterLevel::TOP.0, &|level| {
             let bytes = manifest().encode(ClusterLevel(level));
-            if ClusterLevel(level) >= ClusterLevel::V0_5 {
-                return vec![("manifest with a compacted segment", hex(&bytes))];
-            }
-            let first = LogManifest::decode(&bytes).unwrap().segments[0];
-            assert_eq!((bytes[0], first.compacted_file), (VERSION, None));
-            assert!(first.is_compacted && !first.is_prefix_of(&first));
-            Vec::new()
+            vec![("manifest with a compacted segment", hex(&bytes))]
         });
+    }
+
+    #[test]
+    fn a_compacted_segment_without_its_file_is_read_and_never_continued() {
+        let mut stored = manifest();
+        stored.segments[0].compacted_file = None;
+        let bytes = stored.encode(ClusterLevel::FLOOR);
+        let first = LogManifest::decode(&bytes).unwrap().segments[0];
+        assert_eq!((bytes[0], first.compacted_file), (VERSION, None));
+        assert!(first.is_compacted && !first.is_prefix_of(&first));
     }
 
     #[test]

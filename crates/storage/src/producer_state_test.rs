@@ -181,7 +181,7 @@ fn tables_round_trip() {
         apply(&mut table, 1, n, 1, i64::from(n));
     }
     assert_eq!(
-        ProducerTable::decode(&table.encode(ClusterLevel::V0_1)),
+        ProducerTable::decode(&table.encode(ClusterLevel::FLOOR)),
         Ok(table)
     );
 }

@@ -196,7 +196,7 @@ impl Storage {
         )
     }
 
-    /// The first damage that was found in each damaged log. Such a log must be rebuilt from another replica.
+    /// The first damage that was found in each damaged log. Such a log must be repaired from another replica.
     pub fn damaged_logs(&self) -> Vec<LogDamage> {
         let logs = self.inner.logs.all().into_iter();
         logs.filter_map(|log| log.lock().damage().cloned())

@@ -1,6 +1,7 @@
 //! A checkpoint keeps everything it was given, and damage to it is detected.
 
 use bytes::Bytes;
+use chronik_fuzz::formats::{samples, unhex};
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
@@ -71,7 +72,7 @@ fn checkpoint() -> StorageCheckpoint {
 fn a_checkpoint_round_trips() {
     let checkpoint = checkpoint();
     assert_eq!(
-        StorageCheckpoint::decode(&checkpoint.encode(ClusterLevel::V0_1)),
+        StorageCheckpoint::decode(&checkpoint.encode(ClusterLevel::FLOOR)),
         Ok(checkpoint)
     );
 }
@@ -90,28 +91,29 @@ fn header_timestamps_stored_by_earlier_versions_are_not_trusted() {
 }
 
 #[test]
-fn the_release_before_can_read_a_checkpoint_without_transaction_markers() {
+fn transaction_markers_round_trip_in_the_file_and_in_a_wal_record() {
     let mut checkpoint = checkpoint();
-    assert_eq!(checkpoint.encode(ClusterLevel::V0_1)[MAGIC.len()], 2);
     checkpoint.groups[0].segments[0].marker_index_entries = 5;
-    let bytes = checkpoint.encode(ClusterLevel::V0_1);
-    assert_eq!(bytes[MAGIC.len()], 3);
+    let bytes = checkpoint.encode(ClusterLevel::FLOOR);
     assert_eq!(StorageCheckpoint::decode(&bytes), Ok(checkpoint.clone()));
-    let group = &checkpoint.groups[0];
-    assert_eq!(
-        GroupCheckpoint::decode_with_version(&group.encode_with_version(ClusterLevel::V0_1))
-            .as_ref(),
-        Some(group)
-    );
-    assert_eq!(
-        checkpoint.groups[1].encode_with_version(ClusterLevel::V0_1)[0],
-        2
-    );
+    for (group, version) in checkpoint.groups.into_iter().zip([3, 2]) {
+        let bytes = group.encode_with_version(ClusterLevel::FLOOR);
+        assert_eq!(bytes[0], version);
+        assert_eq!(GroupCheckpoint::decode_with_version(&bytes), Some(group));
+    }
 }
 
 #[test]
 fn every_flipped_bit_and_truncation_is_detected() {
-    let bytes = checkpoint().encode(ClusterLevel::V0_1);
+    check_damage_is_detected(checkpoint().encode(ClusterLevel::FLOOR));
+    // Versions 2 and 3.
+    for name in ["checkpoint", "checkpoint with markers"] {
+        check_damage_is_detected(unhex(&samples(1, name)[0]));
+    }
+}
+
+fn check_damage_is_detected(bytes: Vec<u8>) {
+    assert!(StorageCheckpoint::decode(&bytes).is_ok());
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
@@ -158,7 +160,7 @@ fn version_1() -> Vec<u8> {
 }
 
 #[test]
-fn a_checkpoint_of_the_previous_version_is_read() {
+fn a_checkpoint_of_version_1_is_read() {
     let checkpoint = StorageCheckpoint::decode(&version_1()).unwrap();
     let group = &checkpoint.groups[0];
     assert_eq!((group.first_index, group.flushed_next), (3, 8));
@@ -171,7 +173,7 @@ fn a_checkpoint_of_the_previous_version_is_read() {
     assert_eq!(sealed, [true, false]);
     assert_eq!(group.segments[0].first_timestamp, 1000);
     assert_eq!(
-        StorageCheckpoint::decode(&checkpoint.encode(ClusterLevel::V0_1)),
+        StorageCheckpoint::decode(&checkpoint.encode(ClusterLevel::FLOOR)),
         Ok(checkpoint.clone())
     );
 }

@@ -24,15 +24,13 @@ use crate::wal::recovery::WalStart;
 
 pub const FILE_NAME: &str = "checkpoint";
 const MAGIC: &[u8; 7] = b"CHRCHKP";
-/// The newest version that is read. Version 1 had no log start, no purge and plain segments only.
-/// Version 4 has the content of version 3. It keeps release 0.2 from reading a WAL that has records of level 3.
+/// The version of the file. Version 1 had no log start, no purge and plain segments only. Version 4 has the content of
+/// version 3; see `legacy`.
 pub const VERSION: u8 = 4;
 const VERSION_WITH_MARKERS: u8 = 3;
-/// The version that is written as long as no segment has transaction markers, so that the release
-/// before can read it.
 const VERSION_WITHOUT_MARKERS: u8 = 2;
 
-/// The version in which these segments are written.
+/// The version in which a WAL record has these segments.
 pub fn format_version_for_segments<'a>(
     segments: impl IntoIterator<Item = &'a Segment>,
     level: ClusterLevel,
@@ -62,13 +60,7 @@ impl StorageCheckpoint {
     pub fn encode(&self, level: ClusterLevel) -> Vec<u8> {
         let mut out = vec![0; PREFIX_SIZE];
         out[..MAGIC.len()].copy_from_slice(MAGIC);
-        out[MAGIC.len()] = match StoredFormat::Checkpoint.required_level(VERSION) <= level {
-            true => VERSION,
-            false => format_version_for_segments(
-                self.groups.iter().flat_map(|group| &group.segments),
-                level,
-            ),
-        };
+        out[MAGIC.len()] = StoredFormat::Checkpoint.assert_allowed(VERSION, level);
         out.extend_from_slice(self.storage_id.as_bytes());
         let wal = self.wal;
         for number in [wal.sequence, wal.frame, wal.record, wal.confirmed_frame] {
@@ -141,17 +133,14 @@ impl StorageCheckpoint {
         replace_file(disk, dir, FILE_NAME, &bytes).map(|()| bytes.len() as u64)
     }
 
-    /// The level that the checkpoint file in `dir` needs. Call this after `read` has checked the file.
-    pub fn read_required_level(
-        disk: &dyn Disk,
-        dir: &Path,
-    ) -> Result<ClusterLevel, StorageOpenError> {
+    /// The version of the checkpoint file in `dir`. Call this after `read` has checked the file.
+    pub fn read_version(disk: &dyn Disk, dir: &Path) -> Result<u8, StorageOpenError> {
         let path = dir.join(FILE_NAME);
         let version = disk
             .open(&path, false)
             .and_then(|file| file.read_exact_at(1, MAGIC.len() as u64))
             .map_err(|e| StorageOpenError::io("cannot read", &path, e))?;
-        Ok(StoredFormat::Checkpoint.required_level(version[0]))
+        Ok(version[0])
     }
 
     /// Reads the checkpoint of the storage in `dir`; `None` if none was ever written.

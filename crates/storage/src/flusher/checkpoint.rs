@@ -14,8 +14,6 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use chronik_types::cluster_level::ClusterLevel;
-
 use super::LogFlusher;
 use super::sync::UnsyncedFiles;
 use crate::checkpoint::{GroupCheckpoint, StorageCheckpoint};
@@ -79,10 +77,6 @@ impl LogFlusher {
         &mut self,
         log: &Arc<SharedLog>,
     ) -> &mut CheckpointInProgress {
-        // Release 0.2 has to be stopped by the checkpoint file before it reads the record.
-        if self.core.checkpoint_level.get() < ClusterLevel::V0_3 {
-            return self.begin_checkpoint(self.oldest_wal_file());
-        }
         let (mut state, mut dirty) = (log.lock(), UnsyncedFiles::default());
         dirty.take_dirty_files(log, &mut state, false);
         let segments = GroupCheckpoint::capture_segments(log.group, &mut state);
@@ -242,9 +236,7 @@ impl LogFlusher {
         checkpoint: &StorageCheckpoint,
         logs: &[Arc<SharedLog>],
     ) -> Result<(), StorageError> {
-        let level = self.core.level.get();
-        let size_bytes = checkpoint.write(&*self.disk, &self.dir, level)?;
-        self.core.checkpoint_level.raise(level);
+        let size_bytes = checkpoint.write(&*self.disk, &self.dir, self.core.level.get())?;
         StorageCounters::add(&self.core.counters.checkpoints, 1);
         StorageCounters::add(&self.core.counters.checkpoint_bytes, size_bytes);
         for (log, group) in logs.iter().zip(&checkpoint.groups) {

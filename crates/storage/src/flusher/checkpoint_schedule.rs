@@ -88,13 +88,12 @@ impl LogFlusher {
         let extra = (2 * self.checkpoint_schedule.relocated_bytes as u64)
             .div_ceil(self.wal_files.file_size_bytes());
         let is_wal_long = live.len() > self.checkpoint_schedule.wal_files_max + extra as usize;
-        let is_outdated = self.core.is_checkpoint_outdated();
-        if !is_wal_long && !is_outdated && !self.core.missed_prewrites.is_due() {
+        if !is_wal_long && !self.core.missed_prewrites.is_due() {
             return Ok(());
         }
         let cost = self.checkpoint_cost();
         self.core.missed_prewrites.set_due_bytes(cost.cost_bytes);
-        if is_wal_long && !is_outdated && self.may_stretch_wal(live.len(), &cost) {
+        if is_wal_long && self.may_stretch_wal(live.len(), &cost) {
             self.wal_files.set_stretched(true);
         } else if is_wal_long {
             let first_kept = live[live.len() - (self.checkpoint_schedule.wal_files_max / 2).max(1)];
@@ -102,7 +101,7 @@ impl LogFlusher {
             self.vacate_wal_files_before(first_kept, RELOCATE_BELOW_BYTES)?;
             self.checkpoint_schedule.recycled_at_bytes = used_bytes;
             self.begin_checkpoint(first_kept);
-        } else if is_outdated || self.core.missed_prewrites.is_due() {
+        } else if self.core.missed_prewrites.is_due() {
             self.flush_logs_with_missed_prewrites()?;
             self.begin_checkpoint(live[0]);
         }

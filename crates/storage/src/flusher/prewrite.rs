@@ -17,7 +17,6 @@ use crate::segment::SegmentFileKind;
 
 impl LogWriter {
     /// Afterwards, the log's files end where their segments do, and take no prewrites until the result is dropped.
-    /// Below cluster level 3, that lasts until the next checkpoint.
     pub(super) fn end_prewrites<'a>(
         &self,
         log: &'a SharedLog,

@@ -31,10 +31,6 @@ use crate::wal::{SegmentPrewriter, WalEndFile, WalQueue, WalRecord, WalWriteCall
 pub struct StorageCore {
     pub storage_id: Uuid,
     pub level: RecordedLevel,
-    /// The checkpoint file is at least of this level.
-    pub checkpoint_level: RecordedLevel,
-    /// An append has requested a checkpoint at cluster level 3.
-    pub has_requested_checkpoint: AtomicBool,
     /// A frame of the WAL has become durable since the start.
     pub has_written_wal: AtomicBool,
     pub files: SegmentFileCache,

@@ -1,7 +1,7 @@
 //! Keeps known damage through a restart: a damaged segment has a file `.damaged` beside its own, and loses it with them.
 //!
 //! Invariant: the file's name is the mark, so a full disk needs no block for it. Its content only adds details, and is
-//! ignored unless its checksum is right. Releases before 0.6 ignore the file, and delete it with the log's folder.
+//! ignored unless its checksum is right. Release 0.5 ignores the file, and deletes it with the log's folder.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::Path;

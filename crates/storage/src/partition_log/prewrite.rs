@@ -8,14 +8,12 @@
 //! The flusher later fills the gaps, and moves the segment's end. Invariant: while the WAL may need the bytes of a
 //! prewritten entry, nothing overwrites or removes them:
 //! - Only the segment that the next flush writes to takes them. The reference names it, so recovery begins it at the
-//!   same offset. Below cluster level 3, it must be the last segment of the last checkpoint.
+//!   same offset.
 //! - The segment is not sealed, replaced or deleted before they are flushed, except after `LogWriter::end_prewrites`.
 //! - Nothing is prewritten while the flusher begins, seals or removes such a segment (`PrewritePause`).
 //! - Nothing is prewritten while a truncation is not durable, since a crash would bring the old entries back.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-
-use chronik_types::cluster_level::ClusterLevel;
 
 use super::SharedLog;
 use super::core::StorageCore;
@@ -90,17 +88,8 @@ impl MissedPrewrites {
 impl StorageCore {
     /// Whether a start after a crash would keep and find a segment that only the WAL names.
     fn can_recover_uncheckpointed_segments(&self) -> bool {
-        // Release 0.2 would delete its file, so the checkpoint file has to stop that release first.
-        if self.checkpoint_level.get() < ClusterLevel::V0_3 {
-            return false;
-        }
         // After a clean stop, a start looks for unknown files only if the WAL has grown.
         self.has_written_wal.load(Ordering::Acquire)
-    }
-
-    /// Whether the checkpoint file is still that of a level without prewrites into new segments.
-    pub fn is_checkpoint_outdated(&self) -> bool {
-        self.checkpoint_level.get() < ClusterLevel::V0_3 && self.level.get() >= ClusterLevel::V0_3
     }
 }
 
@@ -113,12 +102,6 @@ impl LogState {
         is_replicated: bool,
     ) -> Option<PrewriteRequest> {
         let core = &log.core;
-        // Not only for large appends, so that it is done before the first of them.
-        if core.is_checkpoint_outdated()
-            && !core.has_requested_checkpoint.swap(true, Ordering::AcqRel)
-        {
-            core.flusher_queue.request_checkpoint_if_due();
-        }
         let size = batch_bytes(entries.iter());
         let threshold_bytes = core.prewrite_threshold_bytes() as u64;
         if size < threshold_bytes

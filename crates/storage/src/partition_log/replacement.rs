@@ -23,7 +23,7 @@ const VERSION_MIN: u8 = 2;
 
 const KIND_NO_SEGMENT: u8 = 0;
 const KIND_COMPACTED: u8 = 1;
-const KIND_REBUILT: u8 = 2;
+const KIND_REPAIRED: u8 = 2;
 
 /// Where the new segments come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub enum ReplacementOrigin {
 
 /// Segments that replace others, and how far the log is clean afterwards.
 ///
-/// If only `cleaned_offset` changes, the log's first segment replaces itself. A rebuild that lowers the
+/// If only `cleaned_offset` changes, the log's first segment replaces itself. A repair that lowers the
 /// offset replaces that segment too, so replay then leaves the record out. Earlier versions named no
 /// segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl SegmentReplacement {
             ReplacementOrigin::Replica
             | ReplacementOrigin::ReplicaRange { .. }
             | ReplacementOrigin::Rewrite => {
-                out.push(KIND_REBUILT);
+                out.push(KIND_REPAIRED);
                 out.extend_from_slice(&(self.new.len() as u32).to_le_bytes());
             }
         }
@@ -99,7 +99,7 @@ impl SegmentReplacement {
         let (origin, count) = match reader.u8()? {
             KIND_NO_SEGMENT => (ReplacementOrigin::Compaction, 0),
             KIND_COMPACTED => (ReplacementOrigin::Compaction, 1),
-            KIND_REBUILT => (ReplacementOrigin::Replica, reader.u32()? as usize),
+            KIND_REPAIRED => (ReplacementOrigin::Replica, reader.u32()? as usize),
             _ => return None,
         };
         if count > bytes.len() / SEGMENT_SIZE_MIN {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     fn check_codec(replacement: &SegmentReplacement) {
-        let bytes = replacement.encode(ClusterLevel::V0_1);
+        let bytes = replacement.encode(ClusterLevel::FLOOR);
         assert_eq!(
             SegmentReplacement::decode(&bytes).as_ref(),
             Some(replacement)
@@ -226,11 +226,10 @@ mod tests {
         let mut with_markers = replacement.clone();
         with_markers.new[0].marker_index_entries = 5;
         check_codec(&with_markers);
-        // The release before reads the first one.
         assert_eq!(
             (
-                replacement.encode(ClusterLevel::V0_1)[0],
-                with_markers.encode(ClusterLevel::V0_1)[0]
+                replacement.encode(ClusterLevel::FLOOR)[0],
+                with_markers.encode(ClusterLevel::FLOOR)[0]
             ),
             (2, 3)
         );
@@ -250,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clean_offset_is_not_raised_again_after_a_rebuild_has_lowered_it() {
+    fn a_clean_offset_is_not_raised_again_after_a_repair_has_lowered_it() {
         let mut state = log();
         let mark = SegmentReplacement {
             old: vec![id(0, 0)],

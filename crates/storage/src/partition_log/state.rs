@@ -58,7 +58,7 @@ pub struct LogState {
     pub recorded_next: u64,
     /// File names were created or removed, and the directory is not fsynced yet.
     pub has_new_files: bool,
-    /// A segment whose log file has a durable name. Below cluster level 3, the last checkpoint names it.
+    /// A segment whose log file has a durable name.
     pub prewrite_segment: Option<SegmentId>,
     /// The segment that was being filled when a consumer or Raft last read this log from its files.
     pub segment_at_last_read: Option<SegmentId>,

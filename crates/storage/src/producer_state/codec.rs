@@ -1,7 +1,6 @@
 //! Encodes the producer state, for checkpoints and for copies of the log.
 //!
-//! Invariant: without transactional producers, the format is that of the previous release, so that its brokers can read
-//! it.
+//! Invariant: without transactional producers, the shorter version 1 is written.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_types::cluster_level::ClusterLevel;

@@ -250,15 +250,15 @@ fn a_marker_and_later_batches_of_its_producer_are_not_decided_in_one_entry() {
 }
 
 #[test]
-fn a_table_with_transactions_round_trips_and_one_without_has_the_old_format() {
+fn a_table_with_transactions_round_trips_and_one_without_has_the_short_format() {
     let mut table = ProducerTable::default();
     apply(&mut table, 1, 0, 1, 0);
-    assert_eq!(table.encode(ClusterLevel::V0_1)[0], 1);
+    assert_eq!(table.encode(ClusterLevel::FLOOR)[0], 1);
     write(&mut table, 1, 1, 1, 1);
     commit(&mut table, transactional(8, 0, 0, 1), 2, 5);
     end(&mut table, commit_marker(2, 2), 3);
     for _ in 0..2 {
-        let bytes = table.encode(ClusterLevel::V0_1);
+        let bytes = table.encode(ClusterLevel::FLOOR);
         assert_eq!(bytes[0], 2);
         assert_eq!(ProducerTable::decode(&bytes), Ok(table.clone()));
         for size in 0..bytes.len() {

@@ -1,7 +1,7 @@
 //! Reads the batches of replayed entries. Small logs stay in memory; the others go to their segments piece by piece.
 //!
 //! Invariant: damaged batches never enter memory. A damaged prewritten entry that is committed keeps its offsets and
-//! becomes part of its segment, which is rebuilt like any damaged one. Segments take no other entries, so the log ends
+//! becomes part of its segment, which is repaired like any damaged one. Segments take no other entries, so the log ends
 //! before one that is not known to be committed.
 
 use std::collections::HashMap;

@@ -24,6 +24,7 @@ use crate::config::StorageConfig;
 use crate::disk::Disk;
 use crate::error::StorageOpenError;
 use crate::incomplete::IncompleteLogs;
+use crate::legacy;
 use crate::partition_log::replay::{LogReplay, ReplayedLog};
 use crate::partition_log::state::LogState;
 use crate::segment::log_dir;
@@ -56,20 +57,17 @@ impl RecoveredStorage {
     }
 }
 
-/// Reads the checkpoint of the storage in `dir`; creates it if the directory is new. Also returns a level that
-/// this file and all later ones have at least.
+/// Reads the checkpoint of the storage in `dir`; creates it if the directory is new.
 pub fn open_checkpoint(
     disk: &dyn Disk,
     dir: &Path,
     wal_dir: &Path,
     partitions: &Path,
     level: ClusterLevel,
-) -> Result<(StorageCheckpoint, ClusterLevel), StorageOpenError> {
+) -> Result<StorageCheckpoint, StorageOpenError> {
     if let Some(checkpoint) = StorageCheckpoint::read(disk, dir)? {
-        return Ok((
-            checkpoint,
-            StorageCheckpoint::read_required_level(disk, dir)?.min(level),
-        ));
+        legacy::upgrade_checkpoint_file(disk, dir, &checkpoint, level)?;
+        return Ok(checkpoint);
     }
     for used in [wal_dir, partitions] {
         let names = disk
@@ -97,7 +95,7 @@ pub fn open_checkpoint(
         groups: Vec::new(),
     };
     checkpoint.write(disk, dir, level)?;
-    Ok((checkpoint, level))
+    Ok(checkpoint)
 }
 
 /// Recovers all logs, and cleans up the disk to match them.

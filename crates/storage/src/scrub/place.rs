@@ -1,7 +1,7 @@
 //! The file `scrub-place`: how far the scrub's round is, so that a restart continues it.
 //!
 //! Invariant: the file is only a hint, and is never fsynced. If it is old, segments are checked again. If it is missing
-//! or damaged, a new round begins. Releases before 0.5 ignore it.
+//! or damaged, a new round begins.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use chronik_types::cluster_level::RecordedLevel;
 use parking_lot::Mutex;
 
 use super::{StorageInner, thread_start_error};
@@ -50,7 +49,7 @@ impl StorageInner {
         let dir = config.dir.clone();
         let (wal_dir, partitions) = (dir.join("wal"), dir.join("partitions"));
         let guard = create_and_lock_folder(&*disk, &dir, &[&wal_dir, &partitions])?;
-        let (checkpoint, checkpoint_level) =
+        let checkpoint =
             recovery::open_checkpoint(&*disk, &dir, &wal_dir, &partitions, config.level.get())?;
         let storage_id = checkpoint.storage_id;
         let wal_folder = WalFolder::open(&disk, &config, storage_id, checkpoint.wal)?;
@@ -95,8 +94,6 @@ impl StorageInner {
             storage_id,
             removals: RemovalQueue::default(),
             level: config.level.clone(),
-            checkpoint_level: RecordedLevel::new(checkpoint_level),
-            has_requested_checkpoint: AtomicBool::new(false),
             has_written_wal: AtomicBool::new(false),
             prewriter: Arc::new(prewriter),
             prewrite_from_bytes: config.prewrite_from_bytes,

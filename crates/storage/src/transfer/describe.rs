@@ -68,7 +68,7 @@ impl PartitionLog {
     }
 
     /// Describes the log's files up to entry `upto_index`, which must be committed and durable here,
-    /// but may be purged. Another replica uses them to rebuild damaged files, and needs no replica
+    /// but may be purged. Another replica uses them to repair damaged files, and needs no replica
     /// state with them. Moves the entries to segments first. Waits for the disk.
     pub fn build_files_manifest(&self, upto_index: u64) -> Result<LogManifest, StorageError> {
         let log = &self.log;

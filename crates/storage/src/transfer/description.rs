@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_description_round_trips_and_damage_to_it_is_found() {
         for (level, kept) in [
-            (ClusterLevel::V0_5, Vec::new()),
+            (ClusterLevel::FLOOR, Vec::new()),
             (ClusterLevel::V0_6, checked()),
         ] {
             let bytes = encode(3, &manifest(), &checked(), level);

@@ -44,7 +44,7 @@ pub struct LogCopyInstaller {
     incoming: Vec<Mutex<IncomingSegment>>,
     /// The sum over all incoming segments.
     received_bytes: AtomicU64,
-    /// The copy has a description on the disk; a rebuild has none.
+    /// The copy has a description on the disk; a repair has none.
     has_description: bool,
     /// Where the description takes the next check. `None` if it records none.
     description_end: Mutex<Option<u64>>,

@@ -1,5 +1,5 @@
 //! Copies a log's content to another broker. `describe` lists it as segments, `segment_source` sends those, and
-//! `install` receives them. `rebuild`, `range_repair` and `rewrite` replace only damaged segments, and
+//! `install` receives them. `repair`, `range_repair` and `rewrite` replace only damaged segments, and
 //! `entry_decoder` reads entries from them.
 //!
 //! Invariant: a transfer names committed entries, so any replica can send them unless it has compacted them. What is

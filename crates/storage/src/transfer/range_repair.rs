@@ -232,7 +232,7 @@ impl RangeRepair {
         let new = &manifest.segments;
         // Without the file's generation, the peer could compact further between the description and the reads.
         if (new.iter()).any(|it| it.is_compacted && it.compacted_file.is_none()) {
-            return Err(self.refusal("parts of a compacted log need cluster level 5"));
+            return Err(self.refusal("the other replica has not named its compacted files"));
         }
         if self.front.is_none()
             && !self.damaged.is_compacted

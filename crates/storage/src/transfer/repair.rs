@@ -1,8 +1,8 @@
 //! Replaces damaged segments of a log with the help of another replica.
 //!
 //! Usually that sends just the entries of a damaged segment (`begin_repair`), or what it has left of a compacted one
-//! (`range_repair`). If those cannot take its place, or the replica is of a release before 0.5, it sends its
-//! own segments instead (`begin_repair_from_segments`). The two replicas may have divided the same entries differently:
+//! (`range_repair`). If those cannot take its place, it sends its own segments instead (`begin_repair_from_segments`).
+//! The two replicas may have divided the same entries differently:
 //!
 //! ```text
 //! own    |   a   |   b X   |   c   |  d  |- tail ->      X: damaged
@@ -34,7 +34,7 @@ pub struct SegmentRepair {
 
 impl PartitionLog {
     /// The last entry that another replica's files must include, so that damaged segments can be
-    /// rebuilt from them. With `all`, the end of what is committed. `None`: nothing is damaged. May
+    /// repaired from them. With `all`, the end of what is committed. `None`: nothing is damaged. May
     /// write entries from memory to segments.
     pub fn prepare_repair_end_index(&self, all: bool) -> Result<Option<u64>, StorageError> {
         let log = &self.log;
@@ -120,7 +120,7 @@ impl PartitionLog {
                 return Ok(None);
             }
             let (range, theirs) = state
-                .choose_rebuild_ranges(&manifest)
+                .choose_repair_ranges(&manifest)
                 .map_err(|why| self.not_repaired_error(why))?;
             let old = state.segments[range].iter().map(Segment::id);
             (old.collect(), theirs)
@@ -180,7 +180,7 @@ pub(super) fn commit_replacement(
 impl LogState {
     /// Chooses the own segments to be replaced, and the other replica's segments that replace them:
     /// as few as possible.
-    fn choose_rebuild_ranges(
+    fn choose_repair_ranges(
         &self,
         manifest: &LogManifest,
     ) -> Result<(Range<usize>, Range<usize>), &'static str> {

@@ -82,7 +82,7 @@ impl Case {
     }
 
     fn check(&self, expected: Option<(Range<usize>, Range<usize>)>) {
-        assert_eq!(self.own.choose_rebuild_ranges(&self.theirs).ok(), expected);
+        assert_eq!(self.own.choose_repair_ranges(&self.theirs).ok(), expected);
     }
 }
 

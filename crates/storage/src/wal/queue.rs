@@ -491,9 +491,6 @@ mod tests {
             let record = WalRecord::segments(RaftGroupId(group), &vec![0; size_bytes].into());
             queue.reserve(0).unwrap().push(record, Box::new(drop));
         };
-        queue
-            .level
-            .raise(chronik_types::cluster_level::ClusterLevel::TOP);
         (1..=5).for_each(|group| push_bytes(group, 500_000));
         push_bytes(3, 10);
         push_bytes(6, 10);

@@ -323,13 +323,17 @@ pub fn receive_all(storage: &Storage, id: RaftGroupId, export: &Export) -> LogCo
 
 /// Replaces damaged segments by those of a peer, as `broker/core/src/maintenance/catch_up` does over the network.
 /// Returns false if nothing is damaged.
-pub fn rebuild(log: &PartitionLog, peer: &PartitionLog, all: bool) -> Result<bool, StorageError> {
+pub fn repair_from_segments(
+    log: &PartitionLog,
+    peer: &PartitionLog,
+    all: bool,
+) -> Result<bool, StorageError> {
     let Some(upto) = log.prepare_repair_end_index(all)? else {
         return Ok(false);
     };
     let export = peer.export_files(upto)?;
     let manifest = export.manifest().clone();
-    let Some((installer, rebuild)) = log.begin_repair_from_segments(manifest)? else {
+    let Some((installer, repair)) = log.begin_repair_from_segments(manifest)? else {
         return Ok(false);
     };
     let wanted = installer.manifest().segments.clone();
@@ -348,7 +352,7 @@ pub fn rebuild(log: &PartitionLog, peer: &PartitionLog, all: bool) -> Result<boo
             }
         }
     }
-    rebuild.commit(installer)?;
+    repair.commit(installer)?;
     Ok(true)
 }
 

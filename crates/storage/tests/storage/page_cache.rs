@@ -9,7 +9,6 @@ use std::sync::Arc;
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::disk::RealDisk;
 use chronik_storage::{LogEntry, PartitionLog, Storage, StorageConfig, StorageError};
-use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::HEADER_SIZE;
 
@@ -69,7 +68,6 @@ fn open_in(dir: &Path) -> Storage {
 fn open_prewriting(dir: &Path) -> (Storage, PartitionLog) {
     let config = StorageConfig {
         dir: dir.to_owned(),
-        level: RecordedLevel::new(ClusterLevel::TOP),
         wal_file_size_bytes: 4 << 20,
         prewrite_from_bytes: 1000,
         scrub_bytes_per_second: Some(0),

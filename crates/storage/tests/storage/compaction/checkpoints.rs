@@ -1,26 +1,16 @@
 //! A compaction records the segments of its own log, and leaves the checkpoint of all logs alone.
 
-use std::path::Path;
-
-use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
-
 use super::*;
 
-const ROUNDS: usize = 5;
-
 /// The WAL is never recycled, so that only compactions ask for checkpoints.
-fn config(level: &RecordedLevel) -> StorageConfig {
-    StorageConfig {
-        level: level.clone(),
+fn start(disk: &FaultyDisk) -> Storage {
+    let config = StorageConfig {
         wal_file_size_bytes: 8192,
         wal_files_max: 100,
         segment_bytes: 1 << 20,
         ..small_config()
-    }
-}
-
-fn open_at(disk: &FaultyDisk, level: &RecordedLevel) -> Storage {
-    Storage::open(config(level), Arc::new(disk.clone())).unwrap()
+    };
+    Storage::open(config, Arc::new(disk.clone())).unwrap()
 }
 
 /// Overwrites one key and compacts, with an uncommitted entry behind the segments. `confirmed` follows the key's value.
@@ -78,57 +68,46 @@ fn assert_whole(storage: &Storage, confirmed: usize) -> usize {
 }
 
 #[test]
-fn from_level_3_on_compactions_need_only_one_checkpoint() {
-    let (disk, level) = (FaultyDisk::new(), RecordedLevel::new(ClusterLevel::V0_2));
-    let storage = open_at(&disk, &level);
-    let log = storage.open_log(group(1)).unwrap();
-    let mut confirmed = 0;
-    let mut rounds = || {
-        let before = storage.stats().checkpoints;
-        (0..ROUNDS).for_each(|_| round(&log, &mut confirmed).unwrap());
-        let version = disk.content(&Path::new(DIR).join("checkpoint")).unwrap()[7];
-        (storage.stats().checkpoints - before, version)
-    };
-    assert_eq!(rounds(), (ROUNDS as u64, 2));
-    level.raise(ClusterLevel::V0_3);
-    assert_eq!(rounds(), (1, 4));
-    assert_eq!(rounds(), (0, 4));
+fn compactions_need_no_checkpoint() {
+    let disk = FaultyDisk::new();
+    let storage = start(&disk);
+    let (log, mut confirmed) = (storage.open_log(group(1)).unwrap(), 0);
+    (0..15).for_each(|_| round(&log, &mut confirmed).unwrap());
+    assert_eq!(storage.stats().checkpoints, 0);
     let before = shown(&log);
     assert_eq!(before, ["43:key=44", "44:key=45"]);
 
-    let storage = open_at(&lose_power(&disk, 1), &level);
+    let storage = start(&lose_power(&disk, 1));
     assert_whole(&storage, confirmed);
     assert_eq!(shown(&storage.open_log(group(1)).unwrap()), before);
 }
 
 #[test]
 fn power_can_fail_at_every_step_between_two_checkpoints() {
-    for level in [ClusterLevel::V0_2, ClusterLevel::V0_3].map(RecordedLevel::new) {
-        for step in 0.. {
-            let disk = FaultyDisk::new();
-            let storage = open_at(&disk, &level);
-            let (log, mut confirmed) = (storage.open_log(group(1)).unwrap(), 0);
-            disk.fail_power_after(step);
-            let is_done = (0..3).all(|_| round(&log, &mut confirmed).is_ok());
-            let disk = lose_power(&disk, step as u64);
+    for step in 0.. {
+        let disk = FaultyDisk::new();
+        let storage = start(&disk);
+        let (log, mut confirmed) = (storage.open_log(group(1)).unwrap(), 0);
+        disk.fail_power_after(step);
+        let is_done = (0..3).all(|_| round(&log, &mut confirmed).is_ok());
+        let disk = lose_power(&disk, step as u64);
 
-            // The second start has a checkpoint that is newer than the first records of segments.
-            let storage = open_at(&disk, &level);
-            confirmed = assert_whole(&storage, confirmed);
-            let log = storage.open_log(group(1)).unwrap();
-            (0..2).for_each(|_| round(&log, &mut confirmed).unwrap());
-            assert_whole(&open_at(&lose_power(&disk, step as u64), &level), confirmed);
-            if is_done {
-                assert!(step > 30, "{step}");
-                break;
-            }
+        // The second start has a checkpoint that is newer than the first records of segments.
+        let storage = start(&disk);
+        confirmed = assert_whole(&storage, confirmed);
+        let log = storage.open_log(group(1)).unwrap();
+        (0..2).for_each(|_| round(&log, &mut confirmed).unwrap());
+        assert_whole(&start(&lose_power(&disk, step as u64)), confirmed);
+        if is_done {
+            assert!(step > 30, "{step}");
+            break;
         }
     }
 }
 
 #[test]
 fn a_deleted_log_that_was_purged_but_never_flushed_has_no_durable_entry() {
-    let storage = open_at(&FaultyDisk::new(), &RecordedLevel::new(ClusterLevel::TOP));
+    let storage = start(&FaultyDisk::new());
     let log = storage.open_log(group(1)).unwrap();
     let payload = LogEntryPayload::Batches {
         bytes: keyed(0, 10, 0, -1, &[pair("key", "1")]),

@@ -440,7 +440,7 @@ fn truncated_entries_are_no_obstacle_for_a_start_after_a_compaction() {
 
 /// The WAL may still have the end of a compaction when a checkpoint has segments that are less clean.
 #[test]
-fn a_deleted_key_stays_deleted_after_a_rebuild_and_two_crashes() {
+fn a_deleted_key_stays_deleted_after_a_repair_and_two_crashes() {
     let (_, _peer_storage, peer) = new_log();
     let disk = FaultyDisk::new();
     let storage = open_without_recycling(&disk);
@@ -459,7 +459,7 @@ fn a_deleted_key_stays_deleted_after_a_rebuild_and_two_crashes() {
     }
     let storage = open_without_recycling(&disk);
     let log = storage.open_log(group(1)).unwrap();
-    assert!(rebuild(&log, &peer, false).unwrap());
+    assert!(repair_from_segments(&log, &peer, false).unwrap());
     assert_eq!(shown(&log), ["0:a=1", "1:a=-", "2:b=1"]);
     // Compacting another log writes a checkpoint.
     let other = storage.open_log(group(2)).unwrap();

@@ -1,8 +1,7 @@
 //! Damage in a compacted log. Compaction goes on past it, and a repair takes the same offsets from a replica that has
 //! compacted differently: no key loses its last value, and none comes back after its tombstone.
 
-use chronik_storage::{LogCopyInstaller, LogManifest};
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_storage::LogCopyInstaller;
 
 use super::*;
 
@@ -198,7 +197,7 @@ fn a_replica_that_has_compacted_less_is_refused_and_compacts() {
 }
 
 #[test]
-fn a_description_of_level_4_is_refused() {
+fn a_description_that_does_not_name_its_compacted_files_is_refused() {
     let [(disk, storage, log), (_, _peer_storage, peer)] = replicas([100, 100]);
     for log in [&log, &peer] {
         write(log, &[("a", "1"), ("b", "1"), ("b", "2")]);
@@ -206,8 +205,10 @@ fn a_description_of_level_4_is_refused() {
     }
     let (_, _storage, log) = with_damage(&disk, storage, Offset(0));
     let mut planned = log.plan_range_repair(0).unwrap();
-    let (manifest, next_markers) = peer.describe_range(&planned.next_range().unwrap()).unwrap();
-    let manifest = LogManifest::decode(&manifest.encode(ClusterLevel::V0_4)).unwrap();
+    let (mut manifest, next_markers) = peer.describe_range(&planned.next_range().unwrap()).unwrap();
+    for segment in &mut manifest.segments {
+        segment.compacted_file = None;
+    }
     let refused = planned.begin(manifest, next_markers).map(drop);
     assert!(
         matches!(refused, Err(StorageError::NotRepaired { .. })),

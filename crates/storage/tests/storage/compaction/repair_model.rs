@@ -123,10 +123,10 @@ impl Replicas {
     /// In the order of a broker: the same entries if the peer has them, and otherwise what it has left of them.
     fn repair(&self, steps_max: usize) -> Result<(), StorageError> {
         let (log, peer) = (self.own(), &self.all[1].2);
-        if let Some((installer, rebuild)) = log.begin_repair(0)?
+        if let Some((installer, repair)) = log.begin_repair(0)?
             && super::repair::receive(&installer, peer).is_ok()
         {
-            return rebuild.commit(installer);
+            return repair.commit(installer);
         }
         purge_all(log)?;
         repair_steps(log, peer, steps_max).map(drop)
@@ -192,7 +192,7 @@ proptest! {
             if let Err(error) = replicas.repair(usize::MAX) {
                 // Only then does a repair need the whole compacted part.
                 prop_assert!(has_lost_markers, "{error}");
-                prop_assert!(rebuild(replicas.own(), &replicas.all[1].2, true).unwrap());
+                prop_assert!(repair_from_segments(replicas.own(), &replicas.all[1].2, true).unwrap());
             }
         }
         for _ in 0..4 {

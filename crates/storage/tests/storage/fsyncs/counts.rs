@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use chronik_storage::{PartitionLog, Storage, StorageConfig, StorageDriver};
-use chronik_types::cluster_level::ClusterLevel;
 
 use super::hollow::HollowDisk;
 use crate::common::*;
@@ -65,7 +64,6 @@ impl Load {
     /// One log that is written, beside one of 50,000 segments. Also returns the size of their checkpoint's file.
     fn with_history(config: StorageConfig) -> (Load, u64) {
         let mut load = Load::new(1, config, HollowDisk::default());
-        load.storage.cluster_level().raise(ClusterLevel::V0_3);
         let old = load.storage.open_log(group(2)).unwrap();
         old.set_segment_bytes(1);
         for first in (0..50_000).step_by(100) {
@@ -157,7 +155,7 @@ fn the_wal_is_bounded_by_its_setting_the_free_space_and_the_memory_of_a_start() 
 #[test]
 fn bursts_get_a_quiet_checkpoint_once_they_have_paid_for_its_size() {
     let mut young = Load::new(1, StorageConfig::default(), HollowDisk::default());
-    young.until_checkpoint(800_000);
+    young.round(1);
     assert_eq!([(); 3].map(|()| young.burst()), [1; 3]);
 
     let (mut old, file_bytes) = Load::with_history(StorageConfig {
@@ -193,18 +191,6 @@ fn a_large_checkpoint_stretches_the_wal_as_far_as_its_setting_allows() {
 }
 
 #[test]
-fn below_level_3_a_new_topic_is_written_once_after_its_first_megabytes() {
-    let mut load = Load::new(12, StorageConfig::default(), HollowDisk::default());
-    (0..20).for_each(|_| load.round(500_000));
-    let stats = load.storage.stats();
-    assert!(
-        load.bytes - stats.prewritten_bytes <= 30_000_000,
-        "{stats:?}"
-    );
-    assert_eq!(stats.checkpoints, 1);
-}
-
-#[test]
 fn new_topics_and_new_segments_are_written_once() {
     // The second load fills three segments.
     for (logs, rounds) in [(100, 4), (1, 60)] {
@@ -213,7 +199,6 @@ fn new_topics_and_new_segments_are_written_once() {
             ..StorageConfig::default()
         };
         let mut load = Load::new(logs, config, HollowDisk::default());
-        load.storage.cluster_level().raise(ClusterLevel::V0_3);
         // In the place of Raft's first entries.
         load.round(1);
         (0..rounds).for_each(|_| load.round(750_000));
@@ -225,7 +210,7 @@ fn new_topics_and_new_segments_are_written_once() {
 #[test]
 fn uncommitted_appends_of_one_log_are_prewritten_and_share_an_fsync() {
     let mut load = Load::new(1, StorageConfig::default(), HollowDisk::default());
-    load.until_checkpoint(200_000);
+    load.round(1);
     let log = &load.logs[0];
     for _ in 0..3 {
         for index in (next_index(log)..).take(4) {

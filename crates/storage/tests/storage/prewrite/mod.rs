@@ -11,7 +11,6 @@ use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{
     LogEntry, LogEntryPayload, PartitionLog, Storage, StorageConfig, StorageError,
 };
-use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::offset::Offset;
 
 use crate::common::*;
@@ -27,13 +26,11 @@ struct Bench {
     written: Vec<LogEntry>,
 }
 
-/// At this level, only a segment that the checkpoint names takes prewrites.
 fn config() -> StorageConfig {
     StorageConfig {
-        level: RecordedLevel::new(ClusterLevel::V0_2),
         segment_bytes: 1 << 20,
         wal_file_size_bytes: 16 << 10,
-        prewrite_from_bytes: 1_000,
+        prewrite_from_bytes: 1_100,
         ..small_config()
     }
 }
@@ -50,10 +47,14 @@ impl Bench {
             log,
             written: Vec::new(),
         };
+        // A segment of this size takes prewrites only once a checkpoint names it.
+        bench.log.set_segment_bytes(config().wal_file_size_bytes);
         while bench.prewritten() == 0 {
             bench.append(1, LARGE).unwrap();
             bench.flush();
         }
+        assert!(bench.storage.stats().checkpoints > 0);
+        bench.log.set_segment_bytes(config().segment_bytes);
         assert!(bench.disk.direct_bytes() > 0);
         bench
     }
@@ -316,7 +317,7 @@ fn start(disk: &FaultyDisk) -> (Storage, PartitionLog) {
 }
 
 #[test]
-fn a_damaged_committed_entry_keeps_its_offsets_and_is_rebuilt() {
+fn a_damaged_committed_entry_keeps_its_offsets_and_is_repaired() {
     let mut bench = Bench::new();
     let (end, at) = (bytes_of(&bench.written).len(), bench.written.len() - 1);
     for size in [SMALL, LARGE, SMALL] {
@@ -340,7 +341,7 @@ fn a_damaged_committed_entry_keeps_its_offsets_and_is_rebuilt() {
                 );
             }
         }
-        assert!(rebuild(&log, &bench.log, false).unwrap());
+        assert!(repair_from_segments(&log, &bench.log, false).unwrap());
         assert!(!log.is_damaged());
         assert_eq!(found_on(&disk.crash_copy()), bench.written);
     }

@@ -1,4 +1,4 @@
-//! From cluster level 3 on, segments take prewrites before any checkpoint names them.
+//! Segments take prewrites before any checkpoint names them.
 
 use super::*;
 
@@ -6,9 +6,8 @@ use super::*;
 const SEGMENT_BYTES: u64 = 20_000;
 
 /// The WAL is never recycled, so no checkpoint names a segment.
-fn level_3() -> StorageConfig {
+fn long_wal() -> StorageConfig {
     StorageConfig {
-        level: RecordedLevel::new(ClusterLevel::V0_3),
         segment_bytes: SEGMENT_BYTES,
         wal_files_max: 100,
         ..config()
@@ -34,7 +33,7 @@ fn open_on(disk: FaultyDisk, config: StorageConfig) -> Bench {
 }
 
 fn new_topic() -> Bench {
-    open_on(FaultyDisk::new(), level_3())
+    open_on(FaultyDisk::new(), long_wal())
 }
 
 fn append_once(bench: &mut Bench) {
@@ -97,19 +96,19 @@ fn power_can_fail_at_every_call_while_segments_begin() {
             // With little memory, the start writes the segments itself.
             let tight = StorageConfig {
                 memory_max_bytes: if seed == 2 { 20_000 } else { 1 << 20 },
-                ..level_3()
+                ..long_wal()
             };
             let disk = lose_power(&bench.disk.copy(), seed);
             let found = found_whole(&disk, tight);
             assert!(found.starts_with(&bench.written), "{calls}, {seed}");
             assert!(found.len() <= bench.written.len() + 1);
             if seed == 2 {
-                let mut next = open_on(lose_power(&disk, seed), level_3());
+                let mut next = open_on(lose_power(&disk, seed), long_wal());
                 assert!(next.written.starts_with(&found));
                 next.append(1, LARGE).unwrap();
                 next.flush();
                 next.assert_plain();
-                assert!(found_whole(&lose_power(&next.disk, 0), level_3()) == next.written);
+                assert!(found_whole(&lose_power(&next.disk, 0), long_wal()) == next.written);
             }
         }
         if is_done {
@@ -141,7 +140,7 @@ fn a_start_keeps_the_files_that_are_needed_after_older_segments_were_deleted() {
         log_files(&bench.disk, 1).is_empty()
     });
     for seed in 0..4 {
-        assert!(found_whole(&lose_power(&bench.disk.copy(), seed), level_3()) == bench.written);
+        assert!(found_whole(&lose_power(&bench.disk.copy(), seed), long_wal()) == bench.written);
     }
 }
 
@@ -151,7 +150,7 @@ fn the_file_of_truncated_entries_does_not_outlive_a_stop() {
     append_once(&mut bench);
     bench.truncate_last();
     let crashed = lose_power(&bench.disk.copy(), 1);
-    assert_eq!(found_whole(&crashed, level_3()), bench.written);
+    assert_eq!(found_whole(&crashed, long_wal()), bench.written);
     bench.storage.close().unwrap();
     for disk in [&crashed, &bench.disk] {
         assert!(log_files(disk, 1).is_empty());
@@ -162,7 +161,7 @@ fn the_file_of_truncated_entries_does_not_outlive_a_stop() {
 fn after_a_clean_stop_no_file_is_created_before_the_wal_has_grown() {
     let closed = new_topic();
     closed.storage.close().unwrap();
-    let mut bench = start_on(closed.disk.crash_copy(), level_3());
+    let mut bench = start_on(closed.disk.crash_copy(), long_wal());
     // A start after a crash at this point would not look for the file.
     bench.append(1, LARGE).unwrap();
     assert!(log_files(&bench.disk, 1).is_empty());
@@ -187,29 +186,8 @@ fn a_failed_fsync_of_a_folder_confirms_nothing() {
 }
 
 #[test]
-fn a_new_segment_takes_no_prewrite_until_the_checkpoint_stops_release_0_2() {
-    let config = StorageConfig {
-        level: RecordedLevel::new(ClusterLevel::V0_2),
-        ..level_3()
-    };
-    let mut bench = open_on(FaultyDisk::new(), config);
-    bench.storage.cluster_level().raise(ClusterLevel::V0_3);
-    bench.disk.stall_syncs(Some("checkpoint"));
-    let appended = bench.append(1, LARGE);
-    let prewritten = bench.prewritten();
-    bench.disk.stall_syncs(None);
-    assert!(appended.is_ok() && prewritten == 0);
-    eventually("the checkpoint is written", || {
-        bench.storage.stats().checkpoints > 0
-    });
-    assert_eq!(bench.disk.content(&in_dir("checkpoint")).unwrap()[7], 4);
-    append_once(&mut bench);
-    bench.assert_survives();
-}
-
-#[test]
 fn an_entry_past_the_time_of_its_segment_is_not_prewritten_into_it() {
-    let mut bench = open_on(FaultyDisk::new(), level_3());
+    let mut bench = open_on(FaultyDisk::new(), long_wal());
     // The timestamp of each entry is its offset.
     bench.log.set_segment_ms(3);
     for _ in 0..2 {

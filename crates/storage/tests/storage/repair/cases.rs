@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn any_damaged_file_is_rebuilt_from_a_replica_with_other_segments() {
+fn any_damaged_file_is_repaired_from_a_replica_with_other_segments() {
     let disk = closed(60, 3000);
     for peer_bytes in [3000, 1700, 1_000_000] {
         let (_, _peer, peer) = replica(64, peer_bytes);
@@ -21,7 +21,7 @@ fn any_damaged_file_is_rebuilt_from_a_replica_with_other_segments() {
                 notice(&log);
                 assert_eq!(log.damage().unwrap().file, path, "{how:?}");
                 assert!(try_read_all(&log).is_err() || read_entries(&log).is_err());
-                assert!(rebuild(&log, &peer, false).unwrap());
+                assert!(repair_from_segments(&log, &peer, false).unwrap());
                 let check = |log: &PartitionLog| {
                     assert_eq!(log.damage(), None);
                     assert_eq!(facts(log), before.0, "{how:?} {}", path.display());
@@ -30,7 +30,7 @@ fn any_damaged_file_is_rebuilt_from_a_replica_with_other_segments() {
                 };
                 check(&log);
                 assert!(storage.damaged_logs().is_empty());
-                assert!(!rebuild(&log, &peer, false).unwrap());
+                assert!(!repair_from_segments(&log, &peer, false).unwrap());
                 // After a power failure, and with later entries.
                 let (crashed, log) = open_with_log(&disk.crash_copy());
                 notice(&log);
@@ -58,7 +58,7 @@ fn only_damaged_segments_are_copied_if_both_replicas_have_the_same_ones() {
     assert!(damage(&disk, &third, Damage::Flip(5)));
     let (_storage, log) = open_with_log(&disk);
     notice(&log);
-    assert!(rebuild(&log, &peer, false).unwrap());
+    assert!(repair_from_segments(&log, &peer, false).unwrap());
     let now = files(&disk);
     assert!(others.iter().all(|path| now.contains(path)), "{now:?}");
     assert!(!now.contains(&third));
@@ -78,19 +78,23 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
     let before = (facts(&log), files(&disk));
     // The peer has the same damage.
     assert!(damage(&peer_disk, &path, Damage::Flip(50)));
-    assert!(rebuild(&log, &peer, false).unwrap_err().is_damage());
+    assert!(
+        repair_from_segments(&log, &peer, false)
+            .unwrap_err()
+            .is_damage()
+    );
     storage.wait_for_removals();
     assert_eq!((facts(&log), files(&disk)), before);
     // A peer that is behind, and one with another history.
     let (_, _short, short) = replica(20, 3000);
-    let behind = rebuild(&log, &short, false).unwrap_err();
+    let behind = repair_from_segments(&log, &short, false).unwrap_err();
     assert!(matches!(behind, StorageError::IndexOutOfRange { .. }));
     let (_, _other_storage, other) = new_log();
     for index in 0..64 {
         append(&other, vec![data(index, 1, index as i64, &[1; 200])]).unwrap();
         other.set_committed(index);
     }
-    let refused = rebuild(&log, &other, false).unwrap_err();
+    let refused = repair_from_segments(&log, &other, false).unwrap_err();
     assert!(
         matches!(refused, StorageError::NotRepaired { .. }),
         "{refused}"
@@ -101,7 +105,7 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
 }
 
 #[test]
-fn power_can_fail_at_any_step_of_a_rebuild() {
+fn power_can_fail_at_any_step_of_a_repair() {
     let disk = closed(40, 3000);
     let (_, _peer, peer) = replica(50, 1700);
     let whole = {
@@ -119,26 +123,29 @@ fn power_can_fail_at_any_step_of_a_rebuild() {
         if let Some(moment) = moment {
             disk.fail_power_after(moment);
         }
-        let rebuilt = rebuild(&log, &peer, false);
-        (rebuilt, disk.changing_calls() - before)
+        let repaired = repair_from_segments(&log, &peer, false);
+        (repaired, disk.changing_calls() - before)
     };
     let measured = disk.copy();
-    let (rebuilt, moments) = run(&measured, None);
-    assert!(rebuilt.unwrap() && moments > 10, "{moments}");
+    let (repaired, moments) = run(&measured, None);
+    assert!(repaired.unwrap() && moments > 10, "{moments}");
     let mut seen = [0, 0];
     for moment in 0..moments + 2 {
         for keeps in [false, true] {
             let disk = disk.copy();
-            let (rebuilt, _) = run(&disk, Some(moment));
+            let (repaired, _) = run(&disk, Some(moment));
             let disk = disk.crash(&mut || keeps);
             let (_storage, log) = open_with_log(&disk);
             notice(&log);
             assert_eq!(log.last_entry_id(), Some((42, 7)), "{moment}");
             assert_eq!(log.vote(), Some(Bytes::from_static(b"mine")));
-            assert!(rebuilt.is_err() || !log.is_damaged(), "{moment}");
+            assert!(repaired.is_err() || !log.is_damaged(), "{moment}");
             seen[usize::from(log.is_damaged())] += 1;
             let was_damaged = log.is_damaged();
-            assert_eq!(rebuild(&log, &peer, false).unwrap(), was_damaged);
+            assert_eq!(
+                repair_from_segments(&log, &peer, false).unwrap(),
+                was_damaged
+            );
             assert!(!log.is_damaged());
             assert_eq!(read_all(&log)[..whole.0.len()], whole.0);
             assert_eq!(entries(&log)[..40], whole.1);
@@ -182,7 +189,7 @@ fn a_deleted_file_damages_only_its_own_log() {
     // The notification comes a moment after the damage is recorded.
     eventually("the damage is reported", || has_changed(&mut changes));
     // The second missing file may be detected while the first is being replaced.
-    rebuild_all(&log, &peer, false);
+    repair_all(&log, &peer, false);
     assert!(!log.is_damaged() && has_changed(&mut changes));
     assert!(!has_changed(&mut changes));
     // The segment that is being written.
@@ -195,7 +202,7 @@ fn a_deleted_file_damages_only_its_own_log() {
     fill_mixed(&log, 63..64);
     log.roll().unwrap();
     assert_eq!(log.damage().unwrap().file, written);
-    assert!(rebuild(&log, &peer, false).unwrap());
+    assert!(repair_from_segments(&log, &peer, false).unwrap());
     storage.close().unwrap();
     drop((storage, log, other));
     let (storage, log) = open_with_log(&disk.crash(&mut || false));

@@ -72,7 +72,7 @@ fn a_mark_ends_with_its_segment() {
     let (storage, log) = open_with_log(&disk);
     notice(&log);
     let mark = marks(&disk).pop().unwrap();
-    assert!(rebuild(&log, &peer, false).unwrap());
+    assert!(repair_from_segments(&log, &peer, false).unwrap());
     storage.close().unwrap();
     assert!(marks(&disk).is_empty());
     // Release 0.5 replaces a segment and leaves its mark.

@@ -44,16 +44,16 @@ fn notice(log: &PartitionLog) {
     }
 }
 
-/// Rebuilds until no damage is known, at most as often as there may be files.
-fn rebuild_all(log: &PartitionLog, peer: &PartitionLog, all: bool) {
+/// Repairs until no damage is known, at most as often as there may be files.
+fn repair_all(log: &PartitionLog, peer: &PartitionLog, all: bool) {
     for _ in 0..1000 {
         notice(log);
-        if !rebuild(log, peer, all).unwrap() {
+        if !repair_from_segments(log, peer, all).unwrap() {
             return;
         }
     }
     panic!(
-        "a rebuild says that it was done, and the damage stays: {:?}",
+        "a repair says that it was done, and the damage stays: {:?}",
         log.damage()
     );
 }

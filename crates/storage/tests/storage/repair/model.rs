@@ -1,4 +1,4 @@
-//! Random damage, restarts, purges and rebuilds, compared with a log that was never damaged.
+//! Random damage, restarts, purges and repairs, compared with a log that was never damaged.
 
 use super::*;
 
@@ -10,7 +10,7 @@ enum Step {
     LogStart(usize),
     Restart(bool),
     Damage(usize, Damage),
-    Rebuild(bool),
+    Repair(bool),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -26,11 +26,11 @@ fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(Step::LogStart),
         1 => any::<bool>().prop_map(Step::Restart),
         2 => (any::<usize>(), damage).prop_map(|(at, how)| Step::Damage(at, how)),
-        3 => any::<bool>().prop_map(Step::Rebuild),
+        3 => any::<bool>().prop_map(Step::Repair),
     ]
 }
 
-/// A replica that is damaged and rebuilt.
+/// A replica that is damaged and repaired.
 struct Checked {
     disk: FaultyDisk,
     storage: Storage,
@@ -115,7 +115,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_rebuild_restores_the_log_or_returns_an_error(
+    fn a_repair_restores_the_log_or_returns_an_error(
         steps in proptest::collection::vec(step(), 1..40),
         sizes in (800u64..5000, 800u64..5000),
     ) {
@@ -155,10 +155,10 @@ proptest! {
                         own.was_damaged |= damage(&own.disk, &path, how);
                     }
                 }
-                Step::Rebuild(all) => {
+                Step::Repair(all) => {
                     notice(&own.log);
                     let before = own.log.damage();
-                    match rebuild(&own.log, &peer.log, all) {
+                    match repair_from_segments(&own.log, &peer.log, all) {
                         Ok(true) => {
                             // Entries in memory, or an open file, may have hidden other damage.
                             notice(&own.log);
@@ -179,7 +179,7 @@ proptest! {
             }
             own.check(&model);
         }
-        // The peer has everything, so the log can be rebuilt in the end, at the latest when both
+        // The peer has everything, so the log can be repaired in the end, at the latest when both
         // have purged the same entries. Entries in memory hide some damage until the next start.
         own.restart(false);
         notice(&own.log);
@@ -202,7 +202,7 @@ proptest! {
                     segments.first().is_none_or(|first| first.next_offset > start)
                 });
             }
-            rebuild_all(&own.log, &peer.log, true);
+            repair_all(&own.log, &peer.log, true);
             own.restart(false);
             notice(&own.log);
         }

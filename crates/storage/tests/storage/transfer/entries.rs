@@ -132,7 +132,7 @@ fn a_repair_fetches_only_the_damaged_segment_however_the_peer_divides_the_log() 
     let disk = with_flipped_bit(&disk, &log_files(&disk, 1)[9], 1000);
     let (_storage, log) = open_with_log(&disk);
     assert!(try_read_all(&log).is_err());
-    let (installer, rebuild) = log.begin_repair(0).unwrap().unwrap();
+    let (installer, repair) = log.begin_repair(0).unwrap().unwrap();
     let export = Export::of(&peer, installer.manifest().clone());
     assert_eq!(
         export.manifest().segments[0].log_bytes,
@@ -145,7 +145,7 @@ fn a_repair_fetches_only_the_damaged_segment_however_the_peer_divides_the_log() 
     // Retention goes on meanwhile.
     let start = segments[3].base_offset;
     delete_below(&log, start);
-    rebuild.commit(installer).unwrap();
+    repair.commit(installer).unwrap();
     assert!(log.begin_repair(0).unwrap().is_none());
     let left = records.iter().filter(|it| base_offset_of(it) >= start.0);
     let (_storage, log) = open_with_log(&disk.crash_copy());
@@ -154,7 +154,7 @@ fn a_repair_fetches_only_the_damaged_segment_however_the_peer_divides_the_log() 
 }
 
 #[test]
-fn a_rebuild_from_the_files_of_a_peer_finishes_although_retention_deletes_its_first_segment() {
+fn a_repair_from_the_files_of_a_peer_finishes_although_retention_deletes_its_first_segment() {
     let (_, _peer_storage, peer) = replica(60, 100_000);
     let (disk, storage, log) = replica(60, 3000);
     log.roll().unwrap();
@@ -165,14 +165,14 @@ fn a_rebuild_from_the_files_of_a_peer_finishes_although_retention_deletes_its_fi
     let (_storage, log) = open_with_log(&disk);
     assert!(try_read_all(&log).is_err());
     let export = peer.export_files(segments[3].last_index).unwrap();
-    let (installer, rebuild) = log
+    let (installer, repair) = log
         .begin_repair_from_segments(export.manifest().clone())
         .unwrap()
         .unwrap();
     send_rest(&export, &installer, 0);
     let start = segments[1].base_offset;
     delete_below(&log, start);
-    rebuild.commit(installer).unwrap();
+    repair.commit(installer).unwrap();
     let left = records.iter().filter(|it| base_offset_of(it) >= start.0);
     let (_storage, log) = open_with_log(&disk.crash_copy());
     assert_eq!(read_all(&log), Vec::from_iter(left.cloned()));

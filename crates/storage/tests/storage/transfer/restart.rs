@@ -417,7 +417,7 @@ fn a_segment_is_checked_once_however_often_its_receiver_restarts() {
 #[test]
 fn below_level_6_a_restart_reads_the_copy_again_and_counts_that() {
     let (_from, _log, export) = exported();
-    for (level, reads_again) in [(ClusterLevel::V0_5, true), (ClusterLevel::V0_6, false)] {
+    for (level, reads_again) in [(ClusterLevel::FLOOR, true), (ClusterLevel::V0_6, false)] {
         let open = |disk| open_with(disk, |config| config.level = RecordedLevel::new(level));
         let disk = FaultyDisk::new();
         let storage = open(&disk);
