@@ -71,16 +71,19 @@ fn keys_and_the_envelope_are_those_of_the_level() {
 
 #[test]
 fn an_object_is_refused_until_the_cluster_has_its_level() {
+    #[derive(Serialize)]
+    struct NewObject;
+    impl LevelGated for NewObject {
+        fn needed_level(&self) -> ClusterLevel {
+            ClusterLevel::TOP
+        }
+    }
     let level = RecordedLevel::default();
     let bucket = bucket(level.clone());
-    let manifest = PartitionManifest {
-        is_compacted: true,
-        ..PartitionManifest::default()
-    };
     assert!(matches!(
-        bucket.encode(&manifest),
+        bucket.encode(&NewObject),
         Err(TierError::LevelTooLow(_))
     ));
-    level.raise(ClusterLevel::V0_2);
-    bucket.encode(&manifest).unwrap();
+    level.raise(ClusterLevel::TOP);
+    bucket.encode(&NewObject).unwrap();
 }

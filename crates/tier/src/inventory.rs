@@ -12,7 +12,7 @@ use crate::bucket::Result;
 use crate::layout::{PartitionLocation, TOPICS_PREFIX, new_probe_folder, topic_prefix};
 use crate::manifest::{OwnerCluster, PartitionManifest};
 use crate::object::ListedObject;
-use crate::repair::list_segments;
+use crate::rebuild::list_segments;
 use crate::writer::{PartitionWriter, ReferencedObjects, read_manifest};
 use crate::{Bucket, TierError};
 

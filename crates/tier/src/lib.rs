@@ -20,7 +20,7 @@ pub mod reader;
 pub mod inventory;
 pub mod object;
 pub mod range_check;
-pub mod repair;
+pub mod rebuild;
 
 #[cfg(test)]
 mod formats_test;

@@ -21,7 +21,7 @@ const FORMAT_VERSION: u32 = 1;
 pub struct PartitionManifest {
     /// The cluster that writes the partition.
     pub cluster_id: String,
-    /// None if the cluster, or the last writer, is of a release before 0.2.
+    /// None if a release before 0.2 founded the cluster, or wrote this manifest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding_id: Option<String>,
     pub topic: String,
@@ -238,26 +238,21 @@ impl BucketSegment {
 
 impl LevelGated for PartitionManifest {
     fn needed_level(&self) -> ClusterLevel {
-        let own = match (self.take_over_count, self.is_compacted) {
-            (Some(_), _) => ClusterLevel::V0_4,
-            (None, true) => ClusterLevel::V0_2,
-            (None, false) => ClusterLevel::V0_1,
-        };
         self.pages_and_segments()
             .map(LevelGated::needed_level)
-            .fold(own, Ord::max)
+            .fold(ClusterLevel::FLOOR, Ord::max)
     }
 }
 
 impl LevelGated for BucketSegment {
     fn needed_level(&self) -> ClusterLevel {
-        ClusterLevel::V0_1
+        ClusterLevel::FLOOR
     }
 }
 
 impl LevelGated for SegmentChunk {
     fn needed_level(&self) -> ClusterLevel {
-        ClusterLevel::V0_1
+        ClusterLevel::FLOOR
     }
 }
 

@@ -116,7 +116,7 @@ impl Bucket {
         ))
     }
 
-    /// Consumers read ranges. Restores and repairs treat an object that no listing shows as absent.
+    /// Consumers read ranges. Restores and rebuilds treat an object that no listing shows as absent.
     async fn probe_reads(&self, folder: &str, key: &str) -> Result<()> {
         if self.get_range(key, 1..3).await? != LAST_WRITE[1..3] {
             return Err(TierError::Unfit(WRONG_BYTES));

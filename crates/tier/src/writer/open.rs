@@ -3,7 +3,6 @@
 //! Invariant: no manifest is started over segments that nothing accounts for. The first manifest is written before the
 //! first segment, so segments without one mean that it was lost, or that release 0.1 wrote them.
 
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::topic_config::SCHEMAS_TOPIC;
 
 use super::{PartitionWriter, read_manifest};
@@ -105,13 +104,12 @@ impl PartitionWriter {
         topic: &str,
     ) -> Result<PartitionManifest> {
         let owner = owner.into();
-        let is_counted = topic == SCHEMAS_TOPIC && bucket.cluster_level() >= ClusterLevel::V0_4;
         let taken = |found: PartitionManifest| PartitionManifest {
             cluster_id: owner.cluster_id.clone(),
             founding_id: owner.founding_id.clone(),
             topic: topic.to_owned(),
             leader_epoch: 0,
-            take_over_count: match is_counted {
+            take_over_count: match topic == SCHEMAS_TOPIC {
                 true => Some(found.take_over_count.unwrap_or(0).saturating_add(1)),
                 false => found.take_over_count,
             },

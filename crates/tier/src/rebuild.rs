@@ -1,7 +1,7 @@
-//! Repairs of a manifest on an operator's request: rebuilding it from the segments, and cutting off what another
-//! cluster or history has appended. Each is planned first, so that the operator sees what it discards.
+//! Makes a manifest again on an operator's request: from the segments, or without what another cluster or history has
+//! appended. Each rebuild is planned first, so that the operator sees what it discards.
 //!
-//! Invariant: planning writes nothing, and a repair deletes no object. It replaces only the manifest that was read.
+//! Invariant: planning writes nothing, and a rebuild deletes no object. It replaces only the manifest that was read.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
