@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use chronik_security::access::AclAuthorizer;
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::ResourceKind;
 use uuid::Uuid;
@@ -83,20 +82,12 @@ impl GroupClusterView {
 
     /// Whether a user has deleted a topic that this view has and the next image lacks.
     fn was_topic_deleted(&self, topic: &Topic, next: &ClusterImage) -> bool {
-        if next.founding_id() != self.image.founding_id() {
-            return false;
-        }
-        if next.level() >= ClusterLevel::V0_2 {
-            return topic
-                .partitions
-                .first()
-                .is_some_and(|first| next.is_raft_group_deleted(first.raft_group_id));
-        }
-        // Deletions are not recorded yet. Between two restores, no other command removes a topic.
-        next.restores == self.image.restores && next.revision >= self.image.revision
+        let first = topic.partitions.first();
+        next.founding_id() == self.image.founding_id()
+            && first.is_some_and(|first| next.is_raft_group_deleted(first.raft_group_id))
     }
 
-    /// Whether the name belongs to another topic than the one with this id. Old gateways commit without ids.
+    /// Whether the name belongs to another topic than the one with this id. Offsets in old records have no id.
     pub fn has_topic_id_mismatch(&self, name: &str, topic_id: Uuid) -> bool {
         !topic_id.is_nil()
             && self
@@ -124,7 +115,7 @@ impl RecentlyDeletedTopics {
         self.by_id.contains_key(&topic_id)
     }
 
-    /// Whether the offset was committed for one of these topics. Old gateways commit without topic ids.
+    /// Whether the offset was committed for one of these topics. Offsets in old records have no topic id.
     pub fn contains_committed_topic(&self, name: &str, committed: &OffsetCommitValue) -> bool {
         match committed.topic_id.is_nil() {
             true => (self.by_name.get(name))
@@ -138,10 +129,12 @@ impl RecentlyDeletedTopics {
 #[cfg(test)]
 pub fn image_with_topics(topics: &[(&str, u128, i32)]) -> ClusterImage {
     use chronik_types::cluster_image::Partition;
+    use chronik_types::id::RaftGroupId;
     let mut image = ClusterImage::default();
     for (name, id, partition_count) in topics {
         let partition = |index: i32| Partition {
             partition: index.into(),
+            raft_group_id: RaftGroupId(((*id as u64) << 32) + index as u64),
             ..Partition::default()
         };
         image.put_topic(Arc::new(Topic {
@@ -154,6 +147,17 @@ pub fn image_with_topics(topics: &[(&str, u128, i32)]) -> ClusterImage {
     image
 }
 
+/// Like `image_with_topics`, after a user has deleted the other topics of `before`.
+#[cfg(test)]
+pub fn image_after(before: &ClusterImage, topics: &[(&str, u128, i32)]) -> ClusterImage {
+    let mut image = image_with_topics(topics);
+    let deleted = (before.topics.values()).filter(|topic| image.topic(topic.topic_id).is_none());
+    let partitions = deleted.flat_map(|topic| &topic.partitions);
+    let facts = image.raft_group_deletion_facts(partitions.map(|one| one.raft_group_id));
+    facts.into_iter().for_each(|fact| image.set_fact(fact));
+    image
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,7 +165,7 @@ mod tests {
     #[test]
     fn a_recreated_topic_counts_as_deleted_under_its_old_id() {
         let next = |view: &GroupClusterView, topics| {
-            view.with_image(Arc::new(image_with_topics(topics)), 0)
+            view.with_image(Arc::new(image_after(&view.image, topics)), 0)
         };
         let first = next(
             &GroupClusterView::default(),

@@ -25,7 +25,7 @@ use uuid::Uuid;
 use super::assigned::GroupKind;
 use super::assigned::member::{AssignedPartitions, TopicIdAndPartition};
 use super::classic::{ClassicJoinRequest, ClassicResponse, ClassicSyncRequest};
-use super::cluster_view::{GroupClusterView, image_with_topics};
+use super::cluster_view::{GroupClusterView, image_after, image_with_topics};
 use super::consumer_protocol::{ConsumerAssignment, PartitionsByTopicName, encode_subscription};
 use super::table::{
     CallerMembership, CoordinatedGroup, GroupHeartbeatRequest, GroupHeartbeatResponse, GroupTable,
@@ -83,7 +83,8 @@ impl Coordinator {
             .iter()
             .map(|(name, count)| (*name, topic_id(name).0.as_u128(), *count))
             .collect();
-        self.set_image(image_with_topics(&topics));
+        let image = image_after(&self.view.load().image, &topics);
+        self.set_image(image);
     }
 
     fn set_image(&mut self, image: ClusterImage) {

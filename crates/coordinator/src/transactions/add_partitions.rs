@@ -4,7 +4,6 @@
 //! and all markers of the previous transaction are written.
 
 use chronik_storage::producer_state::EPOCH_PER_TRANSACTION;
-use chronik_types::cluster_level::ClusterLevel;
 
 use super::error::TransactionError;
 use super::record::transaction_record;
@@ -32,8 +31,8 @@ pub struct AddPartitionsCommand {
 
 impl AddPartitionsCommand {
     /// Whether the request may begin a transaction while the previous one ends.
-    pub(super) fn may_overlap_previous_transaction(&self, level: ClusterLevel) -> bool {
-        !self.verify_only && self.version >= EPOCH_PER_TRANSACTION && level >= ClusterLevel::V0_4
+    pub(super) fn may_overlap_previous_transaction(&self) -> bool {
+        !self.verify_only && self.version >= EPOCH_PER_TRANSACTION
     }
 }
 
@@ -43,7 +42,6 @@ impl TransactionTable {
     pub(super) fn add_or_verify_partitions(
         &mut self,
         request: &AddPartitionsCommand,
-        level: ClusterLevel,
         now_ms: i64,
     ) -> TransactionDecision<TransactionPartitions> {
         let id = &*request.transactional_id;
@@ -53,7 +51,7 @@ impl TransactionTable {
         let Some(known) = self.get(id) else {
             return refuse(TransactionError::InvalidProducerId);
         };
-        let overlaps = request.may_overlap_previous_transaction(level)
+        let overlaps = request.may_overlap_previous_transaction()
             && known.may_overlap_next_transaction()
             && known.producer == request.producer;
         let has_to_wait = known.status.is_ending() && !overlaps;

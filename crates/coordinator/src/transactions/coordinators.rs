@@ -7,7 +7,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chronik_telemetry::log_limit::LogLimit;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use chronik_types::topic_name::TRANSACTION_STATE;
 use futures::FutureExt;
@@ -39,7 +38,6 @@ const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
 pub struct TransactionCoordinator {
     coordinator: CoordinatorHandle<TransactionTable>,
     pending_markers: PendingMarkers,
-    image: Arc<ArcSwap<ClusterImage>>,
     warnings: Arc<LogLimit>,
 }
 
@@ -67,7 +65,7 @@ impl TransactionCoordinator {
     /// Waits a short time for the markers of the previous transaction, if the request cannot be stored before them.
     /// Returns `None` if it did not wait, or a marker is still missing.
     pub async fn wait_for_markers(&self, request: &AddPartitionsCommand) -> Option<MarkersWritten> {
-        if request.verify_only || request.may_overlap_previous_transaction(self.cluster_level()) {
+        if request.verify_only || request.may_overlap_previous_transaction() {
             return None;
         }
         let marked = self.pending_markers.add_waiter(&request.transactional_id)?;
@@ -83,8 +81,8 @@ impl TransactionCoordinator {
         marked: Option<MarkersWritten>,
     ) -> Result<TransactionPartitions, TransactionError> {
         let decided_at = marked.as_ref().map(|marked| marked.decided_at);
-        let (transactional_id, level) = (request.transactional_id.clone(), self.cluster_level());
-        let may_overlap = request.may_overlap_previous_transaction(level);
+        let transactional_id = request.transactional_id.clone();
+        let may_overlap = request.may_overlap_previous_transaction();
         let add = move |table: &mut TransactionTable, step: &mut CoordinatorStep<'_>| {
             let now_ms = step.now.wall_ms;
             if let Some(decided_at) = decided_at {
@@ -92,7 +90,7 @@ impl TransactionCoordinator {
                 step.write(table, complete)?;
             }
             let CoordinatorDecision { records, response } =
-                table.add_or_verify_partitions(&request, level, now_ms);
+                table.add_or_verify_partitions(&request, now_ms);
             step.write(table, records)?;
             let id = &request.transactional_id;
             let response = response.map(|missing| (missing, table.wait_for_previous_markers(id)));
@@ -123,10 +121,6 @@ impl TransactionCoordinator {
             return Err(TransactionError::Concurrent);
         }
         Ok(missing)
-    }
-
-    fn cluster_level(&self) -> ClusterLevel {
-        self.image.load().level()
     }
 
     pub async fn describe(
@@ -285,7 +279,6 @@ impl TransactionCoordinators {
             TransactionCoordinator {
                 coordinator,
                 pending_markers,
-                image: self.image.clone(),
                 warnings: Arc::default(),
             }
         });

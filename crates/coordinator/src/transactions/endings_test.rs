@@ -91,7 +91,7 @@ impl MarkerTransport for Leaders {
     }
 }
 
-/// Brokers 1 and 2, and the topic `t` with a partition on each. At its level, transactions do not overlap.
+/// Brokers 1 and 2, and the topic `t` with a partition on each.
 fn image(revision: u64) -> ClusterImage {
     let replica = |id| ReplicaId {
         broker_id: BrokerId(id),
@@ -182,12 +182,21 @@ impl Node {
         &self,
         producer: ProducerIdAndEpoch,
     ) -> Result<TransactionPartitions, TransactionError> {
+        self.add_by(2, producer).await
+    }
+
+    /// Adds both partitions with this version of the protocol.
+    async fn add_by(
+        &self,
+        version: u32,
+        producer: ProducerIdAndEpoch,
+    ) -> Result<TransactionPartitions, TransactionError> {
         let request = AddPartitionsCommand {
             transactional_id: ID.to_owned(),
             producer,
             partitions: TransactionPartitions::from([("t".to_owned(), BTreeSet::from([0, 1]))]),
             verify_only: false,
-            version: 2,
+            version,
             image_revision: 1,
         };
         within(self.get().add_or_verify_partitions(request, None)).await
@@ -282,7 +291,8 @@ async fn a_transaction_is_complete_when_each_partition_has_its_marker() {
     assert_eq!(node.commit().await, Ok(second()));
     until("one marker is written", || leaders.marked().len() == 1).await;
     let concurrent = Err(TransactionError::Concurrent);
-    assert_eq!(node.add(second()).await, concurrent);
+    // With the old protocol, transactions do not overlap.
+    assert_eq!(node.add_by(0, second()).await, concurrent);
     until("the other one is missing", || {
         let left = node.get().partitions_awaiting_markers(ID).unwrap();
         left.values().map(BTreeSet::len).sum::<usize>() == 1

@@ -13,7 +13,6 @@ use chronik_storage::producer_state::{
     CoordinatorConfirmation, MarkerWriteRequest, ProducerBatchSequence, ProducerError,
     ProducerTable, SequenceDecision,
 };
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{LeaderEpoch, ProducerEpoch};
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
@@ -88,7 +87,6 @@ struct Marking {
 
 struct Model {
     random: StdRng,
-    level: ClusterLevel,
     planted: Option<Planted>,
     now: ClockReading,
     table: TransactionTable,
@@ -110,10 +108,9 @@ struct Model {
 }
 
 impl Model {
-    fn new(seed: u64, level: ClusterLevel, planted: Option<Planted>) -> Model {
+    fn new(seed: u64, planted: Option<Planted>) -> Model {
         let mut model = Model {
             random: StdRng::seed_from_u64(seed),
-            level,
             planted,
             now: ClockReading::default(),
             table: replayed(&[], ClockReading::default()),
@@ -221,10 +218,10 @@ impl Model {
 }
 
 /// Runs all seeds, and returns the events that they have reached.
-fn run_seeds(level: ClusterLevel) -> Result<BTreeSet<&'static str>, String> {
+fn run_seeds() -> Result<BTreeSet<&'static str>, String> {
     let mut reached = BTreeSet::new();
     for seed in 0..SEED_COUNT {
-        let mut model = Model::new(seed, level, None);
+        let mut model = Model::new(seed, None);
         model
             .run()
             .map_err(|error| format!("seed {seed}: {error}"))?;
@@ -252,13 +249,7 @@ fn overlapping_transactions_stay_whole() {
         "replaced ending finished",
         "timed out",
     ];
-    assert_eq!(run_seeds(ClusterLevel::V0_4), Ok(expected.into()));
-}
-
-#[test]
-fn below_level_4_transactions_stay_whole_and_never_overlap() {
-    let expected = ["marker met the next transaction"];
-    assert_eq!(run_seeds(ClusterLevel::V0_3), Ok(expected.into()));
+    assert_eq!(run_seeds(), Ok(expected.into()));
 }
 
 #[test]
@@ -272,7 +263,7 @@ fn planted_mistakes_are_found() {
         (Planted::LoadForgetsPrevious, "the coordinator lacks"),
     ] {
         let finds = |seed| {
-            let checked = Model::new(seed, ClusterLevel::V0_4, Some(planted)).run();
+            let checked = Model::new(seed, Some(planted)).run();
             checked.is_err_and(|error| error.contains(expected))
         };
         assert!((0..SEED_COUNT).any(finds), "{planted:?} was not found");

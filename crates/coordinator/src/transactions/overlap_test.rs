@@ -30,15 +30,12 @@ fn a_transaction_is_stored_before_the_previous_one_has_its_markers() {
 }
 
 #[test]
-fn only_the_producer_of_the_next_epoch_overlaps_and_only_from_level_4_on() {
+fn only_the_producer_of_the_next_epoch_overlaps() {
     check(
         "
-        level 3 -> ok
         init a -> 1/0
         add2 a 1/0 t-0 -> ok
         commit2 a 1/0 -> 1/1
-        add2 a 1/1 t-0 -> Concurrent
-        level 4 -> ok
         add1 a 1/1 t-0 -> Concurrent
         check a 1/1 t-0 -> Concurrent
         add2 a 1/0 t-0 -> Concurrent

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
@@ -26,7 +25,6 @@ pub struct Script {
     pub table: TransactionTable,
     pub log: Vec<CoordinatorRecord>,
     pub now: ClockReading,
-    level: ClusterLevel,
     image_revision: u64,
     next_producer_id: i64,
 }
@@ -40,7 +38,6 @@ impl Script {
             table: loaded(&[], unstepped(START_MS)),
             log: Vec::new(),
             now: unstepped(START_MS),
-            level: ClusterLevel::TOP,
             image_revision: 7,
             next_producer_id: 1,
         }
@@ -106,9 +103,8 @@ impl Script {
                     true => "ok".to_owned(),
                     false => format!("without {}", topics(&missing)),
                 };
-                let level = self.level;
                 let response = self.decide(
-                    |table, now| table.add_or_verify_partitions(&request, level, now),
+                    |table, now| table.add_or_verify_partitions(&request, now),
                     show,
                 );
                 match response == "ok" && self.table.wait_for_previous_markers(id).is_some() {
@@ -158,10 +154,6 @@ impl Script {
                 self.image_revision = id.parse().unwrap();
                 "ok".to_owned()
             }
-            "level" => {
-                self.level = ClusterLevel(id.parse().unwrap());
-                "ok".to_owned()
-            }
             "wait" => {
                 self.now.wall_ms += id.parse::<i64>().unwrap();
                 self.now.monotonic += Duration::from_millis(id.parse().unwrap());
@@ -180,7 +172,7 @@ impl Script {
                 self.table = loaded(&self.log, self.now);
                 "ok".to_owned()
             }
-            // The controllers give out the ids of release 0.3 from now on.
+            // The controllers give out ids that are unique across clusters from now on.
             "upgrade" => {
                 self.next_producer_id = ProducerId::LOWEST_UNIQUE.0;
                 "ok".to_owned()

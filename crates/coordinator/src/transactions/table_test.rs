@@ -1,7 +1,6 @@
 //! Tests of a transaction coordinator's decisions, as transcripts: one request per line, with its response.
 
 use bytes::Bytes;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ProducerId;
 
 use super::add_partitions::AddPartitionsCommand;
@@ -341,7 +340,7 @@ fn invalid_requests_are_refused() {
         };
         let show = |_| "ok".to_owned();
         script.decide(
-            |table, now| table.add_or_verify_partitions(&request, ClusterLevel::TOP, now),
+            |table, now| table.add_or_verify_partitions(&request, now),
             show,
         )
     };

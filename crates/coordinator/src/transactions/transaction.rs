@@ -104,7 +104,7 @@ pub struct TransactionMetadata {
     pub version: u32,
     /// Revision of a cluster image that has all partitions.
     pub image_revision: u64,
-    /// The transaction before this one, while some of its markers may be missing. From cluster level 4 on.
+    /// The transaction before this one, while some of its markers may be missing.
     pub previous: Option<Box<TransactionOutcome>>,
 }
 

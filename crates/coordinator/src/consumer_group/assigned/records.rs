@@ -43,7 +43,7 @@ const TARGET_ASSIGNMENT_TYPES: [i16; 2] = [7, 13];
 const CURRENT_ASSIGNMENT_TYPES: [i16; 2] = [8, 14];
 /// Chronik's own record type, far from Kafka's numbers.
 const SHARE_STATE_TYPE: i16 = 1000;
-/// The tag of `MemberMetadata::caller`. Kafka's tools and earlier releases skip it, so it needs no cluster level.
+/// The tag of `MemberMetadata::caller`. Kafka's tools skip it.
 const CALLER_TAG: u64 = 1000;
 
 impl GroupChange {

@@ -141,7 +141,7 @@ async fn a_producer_need_not_name_a_member_and_a_rebalance_does_not_stop_it() {
         vec![commit("t", 0, 1)],
         transaction(7, 0),
     );
-    assert_eq!(within(other).await, Err(GroupError::IllegalGeneration));
+    assert_eq!(within(other).await, Err(GroupError::UnknownGroup));
     end(&broker.log, 7, 0, true);
     until_stable(&coordinator, 5).await;
 }

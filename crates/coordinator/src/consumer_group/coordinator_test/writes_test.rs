@@ -4,7 +4,7 @@
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::consumer_group::cluster_view::image_with_topics;
+use crate::consumer_group::cluster_view::{image_after, image_with_topics};
 use crate::testing::memory_log::Fault;
 
 #[tokio::test]
@@ -192,11 +192,10 @@ async fn offsets_of_a_deleted_topic_are_removed_and_those_of_its_successor_stay(
         commit("u", 0, 1),
     ];
     commit_all(&coordinator, "g", &outside(), commits).await;
-    for topics in [[("t", 11, 3)], [("t", 22, 3)]] {
-        broker
-            .coordinators
-            .update_view(&Arc::new(image_with_topics(&topics)));
-    }
+    let first = Arc::new(image_with_topics(&[("t", 11, 3)]));
+    let recreated = Arc::new(image_after(&first, &[("t", 22, 3)]));
+    broker.coordinators.update_view(&first);
+    broker.coordinators.update_view(&recreated);
     until("two offsets are left", || {
         committed(&coordinator, "g").len() == 2
     })
@@ -213,9 +212,10 @@ async fn offsets_of_a_topic_that_was_deleted_during_a_failover_are_removed() {
     commit_one(&broker.get(), 1).await.unwrap();
     broker.log.follow();
     let next = Broker::start(broker.log.replica(), config());
-    next.coordinators
-        .update_view(&Arc::new(image_with_topics(&[("t", 11, 1)])));
-    next.coordinators.update_view(&Arc::default());
+    let first = Arc::new(image_with_topics(&[("t", 11, 1)]));
+    let deleted = Arc::new(image_after(&first, &[]));
+    next.coordinators.update_view(&first);
+    next.coordinators.update_view(&deleted);
     next.lead(2).await;
     until("the offset is removed", || {
         committed(&next.get(), "g").is_empty()

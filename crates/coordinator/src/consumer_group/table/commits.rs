@@ -4,7 +4,6 @@
 //! under which it was committed.
 
 use chronik_proto::v1;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use uuid::Uuid;
 
@@ -142,12 +141,6 @@ impl GroupTable {
                     records,
                     response: Ok(outcomes),
                 }
-            }
-            // Older producers do not handle these errors, and only gateways from 0.4 on replace them.
-            Err(GroupError::StaleMemberEpoch | GroupError::UnknownGroup)
-                if self.view.load().image.level() < ClusterLevel::V0_4 =>
-            {
-                CoordinatorDecision::without_records(Err(GroupError::IllegalGeneration))
             }
             Err(error) => CoordinatorDecision::without_records(Err(error)),
         }

@@ -1,9 +1,6 @@
 //! Tests of what removes committed offsets and share state, and of what must not.
 
 use chronik_types::cluster_image::ControllerRestore;
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
-use chronik_types::id::RaftGroupId;
 
 use super::*;
 
@@ -35,12 +32,8 @@ fn only_a_deletion_takes_offsets_and_share_state_along() {
         backup_revision: 0,
         revision: 9,
     });
-    let mut absent = ClusterImage::default();
-    absent.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-    let mut deleted = absent.clone();
-    for fact in absent.raft_group_deletion_facts([RaftGroupId::default()]) {
-        deleted.set_fact(fact);
-    }
+    let absent = ClusterImage::default();
+    let deleted = image_after(&Coordinator::new().view.load().image, &[]);
     for (image, expected) in [(restored, (1, 4)), (absent, (1, 4)), (deleted, (0, 0))] {
         let (mut consumers, mut sharers) = (Coordinator::new(), Coordinator::new());
         consumers.commit(&outside(), "t0").unwrap();

@@ -1,6 +1,5 @@
 //! Tests of a running coordinator whose producer begins a transaction while the previous one ends.
 
-use chronik_types::cluster_level::ClusterLevel;
 use futures::future::join;
 
 use super::*;
@@ -8,16 +7,9 @@ use super::*;
 const CONCURRENT: Result<(), TransactionError> = Err(TransactionError::Concurrent);
 
 impl Node {
-    fn set_level(&self, level: ClusterLevel) {
-        let mut image = ClusterImage::clone(&self.image.load());
-        Arc::make_mut(&mut image.facts).level = Some(level);
-        self.image.store(Arc::new(image));
-    }
-
     /// A coordinator that has decided to commit the first transaction.
-    async fn committing(level: ClusterLevel, leaders: &Arc<Leaders>) -> Node {
+    async fn committing(leaders: &Arc<Leaders>) -> Node {
         let node = Node::leading(MemoryLog::new(), 1, leaders).await;
-        node.set_level(level);
         node.begin().await;
         assert_eq!(node.commit().await, Ok(second()));
         node
@@ -100,9 +92,9 @@ fn partitions<const N: usize>(indexes: [i32; N]) -> TransactionPartitions {
 
 /// The replicated writes between a commit and the next transaction's first batch. The markers count as one. Returns
 /// how many the coordinator makes beside the markers, and how many writes follow each other.
-async fn writes_between_transactions(level: ClusterLevel) -> (usize, usize) {
+async fn writes_between_transactions() -> (usize, usize) {
     let leaders = Leaders::new(0);
-    let node = Node::committing(level, &leaders).await;
+    let node = Node::committing(&leaders).await;
     let decided = node.log.round_count();
     // Clients send a request to each leader, so the partitions come one by one.
     assert_eq!(node.add_next(0).await, CONCURRENT);
@@ -122,19 +114,13 @@ async fn writes_between_transactions(level: ClusterLevel) -> (usize, usize) {
 
 #[tokio::test]
 async fn one_replicated_write_lies_between_two_transactions() {
-    assert_eq!(
-        writes_between_transactions(ClusterLevel::V0_4).await,
-        (1, 1)
-    );
-    // There are more if the requests have stopped waiting, so that the completion takes a write of its own.
-    let (beside, in_sequence) = writes_between_transactions(ClusterLevel::V0_3).await;
-    assert!(beside == 0 && in_sequence >= 2, "{beside}, {in_sequence}");
+    assert_eq!(writes_between_transactions().await, (1, 1));
 }
 
 #[tokio::test]
 async fn the_markers_alone_confirm_no_partition() {
     let leaders = Leaders::new(0);
-    let node = Node::committing(ClusterLevel::V0_4, &leaders).await;
+    let node = Node::committing(&leaders).await;
     node.log.hold_appends();
     let fail_over = async {
         let stored = || node.get().peek(ID).unwrap();
@@ -151,7 +137,7 @@ async fn the_markers_alone_confirm_no_partition() {
 #[tokio::test]
 async fn a_covered_partition_waits_for_no_confirmation_of_the_leader_but_a_refusal_does() {
     let leaders = Leaders::new(0);
-    let node = Node::committing(ClusterLevel::V0_4, &leaders).await;
+    let node = Node::committing(&leaders).await;
     assert_eq!(node.add_next(0).await, CONCURRENT);
     node.log.set_confirmed(false);
     assert_eq!(node.add_next(1).await, CONCURRENT);
@@ -163,11 +149,10 @@ async fn a_covered_partition_waits_for_no_confirmation_of_the_leader_but_a_refus
 async fn a_failover_at_any_step_leaves_both_transactions_whole() {
     for permits in 0..=2 {
         let leaders = Leaders::new(0);
-        let node = Node::committing(ClusterLevel::V0_4, &leaders).await;
+        let node = Node::committing(&leaders).await;
         assert_eq!(node.add_next(0).await, CONCURRENT);
         leaders.permits.add_permits(permits);
         until("markers are written", || leaders.marked().len() == permits).await;
-        // The next coordinator's image has a lower level, as after a restore of the controllers.
         let next = node.fail_over(2, &leaders).await;
         assert_eq!(next.add_next(0).await, CONCURRENT);
         leaders.permits.add_permits(MANY);
@@ -185,7 +170,7 @@ async fn a_failover_at_any_step_leaves_both_transactions_whole() {
 async fn an_unreachable_partition_gets_its_markers_in_order_and_delays_no_other() {
     let leaders = Leaders::new(MANY);
     leaders.set_reachable(1, false);
-    let node = Node::committing(ClusterLevel::V0_4, &leaders).await;
+    let node = Node::committing(&leaders).await;
     assert_eq!(node.add_next(0).await, CONCURRENT);
     // The first transaction is open there, and must not be taken for a hanging one.
     let both = (TransactionStatus::Ongoing, partitions([0, 1]));
@@ -208,7 +193,7 @@ async fn an_unreachable_partition_gets_its_markers_in_order_and_delays_no_other(
 #[tokio::test]
 async fn the_markers_of_the_first_transaction_do_not_complete_the_second() {
     let leaders = Leaders::new(0);
-    let node = Node::committing(ClusterLevel::V0_4, &leaders).await;
+    let node = Node::committing(&leaders).await;
     assert_eq!(node.add_next(0).await, CONCURRENT);
     until("markers are due", || {
         node.get().partitions_awaiting_markers(ID).is_some()
@@ -229,7 +214,7 @@ async fn the_markers_of_the_first_transaction_do_not_complete_the_second() {
 async fn the_previous_transaction_waits_for_a_topic_that_restored_controllers_forgot() {
     let leaders = Leaders::new(MANY);
     leaders.set_reachable(0, false);
-    let node = Node::committing(ClusterLevel::V0_4, &leaders).await;
+    let node = Node::committing(&leaders).await;
     assert_eq!(node.add_next(1).await, CONCURRENT);
     let next = node.fail_over(2, &leaders).await;
     let mut restored = image(9);

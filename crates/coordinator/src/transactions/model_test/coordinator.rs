@@ -29,8 +29,7 @@ impl Model {
             version: 2,
             image_revision: 1,
         };
-        let decision =
-            (self.table).add_or_verify_partitions(&request, self.level, self.now.wall_ms);
+        let decision = (self.table).add_or_verify_partitions(&request, self.now.wall_ms);
         self.write_noting("extended", decision.records);
         let waits = self.planted != Some(Planted::ConfirmsBeforeMarkers);
         let added = decision.response.map(|_| {
@@ -81,9 +80,6 @@ impl Model {
         if let Some(record) = self.log.get(self.committed) {
             self.committed += 1;
             let stored = parse_value(record.value.as_ref().unwrap()).unwrap();
-            if stored.previous.is_some() && self.level < ClusterLevel::V0_4 {
-                return Err("a record is above the cluster level".to_owned());
-            }
             let name = (
                 stored.producer.id,
                 ProducerEpoch(stored.producer.epoch.0 - 1),
