@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_types::cluster_level::{LevelGated, RecordedLevel};
+use chronik_types::cluster_level::{ClusterLevel, LevelGated, RecordedLevel};
 use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -244,6 +244,11 @@ impl Bucket {
 
     pub fn request_counters(&self) -> &BucketRequestCounters {
         &self.0.requests
+    }
+
+    /// A writer checks this before it uses a new field or a new kind of object.
+    pub fn cluster_level(&self) -> ClusterLevel {
+        self.0.level.get()
     }
 
     /// Encodes an object, unless the cluster's level does not allow it yet.
