@@ -1,15 +1,9 @@
 #!/usr/bin/env bash
-# Checks the dependencies of both workspaces against deny.toml. Only `advisories` needs RustSec's database, which
-# changes daily.
+# Checks the dependencies against deny.toml. Only `advisories` needs RustSec's database, which changes daily.
 #
 #   scripts/audit.sh [licenses] [bans] [sources] [advisories]      default: all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 scripts/install-test-tools.sh linters
-status=0
-for manifest in Cargo.toml iceberg/Cargo.toml; do
-    "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/conda-forge/bin/cargo-deny" --locked --workspace \
-        --manifest-path "$manifest" check "$@" || status=1
-done
-exit "$status"
+exec "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/conda-forge/bin/cargo-deny" --locked --workspace check "$@"

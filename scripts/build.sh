@@ -15,8 +15,8 @@ profile=${CHRONIK_PROFILE:-pgo}
 unset SOURCE_DATE_EPOCH CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
 
 if [ "${1:-}" = iceberg ]; then
-    cargo build --release --locked --manifest-path iceberg/Cargo.toml --target-dir "$target/iceberg"
-    echo "$target/iceberg/release"
+    cargo build --release --locked -p chronik-iceberg
+    echo "$target/release"
     exit
 fi
 

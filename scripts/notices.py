@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TypedDict
 
 ROOT = Path(__file__).resolve().parent.parent
-WORKSPACES = {"chronik": ROOT, "chronik-iceberg": ROOT / "iceberg"}
 NOTICE_NAME = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
 NOT_LINKED = {"benches", "examples", "sqlcipher", "tests"}
 REMARKS = {
@@ -38,17 +37,16 @@ class Crate(TypedDict):
     manifest_path: str
 
 
-def output(command: str, folder: Path = ROOT) -> str:
-    return subprocess.check_output(command.split(), cwd=folder, encoding="utf-8").strip()
+def output(command: str) -> str:
+    return subprocess.check_output(command.split(), cwd=ROOT, encoding="utf-8").strip()
 
 
 def linked_crates(program: str) -> list[Crate]:
-    folder = WORKSPACES[program]
     # Unlike the metadata, the tree leaves out what only the features of tests bring in.
-    tree = output(f"cargo tree --locked -p {program} --edges normal,no-proc-macro --prefix none", folder)
+    tree = output(f"cargo tree --locked -p {program} --edges normal,no-proc-macro --prefix none")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     host = output("rustc --print host-tuple")
-    metadata = output(f"cargo metadata --locked --format-version 1 --filter-platform {host}", folder)
+    metadata = output(f"cargo metadata --locked --format-version 1 --filter-platform {host}")
     crates = json.loads(metadata)["packages"]
     return [crate for crate in crates if crate["source"] and (crate["name"], f"v{crate['version']}") in linked]
 
@@ -69,7 +67,7 @@ def licence_files(crate: Crate, standard_texts: Path) -> Iterator[tuple[str, Pat
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("program", nargs="?", choices=WORKSPACES, default="chronik")
+    parser.add_argument("program", nargs="?", choices=["chronik", "chronik-iceberg"], default="chronik")
     program = parser.parse_args().program
     standard_texts = Path(output("rustc --print sysroot")) / "share/doc/rust/licenses"
     numbers: dict[str, int] = {}

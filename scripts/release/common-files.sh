@@ -15,7 +15,6 @@ helm=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/helm/bin/helm
 cd "$root"
 
 [ "$tag" = "v$version" ] || fail "the tag $tag does not fit the version $version in Cargo.toml"
-[ "$(version_in iceberg/Cargo.toml)" = "$version" ] || fail "the version in iceberg/Cargo.toml is not $version"
 for key in version appVersion; do
     grep -qxF "$key: $version" deploy/helm/chronik/Chart.yaml || fail "$key in Chart.yaml is not $version"
 done

@@ -9,11 +9,8 @@ fail() {
     exit 64
 }
 
-# version_in MANIFEST
-version_in() { sed -n '/^\[workspace\.package\]/,/^\[/s/^version = "\(.*\)"$/\1/p' "$root/$1"; }
-
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-version=$(version_in Cargo.toml)
+version=$(sed -n '/^\[workspace\.package\]/,/^\[/s/^version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 [ -n "$version" ] || fail "Cargo.toml has no version in [workspace.package]"
 
 # A repository's name may have capitals, but an image's may not.

@@ -1,7 +1,7 @@
 """The site's index of log messages.
 
 People paste a whole message into the search, while the manual quotes only its first words. So each message of the code
-gets a heading here, with a link to its remedy. `tests/tests/manual/conditions.rs` checks that the manual has them all.
+gets a heading here, with a link to its remedy. `tests/text/src/log_messages.rs` checks that the manual has them all.
 """
 
 import re

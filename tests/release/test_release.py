@@ -139,14 +139,6 @@ class Scripts(WithFolder):
             self.assertEqual((ended.returncode, list(self.folder.iterdir())), (64, []))
             self.assertIn(cause, ended.stderr)
 
-    def test_another_version_of_the_iceberg_service_is_refused(self) -> None:
-        self.output("cp", "-r", "--parents", "scripts/release", "Cargo.toml", "iceberg/Cargo.toml", self.folder)
-        manifest = self.folder / "iceberg/Cargo.toml"
-        manifest.write_text(manifest.read_text().replace(f'\nversion = "{VERSION}"', '\nversion = "0.0.1"'))
-        ended = run(self.folder / "scripts/release/common-files.sh", self.folder / "out")
-        self.assertEqual(ended.returncode, 64)
-        self.assertIn(f"iceberg/Cargo.toml is not {VERSION}", ended.stderr)
-
     def test_both_images_are_pushed_for_each_architecture(self) -> None:
         docker = self.folder / "docker"
         docker.write_text('#!/bin/sh\necho "$@"\n')

@@ -1,4 +1,4 @@
-//! The crates of both workspaces as cargo describes them, and what must hold for each of them.
+//! The crates of the workspace as cargo describes them, and what must hold for each of them.
 
 use std::process::Command;
 
@@ -6,20 +6,10 @@ use chronik_service::config::TelemetryConfig;
 use chronik_tests::project_root;
 use serde_json::Value;
 
-pub fn packages() -> Vec<Value> {
-    [".", "iceberg"].into_iter().flat_map(packages_in).collect()
-}
-
-fn packages_in(folder: &str) -> Vec<Value> {
+fn cargo(arguments: &[&str]) -> String {
     let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
-        .args([
-            "metadata",
-            "--no-deps",
-            "--format-version",
-            "1",
-            "--offline",
-        ])
-        .current_dir(project_root().join(folder))
+        .args(arguments)
+        .current_dir(project_root())
         .output()
         .expect("cargo runs");
     assert!(
@@ -27,7 +17,12 @@ fn packages_in(folder: &str) -> Vec<Value> {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo prints JSON");
+    String::from_utf8(output.stdout).expect("cargo prints text")
+}
+
+pub fn packages() -> Vec<Value> {
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1", "--offline"]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("cargo prints JSON");
     metadata["packages"]
         .as_array()
         .expect("a list of packages")
@@ -63,23 +58,15 @@ fn a_log_filter_can_name_each_crate_that_logs() {
     }
 }
 
-/// `make run` must not wait for these, so only the workspace in `iceberg/` has them.
+/// `make run` must not wait for these.
 #[test]
-fn the_main_workspace_builds_neither_arrow_nor_parquet() {
-    let read = |path: &str| std::fs::read_to_string(project_root().join(path)).expect(path);
-    let (main, separate) = (read("Cargo.lock"), read("iceberg/Cargo.lock"));
-    for name in ["arrow-array", "chronik-iceberg", "iceberg", "parquet"] {
-        let entry = format!("name = \"{name}\"\n");
-        assert!(separate.contains(&entry), "{name}");
-        assert!(!main.contains(&entry), "the main workspace has {name}");
-    }
-}
-
-#[test]
-fn the_crates_of_both_workspaces_have_one_version() {
-    for package in packages() {
-        let name = &package["name"];
-        assert_eq!(package["version"], env!("CARGO_PKG_VERSION"), "{name}");
+fn the_program_needs_neither_arrow_nor_parquet() {
+    let tree = |package| cargo(&["tree", "--offline", "--prefix=none", "--package", package]);
+    let (program, service) = (tree("chronik"), tree("chronik-iceberg"));
+    for name in ["arrow-array", "iceberg", "parquet"] {
+        let entry = format!("\n{name} v");
+        assert!(service.contains(&entry), "{name}");
+        assert!(!program.contains(&entry), "chronik depends on {name}");
     }
 }
 

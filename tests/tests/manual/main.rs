@@ -1,20 +1,19 @@
-//! Tests the manual in docs/: generated pages, which list what is in the code, and rules for all pages.
+//! Tests the manual in docs/: generated pages, which list what is in the code.
 //!
 //! Invariant: a generated page matches the code. `make fix` writes these pages by running the tests with
 //! `UPDATE_DOCS=1`. Without that variable, a page that differs fails its test.
 
-mod conditions;
 mod kafka_api;
 mod metrics;
-mod pages;
 mod ports;
 mod rest_roles;
+mod runbooks;
 mod settings;
 mod topic_configs;
 
 use std::path::{Path, PathBuf};
 
-/// Width of generated text, in columns. The limit for all pages is `pages::COLUMNS_MAX`.
+/// Width of generated text, in columns. The limit for all pages is 120.
 const COLUMNS: usize = 112;
 
 /// The checkout in which cargo runs this test. A path from compile time could belong to another checkout, if the build

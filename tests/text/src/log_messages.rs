@@ -1,5 +1,5 @@
-//! The runbooks and the troubleshooting page agree with the code: they explain each kind of health problem and each
-//! message at the levels WARN and ERROR, and no message that does not exist.
+//! The runbooks and the troubleshooting page agree with the code: they explain each message at the levels WARN and
+//! ERROR, and no message that does not exist.
 
 use std::path::Path;
 
@@ -103,15 +103,4 @@ fn warnings_and_errors_are_explained() {
         messages.is_empty(),
         "add these to docs/runbooks.md or docs/troubleshooting.md: {messages:#?}"
     );
-}
-
-#[test]
-fn kinds_of_health_problems_have_a_runbook() {
-    let description = chronik_controller::openapi_document();
-    let kinds = description["components"]["schemas"]["ProblemKind"]["enum"].as_array();
-    let kinds = kinds.expect("a list of kinds").iter();
-    let mut missing = Vec::from_iter(kinds.map(|kind| kind.as_str().expect("a name")));
-    let runbooks = page("runbooks.md");
-    missing.retain(|kind| !runbooks.contains(&format!("`{kind}`")));
-    assert!(missing.is_empty(), "not in docs/runbooks.md: {missing:?}");
 }
