@@ -1,9 +1,11 @@
 //! The controller client of brokers and gateways. Its submodules are its tasks and calls.
 //!
 //! Invariant: a process belongs to one cluster. While no controller responds, the last image stays in use, from memory
-//! or from disk.
+//! or from disk. No image below the floor of the cluster level is published, and a process registers only once it has
+//! seen its cluster at the floor.
 
 mod admin;
+mod floor;
 mod image_saver;
 pub mod image_watch;
 pub mod session;
@@ -12,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+use chronik_types::cluster_level::{BELOW_FLOOR_ADVICE, ClusterLevel, RecordedLevel};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +35,7 @@ const SEEDS_FILE: &str = "controllers";
 const DAMAGED_IDS_ADVICE: &str =
     "if the file cluster-id or founding-id is damaged, set it aside: the saved image has both ids";
 
-/// The cluster image, and how current it is.
+/// The cluster image, and how current it is. It is empty until the process has one at the floor or above.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterView {
     pub image: Arc<ClusterImage>,
@@ -40,14 +43,6 @@ pub struct ClusterView {
     pub live: bool,
     /// A controller is connected, so the image is up to date.
     pub connected: bool,
-}
-
-impl ClusterView {
-    /// False for a saved image that may lack users and ACLs. A release before 0.2 saves a revision without the kinds of
-    /// resources that are unknown to it. The level is among them, so an image that shows it was saved whole.
-    pub fn is_complete(&self) -> bool {
-        self.live || self.image.level() >= ClusterLevel::V0_2
-    }
 }
 
 /// Which cluster a process joins.
@@ -88,6 +83,22 @@ pub enum ControllerClientError {
         folder: PathBuf,
         level: ClusterLevel,
     },
+    #[error("cannot record the cluster level in {}", .folder.display())]
+    RecordLevel {
+        folder: PathBuf,
+        source: std::io::Error,
+    },
+    #[error(transparent)]
+    Unsupported(#[from] UnsupportedLevel),
+}
+
+/// The cluster is at a level at which this program cannot work. The process has to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum UnsupportedLevel {
+    #[error("the cluster is at level {0}, which is too old for this program: {BELOW_FLOOR_ADVICE}")]
+    BelowFloor(ClusterLevel),
+    #[error("the cluster is at level {0}, which needs a later release")]
+    AboveTop(ClusterLevel),
 }
 
 /// Cheap to clone; all clones are the same client.
@@ -109,10 +120,15 @@ struct ClientState {
     level: RecordedLevel,
     /// Held while the level is written, which both the watch and the saver do.
     level_write_lock: Mutex<()>,
+    /// The folder had recorded the floor, or a higher level, when the client was opened.
+    is_folder_at_floor: bool,
+    /// The level of an image that was refused because it is below the floor.
+    refused_level: watch::Sender<Option<ClusterLevel>>,
     cluster: OwnCluster,
-    /// The cluster id for registrations, which controllers before 0.2 check too.
+    /// The cluster id for registrations.
     cluster_id: OnceLock<String>,
     view: watch::Sender<ClusterView>,
+    /// Unlike `view`, this may be below the floor.
     saved_image: SavedImage,
     traces: ChangeTraces,
     stop: CancellationToken,
@@ -130,6 +146,11 @@ impl ClientState {
     fn saved_seeds_match(&self) -> bool {
         std::fs::read(self.data_dir.join(SEEDS_FILE))
             .is_ok_and(|saved| saved == self.seeds.as_bytes())
+    }
+
+    /// Binds a folder that belongs to no cluster to that of `image`. Blocks on the disk.
+    fn record_cluster(&self, image: &ClusterImage) -> std::io::Result<()> {
+        image_file::save_cluster(&self.data_dir, image, &rpc::founding_id(image))
     }
 
     /// Blocks on the disk.
@@ -173,7 +194,8 @@ impl ControllerClient {
         session_runtime: SessionRuntime,
     ) -> Result<Self, ControllerClientError> {
         let folder = options.data_dir;
-        let mut view = load_saved_view(&folder);
+        let mut saved = load_saved_image(&folder);
+        let mut is_folder_at_floor = false;
         let (cluster_id, identity) = match options.join_policy {
             JoinPolicy::AnyCluster => None,
             JoinPolicy::ClusterOfDataDir => {
@@ -181,19 +203,21 @@ impl ControllerClient {
                     folder: folder.clone(),
                     source,
                 };
-                options.level.raise(load_folder_level(&folder)?);
-                load_folder_identity(&folder, &view.image).map_err(unreadable)?
+                let level = load_folder_level(&folder)?;
+                options.level.raise(level);
+                is_folder_at_floor = level >= ClusterLevel::FLOOR;
+                load_folder_identity(&folder, &saved).map_err(unreadable)?
             }
         }
         .unzip();
-        if let (Some(ours), Some(found)) = (&identity, ClusterIdentity::from_image(&view.image))
+        if let (Some(ours), Some(found)) = (&identity, ClusterIdentity::from_image(&saved))
             && *ours != found
         {
             warn!(%found, advice = DAMAGED_IDS_ADVICE, "ignored the saved cluster image: it belongs to another cluster");
-            view = ClusterView::default();
+            saved = Arc::default();
         }
         // An image is saved only after its level, so it stands in for a missing file.
-        options.level.raise(view.image.level());
+        options.level.raise(saved.level());
         let cluster = options.cluster.with_identity(identity);
         let controllers = {
             let _entered = session_runtime.runtime.enter();
@@ -204,18 +228,19 @@ impl ControllerClient {
             controllers,
             download_controllers: ControllerChannels::new_in_order(&options.controllers, &cluster)?,
             seeds: options.controllers.join("\n"),
-            view: watch::Sender::new(view),
+            view: watch::Sender::new(first_view(&saved)),
             saved_image: SavedImage::default(),
             traces: ChangeTraces::default(),
             data_dir: folder,
             join_policy: options.join_policy,
             level: options.level,
             level_write_lock: Mutex::default(),
+            is_folder_at_floor,
+            refused_level: watch::Sender::default(),
             cluster,
             cluster_id: cluster_id.map(OnceLock::from).unwrap_or_default(),
             stop: options.stop,
         };
-        let saved = inner.view.borrow().image.clone();
         inner.saved_image.set(saved.clone());
         inner.cluster.name_resolver().update_from_image(&saved);
         if inner.join_policy == JoinPolicy::ClusterOfDataDir || inner.saved_seeds_match() {
@@ -244,6 +269,38 @@ impl ControllerClient {
     /// The current image, and all later ones.
     pub fn watch_view(&self) -> watch::Receiver<ClusterView> {
         self.inner.view.subscribe()
+    }
+
+    /// The newest image that the process has had, also a saved one below the floor. It shows how far the controllers
+    /// had come, and is not for serving.
+    pub fn newest_known_image(&self) -> Arc<ClusterImage> {
+        let view = self.inner.view.borrow();
+        match view.live {
+            true => view.image.clone(),
+            false => self.inner.saved_image.get(),
+        }
+    }
+
+    /// Ends when an image shows a level at which this program cannot work. A process that was down during `finalize`
+    /// finds out only in this way.
+    pub fn wait_for_unsupported_level(&self) -> BoxFuture<'static, UnsupportedLevel> {
+        let inner = self.inner.clone();
+        Box::pin(async move {
+            let (mut view, mut refused) = (inner.view.subscribe(), inner.refused_level.subscribe());
+            loop {
+                if let Some(level) = *refused.borrow_and_update() {
+                    return UnsupportedLevel::BelowFloor(level);
+                }
+                let level = view.borrow_and_update().image.level();
+                if level > ClusterLevel::TOP {
+                    return UnsupportedLevel::AboveTop(level);
+                }
+                tokio::select! {
+                    _ = view.changed() => {}
+                    _ = refused.changed() => {}
+                }
+            }
+        })
     }
 
     /// The cluster of this process, for its other connections and its server.
@@ -283,6 +340,13 @@ impl ControllerClient {
         self.inner.cluster_id.get().map_or("", String::as_str)
     }
 
+    /// Whether the cluster is known to have reached the floor. Controllers of an older program must not register this
+    /// process, since they would then rely on it.
+    fn may_register(&self) -> bool {
+        self.inner.is_folder_at_floor
+            || self.inner.view.borrow().image.level() >= ClusterLevel::FLOOR
+    }
+
     /// Records a new level before its image is published, so that what the image requires can be written.
     async fn record_level(&self, image: &ClusterImage) {
         if self.inner.join_policy == JoinPolicy::ClusterOfDataDir
@@ -294,18 +358,24 @@ impl ControllerClient {
         }
     }
 
-    /// Joins the cluster of the first image, and rejects the images of all others. Only the watch calls it.
-    async fn join_or_check_cluster(&self, image: &ClusterImage) -> Result<(), ImageWatchError> {
+    /// Rejects the image of another cluster than the one that this process has joined.
+    fn check_cluster(&self, image: &ClusterImage) -> Result<(), ImageWatchError> {
         let theirs = ClusterIdentity::from_image(image).ok_or(ImageWatchError::NoCluster)?;
-        if let Some(ours) = self.cluster().identity() {
-            let conflict = theirs.describe_mismatch(&ours);
-            return conflict.map_or(Ok(()), |why| Err(ImageWatchError::OtherCluster(why)));
+        let ours = self.cluster().identity();
+        let conflict = ours.and_then(|ours| theirs.describe_mismatch(&ours));
+        conflict.map_or(Ok(()), |why| Err(ImageWatchError::OtherCluster(why)))
+    }
+
+    /// Joins the cluster of the first image at the floor or above, and rejects the images of all others. Only the watch
+    /// calls it.
+    async fn join_or_check_cluster(&self, image: &ClusterImage) -> Result<(), ImageWatchError> {
+        self.check_cluster(image)?;
+        if self.cluster().is_identity_known() || image.level() < ClusterLevel::FLOOR {
+            return Ok(());
         }
         if self.inner.join_policy == JoinPolicy::ClusterOfDataDir {
-            let folder = self.inner.data_dir.clone();
-            let (cluster_id, founding_id) = (image.cluster_id.clone(), rpc::founding_id(image));
-            let save = move || image_file::save_ids(&folder, &cluster_id, &founding_id);
-            let saved = tokio::task::spawn_blocking(save).await;
+            let (inner, image) = (self.inner.clone(), image.clone());
+            let saved = tokio::task::spawn_blocking(move || inner.record_cluster(&image)).await;
             saved
                 .unwrap_or_else(|error| Err(error.into()))
                 .map_err(ImageWatchError::Save)?;
@@ -345,25 +415,31 @@ fn load_folder_identity(
     Ok(identity.map(|identity| (cluster_id, identity)))
 }
 
-fn load_saved_view(folder: &Path) -> ClusterView {
-    match image_file::load(folder) {
-        Ok(Some(image)) => {
-            info!(
-                revision = image.revision,
-                "starting with the saved cluster image"
-            );
-            return ClusterView {
-                image: Arc::new(image),
-                ..ClusterView::default()
-            };
-        }
-        Ok(None) => {}
-        Err(error) => warn!(
+/// An empty image if there is none.
+fn load_saved_image(folder: &Path) -> Arc<ClusterImage> {
+    let loaded = image_file::load(folder).unwrap_or_else(|error| {
+        warn!(
             error = &error as &dyn std::error::Error,
             "ignored the saved cluster image; waiting for a controller"
-        ),
+        );
+        None
+    });
+    Arc::new(loaded.unwrap_or_default())
+}
+
+fn first_view(saved: &Arc<ClusterImage>) -> ClusterView {
+    let (revision, level) = (saved.revision, saved.level());
+    if level < ClusterLevel::FLOOR {
+        if revision > 0 {
+            info!(revision, %level, "the saved cluster image is too old to serve from; waiting for a controller");
+        }
+        return ClusterView::default();
     }
-    ClusterView::default()
+    info!(revision, "starting with the saved cluster image");
+    ClusterView {
+        image: saved.clone(),
+        ..ClusterView::default()
+    }
 }
 
 #[cfg(test)]
@@ -389,11 +465,18 @@ mod tests {
         })
     }
 
-    async fn admits(client: &ControllerClient, cluster_id: &str) -> bool {
-        let image = ClusterImage {
+    pub(super) fn image_at(cluster_id: &str, revision: u64, level: ClusterLevel) -> ClusterImage {
+        let mut image = ClusterImage {
             cluster_id: cluster_id.to_owned(),
+            revision,
             ..Default::default()
         };
+        image.set_fact(ClusterFact::Level(level));
+        image
+    }
+
+    async fn admits(client: &ControllerClient, cluster_id: &str) -> bool {
+        let image = image_at(cluster_id, 1, ClusterLevel::FLOOR);
         client.join_or_check_cluster(&image).await.is_ok()
     }
 
@@ -420,7 +503,7 @@ mod tests {
         let obstacle = folder.path().join("cluster-id");
         std::fs::create_dir(&obstacle).unwrap();
         client.record_level(&image).await;
-        assert_eq!(client.inner.level.get(), ClusterLevel::V0_1);
+        assert_eq!(client.inner.level.get(), ClusterLevel::FLOOR);
         std::fs::remove_dir(&obstacle).unwrap();
         client.record_level(&image).await;
         assert_eq!(client.inner.level.get(), ClusterLevel::TOP);
@@ -436,7 +519,7 @@ mod tests {
         let steps = async {
             client.inner.view.send_modify(|view| {
                 view.live = true;
-                Arc::make_mut(&mut view.image).set_fact(ClusterFact::Level(ClusterLevel::TOP));
+                view.image = Arc::new(image_at("ours", 1, ClusterLevel::TOP));
             });
             let mut checks = tokio::time::interval(Duration::from_millis(150));
             // The level is the first step of a save.
@@ -458,20 +541,11 @@ mod tests {
     #[tokio::test]
     async fn a_folder_is_refused_by_releases_below_its_level() {
         let folder = tempfile::tempdir().unwrap();
-        let raise = |level| {
-            let mut image = ClusterImage {
-                cluster_id: "ours".to_owned(),
-                ..Default::default()
-            };
-            image.set_fact(ClusterFact::Level(level));
-            image_file::raise_level(folder.path(), &image).unwrap();
-        };
-        let as_before_0_2 = || std::fs::read_to_string(folder.path().join("cluster-id"));
-        image_file::save_ids(folder.path(), "ours", "").unwrap();
-        raise(ClusterLevel::V0_1);
-        assert_eq!(as_before_0_2().unwrap(), "ours\n");
-        raise(ClusterLevel::V0_2);
-        assert!(as_before_0_2().is_err());
+        let raise =
+            |level| image_file::raise_level(folder.path(), &image_at("ours", 1, level)).unwrap();
+        raise(ClusterLevel::FLOOR);
+        // Release 0.1 has no levels, and reads the file as text.
+        assert!(std::fs::read_to_string(folder.path().join("cluster-id")).is_err());
         assert_eq!(
             client(folder.path(), JoinPolicy::ClusterOfDataDir).cluster_id(),
             "ours"
@@ -496,7 +570,7 @@ mod tests {
                 .describe_mismatch(&upgraded.cluster().identity().unwrap())
                 .is_some()
         );
-        image_file::save_ids(folder.path(), "ours", "1").unwrap();
+        std::fs::write(folder.path().join("founding-id"), "1\n").unwrap();
         assert!(!admits(&client(folder.path(), JoinPolicy::ClusterOfDataDir), "ours").await);
     }
 }

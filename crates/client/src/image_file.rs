@@ -14,11 +14,11 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::record_batch::crc32c;
 
+use crate::legacy;
+
 const IMAGE_FILE: &str = "cluster-image";
-/// File of gateways of the first release: the checksum, then the image.
-const OLD_GATEWAY_FILE: &str = "cluster-image.bin";
-const CLUSTER_ID_FILE: &str = "cluster-id";
-/// This file exists since 0.2. It counts only together with the cluster id.
+pub const CLUSTER_ID_FILE: &str = "cluster-id";
+/// This file counts only together with the cluster id.
 const FOUNDING_ID_FILE: &str = "founding-id";
 /// Starts a second line in the cluster id's file. It is not UTF-8, so that releases before 0.2 refuse the folder.
 const LEVEL_PREFIX: &[u8] = b"\xFFlevel ";
@@ -38,7 +38,10 @@ pub enum ImageFileError {
 /// Loads the last saved image; `None` if none was ever saved.
 pub fn load(folder: &Path) -> Result<Option<ClusterImage>, ImageFileError> {
     match load_file(folder.join(IMAGE_FILE), decode)? {
-        None => load_file(folder.join(OLD_GATEWAY_FILE), decode_legacy_format),
+        None => load_file(folder.join(legacy::PREVIEW_IMAGE_FILE), |bytes| {
+            let (expected_crc, body) = legacy::split_preview_image(bytes)?;
+            verify_crc_and_decode(expected_crc, body)
+        }),
         image => Ok(image),
     }
 }
@@ -88,6 +91,10 @@ pub fn raise_level(folder: &Path, image: &ClusterImage) -> io::Result<()> {
     if image.level() <= load_level(folder)? {
         return Ok(());
     }
+    save_cluster_id_and_level(folder, image)
+}
+
+fn save_cluster_id_and_level(folder: &Path, image: &ClusterImage) -> io::Result<()> {
     let (id, level) = (
         format!("{}\n", image.cluster_id),
         format!("{}\n", image.level()),
@@ -125,7 +132,7 @@ fn read_id_file(path: &Path) -> io::Result<(String, ClusterLevel)> {
         .windows(LEVEL_PREFIX.len())
         .position(|part| part == LEVEL_PREFIX)
     else {
-        return Ok((text(&bytes)?.to_owned(), ClusterLevel::V0_1));
+        return Ok((text(&bytes)?.to_owned(), legacy::UNRECORDED_LEVEL));
     };
     let level = text(&bytes[at + LEVEL_PREFIX.len()..])?
         .parse()
@@ -133,18 +140,14 @@ fn read_id_file(path: &Path) -> io::Result<(String, ClusterLevel)> {
     Ok((text(&bytes[..at])?.to_owned(), ClusterLevel(level)))
 }
 
-/// Saves the ids of the cluster to which the data belongs. Blocks on the disk.
-pub fn save_ids(folder: &Path, cluster_id: &str, founding_id: &str) -> io::Result<()> {
+/// Saves the ids and the level of the cluster to which the data belongs from now on. Blocks on the disk.
+pub fn save_cluster(folder: &Path, image: &ClusterImage, founding_id: &str) -> io::Result<()> {
     replace_file(
         folder,
         FOUNDING_ID_FILE,
         format!("{founding_id}\n").as_bytes(),
     )?;
-    replace_file(
-        folder,
-        CLUSTER_ID_FILE,
-        format!("{cluster_id}\n").as_bytes(),
-    )
+    save_cluster_id_and_level(folder, image)
 }
 
 fn encode(image: &ClusterImage) -> Vec<u8> {
@@ -177,12 +180,6 @@ fn decode(bytes: &[u8]) -> Result<ClusterImage, String> {
         ));
     }
     verify_crc_and_decode(expected_crc, body)
-}
-
-fn decode_legacy_format(bytes: &[u8]) -> Result<ClusterImage, String> {
-    let header = bytes.split_first_chunk::<4>();
-    let (expected_crc, body) = header.ok_or("it has no checksum")?;
-    verify_crc_and_decode(u32::from_be_bytes(*expected_crc), body)
 }
 
 fn verify_crc_and_decode(expected_crc: u32, body: &[u8]) -> Result<ClusterImage, String> {
@@ -248,7 +245,7 @@ mod tests {
         assert_eq!(load_cluster_id(folder.path()).unwrap(), None);
         fs::write(folder.path().join(CLUSTER_ID_FILE), "").unwrap();
         assert!(load_cluster_id(folder.path()).is_err());
-        save_ids(folder.path(), "c", "f").unwrap();
+        save_cluster(folder.path(), &image(), "f").unwrap();
         assert_eq!(load_founding_id(folder.path()).unwrap().unwrap(), "f");
         assert_eq!(
             load_cluster_id(folder.path()).unwrap(),
@@ -262,7 +259,10 @@ mod tests {
         let body = encode_image(&image());
         let mut old = crc32c(&body).to_be_bytes().to_vec();
         old.extend_from_slice(&body);
-        fs::write(folder.path().join(OLD_GATEWAY_FILE), &old).unwrap();
+        let path = folder.path().join(legacy::PREVIEW_IMAGE_FILE);
+        fs::write(&path, &old[..old.len() - 1]).unwrap();
+        assert!(load(folder.path()).is_err());
+        fs::write(&path, &old).unwrap();
         assert_eq!(load(folder.path()).unwrap(), Some(image()));
         let newer = ClusterImage {
             revision: 10,
@@ -270,8 +270,6 @@ mod tests {
         };
         save(folder.path(), &newer).unwrap();
         assert_eq!(load(folder.path()).unwrap(), Some(newer));
-        old.pop();
-        assert!(decode_legacy_format(&old).is_err());
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod change_traces;
 mod controller_client;
 mod controllers;
 mod image_file;
+mod legacy;
 mod memory_health;
 pub mod names;
 mod process_sample;
@@ -26,11 +27,12 @@ pub use controller_client::session::{
 };
 pub use controller_client::{
     ClusterView, ControllerClient, ControllerClientError, ControllerClientOptions, JoinPolicy,
-    load_folder_level,
+    UnsupportedLevel, load_folder_level,
 };
 pub use controllers::{CallError, ControllerChannels, call_error};
 pub use image_file::{
-    ImageFileError, load as load_image, replace_file, replace_private_file, save as save_image,
+    CLUSTER_ID_FILE, ImageFileError, load as load_image, replace_file, replace_private_file,
+    save as save_image,
 };
 pub use memory_health::memory_health;
 pub use process_sample::ProcessSampler;

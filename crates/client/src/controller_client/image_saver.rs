@@ -23,14 +23,11 @@ const BYTES_PER_SECOND: u64 = 500_000;
 
 pub(super) async fn save_images(inner: Arc<ClientState>) {
     let mut view = inner.view.subscribe();
-    // The version includes the level, because a complete image can replace an incomplete one of the same revision.
-    let version_of = |image: &ClusterImage| (image.revision, image.level());
     let mut due = Instant::now();
     let failures = ReminderLogLimit::default();
     while !inner.stop.is_cancelled() {
         let saved = inner.saved_image.get();
-        let is_new =
-            |view: &ClusterView| view.live && version_of(&view.image) != version_of(&saved);
+        let is_new = |view: &ClusterView| view.live && view.image.revision != saved.revision;
         let next = async {
             drop(view.wait_for(is_new).await);
             tokio::select! {
@@ -117,7 +114,7 @@ mod tests {
             }
         ));
         let mut raised = saved.clone();
-        raised.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
+        raised.set_fact(ClusterFact::Level(ClusterLevel::TOP));
         assert!(is_save_urgent(&saved, &raised));
         for kind in [Role, GroupRole, Logouts] {
             let mut changed = saved.clone();

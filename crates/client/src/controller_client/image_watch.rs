@@ -5,8 +5,10 @@
 use std::sync::Arc;
 
 use chronik_proto::{InvalidMessage, decode_image, uuid_bytes, v1};
+use chronik_telemetry::log_limit::LogLimit;
 use chronik_types::backoff::Backoff;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::cluster_level::ClusterLevel;
 use futures::FutureExt;
 use prost::bytes::Bytes;
 use tokio::time::{sleep, timeout};
@@ -44,6 +46,8 @@ pub enum ImageWatchError {
     Behind { theirs: u64, ours: u64 },
     #[error("the controller has lost revision {0}, and has given it out again")]
     Diverged(u64),
+    #[error("the image is at cluster level {0}, which is too old for this program")]
+    BelowFloor(ClusterLevel),
 }
 
 impl From<Status> for ImageWatchError {
@@ -92,14 +96,16 @@ async fn decode_full_image(
         .unwrap_or(Err(ImageWatchError::Ended))
 }
 
-/// Watches until dropped.
+/// Watches until dropped, or until an image is below the floor.
 pub(crate) async fn run_image_watch(client: ControllerClient, with_credentials: bool) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut from_scratch = false;
+    let unregistered = LogLimit::<5>::default();
     loop {
-        let mut events = 0u64;
+        let (mut events, mut address) = (0u64, String::new());
         let error = match client.controllers().current_channel() {
             Ok(chosen) => {
+                address.push_str(chosen.address());
                 let request = watch_request(&client, from_scratch, with_credentials);
                 let error =
                     watch_one_controller(&client, chosen.clone(), request, &mut events).await;
@@ -115,8 +121,17 @@ pub(crate) async fn run_image_watch(client: ControllerClient, with_credentials: 
         client
             .view_sender()
             .send_if_modified(|view| std::mem::replace(&mut view.connected, false));
+        if let ImageWatchError::BelowFloor(level) = error {
+            client.inner.refused_level.send_replace(Some(level));
+            return;
+        }
         from_scratch = matches!(error, ImageWatchError::Gap { .. });
-        if events > 0 {
+        if !client.may_register() {
+            // The session waits for the first image, so it cannot report this itself.
+            if unregistered.admit_now() {
+                info!(address, %error, "not registered with the controllers yet");
+            }
+        } else if events > 0 {
             backoff.reset();
             info!(%error, "lost the connection that sends the cluster image; reconnecting");
         } else {
@@ -142,7 +157,7 @@ fn watch_request(
     let view = client.view_sender().borrow().clone();
     let ours = &view.image;
     // The image that a gateway has saved may be of another cluster with the same cluster id.
-    let continues = !from_scratch && client.cluster().is_identity_known() && view.is_complete();
+    let continues = !from_scratch && client.cluster().is_identity_known();
     v1::WatchRequest {
         from_revision: if continues { ours.revision } else { 0 },
         cluster_id: ours.cluster_id.clone(),
@@ -200,7 +215,7 @@ async fn apply_event(
     let image = match (event.decode_delta()?, event.image) {
         (None, None) => return Ok(None),
         (None, Some(whole)) => {
-            let ours = client.view_sender().borrow().image.clone();
+            let ours = client.newest_known_image();
             let image = decode_full_image(ClusterImage::clone(&ours), whole).await?;
             client.join_or_check_cluster(&image).await?;
             if ClusterIdentity::from_image(&image) == ClusterIdentity::from_image(&ours) {
@@ -227,6 +242,9 @@ async fn apply_event(
             image
         }
     };
+    if image.level() < ClusterLevel::FLOOR {
+        return Err(ImageWatchError::BelowFloor(image.level()));
+    }
     client.record_level(&image).await;
     client.inner.update_addresses(&image);
     client.view_sender().send_replace(ClusterView {
@@ -269,176 +287,5 @@ fn apply_delta(image: &mut ClusterImage, delta: v1::ImageDelta) -> Result<(), Im
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use chronik_proto::v1::watch_server::{Watch, WatchServer};
-    use chronik_types::facts::ClusterFact;
-    use futures::StreamExt;
-    use futures::stream::BoxStream;
-    use tokio::net::TcpListener;
-    use tokio_util::sync::CancellationToken;
-    use tonic::{Request, Response};
-
-    use super::*;
-    use crate::{ControllerClientOptions, JoinPolicy};
-
-    /// Sends these images to each watcher. After the last one, the stream stays open.
-    struct Images(parking_lot::Mutex<Vec<Vec<ClusterImage>>>);
-
-    #[tonic::async_trait]
-    impl Watch for Images {
-        type WatchImageStream = BoxStream<'static, Result<v1::WatchEvent, Status>>;
-
-        async fn watch_image(
-            &self,
-            _: Request<v1::WatchRequest>,
-        ) -> Result<Response<Self::WatchImageStream>, Status> {
-            let images = self.0.lock().pop().unwrap_or_default();
-            let events = images
-                .into_iter()
-                .map(|image| Ok(v1::WatchEvent::from_image(&image)));
-            let events = futures::stream::iter(events).chain(futures::stream::pending());
-            Ok(Response::new(events.boxed()))
-        }
-    }
-
-    fn image_of(cluster_id: &str, revision: u64) -> ClusterImage {
-        ClusterImage {
-            cluster_id: cluster_id.to_owned(),
-            revision,
-            ..Default::default()
-        }
-    }
-
-    fn led_by(leadership: u128, revision: u64) -> ClusterImage {
-        let mut image = image_of("ours", revision);
-        let id = format!("{leadership:032x}").parse().unwrap();
-        image.set_fact(chronik_types::facts::ClusterFact::Leadership(5, Some(id)));
-        image
-    }
-
-    /// The first image above `revision` that a client takes. Its first watch gets the last list.
-    async fn first_above(revision: u64, images: Vec<Vec<ClusterImage>>) -> Arc<ClusterImage> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        // Like a controller before 0.2, it does not check its callers.
-        let server = tonic::transport::Server::builder()
-            .add_service(WatchServer::new(Images(images.into())));
-        tokio::spawn(server.serve_with_incoming(rpc::incoming(listener, &Default::default())));
-        let folder = tempfile::tempdir().unwrap();
-        let client = ControllerClient::open(ControllerClientOptions {
-            controllers: vec![address],
-            cluster: rpc::OwnCluster::default(),
-            data_dir: folder.path().to_owned(),
-            join_policy: JoinPolicy::AnyCluster,
-            level: Default::default(),
-            stop: CancellationToken::new(),
-        })
-        .unwrap();
-        tokio::spawn(run_image_watch(client.clone(), false));
-        let mut view = client.watch_view();
-        let next = view.wait_for(|view| view.image.revision > revision);
-        let next = timeout(Duration::from_secs(20), next).await;
-        next.unwrap().unwrap().image.clone()
-    }
-
-    #[tokio::test]
-    async fn the_image_of_another_cluster_is_rejected() {
-        let first = vec![image_of("ours", 2), image_of("another", 9)];
-        let next = first_above(2, vec![vec![image_of("ours", 3)], first]).await;
-        assert_eq!((next.cluster_id.as_str(), next.revision), ("ours", 3));
-    }
-
-    #[tokio::test]
-    async fn the_image_of_a_diverged_controller_causes_a_warning_and_the_longest_pause() {
-        // With only one subscriber, the thread of another test could turn the warning off for all.
-        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-        let log = tempfile::NamedTempFile::new().unwrap();
-        let subscriber = tracing_subscriber::fmt()
-            .with_writer(log.reopen().unwrap())
-            .with_max_level(tracing::Level::WARN)
-            .finish();
-        let _logging = tracing::subscriber::set_default(subscriber);
-        let began = std::time::Instant::now();
-        let images = vec![vec![led_by(1, 8)], vec![led_by(1, 7), led_by(2, 9)]];
-        assert_eq!(first_above(7, images).await.revision, 8);
-        assert!(began.elapsed() >= RETRY_MAX.mul_f64(0.75));
-        let log = std::fs::read_to_string(log.path()).unwrap();
-        assert!(log.contains("has lost revision 7"), "{log}");
-    }
-
-    #[tokio::test]
-    async fn an_image_that_an_earlier_release_saved_is_fetched_whole() {
-        let folder = tempfile::tempdir().unwrap();
-        let first_request = |saved: &ClusterImage| {
-            crate::save_image(folder.path(), saved).unwrap();
-            let client = ControllerClient::open(ControllerClientOptions {
-                controllers: Vec::new(),
-                data_dir: folder.path().to_owned(),
-                join_policy: JoinPolicy::ClusterOfDataDir,
-                level: Default::default(),
-                cluster: rpc::OwnCluster::default(),
-                stop: CancellationToken::new(),
-            });
-            watch_request(&client.unwrap(), false, false)
-        };
-        let mut image = ClusterImage {
-            cluster_id: "ours".to_owned(),
-            revision: 9,
-            ..Default::default()
-        };
-        assert_eq!(first_request(&image).from_revision, 0);
-        image.set_fact(ClusterFact::Level(
-            chronik_types::cluster_level::ClusterLevel::V0_2,
-        ));
-        assert_eq!(first_request(&image).from_revision, 9);
-    }
-
-    fn after(revision: u64, delta: v1::ImageDelta) -> Result<u64, ImageWatchError> {
-        let mut image = ClusterImage {
-            revision,
-            ..Default::default()
-        };
-        apply_delta(&mut image, delta).map(|()| image.revision)
-    }
-
-    fn delta(base_revision: u64, revision: u64) -> v1::ImageDelta {
-        let change = v1::ImageChange {
-            revision,
-            ..Default::default()
-        };
-        v1::ImageDelta {
-            base_revision,
-            traceparent: String::new(),
-            change: Some(change),
-        }
-    }
-
-    #[test]
-    fn changes_apply_on_top_of_their_base_only() {
-        assert_eq!(after(4, delta(4, 6)).unwrap(), 6);
-        assert!(matches!(
-            after(4, delta(5, 6)),
-            Err(ImageWatchError::Gap { base: 5, ours: 4 })
-        ));
-    }
-
-    #[test]
-    fn an_empty_delta_confirms_the_current_image() {
-        let confirmed = v1::ImageDelta {
-            traceparent: String::new(),
-            base_revision: 4,
-            change: None,
-        };
-        assert_eq!(after(4, confirmed).unwrap(), 4);
-        assert_eq!(after(4, delta(4, 4)).unwrap(), 4);
-    }
-
-    #[test]
-    fn an_image_of_another_history_is_refused_although_its_revision_is_higher() {
-        assert!(check_same_history(&led_by(1, 7), &led_by(1, 9)).is_ok());
-        let refused = check_same_history(&led_by(1, 7), &led_by(2, 9));
-        assert!(matches!(refused, Err(ImageWatchError::Diverged(7))));
-    }
-}
+#[path = "image_watch_test.rs"]
+mod tests;

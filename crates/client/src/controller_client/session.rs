@@ -125,6 +125,8 @@ impl<S: Copy + PartialEq + Send + Sync + 'static> SessionHandle<S> {
     where
         M: SessionMember<Session = S>,
     {
+        let mut view = client.watch_view();
+        while !client.may_register() && view.changed().await.is_ok() {}
         while !*self.is_leaving.borrow() {
             let (session, interval) = register_with_retries(&client, &member).await;
             self.subscribe.send_replace(Some(session));
@@ -205,7 +207,7 @@ pub fn request_with_number_header<T>(message: T, header: &'static str, number: u
     request
 }
 
-/// Returns 0 for releases before 0.3, which do not send the header.
+/// Returns 0 if the request has no such header.
 pub fn read_number_header<T>(request: &Request<T>, header: &'static str) -> Result<u64, Status> {
     let Some(value) = request.metadata().get(header) else {
         return Ok(0);

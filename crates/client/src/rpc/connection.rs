@@ -82,7 +82,7 @@ impl ServiceChannel {
         self
     }
 
-    /// How many shards the broker has, by its last response. Release 0.1 does not report that.
+    /// How many shards the broker has, by its last response.
     pub fn peer_shard_count(&self) -> Option<usize> {
         Some(self.0.peer_shards.load(Ordering::Relaxed)).filter(|count| *count > 0)
     }

@@ -1,7 +1,7 @@
 //! The server's side of identity: refuses calls from another cluster, and calls that the caller's role may not make,
 //! before their messages are read.
 //!
-//! Invariant: a call that names no cluster is served, because releases before 0.2 name none.
+//! Invariant: a call that names no cluster is served, because a process that has not joined one names none.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -44,7 +44,7 @@ impl ClusterIdentity {
         Self::new(&image.cluster_id, Some(&founding_id(image)))
     }
 
-    /// `None` if the caller is of a release before 0.2, or has not joined a cluster yet.
+    /// `None` if the caller has not joined a cluster yet.
     pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         Some(Self {
             cluster_id: headers.get(CLUSTER_HEADER)?.clone(),
