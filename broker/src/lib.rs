@@ -10,7 +10,7 @@ mod process;
 mod program;
 
 pub use chronik_broker_replication::disk::file_system::unsupported_reason as file_system_risk;
-pub use process::{BrokerEnvironment, RunningBroker, start, start_with_environment};
+pub use process::{BrokerEnvironment, RunningBroker, start_with_environment};
 pub use program::run;
 
 /// All metrics, each with its labels, for the manual.

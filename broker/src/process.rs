@@ -3,6 +3,7 @@
 //! Invariant: the replicas found on disk run before the first message of a peer is read. At shutdown, leadership is
 //! handed over before anything else stops, and the storage is closed last.
 
+mod floor;
 mod parts;
 mod settings;
 mod storage;
@@ -27,7 +28,6 @@ use chronik_coordinator::transactions::TransactionCoordinators;
 use chronik_service::http::{ServedMetrics, ServiceReadiness, serve_http};
 use chronik_service::shards::{ShardRuntimes, ShardThreads};
 use chronik_storage::{Disk, RealDisk, Storage};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -46,6 +46,7 @@ const REPORT_SHUTTING_DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const TASKS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Replicas stopped at the same time.
 const PARALLEL_MAX: usize = 64;
+const RECOVERING: &str = "recovering the data folder";
 
 /// A running broker.
 pub struct RunningBroker {
@@ -89,24 +90,31 @@ impl Default for BrokerEnvironment {
     }
 }
 
-/// Starts a broker. It serves the replicas on its disk immediately, and registers as soon as a controller responds. The
-/// future is boxed, so that it is compiled with this crate, not with its callers.
-pub fn start(config: Config) -> BoxFuture<'static, anyhow::Result<RunningBroker>> {
-    start_with_environment(config, BrokerEnvironment::default())
-}
-
-/// Like `start`, on a given network and disk.
+/// Like `start`, for tests, which stop no broker while it starts.
 pub fn start_with_environment(
     config: Config,
     environment: BrokerEnvironment,
 ) -> BoxFuture<'static, anyhow::Result<RunningBroker>> {
-    Box::pin(start_parts(config, environment))
+    let started = start(config, environment, CancellationToken::new());
+    Box::pin(async move { started.await?.context("the start was stopped") })
+}
+
+/// Starts a broker. It serves the replicas on its disk immediately, and registers as soon as a controller responds.
+/// Only a folder below the floor waits for a controller; the result is `None` if `stop` ends that wait. The future is
+/// boxed, so that it is compiled with this crate, not with its callers.
+pub(crate) fn start(
+    config: Config,
+    environment: BrokerEnvironment,
+    stop: CancellationToken,
+) -> BoxFuture<'static, anyhow::Result<Option<RunningBroker>>> {
+    Box::pin(start_parts(config, environment, stop))
 }
 
 async fn start_parts(
     config: Config,
     environment: BrokerEnvironment,
-) -> anyhow::Result<RunningBroker> {
+    stop: CancellationToken,
+) -> anyhow::Result<Option<RunningBroker>> {
     config.validate().map_err(anyhow::Error::msg)?;
     let tls = config.load_tls()?;
     // 1. Bind the ports first, so that a second process on the same machine fails before it changes anything.
@@ -116,7 +124,7 @@ async fn start_parts(
     let http_address = http_listener.local_addr()?;
     // 2. Serve HTTP, so that a liveness probe does not end a long recovery.
     let (health, metrics) = (ServiceReadiness::new(), ServedMetrics::default());
-    health.set_ready(false, "recovering the data folder");
+    health.set_ready(false, RECOVERING);
     let stop_rpc = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let http = serve_http(
@@ -130,17 +138,24 @@ async fn start_parts(
     tasks.spawn(async move { http.await.context("http server").map(|()| "http server") });
     let reloads = tls.clone().run_certificate_reloader(stop_rpc.clone());
     tasks.spawn(named_task("TLS reload", Box::pin(reloads)));
-    // 3. Open the storage, load the saved image, create the transport.
+    // 3. If the folder is of an older release, wait until the controllers have reached the floor.
+    tokio::select! {
+        biased;
+        raised = floor::raise_folder_to_floor(&config, &tls, &health) => raised?,
+        () = stop.cancelled() => return Ok(None),
+    }
+    health.set_ready(false, RECOVERING);
+    // 4. Open the storage, load the saved image, create the transport.
     let (shards, threads) =
         ShardRuntimes::start(config.shard_count()).context("cannot start threads")?;
     let file_systems = FileSystems::detect_and_warn(&config.data_dir, config.wal_dir.as_deref());
     let session = SessionThread::start(&shards).context("cannot start threads")?;
     let mut parts =
         BrokerComponents::open(&config, rpc_address, environment, tls, &shards, &session).await?;
-    // 4. Open the replicas found on disk.
+    // 5. Open the replicas found on disk.
     let saved = parts.client.view().borrow().clone();
     parts.reconciler.reconcile(&saved).await;
-    // 5. Start all other tasks. A task that ends unexpectedly stops the process.
+    // 6. Start all other tasks. A task that ends unexpectedly stops the process.
     let draining = watch::Sender::new(false);
     let server = parts.rpc_server(
         &config,
@@ -162,7 +177,7 @@ async fn start_parts(
     running.client.start();
     let broker_id = config.broker_id;
     info!(broker_id, %rpc_address, %http_address, "broker started");
-    Ok(RunningBroker {
+    Ok(Some(RunningBroker {
         broker_id: BrokerId(broker_id),
         rpc_address,
         http_address,
@@ -183,7 +198,7 @@ async fn start_parts(
         stop_rpc,
         tasks,
         _threads: (session, threads),
-    })
+    }))
 }
 
 impl RunningBroker {
@@ -202,13 +217,7 @@ impl RunningBroker {
         );
         let resumed = self.peers.folder().memory_clone_token();
         let cloned = cloned.run_until_cancelled(resumed.cancelled());
-        // The folder of a broker that was down during `finalize` still has the old level.
-        let mut view = self.client.view();
-        let outdated = async move {
-            view.wait_for(|view| view.image.level() > ClusterLevel::TOP)
-                .await
-                .map(|view| view.image.level())
-        };
+        let unsupported = self.client.wait_for_unsupported_level();
         tokio::select! {
             () = stop.cancelled() => self.shut_down().await,
             why = failed => {
@@ -217,9 +226,9 @@ impl RunningBroker {
                 self.abort();
                 Err(anyhow::Error::new(why).context("the storage failed, the broker must stop"))
             }
-            Ok(level) = outdated => {
+            error = unsupported => {
                 self.abort();
-                anyhow::bail!("the cluster is at level {level}, which needs a later release")
+                Err(error.into())
             }
             _ = cloned => {
                 // This broker and its clone would both lead the partitions that have one replica, and acknowledge

@@ -14,7 +14,7 @@ use chronik_client::{
     SessionHandle, SessionMember, SessionRpcClient, SessionThread, is_duplicate_process_refusal,
     request_with_number_header, rpc,
 };
-use chronik_client::{ClusterView, ControllerClientError};
+use chronik_client::{ClusterView, ControllerClientError, UnsupportedLevel};
 use chronik_proto::v1;
 use chronik_service::tls::ProcessTls;
 use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
@@ -81,7 +81,7 @@ struct BrokerMember {
     security: SecurityReporter,
     /// Incarnations of this broker's replicas in the image that was saved before it started.
     saved_incarnations: Arc<HashMap<RaftGroupId, u64>>,
-    view: watch::Receiver<ClusterView>,
+    client: chronik_client::ControllerClient,
     /// The last revision that `reconcile` has fully applied.
     acted_revision: Arc<AtomicU64>,
     /// The broker epoch of the last session of this process; 0 before the first.
@@ -115,16 +115,14 @@ impl BrokerControllerClient {
         };
         let client =
             chronik_client::ControllerClient::open_on_session_thread(client_options, thread)?;
-        let saved = replica_incarnations(
-            &client.watch_view().borrow().image,
-            options.registration.broker_id,
-        );
+        let saved =
+            replica_incarnations(&client.saved_image().get(), options.registration.broker_id);
         let broker = BrokerMember {
             registration: Arc::new(options.registration),
             held_logs: options.held_logs,
             security: options.security,
             saved_incarnations: Arc::new(saved),
-            view: client.watch_view(),
+            client: client.clone(),
             acted_revision: Arc::default(),
             last_epoch: Arc::default(),
             heartbeat_counter: Arc::new(AtomicU64::new(1)),
@@ -154,6 +152,11 @@ impl BrokerControllerClient {
     /// The cluster image, updated with every change.
     pub fn view(&self) -> watch::Receiver<ClusterView> {
         self.client.watch_view()
+    }
+
+    /// Ends when the cluster turns out to be at a level at which this program cannot work.
+    pub fn wait_for_unsupported_level(&self) -> BoxFuture<'static, UnsupportedLevel> {
+        self.client.wait_for_unsupported_level()
     }
 
     /// The cluster to which the broker belongs.
@@ -285,7 +288,7 @@ impl SessionMember for BrokerMember {
             ));
         }
         let broker = &self.registration;
-        let image = self.view.borrow().image.clone();
+        let image = self.client.newest_known_image();
         let request = v1::RegisterBrokerRequest {
             rpc_ip: broker.rpc_ip.map(|ip| ip.to_string()).unwrap_or_default(),
             broker_id: broker.broker_id.0,
@@ -327,7 +330,7 @@ impl SessionMember for BrokerMember {
         leaves: bool,
     ) -> Result<bool, Status> {
         let revision = self.acted_revision.load(Ordering::Relaxed);
-        let leadership = self.view.borrow().image.leadership_id_at_revision(revision);
+        let leadership = (self.client.newest_known_image()).leadership_id_at_revision(revision);
         let request = v1::BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id.0,
             broker_epoch: session.0,

@@ -5,6 +5,7 @@
 //! it.
 
 pub mod controller_client;
+mod legacy;
 pub mod maintenance;
 pub mod reconcile;
 pub mod reporter;

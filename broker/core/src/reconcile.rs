@@ -144,7 +144,7 @@ impl ReplicaReconciler {
             assignment: BrokerAssignment::new(options.broker_id),
             bucket_checks: BucketChecks::new(options.tier.clone()),
             deletions: LogDeletionQueue::new(options.storage.clone()),
-            before_restores: PreRestoreImages::load(&options.data_dir, options.broker_id)?,
+            before_restores: PreRestoreImages::load(&options.data_dir, options.broker_id, &saved)?,
             options,
             running: HashMap::new(),
             logs: groups.map(|group| (group, None)).collect(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use chronik_broker_testing::values;
 use chronik_types::cluster_image::{Broker, ClusterImage, ControllerRestore, Partition, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
 use chronik_types::facts::{ChangedItem, ClusterFact};
 use chronik_types::group_index::RaftGroupIndex;
@@ -86,6 +85,12 @@ fn groups(ids: &[u64]) -> Vec<RaftGroupId> {
     ids.iter().copied().map(RaftGroupId).collect()
 }
 
+fn record_deletion(image: &mut ClusterImage, group: u64) {
+    for fact in image.raft_group_deletion_facts(groups(&[group])) {
+        image.set_fact(fact);
+    }
+}
+
 #[test]
 fn assigned_replicas_are_opened_once() {
     let both = [replica(1, 5), replica(2, 5)];
@@ -155,7 +160,8 @@ fn a_group_begins_with_its_first_voters_although_one_has_got_a_new_disk() {
 
 #[test]
 fn unassigned_logs_are_deleted_only_on_a_trusted_image() {
-    let image = image(&[]);
+    let mut image = image(&[]);
+    record_deletion(&mut image, 7);
     let running = [(7, replica(1, 5))];
     assert_eq!(
         check(&image, &running, &[7, 9], ImageTrust::ExistingLogsOnly),
@@ -203,6 +209,7 @@ fn logs_forgotten_by_a_restore_are_kept() {
     });
     // 9: created after the backup. 10: its topic was deleted after the restore. 11: not running, so its creation time
     // is unknown.
+    record_deletion(&mut image, 10);
     let running = [(7, replica(1, 5)), (9, replica(1, 20)), (10, replica(1, 4))];
     let on_disk = [7, 9, 10, 11];
     let kept = ReplicaPlan {
@@ -242,10 +249,7 @@ fn elect(image: &mut ClusterImage, leader_epoch: i32) {
 #[test]
 fn a_log_is_deleted_by_a_recorded_deletion_and_not_by_absence() {
     let mut image = image(&[]);
-    image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-    for fact in image.raft_group_deletion_facts(groups(&[9])) {
-        image.set_fact(fact);
-    }
+    record_deletion(&mut image, 9);
     let plan = check(&image, &[(7, replica(1, 5))], &[7, 9], ImageTrust::Full);
     assert_eq!(plan.delete, [(RaftGroupId(9), TOPIC_DELETED)]);
     assert_eq!(plan.kept, [RaftGroupId(7)].into());
@@ -565,7 +569,7 @@ async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
     let mut restored = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
     restored.set_fact(ClusterFact::DeletionsPausedAt(Some(1)));
     let (folder, restored) = (tempfile::tempdir().unwrap(), Arc::new(restored));
-    let mut before = PreRestoreImages::load(folder.path(), BrokerId(1)).unwrap();
+    let mut before = PreRestoreImages::load(folder.path(), BrokerId(1), &Arc::default()).unwrap();
     let mut assignment = BrokerAssignment::new(BrokerId(1));
     assignment.apply(&restored, before.apply_image(&restored).await);
     assert_eq!(
@@ -574,10 +578,33 @@ async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
     );
 }
 
+#[tokio::test]
+async fn a_saved_image_below_the_floor_still_shows_what_a_restore_has_forgotten() {
+    let mut saved = image(&[(7, &[replica(1, 20)])]);
+    saved.revision = 25;
+    let mut restored = ClusterImage {
+        revision: 110,
+        ..Default::default()
+    };
+    restored.restores.push(ControllerRestore {
+        backup_revision: 10,
+        revision: 100,
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let mut before = PreRestoreImages::load(folder.path(), BrokerId(1), &Arc::new(saved)).unwrap();
+    before.apply_image(&Arc::default()).await;
+    before.apply_image(&Arc::new(restored)).await;
+    let kept = chronik_client::load_image(&folder.path().join("before-restores/25"));
+    assert_eq!(kept.unwrap().unwrap().topics.len(), 1);
+}
+
 #[test]
 fn an_unreadable_image_from_before_a_restore_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
-    let load = || PreRestoreImages::load(folder.path(), BrokerId(1)).map(|all| all.images().len());
+    let load = || {
+        let loaded = PreRestoreImages::load(folder.path(), BrokerId(1), &Arc::default());
+        loaded.map(|all| all.images().len())
+    };
     let own = folder.path().join("before-restores/9");
     std::fs::create_dir_all(&own).unwrap();
     assert_eq!(load().unwrap(), 0);

@@ -11,6 +11,9 @@ use chronik_storage::{Disk, Storage, StorageConfig};
 
 use crate::config::Config;
 
+/// In the data folder.
+pub(super) const STORAGE_FOLDER: &str = "storage";
+
 /// How many segment files may be open for later use: at most half of the process's limit.
 fn open_files_max(limit: u64) -> usize {
     let half = usize::try_from(limit / 2).unwrap_or(usize::MAX);
@@ -31,7 +34,7 @@ pub(super) async fn open_storage(
 ) -> anyhow::Result<Storage> {
     let folder = config.data_dir.clone();
     let storage = StorageConfig {
-        dir: folder.join("storage"),
+        dir: folder.join(STORAGE_FOLDER),
         wal_dir: config.wal_dir.clone(),
         wal_file_size_bytes: config.storage.wal_file_size_bytes,
         checkpoint_interval_max_bytes: config.storage.checkpoint_interval_max_bytes,

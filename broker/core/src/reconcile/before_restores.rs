@@ -13,10 +13,11 @@ use arc_swap::ArcSwap;
 use chronik_broker_replication::disk::blocking;
 use chronik_client::{load_image, save_image};
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, TopicId};
 use chronik_types::resource_configs::{ConfigValues, ResourceKind};
 use tracing::warn;
+
+use crate::legacy::{is_pre_restore_image_obsolete, unserved_image};
 
 /// In the data folder. Each image has a folder in it, named by its revision.
 const FOLDER: &str = "before-restores";
@@ -54,7 +55,11 @@ pub(super) struct PreRestoreImages {
 
 impl PreRestoreImages {
     /// Fails if an image is unreadable: without it, retention would resume with the configs of the backup.
-    pub(super) fn load(data_dir: &Path, broker_id: BrokerId) -> anyhow::Result<Self> {
+    pub(super) fn load(
+        data_dir: &Path,
+        broker_id: BrokerId,
+        saved: &Arc<ClusterImage>,
+    ) -> anyhow::Result<Self> {
         let folder = data_dir.join(FOLDER);
         let images = load_images(&folder).with_context(|| {
             format!(
@@ -66,7 +71,7 @@ impl PreRestoreImages {
         Ok(Self {
             broker_id,
             folder,
-            last: Arc::default(),
+            last: unserved_image(saved),
             images,
             earlier: EarlierImages::default(),
             is_saved: true,
@@ -84,6 +89,10 @@ impl PreRestoreImages {
 
     /// Takes the next image. Returns the topics whose configs it has, or may have, from an outdated backup.
     pub(super) async fn apply_image(&mut self, image: &Arc<ClusterImage>) -> BTreeSet<TopicId> {
+        // The broker has no image to serve from yet. The empty one must not displace the last.
+        if image.revision == 0 {
+            return BTreeSet::new();
+        }
         let last = std::mem::replace(&mut self.last, image.clone());
         let is_new = image.is_revision_forgotten(last.revision)
             && self.images.iter().all(|one| one.revision != last.revision);
@@ -177,14 +186,6 @@ fn reduce_image(mut image: Arc<ClusterImage>) -> Arc<ClusterImage> {
         }
     }
     image
-}
-
-/// From level 3 on, an image stays even without topics. It outranks that of a broker that returns later.
-fn is_pre_restore_image_obsolete(now: &ClusterImage, before: &ClusterImage) -> bool {
-    now.is_revision_forgotten(before.revision)
-        && before.level() < ClusterLevel::V0_3
-        && before.topics.is_empty()
-        && now.all_forgotten_group_configs(before).is_empty()
 }
 
 fn save_or_remove_image(folder: &Path, now: &ClusterImage, image: &ClusterImage) -> io::Result<()> {

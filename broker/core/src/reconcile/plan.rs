@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use chronik_broker_replication::replica::remnant;
 use chronik_client::ClusterView;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::ChangedItem;
 use chronik_types::group_index::RaftGroupIndex;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
@@ -212,13 +211,11 @@ fn reason_to_delete(
             None => image.is_raft_group_deleted(source).then_some(TOPIC_DELETED),
         };
     }
+    let Some(partition) = groups.partition(group) else {
+        return image.is_raft_group_deleted(group).then_some(TOPIC_DELETED);
+    };
     let was_removed = opened.is_some_and(|opened| was_replica_removed(groups, group, opened));
     let incarnation = opened.map(|opened| opened.incarnation);
-    let Some(partition) = groups.partition(group) else {
-        // Below that level, deletions are not recorded, but no other command removes a Raft group.
-        let was_seen = was_removed && image.level() < ClusterLevel::V0_2;
-        return (image.is_raft_group_deleted(group) || was_seen).then_some(TOPIC_DELETED);
-    };
     // Such a log may have records that the partition has discarded.
     let predates_recovery = image
         .last_recovery(group)

@@ -86,8 +86,8 @@ impl Segments for SegmentsService {
             }
             (None, None) => (replica.describe_copy(request.split_at_indexes).await)
                 .map(|copy| (copy.manifest, copy.state)),
-            (Some(rebuild), None) => {
-                let files = replica.describe_files_for_repair(rebuild.upto_index);
+            (Some(repair), None) => {
+                let files = replica.describe_files_for_repair(repair.upto_index);
                 files.await.map(|manifest| (manifest, Bytes::new()))
             }
         };

@@ -1,5 +1,5 @@
 //! Fetches the entries that a follower has missed from its leader's files, if the leader has purged them from its Raft
-//! log but still stores them. That is so if it got its own log as a copy, or ran release 0.4, which purges by size.
+//! log but still stores them. That is so if it got its own log as a copy.
 //!
 //! Invariant: the entries are committed, and come from a replica in the term in which the leader has asked for a copy.
 

@@ -160,8 +160,7 @@ async fn catch_up(
     let replica = shared.replicas.get(request.group);
     let replica = replica.ok_or(CatchUpError::NoReplica)?;
     let (origin, description) = origin::choose_copy_source(&shared, &replica, &request).await?;
-    // A leader of an earlier release has sent its term only with its request.
-    let term = description.term.unwrap_or(request.term);
+    let term = description.term;
     replica.check_same_history(term, &description.manifest)?;
     if term != request.term || replica.log().committed_index() >= Some(request.purged_index) {
         // The request is outdated. The leader sends another if there is still a need.
@@ -195,7 +194,7 @@ impl CatchUpWorker {
         while let Some((group, job)) = self.queue.pop(Instant::now()) {
             let shared = self.shared.clone();
             let work = match job {
-                CatchUpJob::Repair => repair::rebuild_damaged_log(shared, group).boxed(),
+                CatchUpJob::Repair => repair::repair_damaged_log(shared, group).boxed(),
                 CatchUpJob::Copy(request) => {
                     let replica = shared.replicas.get(group);
                     let step = replica.map(|it| it.trace_assignment_event("broker.copy_log"));
@@ -250,8 +249,8 @@ impl CatchUpWorker {
 
     fn report_repair(&self, group: RaftGroupId, result: Result<bool, (CatchUpError, Duration)>) {
         let (error, delay) = match result {
-            Ok(is_rebuilt) => {
-                self.shared.metrics.repairs.inc_by(u64::from(is_rebuilt));
+            Ok(is_repaired) => {
+                self.shared.metrics.repairs.inc_by(u64::from(is_repaired));
                 return;
             }
             // The replica is not open yet, or the log is a kept one.
@@ -265,7 +264,7 @@ impl CatchUpWorker {
             partition = %self.shared.storage.log_name(group),
             error,
             retry_in_s,
-            "a damaged log stays damaged for now: the rebuild from another replica failed"
+            "a damaged log stays damaged for now: the repair from another replica failed"
         );
     }
 

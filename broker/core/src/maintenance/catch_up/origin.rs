@@ -72,8 +72,7 @@ async fn find_earlier_source(
                 break;
             }
             // A later term makes the request outdated, which the caller finds.
-            if description.term > Some(request.term) || can_stand_in(replica, request, &description)
-            {
+            if description.term > request.term || can_stand_in(replica, request, &description) {
                 return Some((source, description));
             }
             sleep(SOURCE_RETRY_DELAY).await;
@@ -97,7 +96,7 @@ fn can_stand_in(
     request: &LogCopyRequest,
     description: &SourceLogDescription,
 ) -> bool {
-    description.term == Some(request.term)
+    description.term == request.term
         && description.last_log_id.index >= request.purged_index
         && !description.is_damaged
         && replica.check_copy_membership(&description.state).is_ok()

@@ -26,26 +26,26 @@ use super::whole_log::replace_log;
 type DescribedPeer = (CatchUpSource, SourceLogDescription);
 
 /// Up to which of its segments a replica asks for the files of its peers.
-enum RebuildExtent {
+enum RepairExtent {
     Damaged,
     Sealed,
     Committed,
 }
 
-/// Rebuilds the known damage of the group's log. `Ok(false)` means that nothing is damaged.
-pub async fn rebuild_damaged_log(
+/// Repairs the known damage of the group's log. `Ok(false)` means that nothing is damaged.
+pub async fn repair_damaged_log(
     shared: Arc<CatchUpContext>,
     group: RaftGroupId,
 ) -> Result<bool, CatchUpError> {
     let replica = shared.replicas.get(group).ok_or(CatchUpError::NoReplica)?;
     let failure = match replace_segments(&shared, &replica).await {
-        Ok(is_rebuilt) => return Ok(is_rebuilt),
+        Ok(is_repaired) => return Ok(is_repaired),
         Err(failure) => failure,
     };
     let (log, began) = (replica.log().clone(), Instant::now());
     match run_blocking(move || log.rewrite_readable_segments()).await {
         Ok(()) if !replica.log().is_damaged() => {
-            log_rebuilt(&replica, began);
+            log_repaired(&replica, began);
             return Ok(true);
         }
         Ok(()) => {}
@@ -113,10 +113,7 @@ async fn adopt_from_peer(
 ) -> Result<bool, CatchUpError> {
     let source = shared.source(replica, broker)?;
     let description = source.describe_log(Vec::new()).await?;
-    // An earlier release reports its term only as a leader that has purged this replica's end.
-    let Some(term) = description.term else {
-        return Ok(false);
-    };
+    let term = description.term;
     replica.check_copy_membership(&description.state)?;
     match replica.needs_copy(&description.last_log_id) {
         true => replace_log(shared, replica, (source, description), term).await,
@@ -129,7 +126,7 @@ async fn replace_segments(
     shared: &CatchUpContext,
     replica: &Replica,
 ) -> Result<bool, CatchUpError> {
-    let Some(sealed_end) = rebuild_last_index(replica, RebuildExtent::Sealed).await? else {
+    let Some(sealed_end) = repair_last_index(replica, RepairExtent::Sealed).await? else {
         return Ok(false);
     };
     // Every in-sync replica certainly has the sealed segments.
@@ -153,11 +150,11 @@ async fn replace_segments(
     // The peers' own segments must be used instead, and as few of them as possible.
     let mut tried_end = None;
     for extent in [
-        RebuildExtent::Damaged,
-        RebuildExtent::Sealed,
-        RebuildExtent::Committed,
+        RepairExtent::Damaged,
+        RepairExtent::Sealed,
+        RepairExtent::Committed,
     ] {
-        let end = rebuild_last_index(replica, extent).await?;
+        let end = repair_last_index(replica, extent).await?;
         let Some(end) = end else { return Ok(true) };
         if tried_end.replace(end) == Some(end) {
             continue;
@@ -184,7 +181,7 @@ async fn replace_segments(
                 Err(error @ CatchUpError::InsufficientSpace(_)) => return Err(error),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
-                    debug!(partition = %replica.log().name(), error = cause, "replica rebuild from one peer failed");
+                    debug!(partition = %replica.log().name(), error = cause, "replica repair from one peer failed");
                     record_failure(&mut failure, error);
                 }
             }
@@ -194,15 +191,15 @@ async fn replace_segments(
 }
 
 /// The last entry of that part of the log. `None` if nothing is damaged.
-async fn rebuild_last_index(
+async fn repair_last_index(
     replica: &Replica,
-    extent: RebuildExtent,
+    extent: RepairExtent,
 ) -> Result<Option<u64>, CatchUpError> {
     let log = replica.log().clone();
     match extent {
-        RebuildExtent::Damaged => Ok(log.last_damaged_index()),
-        RebuildExtent::Sealed => run_blocking(move || log.prepare_repair_end_index(false)).await,
-        RebuildExtent::Committed => run_blocking(move || log.prepare_repair_end_index(true)).await,
+        RepairExtent::Damaged => Ok(log.last_damaged_index()),
+        RepairExtent::Sealed => run_blocking(move || log.prepare_repair_end_index(false)).await,
+        RepairExtent::Committed => run_blocking(move || log.prepare_repair_end_index(true)).await,
     }
 }
 
@@ -316,7 +313,7 @@ async fn repair_ranges_from(
             repair = run_blocking(move || repair.commit(installer).map(|()| repair)).await?;
         }
     }
-    log_rebuilt(replica, began);
+    log_repaired(replica, began);
     Ok(())
 }
 
@@ -334,7 +331,7 @@ fn source_for_repair(
     broker: BrokerId,
     upto_index: u64,
 ) -> Result<CatchUpSource, CatchUpError> {
-    Ok(shared.source(replica, broker)?.for_rebuild(v1::RebuildFor {
+    Ok(shared.source(replica, broker)?.for_repair(v1::RebuildFor {
         broker_id: replica.replica_id().broker_id.0,
         upto_index,
     }))
@@ -371,19 +368,19 @@ async fn describe_peers(
 async fn download_and_commit(
     shared: &CatchUpContext,
     replica: &Replica,
-    (installer, rebuild): (LogCopyInstaller, SegmentRepair),
+    (installer, repair): (LogCopyInstaller, SegmentRepair),
     sources: &[CatchUpSource],
 ) -> Result<(), CatchUpError> {
     let began = Instant::now();
     let installer = download(shared, replica, installer, sources).await?;
-    run_blocking(move || rebuild.commit(installer)).await?;
-    log_rebuilt(replica, began);
+    run_blocking(move || repair.commit(installer)).await?;
+    log_repaired(replica, began);
     Ok(())
 }
 
-fn log_rebuilt(replica: &Replica, began: Instant) {
+fn log_repaired(replica: &Replica, began: Instant) {
     let (partition, seconds) = (replica.log().name(), began.elapsed().as_secs_f64());
-    info!(%partition, seconds, "damaged segments of a log are rebuilt");
+    info!(%partition, seconds, "damaged segments of a log are repaired");
 }
 
 /// Fetches the installer's segments, if they fit on the disk.
@@ -397,7 +394,7 @@ async fn download(
     let listed = reserve_disk_space(shared, replica.group_id(), &installer, CopyKind::Repair)?;
     let (partition, manifest) = (replica.log().name(), installer.manifest());
     let (segments, bytes) = (manifest.segments.len(), manifest.total_bytes());
-    info!(%partition, segments, bytes, "replica rebuild starts: fetching damaged segments");
+    info!(%partition, segments, bytes, "replica repair starts: fetching damaged segments");
     download_segments(shared, &installer, sources, listed).await?;
     Arc::into_inner(installer).ok_or(CatchUpError::Cancelled)
 }

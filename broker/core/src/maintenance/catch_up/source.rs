@@ -58,10 +58,8 @@ pub struct SourceLogDescription {
     pub state: bytes::Bytes,
     /// The source's own log has damaged files.
     pub is_damaged: bool,
-    /// The source's term; None if it is of an earlier release.
-    pub term: Option<u64>,
-    /// False for a release before 0.5, which sends only its own segments.
-    pub sends_any_entries: bool,
+    /// The source's term.
+    pub term: u64,
     /// Only for a range.
     pub next_markers: NextMarkers,
     /// Only for a range: the source can serve the repair after a compaction, which is due.
@@ -74,8 +72,8 @@ pub struct CatchUpSource {
     pub broker: BrokerId,
     group: RaftGroupId,
     client: RemoteSegments,
-    /// Set for a rebuild, which needs files only.
-    rebuild: Option<v1::RebuildFor>,
+    /// Set for a repair, which needs files only.
+    repair: Option<v1::RebuildFor>,
 }
 
 impl CatchUpSource {
@@ -96,14 +94,14 @@ impl CatchUpSource {
             broker,
             group,
             client,
-            rebuild: None,
+            repair: None,
         })
     }
 
-    /// The same source for a rebuild, which needs files but not the replica's state.
-    pub fn for_rebuild(self, rebuild: v1::RebuildFor) -> CatchUpSource {
-        let rebuild = Some(rebuild);
-        CatchUpSource { rebuild, ..self }
+    /// The same source for a repair, which needs files but not the replica's state.
+    pub fn for_repair(self, repair: v1::RebuildFor) -> CatchUpSource {
+        let repair = Some(repair);
+        CatchUpSource { repair, ..self }
     }
 
     pub fn group(&self) -> RaftGroupId {
@@ -148,13 +146,7 @@ impl CatchUpSource {
             next_offset: range.offsets.end.0,
             cleaned_offset_min: range.cleaned_offset_min.0,
         };
-        let description = self.describe_part(Vec::new(), Some(range)).await?;
-        match description.sends_any_entries {
-            true => Ok(description),
-            false => {
-                Err(self.invalid_response_error("its release does not describe parts of a log"))
-            }
-        }
+        self.describe_part(Vec::new(), Some(range)).await
     }
 
     async fn describe_part(
@@ -164,7 +156,7 @@ impl CatchUpSource {
     ) -> Result<SourceLogDescription, CatchUpSourceError> {
         let request = v1::DescribeCopyRequest {
             raft_group_id: self.group.0,
-            rebuild: self.rebuild,
+            rebuild: self.repair,
             split_at_indexes,
             range,
         };
@@ -189,8 +181,8 @@ impl CatchUpSource {
             manifest,
             state: described.state,
             is_damaged: described.is_damaged,
-            term: described.term,
-            sends_any_entries: described.sends_any_entries,
+            term: (described.term)
+                .ok_or_else(|| self.invalid_response_error("the term is missing"))?,
             awaits_compaction: described.awaits_compaction,
             next_markers: NextMarkers {
                 offsets: (described.next_marker_offsets.into_iter())
@@ -260,7 +252,7 @@ impl CatchUpSource {
                 SegmentFile::Sidecar => v1::read_copy_request::File::Sidecar.into(),
             },
             position,
-            rebuild: self.rebuild,
+            rebuild: self.repair,
             generation: segment.compacted_file.map(|file| file.generation),
             is_suspect,
         };

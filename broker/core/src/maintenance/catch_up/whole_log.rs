@@ -38,7 +38,7 @@ pub async fn replace_log(
     let installer = loop {
         let installer;
         (installer, description) = begin_or_resume_install(replica, &origin, description).await?;
-        term = term.max(description.term.unwrap_or(term));
+        term = term.max(description.term);
         let received_bytes = installer.received_bytes();
         let Err(error) = download_missing(shared, replica, &origin, &installer).await else {
             break Arc::into_inner(installer).ok_or(CatchUpError::Cancelled)?;
@@ -130,7 +130,7 @@ async fn begin_or_resume_install(
         return Ok((Arc::new(installer), description));
     };
     let split_points = earlier.split_points();
-    if description.sends_any_entries && !split_points.is_empty() {
+    if !split_points.is_empty() {
         description = match origin.describe_log(split_points).await {
             Ok(description) => description,
             Err(error) => {
