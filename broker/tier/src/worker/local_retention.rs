@@ -109,8 +109,8 @@ impl FailedRetentionChecks {
         ))
     }
 
-    /// Whether a leader's pass could help: it repairs the manifest, and objects whose records are all on its disk.
-    pub fn needs_repair_pass(&self, replica: &Replica) -> bool {
+    /// Whether a leader's pass could help: it writes a lost manifest again, and objects whose records are on its disk.
+    pub fn needs_reupload_pass(&self, replica: &Replica) -> bool {
         let all = self.0.lock();
         all.get(&replica.group_id()).is_some_and(|failed| {
             failed.is_repeated

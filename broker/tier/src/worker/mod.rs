@@ -12,7 +12,7 @@ mod local_retention;
 mod metrics;
 mod mount;
 mod pass;
-mod repair;
+mod reupload;
 mod rules;
 mod switch;
 mod unused_logs;
@@ -35,7 +35,6 @@ use chronik_tier::{Bucket, TierError};
 use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::{StreamExt, stream};
@@ -265,12 +264,9 @@ impl TierWorker {
         }
     }
 
-    /// Fails unless the controllers use the same bucket. Below level 2, they may be of 0.1, which writes no heartbeat.
+    /// Fails unless the controllers use the same bucket.
     async fn check_controllers_share_bucket(&self) -> Result<(), TierPassError> {
         let image = self.image.load_full();
-        if image.level() < ClusterLevel::V0_2 {
-            return Ok(());
-        }
         let key = heartbeat_key(&OwnerCluster::from_image(&image).folder());
         let check = async || {
             let has_waited = self.has_waited_for_heartbeat.load(Ordering::Relaxed);
@@ -431,7 +427,7 @@ impl TierWorker {
         };
         led.is_busy = work != DueTierWork::default()
             || led.conflict.is_some()
-            || self.failed_checks.needs_repair_pass(replica)
+            || self.failed_checks.needs_reupload_pass(replica)
             || rules::is_tier_state_outdated(replica, &self.image.load());
         led.failure.take_if(|_| !led.is_busy);
         led.is_busy.then(|| TierPass {

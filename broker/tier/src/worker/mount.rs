@@ -9,7 +9,6 @@ use chronik_tier::TierError;
 use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
 use chronik_tier::writer::{PartitionWriter, read_manifest};
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::offset::Offset;
 
 use super::pass::{TierPass, TierPassError, state_from_manifest};
@@ -30,8 +29,7 @@ pub async fn mount_from_manifest(
     }
     let known = replica.tier_state().unwrap_or_else(|| {
         // A load that has begun is finished, whatever the configs say by now.
-        let loads = !config.tier.is_enabled || replica.high_watermark() > Offset::ZERO;
-        let is_backup = loads && image.level() >= ClusterLevel::V0_2;
+        let is_backup = !config.tier.is_enabled || replica.high_watermark() > Offset::ZERO;
         TierState {
             is_closed: is_backup,
             is_backup,

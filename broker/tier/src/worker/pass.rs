@@ -33,7 +33,7 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::history::HistoryConflict;
-use super::{TierWorker, backup, mount, repair, rules, switch, upload};
+use super::{TierWorker, backup, mount, reupload, rules, switch, upload};
 
 /// How long an entry may take to be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,7 +80,7 @@ pub enum TierPassError {
     #[error(
         "{cause}: run `chronik tier rebuild {topic}`, or delete the records below offset {local_start}"
     )]
-    BeyondRepair {
+    CannotReupload {
         cause: TierError,
         topic: String,
         local_start: i64,
@@ -167,7 +167,7 @@ impl TierPass {
             .await
     }
 
-    /// Describes this leader, and what its Raft log claims, for `PartitionWriter::open_or_repair`.
+    /// Describes this leader, and what its Raft log claims, for `reupload::open_or_reupload`.
     pub fn expected_manifest(
         &self,
         image: &ClusterImage,
@@ -219,10 +219,10 @@ impl TierPass {
         let mut state = switch::commit_configured_state(self, tier, &image, topic).await?;
         let _no_compaction = replica.lock_compaction().await;
         let open = |state| {
-            repair::open_or_repair(self, tier, self.expected_manifest(&image, topic, state))
+            reupload::open_or_reupload(self, tier, self.expected_manifest(&image, topic, state))
         };
-        let (mut writer, is_repaired) = open(state).await?;
-        if is_repaired {
+        let (mut writer, is_reuploaded) = open(state).await?;
+        if is_reuploaded {
             state = self.commit_manifest_state(&writer).await?;
         } else if self.is_retry && (self.work.upload_until.is_some() || self.work.shrinks_backup) {
             // If the manifest cannot be written, each attempt would leave one more segment.

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::pass::{TierPass, TierPassError};
-use super::{TierWorker, repair, rules};
+use super::{TierWorker, reupload, rules};
 use crate::manifests::partition_location;
 
 /// How long another broker may take to respond.
@@ -128,7 +128,7 @@ async fn delete_bucket_only_records(
     let local_starts = replicas.iter().map(|one| Offset(one.local_start_offset));
     let first_on_disk = local_starts.fold(replica.local_start_offset(), Offset::min);
     let retention = RetentionLimits::for_local_log(&replica.log_config());
-    let (mut writer, _) = repair::open_or_repair(pass, tier, own).await?;
+    let (mut writer, _) = reupload::open_or_reupload(pass, tier, own).await?;
     // Each round sees the segments of one more page.
     loop {
         pass.raise_manifest_start(&mut writer).await?;

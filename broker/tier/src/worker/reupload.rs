@@ -19,8 +19,8 @@ use super::pass::{TierPass, TierPassError};
 use super::{TierWorker, history, upload};
 use crate::manifests::partition_location;
 
-/// Returns the writer, and whether the manifest was repaired. A backup's compaction turn must be held.
-pub async fn open_or_repair(
+/// Returns the writer, and whether anything was uploaded again. A backup's compaction turn must be held.
+pub async fn open_or_reupload(
     pass: &TierPass,
     tier: &TierWorker,
     own: PartitionManifest,
@@ -31,7 +31,7 @@ pub async fn open_or_repair(
     );
     let (log_start, local_start) = (replica.log_start_offset().0, replica.local_start_offset().0);
     let has_all = local_start <= log_start;
-    let beyond_repair = |cause| TierPassError::BeyondRepair {
+    let cannot_reupload = |cause| TierPassError::CannotReupload {
         cause,
         topic: own.topic.clone(),
         local_start,
@@ -54,7 +54,7 @@ pub async fn open_or_repair(
     let (mut writer, is_lost) = match opened {
         Err(cause @ (TierError::Missing(_) | TierError::Damaged { .. })) => {
             if !has_all {
-                return Err(beyond_repair(cause));
+                return Err(cannot_reupload(cause));
             }
             (
                 PartitionWriter::replace_lost_manifest(tier.bucket.clone(), location, own.clone())
@@ -62,7 +62,7 @@ pub async fn open_or_repair(
                 true,
             )
         }
-        // Release 0.1 uploads the first segment before the manifest, and may have been interrupted between the two.
+        // Release 0.1 has left such segments if it was interrupted between its first upload and the manifest.
         Err(TierError::Unaccounted { segments, .. })
             if log_has_same_records(tier, replica, &segments).await? =>
         {
@@ -81,11 +81,11 @@ pub async fn open_or_repair(
             "ends at offset {end}, but it had reached {}",
             own.end_offset
         );
-        return Err(beyond_repair(foreign(why)));
+        return Err(cannot_reupload(foreign(why)));
     }
     if !is_lost && !is_short && start <= local_start {
-        let is_repaired = replace_lost_object(tier, replica, &mut writer).await?;
-        return Ok((writer, is_repaired));
+        let is_reuploaded = replace_lost_object(tier, replica, &mut writer).await?;
+        return Ok((writer, is_reuploaded));
     }
     if own.is_compacted || !(start..=end).contains(&local_start) {
         writer.begin_replacing_all(local_start).await?;
@@ -97,7 +97,7 @@ pub async fn open_or_repair(
     };
     let _permit = tier.upload_permits.acquire().await;
     upload::upload_all(tier, replica, &mut writer, until).await?;
-    warn!(partition = %replica.log().name(), "manifest was lost or incomplete, and is repaired from the disk");
+    warn!(partition = %replica.log().name(), "manifest was lost or incomplete, and is uploaded again from the disk");
     tier.failed_checks.clear(replica);
     Ok((writer, true))
 }
@@ -108,7 +108,7 @@ async fn replace_lost_object(
     replica: &Replica,
     writer: &mut PartitionWriter,
 ) -> Result<bool, TierPassError> {
-    if !tier.failed_checks.needs_repair_pass(replica) {
+    if !tier.failed_checks.needs_reupload_pass(replica) {
         return Ok(false);
     }
     let Some(lost) = confirm_object_loss(tier, replica, writer.manifest()).await? else {
