@@ -29,8 +29,7 @@ pub use gather::gather;
 pub use splice::{SPLICED_BYTES_MIN, splice};
 pub use watch::{decode_image, encode_image};
 
-/// In place of the leader epoch of a committed offset: a mirror has copied it. Only from cluster level 3 on. Clients
-/// see -1.
+/// In place of the leader epoch of a committed offset: a mirror has copied it. Clients see -1.
 pub const COPIED_LEADER_EPOCH: i32 = i32::MIN;
 /// Before each gRPC message: a flag for compression, and the length.
 pub const MESSAGE_PREFIX_SIZE: usize = 5;
