@@ -97,8 +97,7 @@ impl JsonDefinition {
         Err(InvalidPayload { path, reason })
     }
 
-    /// Unless the check is strict, a value also passes by the linear engine's reading of patterns. That is faster, and
-    /// release 0.4 had no other.
+    /// Unless the check is strict, a value also passes by the linear engine's reading of patterns. That is faster.
     fn validate_text(
         &self,
         batch: &mut BatchWorkBudget,

@@ -56,7 +56,7 @@ fn a_string_setting_may_look_like_another_type() {
         assert_eq!(sample.rack.as_deref(), Some(text));
         assert_eq!(sample.title, text);
     }
-    // Files from Windows end lines like this, and earlier versions needed the quotes.
+    // Files from Windows end lines like this, and quotes are not part of a value.
     for text in ["1\r", " 1 ", "\"1\""] {
         let sample = load(&[("CHRONIK_BROKER_RACK", text)]).unwrap();
         assert_eq!(sample.rack.as_deref(), Some("1"), "{text:?}");

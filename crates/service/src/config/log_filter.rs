@@ -44,68 +44,6 @@ const CRATES: &[&str] = &[
     "chronik_types",
 ];
 
-/// The beginnings of modules' names in an earlier release, and what they are now.
-const MOVED_MODULES: &[(&str, &str)] = &[
-    ("chronik_broker::", "chronik_broker_core::"),
-    ("chronik_broker::", "chronik_broker_replication::"),
-    (
-        "chronik_broker::leadership::reporter",
-        "chronik_broker_core::reporter",
-    ),
-    ("chronik_broker::mirror", "chronik_broker_mirror::worker"),
-    (
-        "chronik_broker::process::readiness",
-        "chronik_broker_core::readiness",
-    ),
-    (
-        "chronik_broker::upkeep::tier",
-        "chronik_broker_tier::worker",
-    ),
-    ("chronik_controller::", "chronik_controller_core::"),
-    ("chronik_controller::", "chronik_controller_metadata::"),
-    ("chronik_controller::mirror", "chronik_controller_mirror"),
-    ("chronik_controller::rest", "chronik_controller_admin_api"),
-    ("chronik_controller::tier", "chronik_controller_tier"),
-    ("chronik_gateway::", "chronik_gateway_core::"),
-    (
-        "chronik_gateway::controller_client",
-        "chronik_gateway_core::controllers",
-    ),
-    (
-        "chronik_gateway::first_leaders",
-        "chronik_gateway_core::metadata_cache::first_leaders",
-    ),
-    (
-        "chronik_gateway::producer_ids",
-        "chronik_gateway_core::controllers::producer_ids",
-    ),
-    ("chronik_telemetry", "chronik_service"),
-    (
-        "chronik_broker::consumer_group",
-        "chronik_coordinator::consumer_group",
-    ),
-    (
-        "chronik_broker::coordinator",
-        "chronik_coordinator::runtime",
-    ),
-    (
-        "chronik_broker::transactions",
-        "chronik_coordinator::transactions",
-    ),
-    (
-        "chronik_client::image_saver",
-        "chronik_client::controller_client::image_saver",
-    ),
-    (
-        "chronik_client::image_watch",
-        "chronik_client::controller_client::image_watch",
-    ),
-    (
-        "chronik_client::session",
-        "chronik_client::controller_client::session",
-    ),
-];
-
 /// Libraries that write log lines and whose names are single words.
 const LIBRARIES: &[&str] = &[
     "axum", "h2", "hyper", "mio", "openraft", "sqlx", "tokio", "tonic", "tower",
@@ -135,9 +73,7 @@ pub enum LogFilterError {
 /// Returns the filter for this text, or what is wrong with it.
 pub(super) fn parse(filter: &str) -> Result<EnvFilter, LogFilterError> {
     let directives = filter.split(',').map(str::trim);
-    let mut directives: Vec<&str> = directives.filter(|text| !text.is_empty()).collect();
-    // A module's directive comes after its parent's, so it wins if both imply the same target.
-    directives.sort_by_key(|directive| target_end(directive));
+    let directives: Vec<&str> = directives.filter(|text| !text.is_empty()).collect();
     // An empty filter writes errors.
     let mut writes_ours = directives.is_empty();
     let mut implied = String::from(if writes_ours { "" } else { SILENCED_DIRECTIVES });
@@ -149,11 +85,10 @@ pub(super) fn parse(filter: &str) -> Result<EnvFilter, LogFilterError> {
         }
         check_target(target, !rest.is_empty())?;
         writes_ours |= target.starts_with("chronik");
-        implied.extend(
-            implied_targets(target)
-                .iter()
-                .map(|target| format!("{target}{rest},")),
-        );
+        // The coordinators run in brokers.
+        if target == "chronik_broker" {
+            implied += &format!("chronik_coordinator{rest},");
+        }
     }
     // Joined without spaces, which the library does not accept. Of two directives for a target, the later one wins.
     let parsed = EnvFilter::try_new(implied + &directives.join(",")).map_err(|cause| {
@@ -176,19 +111,6 @@ fn target_end(directive: &str) -> usize {
         Ok(_) => 0,
         Err(_) => directive.find(['=', '[']).unwrap_or(directive.len()),
     }
-}
-
-/// Further targets to which a directive applies: the new names of modules, or the coordinators, which run in brokers.
-fn implied_targets(target: &str) -> Vec<String> {
-    if target == "chronik_broker" {
-        return vec!["chronik_coordinator".to_owned()];
-    }
-    let implied = |(old, new): &(&str, &str)| match target.strip_prefix(old) {
-        Some(rest) => Some(format!("{new}{rest}")),
-        // The module has moved out of the target.
-        None => (target.contains("::") && old.starts_with(target)).then(|| (*new).to_owned()),
-    };
-    MOVED_MODULES.iter().filter_map(implied).collect()
 }
 
 fn check_target(target: &str, has_level: bool) -> Result<(), LogFilterError> {
@@ -230,7 +152,7 @@ mod tests {
             "info, chronik_broker=debug",
             "warn,openraft",
             "chronik=debug",
-            "chronik_broker::replica=trace",
+            "chronik_broker_replication::replica=trace",
             "chronik_gateway",
             "chronik_tier=debug,chronik_tls=debug,chronik_security=debug",
             "info,tower_http",
@@ -252,48 +174,6 @@ mod tests {
             let parsed = parse(filter).unwrap().to_string();
             assert!(parsed.contains(directive), "{filter}: {parsed}");
         }
-    }
-
-    #[test]
-    fn a_level_for_the_old_name_of_a_module_applies_to_its_new_name() {
-        for (old, new) in [
-            ("telemetry", "service"),
-            ("broker::consumer_group", "coordinator::consumer_group"),
-            ("broker::coordinator", "coordinator::runtime"),
-            ("broker::transactions", "coordinator::transactions"),
-            (
-                "client::image_saver",
-                "client::controller_client::image_saver",
-            ),
-            (
-                "client::image_watch",
-                "client::controller_client::image_watch",
-            ),
-            ("client::session", "client::controller_client::session"),
-            ("broker::peers", "broker_replication::peers"),
-            ("broker::reconcile", "broker_core::reconcile"),
-            ("broker::upkeep::tier", "broker_tier::worker"),
-            ("controller::raft", "controller_metadata::raft"),
-            ("controller::rest", "controller_admin_api"),
-            ("gateway::handlers", "gateway_core::handlers"),
-        ] {
-            for rest in ["=debug", "::part=trace"] {
-                let parsed = parse(&format!("chronik_{old}{rest}")).unwrap().to_string();
-                assert!(
-                    parsed.contains(&format!("chronik_{new}{rest}")),
-                    "{old}: {parsed}"
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn a_module_that_has_left_its_parent_keeps_that_level_unless_it_has_its_own() {
-        let parsed = |filter| parse(filter).unwrap().to_string();
-        let tier = "chronik_broker_tier::worker=debug";
-        assert!(parsed("chronik_broker::upkeep=debug").contains(tier));
-        let both = "chronik_broker::upkeep::tier=debug,chronik_broker::upkeep=warn";
-        assert!(parsed(both).contains(tier));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The HTTP server of every service, with or without TLS.
 //!
 //! Invariant: connections are bounded in memory, except while a request that has logged in is in progress. Idle ones
-//! and the bodies of requests have deadlines. Only a port without TLS serves HTTP/2, for the clients of release 0.1
-//! that use it.
+//! and the bodies of requests have deadlines. Only a port without TLS serves HTTP/2.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
