@@ -45,7 +45,7 @@ fn parse_process_command(line: &[u8]) -> anyhow::Result<Command> {
     let program = words.first().and_then(|word| Path::new(word).file_name());
     if program.is_some_and(|name| name == service::PROGRAM) {
         words.insert(1, "iceberg".into());
-    } else if let Some(service) = service_name::infer_from_arguments(&words) {
+    } else if let Some(service) = program.and_then(service_name::from_program_name) {
         words.insert(1, service.into());
         if words.len() == 2 {
             // Without any flag, `chronik broker` would print its help.

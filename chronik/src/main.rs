@@ -148,10 +148,9 @@ fn print_version(format: OutputFormat) -> anyhow::Result<()> {
     }
 }
 
-/// `None` unless the program's name or a configuration file implies a service.
+/// `None` unless the program's name implies a service.
 fn run_implied_service() -> Option<ExitCode> {
-    let arguments: Vec<_> = std::env::args_os().collect();
-    match service_name::infer_from_arguments(&arguments)? {
+    match service_name::from_program_name(&std::env::args_os().next()?)? {
         "controller" => Some(chronik_controller::run(
             chronik_controller::config::Args::parse(),
             CONSOLE,

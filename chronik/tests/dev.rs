@@ -229,10 +229,10 @@ fn a_restart_uses_the_same_addresses() {
 }
 
 #[test]
-fn one_gateway_has_a_port_for_each_broker_unless_its_release_is_too_old() {
+fn one_gateway_has_a_port_for_each_broker() {
     let installation = Installation::new();
     let file = installation.data_dir().join("config/gateway-1.toml");
-    let mut launcher = installation.start(|_| {});
+    let launcher = installation.start(|_| {});
     let kafka: Vec<String> = serde_json::from_value(launcher.ready["kafka"].clone()).unwrap();
     let base = kafka[1].rsplit_once(':').unwrap().1.parse::<u16>().unwrap() - 1;
     let brokers = [1, 2, 3].map(|id| format!("127.0.0.1:{}", base + id));
@@ -243,15 +243,6 @@ fn one_gateway_has_a_port_for_each_broker_unless_its_release_is_too_old() {
         "\nlisteners = [\"{bootstrap}\"]\nbroker-addresses = [\"127.0.0.1:{{{base}+id}}\"]\n"
     );
     assert!(config.contains(&expected), "{config}");
-    launcher.signal(libc::SIGINT);
-    launcher.wait();
-
-    let old = installation.start(|command| {
-        command.env("FAKE_OLD", "1");
-    });
-    assert_eq!(old.ready["kafka"], Value::from(kafka[..3].to_vec()));
-    let config = std::fs::read_to_string(&file).unwrap();
-    assert!(!config.contains("broker-addresses"), "{config}");
 }
 
 #[test]

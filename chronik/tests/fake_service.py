@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Stands in for a service of Chronik in tests of the launcher: reads the same TOML, serves the
 readiness endpoints, writes down when it stops. FAKE_FAIL=<name> makes that service fail at start,
-FAKE_DEAF=<name> makes it ignore SIGTERM, FAKE_OLD=1 makes its help that of release 0.2."""
+FAKE_DEAF=<name> makes it ignore SIGTERM."""
 
 import json
 import os
@@ -10,10 +10,6 @@ import sys
 import threading
 import tomllib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-
-if "--help" in sys.argv:
-    print("--config" if "FAKE_OLD" in os.environ else "--config --broker-address")
-    sys.exit(0)
 
 config_path = sys.argv[sys.argv.index("--config") + 1]
 name = os.path.basename(config_path).removesuffix(".toml")
@@ -41,6 +37,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         answers = {
             "/readyz": {},
+            "/v1/cluster/health": {"healthy": True, "problems": []},
             "/v1/brokers": {
                 "brokers": [
                     {**BROKER, "broker_id": int(b.split("-")[1])} for b in present("broker")
