@@ -6,7 +6,6 @@ use chronik_controller_core::admin::service::AdminRpc;
 use chronik_controller_core::controller::ControllerHandle;
 use chronik_controller_core::feature::{ControllerFeatures, RemoteStorage};
 use chronik_controller_core::security;
-use chronik_controller_metadata::error;
 use chronik_rest::RestCaller;
 use chronik_rest::error::ApiError;
 use chronik_rest::login::RestAuthenticator;
@@ -52,11 +51,6 @@ impl AdminApiState {
         caller: &RestCaller,
         changes: Vec<SecurityChange>,
     ) -> Result<Vec<SecurityChangeEffect>, ApiError> {
-        for change in &changes {
-            change
-                .check_cluster_level(&self.controller.image())
-                .map_err(error::refusal_status)?;
-        }
         let batch = SecurityChangeBatch::new(
             SecurityActor::new(&caller.principal, &caller.host, RequestOrigin::Rest),
             changes,

@@ -19,11 +19,10 @@ use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types as dto;
 use chronik_rest_types::ProblemKind;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::ALL_BROKERS;
 use chronik_types::topic_config::LEADER_RACKS;
-use tonic::{Request, Status};
+use tonic::Request;
 
 use crate::api::AdminApiState;
 
@@ -51,8 +50,6 @@ pub async fn alter_balancer(
     JsonBody(requested): JsonBody<dto::BalancerChange>,
 ) -> Result<Json<dto::Balancer>, ApiError> {
     let image = crate::placement::fetch_latest_image(&api).await?;
-    let level = image.require_level(ClusterLevel::V0_2, "the balancer");
-    level.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
     let change = BalancerPolicyChange {
         mode: requested.mode,
         exclude: topic_ids(&image, &requested.exclude)?,

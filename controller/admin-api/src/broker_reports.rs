@@ -17,7 +17,6 @@ use chronik_rest_types::PartitionState;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::future::BoxFuture;
-use tonic::Code;
 
 /// Longest wait for the response of a broker or another controller.
 pub const HEALTH_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,8 +26,8 @@ const VERSION_TIMEOUT: Duration = Duration::from_millis(500);
 const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
 pub type BrokerHealthReport = v1::DescribeHealthResponse;
-/// `None` means that the broker is too old to report. An error says why there is no response.
-type ReportResult = Result<Option<BrokerHealthReport>, String>;
+/// An error says why there is no response.
+type ReportResult = Result<BrokerHealthReport, String>;
 
 /// The responses of the brokers that are live in `image`.
 pub struct BrokerReports {
@@ -98,7 +97,7 @@ impl BrokerReports {
         let (mut reports, mut unreachable) = (BTreeMap::new(), BTreeMap::new());
         for (broker_id, response) in responses {
             match response {
-                Ok(report) => reports.extend(report.map(|report| (broker_id, report))),
+                Ok(report) => _ = reports.insert(broker_id, report),
                 Err(why) => _ = unreachable.insert(broker_id, why),
             }
         }
@@ -218,11 +217,8 @@ async fn request_report(
         response = client.describe_health(request).await;
     }
     match response.map(tonic::Response::into_inner) {
-        Ok(report) if report.incarnation_id == uuid_bytes(broker.incarnation_id) => {
-            Ok(Some(report))
-        }
+        Ok(report) if report.incarnation_id == uuid_bytes(broker.incarnation_id) => Ok(report),
         Ok(_) => Err("another process answers".to_owned()),
-        Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(status.message().to_owned()),
     }
 }

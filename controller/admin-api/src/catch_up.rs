@@ -1,7 +1,7 @@
 //! Asks the leading controller how far replicas are behind.
 //!
-//! Invariant: progress never fails a request. It is left out if the leader is unreachable or older than 0.5, so
-//! it never decides alone whether the cluster is healthy.
+//! Invariant: progress never fails a request. It is left out if the leader is unreachable, so it never decides alone
+//! whether the cluster is healthy.
 
 use std::collections::HashMap;
 

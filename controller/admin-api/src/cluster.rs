@@ -63,11 +63,11 @@ pub async fn list_controllers(
             rpc_address: controller.rpc_address.clone(),
             rest_address: controller.rest_address.clone(),
             is_leader: image.controller_leader == Some(controller.controller_id),
-            is_voter: Some(voters.contains(&controller.controller_id.0)),
+            is_voter: voters.contains(&controller.controller_id.0),
             ip: image
                 .announced_ip(MemberId::Controller(controller.controller_id))
                 .map(|ip| ip.to_string()),
-            is_up: Some(!unreachable.contains(&controller.controller_id.0)),
+            is_up: !unreachable.contains(&controller.controller_id.0),
         })
         .collect();
     // Ids of controllers are far below the sign bit.

@@ -7,7 +7,6 @@ use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types as dto;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::{ALL_BROKERS, ResourceKind};
 use tonic::Request;
 
@@ -35,7 +34,7 @@ pub async fn describe_cluster_configs(
             .collect(),
         groups: of(ResourceKind::Group).collect(),
         replication_factor: api.controller.config().topic_defaults.replication_factor,
-        checks_expected_values: image.level() >= ClusterLevel::V0_5,
+        checks_expected_values: true,
     })
 }
 

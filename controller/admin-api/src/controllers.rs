@@ -15,9 +15,8 @@ use chronik_controller_metadata::raft::check_addresses;
 use chronik_rest::error::{ApiError, ApiPath, JsonBody};
 use chronik_rest_types::NewController;
 use chronik_types::cluster_image::Controller as Addresses;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::api::AdminApiState;
 
@@ -78,12 +77,6 @@ async fn submit_decision(
         let Err(status) = leader.submit(decision).await else {
             return Ok(StatusCode::NO_CONTENT);
         };
-        if status.code() == Code::Unimplemented {
-            let level = controller
-                .image()
-                .require_level(ClusterLevel::V0_2, "a change of the controllers");
-            level.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
-        }
         if status.code() != Code::Unavailable
             || began.elapsed() > 2 * controller.config().leader_wait_timeout()
         {

@@ -57,7 +57,7 @@ pub fn topic_to_dto(image: &image::ClusterImage, topic: &image::Topic) -> dto::T
 pub fn partition_to_dto(partition: &image::Partition) -> dto::Partition {
     dto::Partition {
         partition: partition.partition.0,
-        raft_group_id: Some(partition.raft_group_id.0),
+        raft_group_id: partition.raft_group_id.0,
         leader: partition.leader.map(|id| id.0),
         leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch.0,

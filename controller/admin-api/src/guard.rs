@@ -24,7 +24,6 @@ use chronik_security::user::UserRole;
 use chronik_service::http::RequestAdmission;
 use chronik_service::http_guard::{CrossSiteError, HttpGuard};
 use chronik_service::tls::warn_if_exposed;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::ResourceKind;
 use tonic::Status;
 
@@ -150,7 +149,7 @@ impl AdminApiGuard {
         }
     }
 
-    /// False until the controller has an image. Before an upgrade is finalized, the administrator is in no image.
+    /// False until the controller has an image.
     fn has_administrator(&self) -> bool {
         let (image, settings) = (self.controller.image(), &self.controller.config().security);
         let has_roles = !image
@@ -339,10 +338,5 @@ pub async fn authorize_request(
 
 pub fn sign_on_flow(controller: &ControllerHandle) -> Result<&SignOnFlow, ApiError> {
     let flow = controller.security().sign_on.as_ref();
-    let flow = flow.ok_or_else(|| Status::failed_precondition(SSO_NOT_CONFIGURED))?;
-    let allowed = controller
-        .image()
-        .require_level(ClusterLevel::V0_3, "single sign-on");
-    allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
-    Ok(flow)
+    flow.ok_or_else(|| Status::failed_precondition(SSO_NOT_CONFIGURED).into())
 }

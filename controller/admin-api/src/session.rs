@@ -19,7 +19,6 @@ use chronik_security::logout::BrowserSession;
 use chronik_security::principal::{IdentitySource, Principal};
 use chronik_security::secret::Secret;
 use chronik_security::session::{SessionToken, is_session_unexpired};
-use chronik_types::cluster_level::ClusterLevel;
 
 use crate::api::AdminApiState;
 use crate::guard::{IssuedSessionToken, requires_login, sign_on_flow};
@@ -61,10 +60,8 @@ pub async fn delete_session(
         session_cookie_headers(&api, &request),
     );
     let ended = match session::token_from_cookies(request.headers(), &image.cluster_id) {
-        Some(token) if image.level() >= ClusterLevel::V0_3 => {
-            end_session(&api, caller, token).await
-        }
-        _ => Ok(()),
+        Some(token) => end_session(&api, caller, token).await,
+        None => Ok(()),
     };
     let status = ended.map(|()| StatusCode::NO_CONTENT);
     (removal, status.map_err(session::logout_failure_error))
@@ -182,7 +179,7 @@ fn identity(api: &AdminApiState, caller: &RestCaller, request: &Request) -> Json
         groups: caller.principal.groups().map(str::to_owned).collect(),
         name: caller.principal.name().to_owned(),
         role: caller.role.map(|role| role.name().to_owned()),
-        cluster_id: Some(api.controller.image().cluster_id.to_string()),
+        cluster_id: api.controller.image().cluster_id.to_string(),
         login_required: requires_login(&api.controller, request),
         serves_records: request.extensions().get::<ForwardedRequest>().is_some(),
         without_controller: false,

@@ -3,19 +3,16 @@
 use axum::Json;
 use axum::extract::State;
 use chronik_controller_core::rpc::decisions::DecisionsRpc;
-use chronik_controller_core::upgrade::{fetch_member_levels, has_old_controller, upgrade_blockers};
+use chronik_controller_core::upgrade::upgrade_blockers;
 use chronik_controller_metadata::command::decision::OperatorDecision;
 use chronik_proto::v1;
 use chronik_proto::v1::decisions_server::Decisions;
 use chronik_rest::error::ApiError;
 use chronik_rest_types::{UpgradeMember, UpgradeStatus};
 use chronik_types::cluster_level::ClusterLevel;
-use tonic::{Code, Request, Status};
+use tonic::Request;
 
 use crate::api::AdminApiState;
-
-/// The version of the releases that report none.
-const UNREPORTED_VERSION: &str = "0.1.0";
 
 /// The cluster level, and the version and highest level of each member.
 #[utoipa::path(get, path = "/v1/cluster/upgrade", tag = "cluster",
@@ -25,19 +22,9 @@ pub async fn describe_upgrade(
 ) -> Result<Json<UpgradeStatus>, ApiError> {
     let leader = DecisionsRpc(api.controller.clone());
     let request = Request::new(v1::DescribeLevelsRequest {});
-    let (level, members) = match leader.describe_levels(request).await {
-        Ok(response) => (response.get_ref().level, response.into_inner().members),
-        Err(status) if status.code() == Code::Unimplemented => (
-            api.controller.image().level().0,
-            fetch_member_levels(&api.controller).await,
-        ),
-        Err(status) => return Err(status.into()),
-    };
+    let response = leader.describe_levels(request).await?.into_inner();
+    let (level, members) = (response.level, response.members);
     let mut blockers = upgrade_blockers(&members, ClusterLevel::TOP);
-    if has_old_controller(&members) {
-        blockers
-            .push("brokers and gateways are listed once all controllers are upgraded".to_owned());
-    }
     if ClusterLevel::TOP.0 <= level {
         blockers.clear();
     }
@@ -58,8 +45,7 @@ pub async fn finalize_upgrade(
     let leader = DecisionsRpc(api.controller.clone());
     leader
         .submit(&OperatorDecision::RaiseLevel(ClusterLevel::TOP))
-        .await
-        .map_err(explain_outdated_leader)?;
+        .await?;
     tracing::info!(level = ClusterLevel::TOP.0, "the upgrade is finalized");
     describe_upgrade(State(api))
         .await
@@ -74,17 +60,8 @@ fn describe_member(member: v1::MemberLevel) -> UpgradeMember {
     UpgradeMember {
         role: member.role,
         id: member.id,
-        version: version.or(member.level_max.map(|_| UNREPORTED_VERSION.to_owned())),
+        version,
         commit,
         level_max: member.level_max,
     }
-}
-
-fn explain_outdated_leader(status: Status) -> Status {
-    if status.code() == Code::Unimplemented {
-        return Status::failed_precondition(
-            "the leading controller supports only level 1: upgrade it",
-        );
-    }
-    status
 }

@@ -12,7 +12,6 @@ use chronik_proto::v1::mirror_admin_server::MirrorAdmin;
 use chronik_rest_types as dto;
 use chronik_service::config::truncate_middle;
 use chronik_telemetry::rpc::control_plane_server_span;
-use chronik_types::cluster_level::ClusterLevel;
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Response, Status};
 
@@ -68,21 +67,11 @@ impl MirrorAdmin for MirrorRpc {
         };
         let limit = TIME_MAX + 2 * wait;
         let route = self.0.route(&request, limit).await?;
-        let allowed = self.0.image().require_level(ClusterLevel::V0_2, "a mirror");
-        let allowed = allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()));
         if let LeaderRoute::Remote(remote) = route {
-            return match remote
+            return remote
                 .call(request, leader_call!(mirror_admin, ask_leader))
-                .await
-            {
-                // The leader is of an earlier release.
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    allowed.and(Err(status))
-                }
-                response => response,
-            };
+                .await;
         }
-        allowed?;
         let step = control_plane_server_span(&request, "controller.mirror");
         let own = self.0.clone();
         let work = work_pools::run(&self.0, work_pools::WorkKind::Maintenance, |_| async move {

@@ -2,11 +2,9 @@
 //!
 //! Invariant: a mirror topic has the source's effective values as its own, so this cluster's defaults do not apply. A
 //! copy that cannot have them deletes nothing by itself. That is written into its configs, so it outlasts the source
-//! and the leading controller, and brokers of every release obey it.
+//! and the leading controller.
 
 use chronik_controller_metadata::mirror_configs::COPIED_CONFIGS;
-use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::{ClusterLevel, LevelTooLow};
 use chronik_types::resource_configs::{ALL_BROKERS, ConfigValues, ResourceConfigs, ResourceKind};
 use chronik_types::topic_config::tier::TopicTierConfig;
 use chronik_types::topic_config::{self as config, InvalidTopicConfig};
@@ -16,35 +14,19 @@ pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 const COMPACTION_LAGS: [&str; 2] = [config::MIN_COMPACTION_LAG_MS, config::MAX_COMPACTION_LAG_MS];
 
-const RETENTION_HOLD_CONFIGS: [&str; 2] =
-    [config::RETENTION_HOLD_BYTES, config::RETENTION_HOLD_GROUPS];
-
 /// The source's configs without those of the registry that have their defaults, which Confluent's brokers report for
-/// every topic. Below their level, a copy goes without the configs of validation, but the registry's own topic and a
-/// hold of retention are refused.
-pub fn copyable_configs(
-    image: &ClusterImage,
-    source: &ConfigValues,
-) -> Result<ConfigValues, LevelTooLow> {
+/// every topic.
+pub fn copyable_configs(source: &ConfigValues) -> ConfigValues {
     let mut configs = source.clone();
     for key in config::REGISTRY_CONFIGS
         .into_iter()
         .filter_map(config::find_key)
     {
-        let waits = image.level() < config::level_of_registry_config(key.name)
-            && key.name != config::SCHEMA_REGISTRY_STORE;
-        if waits || config::described_value(source, key) == key.default {
+        if config::described_value(source, key) == key.default {
             configs.remove(key.name);
         }
     }
-    config::check_registry_level(image, &configs)?;
-    for name in RETENTION_HOLD_CONFIGS
-        .into_iter()
-        .filter(|name| configs.contains_key(*name))
-    {
-        image.require_level(ClusterLevel::V0_4, name)?;
-    }
-    Ok(configs)
+    configs
 }
 
 /// The configs of a new copy. One set of `local` configs serves all topics of a mirror, so a compacted one goes without
@@ -264,31 +246,18 @@ mod tests {
     }
 
     #[test]
-    fn the_configs_of_the_registry_and_of_holds_follow_where_they_are_set_from_level_4_on() {
-        let copied = |level, source: &str| {
-            let mut image = ClusterImage::default();
-            image.set_fact(chronik_types::facts::ClusterFact::Level(level));
-            copyable_configs(&image, &parsed(source)).ok()
-        };
+    fn the_configs_of_the_registry_and_of_holds_follow_where_they_are_set() {
+        let copied = |source: &str| copyable_configs(&parsed(source));
         let (on, off) = (
             "value.payload.validation=true",
             "confluent.key.schema.validation=false",
         );
         let store = "cleanup.policy=compact schema.registry.store=true";
-        assert_eq!(
-            copied(ClusterLevel::V0_4, &format!("{on} {off}")),
-            Some(parsed(on))
-        );
-        assert_eq!(
-            copied(ClusterLevel::V0_3, &format!("{on} {off}")),
-            Some(ConfigValues::new())
-        );
-        assert_eq!(copied(ClusterLevel::V0_4, store), Some(parsed(store)));
-        assert_eq!(copied(ClusterLevel::V0_3, store), None);
+        assert_eq!(copied(&format!("{on} {off}")), parsed(on));
+        assert_eq!(copied(store), parsed(store));
         let (none, plain) = (ResourceConfigs::default(), "cleanup.policy=delete");
         assert!(follows(&none, store, plain, plain));
         let held = format!("{plain} retention.hold.groups=billing retention.hold.bytes=5");
-        assert_eq!(copied(ClusterLevel::V0_3, &held), None);
         assert!(follows(&none, plain, &held, &held) && follows(&none, &held, plain, plain));
         let validated = format!("{plain} {on}");
         assert!(follows(&none, plain, &validated, &validated));

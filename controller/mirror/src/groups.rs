@@ -14,7 +14,6 @@ use chronik_kafka_client::{
     Error, SourceErrorCode, SourceGroup, SourceGroupOffset, SourceMetadata,
 };
 use chronik_proto::v1::{GroupError, MirrorPhase};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::mirror::MirrorState;
 use futures::{StreamExt, stream};
@@ -247,16 +246,12 @@ impl GroupOffsetCopier<'_> {
         if commits.is_empty() || self.purpose == OffsetCopyPurpose::DryRun {
             return Ok(());
         }
-        let commit = match image.level() >= ClusterLevel::V0_3 {
-            true => CommitMode::MarkAsCopied,
-            false => CommitMode::Plain,
-        };
         match commit_offsets(
             self.controller,
             &group.id,
             group.is_share_group(),
             &commits,
-            commit,
+            CommitMode::MarkAsCopied,
         )
         .await
         {

@@ -6,7 +6,7 @@ use chronik_rest_types::ProblemKind;
 use crate::controller::MirrorController;
 use crate::status;
 
-/// The warnings also name the stalled partitions, because programs for 0.2 look for them there.
+/// A partition that has failed is in both a problem and a warning.
 pub async fn health_findings(controller: &MirrorController) -> HealthFindings {
     let health = status::health(controller).await;
     let stalled = problem_if_any(

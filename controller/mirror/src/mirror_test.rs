@@ -65,7 +65,7 @@ pub(super) fn with_topics(count: u128) -> MetadataState {
     let mut state = MetadataState::default();
     apply(
         &mut state,
-        Command::SetResourceConfigs(ClusterLevel::V0_2.to_resource()),
+        Command::SetResourceConfigs(ClusterLevel::FLOOR.to_resource()),
     );
     apply(&mut state, Command::RegisterBroker(registration(1, 1, 1)));
     run(&mut state, MirrorAction::store(&mirror(), Vec::new()));

@@ -24,8 +24,8 @@ use crate::late_records::report_late_records;
 use crate::reports::{MirrorReports, partition_name};
 use crate::source::{SourceCluster, SourceEndOffsets};
 use crate::stop::{
-    GROUP_AHEAD, SwitchOperation, TOPIC_HELD_MESSAGE, dry_run_response, report_unfinalized_upgrade,
-    retain_switched_topics, switch_response,
+    GROUP_AHEAD, SwitchOperation, TOPIC_HELD_MESSAGE, dry_run_response, retain_switched_topics,
+    switch_response,
 };
 use crate::sync::{copy_acls_and_topics, failure_findings};
 use crate::{MirroredTopic, find_mirror, find_mirrored_topic, groups};
@@ -194,7 +194,6 @@ async fn run_final_sync(
     if !findings.blocks_switch() {
         report_missing_topics(&reports.image, switch.name, &metadata, &mut findings);
     }
-    report_unfinalized_upgrade(&reports.image, Blocker, &mut findings);
     let purpose = if switch.dry_run {
         OffsetCopyPurpose::DryRun
     } else {

@@ -202,7 +202,6 @@ pub fn validate_mirror(
     }
     tier_configs::check_configs(
         controller.config(),
-        &controller.image(),
         "",
         &ConfigValues::new(),
         &mirror.topic_configs,

@@ -14,7 +14,6 @@ use chronik_rest_types as dto;
 use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::mirror::{MirrorDefinition, MirrorState};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
@@ -22,7 +21,7 @@ use tonic::{Code, Status};
 use crate::configs::deletes_nothing;
 use crate::controller::MirrorController;
 use crate::findings::MirrorSeverity::{Info, Warning};
-use crate::findings::{MirrorFindings, MirrorSeverity, blocker_lines};
+use crate::findings::{MirrorFindings, blocker_lines};
 use crate::patterns::{self, NamePatterns};
 use crate::propose::propose;
 use crate::reports::MirrorReports;
@@ -131,7 +130,6 @@ impl<'a> SwitchOperation<'a> {
         let before = self.describe_topics(&self.fetch_reports().await);
         let mut findings = MirrorFindings::default();
         self.report_unsynced_changes(&before, &mut findings);
-        report_unfinalized_upgrade(&self.controller.image(), Warning, &mut findings);
         if self.dry_run {
             self.report_paused_deletions(&mut findings);
             report_record_losses(&before, &mut findings);
@@ -239,20 +237,6 @@ impl<'a> SwitchOperation<'a> {
         );
         findings.add(Warning, "last-sync", message, "");
         add_sync_findings(&last.findings, findings);
-    }
-}
-
-/// Only from level 3 on does a switched topic refuse the producer ids that two clusters give out
-/// (docs/design/mirrors.md).
-pub(super) fn report_unfinalized_upgrade(
-    image: &ClusterImage,
-    severity: MirrorSeverity,
-    findings: &mut MirrorFindings,
-) {
-    if image.level() < ClusterLevel::V0_3 {
-        let message = "producers of the two clusters may share an id and lose records: upgrade all services here and \
-                       run `chronik cluster upgrade finalize` before clients move here";
-        findings.add(severity, "not-finalized", message, "");
     }
 }
 

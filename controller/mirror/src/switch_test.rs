@@ -1,8 +1,6 @@
 //! Tests of what a switch is responsible for, and of what a reversal does to a mirror that exists.
 
 use chronik_kafka_client::{PartitionMetadata, SourceMetadata, TopicMetadata};
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use chronik_types::mirror::MirrorDefinition;
 
 use crate::findings::MirrorFindings;
@@ -72,20 +70,6 @@ fn a_source_in_use_is_ready_unless_something_would_be_left_behind() {
             expected,
             "{kind}"
         );
-    }
-}
-
-#[test]
-fn a_planned_switch_is_blocked_until_the_upgrade_is_finalized() {
-    let mut image = (*with_topics(1).image).clone();
-    for (level, expected) in [
-        (ClusterLevel::V0_2, "blocked"),
-        (ClusterLevel::V0_3, "ready"),
-    ] {
-        image.set_fact(ClusterFact::Level(level));
-        let mut findings = MirrorFindings::default();
-        stop::report_unfinalized_upgrade(&image, Blocker, &mut findings);
-        assert_eq!(promote::readiness_while_in_use(findings).outcome, expected);
     }
 }
 

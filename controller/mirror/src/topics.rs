@@ -198,8 +198,7 @@ impl TopicSyncPlan {
         topic: &TopicMetadata,
         described: &ConfigsByTopic,
     ) -> Vec<Result<(), TopicBlocker>> {
-        let source = source_configs(topic, described)
-            .and_then(|source| copyable_configs(image, source).map_err(configs_refused_blocker));
+        let source = source_configs(topic, described).map(copyable_configs);
         let source = source.as_ref().map_err(TopicBlocker::clone);
         match find_mirrored_topic(image, &mirror.name, &topic.name) {
             Some((_, record)) if record.state != MirrorState::Copying => Vec::new(),

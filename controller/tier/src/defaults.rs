@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_controller_metadata::command::Command;
-use chronik_types::broker_config::find_config_added_in_0_3;
+use chronik_types::broker_config::is_throttle_or_limit;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{ConfigValues, ResourceConfigs, ResourceEntry, ResourceKind};
@@ -47,7 +47,7 @@ pub async fn restore_defaults(
 /// Throttles, limits on connections and the expiration of producers belong to the cluster that has them. Those of
 /// another site could lock all clients out.
 fn is_restorable_config(name: &str) -> bool {
-    find_config_added_in_0_3(name).is_none()
+    !is_throttle_or_limit(name)
 }
 
 /// The backup's configs of brokers, with this cluster's own values of those that are not restored.

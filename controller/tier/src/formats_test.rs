@@ -24,7 +24,7 @@ fn recode<T: Serialize + DeserializeOwned>(
 fn level_of_snapshot(dump: &StateDump) -> ClusterLevel {
     ClusterLevel::from_resources(&dump.resources)
         .unwrap()
-        .unwrap_or(ClusterLevel::V0_1)
+        .map_or(ClusterLevel::FLOOR, |level| level.max(ClusterLevel::FLOOR))
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn every_field_and_variant_has_its_level() {
             ("command", |json| recode(json, Command::needed_level)),
             ("snapshot", |json| recode(json, level_of_snapshot)),
             ("broker", |json| {
-                recode(json, |_: &Broker| ClusterLevel::V0_1)
+                recode(json, |_: &Broker| ClusterLevel::FLOOR)
             }),
             ("bucket backup", |json| {
                 recode(json, ClusterBackup::needed_level)

@@ -33,7 +33,7 @@ pub struct BucketHeartbeat {
 
 impl LevelGated for BucketHeartbeat {
     fn needed_level(&self) -> ClusterLevel {
-        ClusterLevel::V0_1
+        ClusterLevel::FLOOR
     }
 }
 
@@ -127,7 +127,7 @@ async fn object_age(bucket: &Bucket, modified_ms: i64) -> Result<Duration, TierE
     Ok(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
 }
 
-/// Releases before 0.2 write no heartbeat, but a backup whenever an offset or a topic has changed.
+/// A cluster of a release before 0.2 has no heartbeat in the bucket, only a backup for each change.
 async fn latest_heartbeat_or_backup(
     bucket: &Bucket,
     folder: &str,

@@ -5,6 +5,7 @@
 
 mod adopt;
 mod backup;
+mod bucket_change;
 mod contents;
 mod controller;
 mod convert;
@@ -20,7 +21,6 @@ mod mount;
 mod offset_restore;
 mod purge;
 mod recovery;
-mod repair;
 mod restore;
 mod rewind;
 mod rights;
@@ -61,7 +61,7 @@ fn is_topic_being_deleted(image: &ClusterImage, topic_id: TopicId) -> bool {
 }
 
 /// Whether the planned changes are to be made.
-fn should_apply_repair(
+fn should_apply_changes(
     request: &v1::RepairBucketRequest,
     planned: &v1::BucketRepair,
 ) -> Result<bool, AdminRefusal> {

@@ -12,7 +12,6 @@ use chronik_proto::{parse_uuid, v1};
 use chronik_tier::manifest::PartitionManifest;
 use chronik_tier::{Bucket, inventory};
 use chronik_types::cluster_image::Topic;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::ConfigValues;
 use chronik_types::topic_config::tier::{TopicMountMode, TopicTierConfig};
@@ -129,11 +128,6 @@ async fn find_topic_to_mount(
             format!("the bucket has no topic with id {}", topic_id.0),
         ));
     };
-    if manifest.is_compacted {
-        image
-            .require_level(ClusterLevel::V0_2, "mounting a compacted topic")
-            .map_err(|why| invalid_request(why.to_string()))?;
-    }
     backups.sort_by_key(|backup| !manifest.belongs_to(&backup.owner()));
     let with_topic = |backup: ClusterBackup| {
         Some((

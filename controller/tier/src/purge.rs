@@ -19,7 +19,7 @@ use tracing::{debug, info, warn};
 use crate::contents::absent_topic_name;
 use crate::controller::TierController;
 use crate::is_topic_being_deleted;
-use crate::{backup, invalid_request, should_apply_repair, source};
+use crate::{backup, invalid_request, should_apply_changes, source};
 
 /// The manifests of other clusters' topics are read again after so many rounds, or when the set of topics changes.
 const MANIFEST_SCAN_ROUNDS: u32 = 60;
@@ -218,7 +218,7 @@ pub async fn purge_absent_topic(
             .collect(),
         ..Default::default()
     };
-    if should_apply_repair(request, &response)? {
+    if should_apply_changes(request, &response)? {
         inventory::purge_if_owner_unchanged(bucket, topic_id, &stored).await?;
         let mut health = controller.bucket_health();
         health

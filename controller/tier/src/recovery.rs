@@ -11,7 +11,6 @@ use chronik_rest_types::{PlannedRecovery, SavedOffsets};
 use chronik_tier::layout::PartitionLocation;
 use chronik_tier::writer::read_manifest;
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::PartitionIndex;
 use chronik_types::recovery::RecoverySource;
 use chronik_types::topic_config::tier::{TopicTierConfig, is_backed_up};
@@ -82,10 +81,10 @@ async fn add_offset_restores(
 ) {
     let lost = plans.iter().filter(|(shown, _)| !shown.has_majority);
     let lost = HashSet::<_>::from_iter(lost.map(|(_, one)| (one.at.topic_id, one.at.partition.0)));
-    let can_restore = image.level() >= ClusterLevel::V0_4;
-    let of_groups = Vec::from_iter(plans.iter_mut().filter(|(shown, recovery)| {
-        shown.topic == CONSUMER_OFFSETS && (can_restore || recovery.source == RecoverySource::Empty)
-    }));
+    let of_groups = plans
+        .iter_mut()
+        .filter(|(shown, _)| shown.topic == CONSUMER_OFFSETS);
+    let of_groups = Vec::from_iter(of_groups);
     let Some(bucket) = controller.bucket().filter(|_| !of_groups.is_empty()) else {
         return;
     };
@@ -97,7 +96,7 @@ async fn add_offset_restores(
                 let needed = groups
                     .iter()
                     .flat_map(|(_, group)| &group.offsets)
-                    .filter(|one| can_restore && lost.contains(&(one.topic_id, one.partition)))
+                    .filter(|one| lost.contains(&(one.topic_id, one.partition)))
                     .filter_map(|one| {
                         Some(format!(
                             "{}-{}",
@@ -109,11 +108,11 @@ async fn add_offset_restores(
                     backup_ms: saved.created_ms,
                     group_count: groups.len(),
                     needed_partitions: Vec::from_iter(BTreeSet::from_iter(needed)),
-                    needs_finalize: !can_restore,
+                    needs_finalize: false,
                 });
-                recovery.restores_offsets = can_restore;
+                recovery.restores_offsets = true;
             }
-            Err(error) if can_restore && recovery.source == RecoverySource::Empty => {
+            Err(error) if recovery.source == RecoverySource::Empty => {
                 let why = format!(
                     "the bucket may have the groups' offsets, which --skip-offsets gives up: {error}"
                 );

@@ -13,9 +13,8 @@ use chronik_tier::Bucket;
 use chronik_tier::inventory::{self, TopicManifests};
 use chronik_tier::layout::PartitionLocation;
 use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
-use chronik_tier::repair::list_segments;
+use chronik_tier::rebuild::list_segments;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::{
     TopicMountMode, TopicTierConfig, is_compacted_and_not_tiered,
@@ -113,7 +112,6 @@ impl RestorePlanner<'_> {
         if self.request.read_only {
             self.assign_new_topic_ids(&mut groups);
         }
-        backup.rights.check_cluster_level(&self.image)?;
         let planned = defaults::image_with_defaults(&self.image, backup)?;
         let plans =
             adopt::plan_incoming_topics(controller, &planned, &self.incoming_topics)?.into_iter();
@@ -216,7 +214,7 @@ impl RestorePlanner<'_> {
             self.report_skipped_topic(topic.topic_id, topic.name, damage, true);
             return Ok(());
         }
-        let mount = if self.decide_restore_from_bucket(&mut topic, &stored)? {
+        let mount = if self.decide_restore_from_bucket(&mut topic, &stored) {
             Some(self.choose_mount_mode(&topic, &stored).await?)
         } else if self.request.read_only && has_name {
             self.report_existing_topic(topic, &stored);
@@ -244,18 +242,11 @@ impl RestorePlanner<'_> {
         &mut self,
         topic: &mut SavedTopic,
         stored: &TopicManifests,
-    ) -> Result<bool, AdminRefusal> {
+    ) -> bool {
         let tier = TopicTierConfig::new(&topic.configs);
         if is_compacted_and_not_tiered(&self.backup.topic_with_retention(topic).configs) {
-            let is_backed_up = self.was_topic_uploaded(topic.topic_id)
+            return self.was_topic_uploaded(topic.topic_id)
                 || stored.manifests.values().any(|one| one.is_compacted);
-            if is_backed_up {
-                let allowed = self
-                    .image
-                    .require_level(ClusterLevel::V0_2, "restoring compacted topics");
-                allowed.map_err(|why| invalid_request(why.to_string()))?;
-            }
-            return Ok(is_backed_up);
         }
         let is_tiered =
             |one: &PartitionManifest| !one.is_compacted && one.start_offset < one.end_offset;
@@ -266,9 +257,9 @@ impl RestorePlanner<'_> {
                 "used the tier after the backup: its retention is unlimited now",
             );
             adopt::configure_unlimited_retention(&mut topic.configs);
-            return Ok(true);
+            return true;
         }
-        Ok(tier.is_enabled)
+        tier.is_enabled
     }
 
     /// A third cluster keeps a topic that it has taken, unless it was abandoned before it used the topic.

@@ -23,7 +23,7 @@ pub struct ChosenBackupTime(i64);
 
 impl LevelGated for ChosenBackupTime {
     fn needed_level(&self) -> ClusterLevel {
-        ClusterLevel::V0_1
+        ClusterLevel::FLOOR
     }
 }
 

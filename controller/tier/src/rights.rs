@@ -4,21 +4,17 @@
 //! there. ACLs and quotas come back through the same checks as a request's.
 
 use chronik_controller_core::security::{self, restores::format_names};
-use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_security::acl::{Acl, Permission};
 use chronik_security::change::{CHANGES_MAX, SecurityActor, SecurityChange, SecurityChangeBatch};
 use chronik_security::quota::QuotaChange;
 use chronik_security::user::ClusterUser;
-use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use crate::controller::TierController;
-use crate::invalid_request;
 
-/// Stored apart from `ClusterBackup::resources`, where an unknown kind would stop release 0.1.
+/// Stored apart from `ClusterBackup::resources`, which never has users, ACLs or quotas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct SavedRights {
@@ -47,15 +43,6 @@ impl SavedRights {
 
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Topics must not come back without the ACLs that protect them.
-    pub fn check_cluster_level(&self, image: &ClusterImage) -> Result<(), AdminRefusal> {
-        if self.acls.is_empty() && self.quotas.is_empty() {
-            return Ok(());
-        }
-        let allowed = image.require_level(ClusterLevel::V0_2, "restoring ACLs and quotas");
-        allowed.map_err(|why| invalid_request(why.to_string()))
     }
 
     /// Adds what this cluster lacks, and returns warnings for the operator.

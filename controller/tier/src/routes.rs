@@ -166,12 +166,12 @@ async fn restore_cluster(
             .await?,
     )
     .await?;
-    let offsets_ms = restored.offsets_ms.unwrap_or(restored.backup_ms);
+    let offsets_ms = restored.offsets_ms();
     Ok(Json(Restored {
         cluster_id: restored.cluster_id,
         backup_ms: restored.backup_ms,
         group_count: restored.group_count,
-        offsets_ms: Some((offsets_ms > 0).then_some(offsets_ms)),
+        offsets_ms: (offsets_ms > 0).then_some(offsets_ms),
         left_out: restored
             .left_out
             .into_iter()
@@ -193,7 +193,7 @@ async fn take_topics_back(
     State(controller): State<TierController>,
     JsonBody(body): JsonBody<NewBucketRepair>,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    repair(&controller, Action::TakeBack, body).await
+    change_bucket(&controller, Action::TakeBack, body).await
 }
 
 /// Rebuilds a topic's missing or damaged manifests from its segments.
@@ -203,7 +203,7 @@ async fn rebuild_manifests(
     State(controller): State<TierController>,
     JsonBody(body): JsonBody<NewBucketRepair>,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    repair(&controller, Action::Rebuild, body).await
+    change_bucket(&controller, Action::Rebuild, body).await
 }
 
 /// Deletes all objects of a topic that no running cluster has. Of this cluster's topics, it deletes only the objects
@@ -214,10 +214,10 @@ async fn purge_topic(
     State(controller): State<TierController>,
     JsonBody(body): JsonBody<NewBucketRepair>,
 ) -> Result<Json<BucketRepair>, ApiError> {
-    repair(&controller, Action::Purge, body).await
+    change_bucket(&controller, Action::Purge, body).await
 }
 
-async fn repair(
+async fn change_bucket(
     controller: &TierController,
     action: Action,
     body: NewBucketRepair,

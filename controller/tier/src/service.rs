@@ -1,4 +1,4 @@
-//! The `TierAdmin` service: mounts, restores and repairs topics in the bucket. Followers forward to the leader.
+//! The `TierAdmin` service: mounts, restores, takes back, rebuilds and purges topics. Followers forward to the leader.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use chronik_proto::v1::tier_admin_server::TierAdmin;
 use chronik_telemetry::rpc::control_plane_server_span;
 use tonic::{Request, Response, Status};
 
+use crate::bucket_change::change_bucket;
 use crate::controller::TierController;
 use crate::mount::mount_topic;
-use crate::repair::repair_bucket;
 use crate::restore::restore_cluster;
 
 /// Each partition takes a few requests to the bucket.
@@ -97,7 +97,7 @@ impl TierAdmin for TierAdminService {
                 control_plane_server_span(&request, "controller.repair_bucket"),
                 self.0.clone(),
             );
-            let work = |_| async move { repair_bucket(&own, request.into_inner()).await };
+            let work = |_| async move { change_bucket(&own, request.into_inner()).await };
             let response = step
                 .run_within(work_pools::run(&self.0, WorkKind::Maintenance, work))
                 .await;

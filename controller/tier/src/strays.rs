@@ -11,14 +11,14 @@ use chronik_proto::v1;
 use chronik_tier::layout::PartitionLocation;
 use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
 use chronik_tier::object::ListedObject;
-use chronik_tier::repair::ManifestSnapshot;
+use chronik_tier::rebuild::ManifestSnapshot;
 use chronik_tier::{Bucket, TierError, inventory};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::Topic;
 use chronik_types::topic_config::tier::TopicTierConfig;
 
 use crate::controller::TierController;
-use crate::{should_apply_repair, status};
+use crate::{should_apply_changes, status};
 
 /// Intervals between two searches, at least. Each takes a few requests per partition.
 const SEARCH_ROUNDS: u32 = 60;
@@ -100,7 +100,7 @@ pub async fn purge_stray_objects(
             format!("{name}: they may be the last copy of offset {offset} and later ones")
         }));
     }
-    if should_apply_repair(request, &response)? {
+    if should_apply_changes(request, &response)? {
         for (strays, change) in all.into_iter().zip(&response.changes) {
             let present = ManifestSnapshot::read(bucket, strays.location).await?;
             if present.manifest.as_ref() != Some(&strays.manifest) {

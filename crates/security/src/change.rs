@@ -17,7 +17,6 @@ mod users_test;
 use std::collections::BTreeSet;
 
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::ResourceEntry;
 use serde::{Deserialize, Serialize};
 
@@ -48,9 +47,7 @@ pub struct SecurityChangeBatch {
 pub struct SecurityActor {
     /// Without `User:`.
     pub user: String,
-    #[serde(default)]
     pub source: IdentitySource,
-    #[serde(default)]
     pub groups: Vec<String>,
     pub host: String,
     pub via: RequestOrigin,
@@ -156,7 +153,6 @@ pub enum SecurityRefusalCause {
     Forbidden,
     /// The present state rules it out: a limit, the last administrator, or a password of unknown origin.
     Conflict,
-    LevelTooLow,
 }
 
 /// One for each change of a batch, in order.
@@ -192,30 +188,6 @@ impl SecurityActor {
 
     pub fn principal(&self) -> Principal {
         Principal::new(&self.user, self.source, &self.groups)
-    }
-}
-
-impl SecurityChange {
-    /// Also for the controller that forwards a change: a leader of 0.2 would ignore the parts that it does not know.
-    pub fn check_cluster_level(&self, image: &ClusterImage) -> Result<(), SecurityRefusal> {
-        let (level, feature) = match self {
-            Self::User {
-                change:
-                    UserChange::Create {
-                        logins: Some(_), ..
-                    }
-                    | UserChange::Update {
-                        logins: Some(_), ..
-                    },
-                ..
-            } => (ClusterLevel::V0_3, "listing a user's logins"),
-            Self::GroupRole { .. } => (ClusterLevel::V0_3, "a role for a group"),
-            Self::Logout(_) => (ClusterLevel::V0_3, "ending a session"),
-            Self::LogoutUser { .. } => (ClusterLevel::V0_4, "logging a user out"),
-            _ => return Ok(()),
-        };
-        let allowed = image.require_level(level, feature);
-        allowed.map_err(|too_low| SecurityRefusalCause::LevelTooLow.with_message(too_low))
     }
 }
 
@@ -268,8 +240,6 @@ impl SecurityChangeBatch {
     }
 
     fn try_plan(&self, image: &ClusterImage) -> Result<SecurityChangePlan, SecurityRefusal> {
-        let allowed = image.require_level(ClusterLevel::V0_2, "a change of users, ACLs or quotas");
-        allowed.map_err(|too_low| SecurityRefusalCause::LevelTooLow.with_message(too_low))?;
         let before = &image.resource_configs;
         let trust = CredentialTrust::of_actor(before, &self.actor);
         let (mut draft, mut removals) = (
@@ -278,19 +248,10 @@ impl SecurityChangeBatch {
         );
         let mut results = Vec::with_capacity(self.changes.len());
         for change in &self.changes {
-            if let Err(refusal) = change.check_cluster_level(image) {
-                results.push(Err(refusal));
-                continue;
-            }
             results.push(match change {
-                SecurityChange::User { name, change } => users::apply_user_change(
-                    &mut draft,
-                    image,
-                    &self.actor.via,
-                    trust,
-                    name,
-                    change,
-                ),
+                SecurityChange::User { name, change } => {
+                    users::apply_user_change(&mut draft, &self.actor.via, trust, name, change)
+                }
                 SecurityChange::GroupRole { group, role } => {
                     users::set_group_role(&mut draft, trust, group, *role)
                 }

@@ -133,8 +133,6 @@ fn parse_seconds(stored: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use chronik_types::cluster_image::ClusterImage;
-    use chronik_types::cluster_level::ClusterLevel;
-    use chronik_types::facts::ClusterFact;
 
     use super::*;
     use crate::change::{
@@ -226,27 +224,16 @@ mod tests {
     }
 
     #[test]
-    fn a_logout_needs_level_3_and_comes_from_rest() {
+    fn a_logout_comes_from_rest() {
         let kafka = RequestOrigin::Kafka("outside".to_owned());
-        for (level, via, expected) in [
-            (
-                ClusterLevel::V0_2,
-                RequestOrigin::Rest,
-                Err(SecurityRefusalCause::LevelTooLow),
-            ),
-            (
-                ClusterLevel::V0_3,
-                kafka,
-                Err(SecurityRefusalCause::Forbidden),
-            ),
-            (ClusterLevel::V0_3, RequestOrigin::Rest, Ok(())),
+        for (via, expected) in [
+            (kafka, Err(SecurityRefusalCause::Forbidden)),
+            (RequestOrigin::Rest, Ok(())),
         ] {
-            let mut image = ClusterImage::default();
-            image.set_fact(ClusterFact::Level(level));
             let actor = SecurityActor::new(&Principal::user("ana"), "", via);
             let mut plan =
                 SecurityChangeBatch::new(actor, vec![SecurityChange::Logout(session("ana", 1))])
-                    .plan(&image);
+                    .plan(&ClusterImage::default());
             let result = plan.results.remove(0).map(drop);
             assert_eq!(result.map_err(|refusal| refusal.cause), expected);
             assert_eq!(plan.resources.len(), usize::from(expected.is_ok()));

@@ -31,12 +31,8 @@ struct PrincipalFields {
 }
 
 /// How a client has proved its name. This cluster controls the names only for passwords.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum IdentitySource {
-    /// The default, for the messages of releases that name no source.
-    #[default]
     Password,
     Token,
     Certificate,

@@ -17,7 +17,6 @@ use chronik_proto::v1::{self, GroupError, GroupKind};
 use chronik_rest::error::ApiError;
 use chronik_rest_types::{GroupDetails, GroupMember, TopicPartitions};
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
@@ -147,10 +146,6 @@ impl GroupAdminClient {
     }
 
     async fn describe_assigned(&self, kind: GroupKind) -> Result<Option<GroupDetails>, ApiError> {
-        // The first release has neither transactions nor these groups.
-        if self.image.brokers[&self.client.leader.broker_id].transaction_version == 0 {
-            return Ok(None);
-        }
         let request = v1::DescribeAssignedGroupRequest {
             group: Some(self.client.group.clone()),
             kind: kind.into(),
@@ -269,11 +264,6 @@ impl GroupAdminClient {
                     .try_for_each(|result| self.check_error(result.error()))
             }
             GroupAlteration::SetShareOffsets(offsets) => {
-                if self.image.level() < ClusterLevel::V0_1 {
-                    return Err(conflict_error(
-                        "share groups need release 0.1 or later on all services",
-                    ));
-                }
                 let call = self.client.alter_share_offsets(offsets.clone(), false);
                 self.check_error(leader.await_response(call).await?.error())
             }

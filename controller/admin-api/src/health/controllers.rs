@@ -121,14 +121,8 @@ pub(super) async fn fetch_quorum(api: &AdminApiState) -> Option<v1::DescribeQuor
         return None;
     }
     let request = tonic::Request::new(v1::DescribeQuorumRequest::default());
-    match timeout(HEALTH_RESPONSE_TIMEOUT, api.admin.describe_quorum(request))
-        .await
-        .ok()?
-    {
-        Ok(response) => Some(response.into_inner()),
-        // A leader of the first release.
-        Err(status) => (status.code() == tonic::Code::Unimplemented).then(Default::default),
-    }
+    let response = timeout(HEALTH_RESPONSE_TIMEOUT, api.admin.describe_quorum(request)).await;
+    Some(response.ok()?.ok()?.into_inner())
 }
 
 /// Compares only times of the leader's clock.

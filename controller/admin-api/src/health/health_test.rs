@@ -39,13 +39,13 @@ fn check(change: impl FnOnce(&mut ClusterImage), expected: &[(ProblemKind, usize
 }
 
 /// The image shows a healthy partition on three brokers, led by the first.
-fn check_responses(responses: [Result<Option<BrokerHealthReport>, String>; 3], expected: &[&str]) {
+fn check_responses(
+    responses: Vec<(BrokerId, Result<BrokerHealthReport, String>)>,
+    expected: &[&str],
+) {
     let mut image = image(3, &[&[1, 2, 3]]);
     broker_mut(&mut image, 3).rpc_address = "b3:1".to_owned();
-    let survey = BrokerReports::new(
-        Arc::new(image),
-        (1..).map(BrokerId).zip(responses).collect(),
-    );
+    let survey = BrokerReports::new(Arc::new(image), responses);
     let found = [
         brokers::broker_problems(&survey),
         partition_problems(&survey),
@@ -68,7 +68,7 @@ fn check_reports(change: impl FnOnce(&mut [BrokerHealthReport; 3]), expected: &[
         voters,
     });
     change(&mut reports);
-    check_responses(reports.map(|report| Ok(Some(report))), expected);
+    check_responses((1..).map(BrokerId).zip(reports.map(Ok)).collect(), expected);
 }
 
 #[test]
@@ -171,18 +171,17 @@ fn damage_and_failed_connections_are_named() {
 }
 
 #[test]
-fn an_old_broker_is_no_problem_and_an_unreachable_one_is_named_once() {
-    check_responses(
-        [Ok(None), Ok(Some(BrokerHealthReport::default())), Ok(None)],
-        &[],
-    );
+fn an_unreachable_broker_is_named_once() {
     let peer = BrokerHealthReport {
         unreachable_peers: vec![3],
         ..BrokerHealthReport::default()
     };
     let named = "brokers that this controller cannot reach: broker 3 at b3:1 (refused)";
     check_responses(
-        [Ok(None), Ok(Some(peer)), Err("refused".to_owned())],
+        vec![
+            (BrokerId(2), Ok(peer)),
+            (BrokerId(3), Err("refused".to_owned())),
+        ],
         &[named],
     );
 }
@@ -238,10 +237,10 @@ fn two_replicas_get_a_warning() {
 #[test]
 fn files_that_recovery_has_set_aside_get_a_warning() {
     let report = |set_aside_file_count| {
-        Ok(Some(BrokerHealthReport {
+        Ok(BrokerHealthReport {
             set_aside_file_count,
             ..BrokerHealthReport::default()
-        }))
+        })
     };
     let survey = BrokerReports::new(
         Arc::default(),

@@ -244,13 +244,14 @@ mod tests {
         (response.may_stop, response.warnings.len())
     }
 
-    /// For each of three brokers, given the response of the first.
+    /// For each of three brokers, given the response of the first, if it was asked.
     fn check(
         image: ClusterImage,
-        first: Result<Option<BrokerHealthReport>, String>,
+        first: Option<Result<BrokerHealthReport, String>>,
         expected: [Summary; 3],
     ) {
-        let broker_reports = BrokerReports::new(Arc::new(image), vec![(BrokerId(1), first)]);
+        let responses = Vec::from_iter(first.map(|first| (BrokerId(1), first)));
+        let broker_reports = BrokerReports::new(Arc::new(image), responses);
         assert_eq!(
             [1, 2, 3].map(|id| summary(&check_broker_stop(&broker_reports, BrokerId(id)))),
             expected
@@ -265,21 +266,25 @@ mod tests {
 
     #[test]
     fn while_a_replica_is_missing_only_its_broker_may_stop() {
-        check(changed(|_| {}), Ok(None), [YES; 3]);
+        check(changed(|_| {}), None, [YES; 3]);
         let lagging = changed(|image| topic_mut(image).partitions[0].isr = broker_ids(&[1, 2]));
-        check(lagging, Ok(None), [NO, NO, YES]);
+        check(lagging, None, [NO, NO, YES]);
         let fenced = changed(|image| broker_mut(image, 2).fenced = true);
-        check(fenced, Ok(None), [NO, YES, NO]);
+        check(fenced, None, [NO, YES, NO]);
     }
 
     #[test]
     fn faults_count_before_the_image_shows_them() {
-        check(changed(|_| {}), Err("refused".to_owned()), [YES, NO, NO]);
+        check(
+            changed(|_| {}),
+            Some(Err("refused".to_owned())),
+            [YES, NO, NO],
+        );
         let damaged = BrokerHealthReport {
             damaged: vec![0],
             ..BrokerHealthReport::default()
         };
-        check(changed(|_| {}), Ok(Some(damaged)), [YES, NO, NO]);
+        check(changed(|_| {}), Some(Ok(damaged)), [YES, NO, NO]);
         let voters = vec![v1::VoterReach {
             voter_count: 3,
             reached: vec![1, 2],
@@ -291,17 +296,17 @@ mod tests {
             }],
             ..BrokerHealthReport::default()
         };
-        check(changed(|_| {}), Ok(Some(cut)), [NO, NO, YES]);
+        check(changed(|_| {}), Some(Ok(cut)), [NO, NO, YES]);
     }
 
     #[test]
     fn what_no_wait_can_change_is_a_warning() {
-        check(image(3, &[&[1]]), Ok(None), [WARNED, YES, YES]);
-        check(image(3, &[&[1, 2]]), Ok(None), [WARNED, WARNED, YES]);
+        check(image(3, &[&[1]]), None, [WARNED, YES, YES]);
+        check(image(3, &[&[1, 2]]), None, [WARNED, WARNED, YES]);
         let strict = configs(&[("min.insync.replicas", "3")]);
         check(
             changed(|image| topic_mut(image).configs = strict),
-            Ok(None),
+            None,
             [WARNED; 3],
         );
     }

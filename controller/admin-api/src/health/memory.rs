@@ -1,6 +1,6 @@
 //! Turns what brokers and gateways report of their memory into findings.
 //!
-//! Invariant: a process that reports nothing, as those before 0.3, has no finding.
+//! Invariant: a process that reports nothing has no finding.
 
 use chronik_controller_core::controller::ControllerHandle;
 use chronik_controller_core::health::problem_if_any;

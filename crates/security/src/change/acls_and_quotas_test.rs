@@ -35,17 +35,6 @@ fn acl(name: impl ToString) -> Acl {
 }
 
 #[test]
-fn nothing_is_stored_before_the_upgrade_is_finalized() {
-    let mut cluster = Cluster(ClusterImage::default());
-    let refusal = cluster
-        .acls(SecurityChange::AddAcl, [acl("t")])
-        .remove(0)
-        .unwrap_err();
-    assert!(refusal.message.contains("chronik cluster upgrade finalize"));
-    assert_eq!(cluster.0, ClusterImage::default());
-}
-
-#[test]
 fn an_invalid_acl_fails_alone_and_a_duplicate_succeeds() {
     let mut cluster = Cluster::open();
     let other_cluster = Acl {

@@ -1,16 +1,12 @@
 //! A cluster image to which tests apply security changes, as the controller does.
 
-use chronik_types::facts::ClusterFact;
-
 use super::*;
 
 pub struct Cluster(pub ClusterImage);
 
 impl Cluster {
     pub fn open() -> Self {
-        let mut image = ClusterImage::default();
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-        Self(image)
+        Self(ClusterImage::default())
     }
 
     pub fn run(

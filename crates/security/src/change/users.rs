@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::{ResourceConfigs, ResourceEntry, ResourceKind};
 
 use super::{
@@ -181,10 +179,9 @@ pub fn set_group_role(
     draft.set_resources("roles of groups", [resource])
 }
 
-/// `trust` is that of the actor. `image` has the level.
+/// `trust` is that of the actor.
 pub fn apply_user_change(
     draft: &mut SecurityResourcesDraft,
-    image: &ClusterImage,
     origin: &RequestOrigin,
     trust: CredentialTrust,
     name: &str,
@@ -226,12 +223,9 @@ pub fn apply_user_change(
         had_one_password
     } else {
         // Only Kafka's protocol sets one credential at a time.
-        new.credentials.len() > 1
-            && !matches!(change, UserChange::SetCredential(_))
-            && image.level() >= ClusterLevel::V0_3
+        new.credentials.len() > 1 && !matches!(change, UserChange::SetCredential(_))
     };
     let listed = login_methods_after_change(allowed_login_methods(resources, name), &new, change)?
-        .filter(|_| image.level() >= ClusterLevel::V0_3)
         .map(|listed| (LOGINS.to_owned(), login_methods_text(&listed)));
     check_administrator_remains(resources, &old, &new)?;
     let keeps_password = *origin != RequestOrigin::Controller

@@ -1,23 +1,14 @@
 //! Tests the rules for changes of users and roles.
 
-use chronik_types::facts::ClusterFact;
-
 use super::test_cluster::{Cluster, kafka};
 use super::*;
 use crate::principal::ANONYMOUS;
 use crate::secret::random_bytes;
-use crate::user::{ClusterUser, allowed_login_methods, check_login_allowed};
+use crate::user::{ClusterUser, LOGINS, allowed_login_methods, check_login_allowed};
 
 impl Cluster {
     fn with_admin() -> Self {
         let mut cluster = Self::open();
-        assert!(cluster.start(false));
-        cluster
-    }
-
-    fn finalized() -> Self {
-        let mut cluster = Self::open();
-        cluster.0.set_fact(ClusterFact::Level(ClusterLevel::TOP));
         assert!(cluster.start(false));
         cluster
     }
@@ -260,7 +251,7 @@ fn some_names_are_no_users() {
 
 #[test]
 fn a_role_reaches_only_the_logins_that_its_user_lists() {
-    let (mut cluster, admin) = (Cluster::finalized(), Ok(Some(UserRole::Administer)));
+    let (mut cluster, admin) = (Cluster::with_admin(), Ok(Some(UserRole::Administer)));
     assert!(cluster.role(&token("admin")).is_err());
     let both = list(&[IdentitySource::Password, IdentitySource::Token]);
     assert_eq!(cluster.user(rest("admin"), "admin", both), Ok(true));
@@ -284,8 +275,15 @@ fn a_role_reaches_only_the_logins_that_its_user_lists() {
 }
 
 #[test]
-fn users_from_before_the_upgrade_keep_their_role_where_it_was_meant() {
+fn users_without_a_list_of_logins_keep_their_role_where_it_was_meant() {
     let mut cluster = Cluster::with_admin();
+    // As release 0.2 has stored a user.
+    let stored = &mut cluster.0.resource_configs;
+    for mut resource in ClusterUser::find(stored, "admin").unwrap().to_resources() {
+        resource.configs = stored.get(resource.kind, &resource.name).clone();
+        resource.configs.remove(LOGINS);
+        stored.set(resource);
+    }
     let without_password = UserChange::Create {
         role: Some(UserRole::Administer),
         credentials: Vec::new(),
@@ -307,23 +305,14 @@ fn users_from_before_the_upgrade_keep_their_role_where_it_was_meant() {
         cluster.user(namesake, "tool", UserChange::Delete),
         Err(SecurityRefusalCause::Forbidden)
     );
-    let decide = || list(&[IdentitySource::Certificate]);
-    assert_eq!(
-        cluster.user(rest("admin"), "tool", decide()),
-        Err(SecurityRefusalCause::LevelTooLow)
-    );
-    assert_eq!(
-        cluster.group_role(rest("admin"), "ops", Some(UserRole::Read)),
-        Err(SecurityRefusalCause::LevelTooLow)
-    );
-    cluster.0.set_fact(ClusterFact::Level(ClusterLevel::TOP));
-    assert_eq!(cluster.user(rest("admin"), "tool", decide()), Ok(true));
+    let decision = list(&[IdentitySource::Certificate]);
+    assert_eq!(cluster.user(rest("admin"), "tool", decision), Ok(true));
     assert!(cluster.role(&token("tool")).is_err());
 }
 
 #[test]
 fn a_client_has_the_highest_role_of_its_groups() {
-    let mut cluster = Cluster::finalized();
+    let mut cluster = Cluster::with_admin();
     let member = Principal::token("ann", ["staff", "ops", "other"]);
     let as_member = || SecurityActor::new(&member, "", RequestOrigin::Rest);
     for actor in [kafka("admin"), as_member()] {
@@ -350,7 +339,7 @@ fn a_client_has_the_highest_role_of_its_groups() {
 
 #[test]
 fn a_new_password_ends_the_old_one_for_both_mechanisms_if_it_was_set_for_both() {
-    let mut cluster = Cluster::finalized();
+    let mut cluster = Cluster::with_admin();
     let strong = || {
         ScramCredential::from_salted(ScramMechanism::Sha512, 4096, b"salt", &random_bytes::<32>())
     };
@@ -384,7 +373,7 @@ fn a_new_password_ends_the_old_one_for_both_mechanisms_if_it_was_set_for_both() 
 
 #[test]
 fn a_deleted_password_ends_for_both_mechanisms_if_it_was_set_for_both() {
-    let mut cluster = Cluster::finalized();
+    let mut cluster = Cluster::with_admin();
     let strong = ScramCredential::from_salted(ScramMechanism::Sha512, 4096, b"salt", b"salted");
     let both = UserChange::Create {
         role: None,
