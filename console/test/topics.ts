@@ -144,13 +144,6 @@ export async function topicSteps() {
     await button("Close", dialog).click();
   });
 
-  await step("the list works with a controller that refuses its newest filter", async () => {
-    await page.route(/holds_schemas/, (route) => route.fulfill({ status: 400, json: { detail: "no such parameter" } }));
-    await visit("topics?search=prices");
-    await sees("compacted", row("prices"));
-    await page.unrouteAll();
-  });
-
   await step("on a phone, a record is on the first screen", async () => {
     await page.setViewportSize({ width: 360, height: 700 });
     await visit("topics/parcels");

@@ -20,8 +20,6 @@ interface AnyInput {
 const GET_TIMEOUT_MS = 20_000;
 const OTHER_TIMEOUT_MS = 90_000;
 const REGISTRY_UNAVAILABLE = 50001;
-/** A filter that controllers before 0.5 refuse. During an upgrade, the unfiltered list is better than none. */
-const NEW_FILTER = "holds_schemas";
 
 export class ApiError extends Error {
   /** `status` is 0 if there was no response. Only the schema registry's errors have a `code`. */
@@ -62,14 +60,9 @@ export async function call<R extends Route>(route: R, input: Input<R>, signal?: 
 
 /** Like `call`, for a response of any type. */
 export async function send<R extends Route>(route: R, input: Input<R>, signal?: AbortSignal): Promise<Blob> {
-  const { body, path = {}, query = {} } = input as AnyInput;
+  const { body, path = {} } = input as AnyInput;
   checkNames(Object.values(path));
-  try {
-    return await exchange(route.slice(0, route.indexOf(" ")), urlOf(route, input), body, signal);
-  } catch (error) {
-    if (!(error instanceof ApiError && error.status === 400 && query[NEW_FILTER] != null)) throw error;
-    return send(route, { ...input, query: { ...query, [NEW_FILTER]: null } }, signal);
-  }
+  return await exchange(route.slice(0, route.indexOf(" ")), urlOf(route, input), body, signal);
 }
 
 /** The browser would resolve these names in a path, and the request would reach another route. */

@@ -415,7 +415,7 @@ export interface components {
       time_ms: Int;
     };
     Identity: {
-      cluster_id?: string | null;
+      cluster_id: string;
       groups?: string[];
       login_required: boolean;
       name: string;

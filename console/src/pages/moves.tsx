@@ -19,7 +19,6 @@ function progressOf({ active, adding, progress }: Api["Reassignment"]) {
   const bar = (id: number) => {
     const { copy, lag_entries: lag, catch_up } = progress?.replicas.find((replica) => replica.broker_id === id) ?? {};
     const label = `Broker ${id}`;
-    // Brokers and controllers before 0.5 count only entries.
     const text = catch_up?.remaining_bytes == null ? undefined : replicaText(catch_up);
     if (copy)
       return (

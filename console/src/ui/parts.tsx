@@ -131,7 +131,7 @@ export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
 export const shown = (id: string) => visible(id.trim() ? id : JSON.stringify(id));
 
 export const WHY_INCOMPLETE =
-  "a broker did not answer or is older, an offset is beyond the end, a share group has not fetched yet, or ACLs hide a topic.";
+  "a broker did not answer, an offset is beyond the end, a share group has not fetched yet, or ACLs hide a topic.";
 
 export function lagOf({ lag, lag_incomplete }: { lag?: Maybe; lag_incomplete?: boolean }) {
   if (!lag_incomplete) return count(lag);

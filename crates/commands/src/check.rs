@@ -175,7 +175,7 @@ async fn host_resolves(host: Option<&str>) -> bool {
     found.is_ok_and(|mut addresses| addresses.next().is_some())
 }
 
-pub(crate) fn render_health(health: &ClusterHealth) -> String {
+fn render_health(health: &ClusterHealth) -> String {
     render(
         "healthy",
         (&health.problems, health.catch_up.as_ref()),

@@ -34,7 +34,7 @@ impl ConfirmFlag {
         Ok(())
     }
 
-    /// Like `require`, but scripts continue without `--yes`. For commands that earlier releases ran without a question.
+    /// Like `require_confirmation`, but scripts continue without `--yes`.
     pub(crate) fn confirm_if_interactive(self, question: &str) -> anyhow::Result<()> {
         if self.will_prompt() {
             self.require_confirmation(question)?;

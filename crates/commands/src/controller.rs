@@ -102,7 +102,7 @@ pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
     }
 }
 
-pub(crate) fn render(response: &Controllers) -> String {
+fn render(response: &Controllers) -> String {
     let columns: &[Column<Controller>] = &[
         ("CONTROLLER", |row| cell(&row.controller_id)),
         ("LEADER", |row| cell(&row.is_leader)),
@@ -114,11 +114,10 @@ pub(crate) fn render(response: &Controllers) -> String {
 }
 
 fn state_cell(row: &Controller) -> String {
-    let up = if row.is_voter == Some(false) {
-        "joining"
-    } else {
-        "up"
+    let state = match (row.is_up, row.is_voter) {
+        (false, _) => "down",
+        (true, false) => "joining",
+        (true, true) => "up",
     };
-    let state = row.is_up.map(|is_up| if is_up { up } else { "down" });
-    state.unwrap_or("-").to_owned()
+    state.to_owned()
 }

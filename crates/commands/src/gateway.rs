@@ -74,9 +74,9 @@ mod tests {
     fn the_form_of_each_listener_is_shown_if_it_is_known() {
         let endpoints = json!([{"host": "h", "port": 9092}]);
         let response = json!({"gateways": [
-            {"gateway_id": "old", "incarnation_id": "i", "endpoints": endpoints},
-            {"gateway_id": "new", "incarnation_id": "i", "endpoints": endpoints, "broker_addresses": [
-                {"listener": "default", "form": "pooled"},
+            {"gateway_id": "a", "incarnation_id": "i", "endpoints": endpoints},
+            {"gateway_id": "b", "incarnation_id": "i", "endpoints": endpoints, "broker_addresses": [
+                {"listener": "default", "form": "one-node"},
                 {"listener": "outside", "form": "ports", "value": "lb:{9100+id}"},
             ]},
         ]});
@@ -89,8 +89,8 @@ mod tests {
         assert_eq!(
             Vec::from_iter(table.lines().skip(1).map(words)),
             [
-                "old - h:9092 - -",
-                "new - h:9092 pooled,outside://ports outside://lb:{9100+id}"
+                "a - h:9092 - -",
+                "b - h:9092 one-node,outside://ports outside://lb:{9100+id}"
             ]
         );
     }

@@ -265,7 +265,7 @@ async fn elect_leaders(access: &AccessFlags, selection: PartitionSelection) -> a
     show_results(access, &response, "led by its preferred leader")
 }
 
-pub(crate) fn render_partitions(response: &Partitions) -> String {
+fn render_partitions(response: &Partitions) -> String {
     let columns: &[Column<PartitionOfTopic>] = &[
         ("TOPIC", |row| cell(&row.topic)),
         ("PARTITION", |row| cell(&row.partition.partition)),
@@ -325,7 +325,7 @@ fn render_progress(progress: &MoveProgress) -> String {
         if let Some(known) = (replica.catch_up.as_ref()).filter(|it| it.remaining_bytes.is_some()) {
             return catch_up::describe_replica(known);
         }
-        // Brokers and controllers before 0.5 count only entries.
+        // The bytes that are left are unknown.
         let lag = match replica.lag_entries {
             None => "has confirmed no entries yet".to_owned(),
             Some(lag) => format!("lacks {lag} of {} entries", progress.log_entries),

@@ -233,15 +233,13 @@ pub async fn recover_partitions(command: RecoverPartitionsArgs) -> anyhow::Resul
         .await
 }
 
-/// What the request demands for a row of the plan. Before `finalize`, the plan promises no offsets, and the request may
-/// reach a controller of 0.3, which refuses `has_saved_offsets` as an unknown field.
+/// What the request demands for a row of the plan.
 fn accepted_loss(row: &PlannedRecovery) -> AcceptedLoss {
-    let saved = row.saved_offsets.as_ref();
     AcceptedLoss {
         topic: row.topic.clone(),
         partition: row.partition,
         end_offset: row.end_offset,
-        has_saved_offsets: saved.is_some_and(|saved| !saved.needs_finalize),
+        has_saved_offsets: row.saved_offsets.is_some(),
     }
 }
 
@@ -443,12 +441,6 @@ fn render_group_offset_notes(rows: &[PlannedRecovery]) -> String {
         .map(|one| one.group_count);
     let groups = count_with_noun(counts.sum(), "group");
     let backup = format!("the backup of {}", format_time(first.backup_ms));
-    if first.needs_finalize {
-        return format!(
-            "{notes}the offsets of {groups} in {backup} are given up, unless you run \
-             `chronik cluster upgrade finalize` first\n"
-        );
-    }
     if emptied().next().is_some() {
         notes += &format!("the offsets of {groups} come from {backup}; later commits are lost\n");
     }

@@ -20,13 +20,13 @@ fn empty_partition(topic: &str) -> PlannedRecovery {
     }
 }
 
-fn with_backup(needs_finalize: bool) -> PlannedRecovery {
+fn with_backup() -> PlannedRecovery {
     PlannedRecovery {
         saved_offsets: Some(SavedOffsets {
             backup_ms: 0,
             group_count: 2,
             needed_partitions: Vec::new(),
-            needs_finalize,
+            needs_finalize: false,
         }),
         ..empty_partition(CONSUMER_OFFSETS)
     }
@@ -38,19 +38,18 @@ fn a_request_demands_only_the_offsets_that_the_plan_promises() {
         let request = serde_json::to_value(accepted_loss(&row)).unwrap();
         request.get("has_saved_offsets").cloned()
     };
-    assert_eq!(demands(with_backup(false)), Some(Value::Bool(true)));
-    assert_eq!(demands(with_backup(true)), None);
+    assert_eq!(demands(with_backup()), Some(Value::Bool(true)));
     assert_eq!(demands(empty_partition(CONSUMER_OFFSETS)), None);
 }
 
 #[test]
-fn the_advice_to_finalize_hides_no_other_note() {
+fn the_note_about_the_backup_hides_no_other_note() {
     let reset = PlannedRecovery {
         behind_bucket: true,
         ..empty_partition("archive")
     };
-    let notes = render_group_offset_notes(&[with_backup(true), reset]);
-    for part in ["the offsets of the snapshots", "upgrade finalize"] {
+    let notes = render_group_offset_notes(&[with_backup(), reset]);
+    for part in ["the offsets of the snapshots", "later commits are lost"] {
         assert!(notes.contains(part), "{part}: {notes}");
     }
 }

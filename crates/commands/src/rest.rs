@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chronik_rest_types::{Cluster, Identity};
+use chronik_rest_types::Identity;
 use chronik_security::secret::Secret;
 use reqwest::redirect::Policy;
 use reqwest::{ClientBuilder, Method, Response, StatusCode};
@@ -163,14 +163,6 @@ impl RestClient {
         }
     }
 
-    /// The id of the cluster that has sent `identity`. Before 0.5, that takes another request.
-    pub async fn resolve_cluster_id(&self, identity: &Identity) -> Result<String, RestError> {
-        match &identity.cluster_id {
-            Some(cluster_id) => Ok(cluster_id.clone()),
-            None => Ok(self.get::<Cluster>("/v1/cluster").await?.body.cluster_id),
-        }
-    }
-
     /// Fails if `base` was named by a cluster, and does not show that it belongs to it.
     async fn verify_cluster_id(&self, base: &str) -> Result<(), RestError> {
         let Some(referral) = &self.referral else {
@@ -189,8 +181,7 @@ impl RestClient {
             referral: None,
             ..self.pinned_to_url(base)
         };
-        let identity = unchecked.get::<Identity>(WHOAMI).await?;
-        let found = unchecked.resolve_cluster_id(&identity).await?;
+        let found = unchecked.get::<Identity>(WHOAMI).await?.body.cluster_id;
         if found == referral.cluster_id {
             confirmed().insert(base.to_owned());
             return Ok(());
@@ -223,19 +214,12 @@ impl RestClient {
         self.send_without_body(Method::GET, path).await
     }
 
-    /// Like `get`, for a list that the controller makes from a sample. The controller takes a new sample first, unless
-    /// it is older than 0.5.
+    /// Like `get`, for a list that the controller makes from a sample. The controller takes a new sample first.
     pub async fn get_fresh<T: DeserializeOwned>(
         &self,
         path: &str,
     ) -> Result<RestResponse<T>, RestError> {
-        match self.get(&with_query(path, &json!({"fresh": true}))).await {
-            Err(RestError::Refused {
-                status: StatusCode::BAD_REQUEST,
-                ..
-            }) => self.get(path).await,
-            response => response,
-        }
+        self.get(&with_query(path, &json!({"fresh": true}))).await
     }
 
     /// Sends a request without a body.

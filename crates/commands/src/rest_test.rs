@@ -8,11 +8,6 @@ use super::*;
 
 /// Starts a server that sends `response` on every connection and closes it. Returns its URL.
 async fn server(response: &'static str) -> String {
-    server_with(move |_| response).await
-}
-
-/// The same with a response that depends on the request.
-async fn server_with(respond: impl Fn(&str) -> &'static str + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -20,7 +15,6 @@ async fn server_with(respond: impl Fn(&str) -> &'static str + Send + 'static) ->
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = [0; 4096];
             let _ = stream.read(&mut request).await;
-            let response = respond(&String::from_utf8_lossy(&request));
             let _ = stream.write_all(response.as_bytes()).await;
         }
     });
@@ -180,18 +174,4 @@ async fn another_program_on_the_port_is_reported_with_its_address() {
             "{error}"
         );
     }
-}
-
-#[tokio::test]
-async fn an_older_controller_sends_its_list_although_it_takes_no_fresh_sample() {
-    let older = server_with(|request| match request.contains("fresh") {
-        true => {
-            "HTTP/1.1 400 x\r\nconnection: close\r\ncontent-length: 14\r\n\r\n{\"detail\":\"?\"}"
-        }
-        false => OK,
-    });
-    let listed = client(&[older.await])
-        .get_fresh::<Value>("/v1/groups?sort=lag")
-        .await;
-    assert_eq!(listed.unwrap().body, json!({"a": 1}));
 }

@@ -426,9 +426,9 @@ mod tests {
             "partition_count": 2, "replication_factor": 2, "internal": false, "tiered": true, "mirror": "east",
             "partitions": [
                 {"partition": 0, "leader": 2, "leader_epoch": 4, "replicas": [2, 3], "isr": [2],
-                    "partition_epoch": 0, "adding": [], "removing": []},
+                    "partition_epoch": 0, "raft_group_id": 1, "adding": [], "removing": []},
                 {"partition": 1, "leader": null, "leader_epoch": 0, "replicas": [3], "isr": [],
-                    "partition_epoch": 0, "adding": [], "removing": []},
+                    "partition_epoch": 0, "raft_group_id": 1, "adding": [], "removing": []},
             ],
         });
         let shown = render_topic(&read(topic));

@@ -167,7 +167,7 @@ fn parse_time_relative_to(
             Some(13) => Ok((number, None)),
             Some(16) => Ok((number / 1_000, Some("microseconds since 1970"))),
             Some(19) => Ok((number / 1_000_000, Some("nanoseconds since 1970"))),
-            // Earlier releases read every number like this, and scripts rely on it.
+            // This is the unit of Kafka's timestamps.
             Some(_) => Ok((number, Some("milliseconds since 1970"))),
             None => Err("Unix time cannot be negative; an age needs its unit, such as -15m"),
         };

@@ -34,8 +34,7 @@ pub async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
         }
         UpgradeCommand::Finalize { access, consent } => {
             consent.confirm_if_interactive(
-                "There is no way back to an earlier release afterwards. Producers that have run since release 0.2 \
-                 need a restart to write to topics that a mirror has switched. Finalize?",
+                "There is no way back to an earlier release afterwards. Finalize?",
             )?;
             let status = rest_client(&access)?
                 .send_without_body(Method::POST, "/v1/cluster/upgrade/finalize")

@@ -27,7 +27,7 @@ pub struct Broker {
     pub incarnation_id: String,
     pub leader_count: usize,
     pub replica_count: usize,
-    /// Null if the broker does not respond, or is older than 0.2.
+    /// Null if the broker does not respond.
     pub version: Option<String>,
     /// Only in the description of one broker, if it responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,6 +16,7 @@ pub struct ClusterConfigs {
     pub groups: BTreeMap<String, BTreeMap<String, String>>,
     /// That of a new topic which names none. It is a setting of the controllers.
     pub replication_factor: i32,
-    /// Whether a change of configs may have `expected`. That needs the cluster level of 0.5.
+    /// Whether a change of configs may have `expected`. Always true.
+    // The commands of release 0.5 need the field.
     pub checks_expected_values: bool,
 }

@@ -18,13 +18,9 @@ pub struct Controller {
     pub rest_address: String,
     pub is_leader: bool,
     /// Whether it responds to the controller that was asked, and takes part in Raft.
-    // Absent before 0.2.
-    #[schema(value_type = bool, required = true)]
-    pub is_up: Option<bool>,
+    pub is_up: bool,
     /// False from its addition until it has caught up.
-    // Absent before 0.2.
-    #[schema(value_type = bool, required = true)]
-    pub is_voter: Option<bool>,
+    pub is_voter: bool,
     /// The IP address that it has announced for the name in `rpc_address`.
     pub ip: Option<String>,
 }

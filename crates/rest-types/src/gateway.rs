@@ -20,7 +20,7 @@ pub struct Gateway {
     /// Where it serves records and the console. Null without `rest-listen`, and while the controllers have no leader.
     #[serde(default)]
     pub rest_url: Option<String>,
-    /// One for each listener name. Empty while the controllers have no leader of release 0.3 or later.
+    /// One for each listener name. Empty while the controllers have no leader.
     #[serde(default)]
     pub broker_addresses: Vec<BrokerAddresses>,
 }
@@ -30,9 +30,9 @@ pub struct Gateway {
 pub struct BrokerAddresses {
     /// `default` for the listener without a name.
     pub listener: String,
-    /// `ports`, `names`, `one-node` or `pooled`.
+    /// `ports`, `names` or `one-node`. A gateway of release 0.5 may also report `pooled`.
     pub form: String,
-    /// The listener's value in the gateway's setting `broker-addresses`. Null for `pooled`.
+    /// The listener's value in the gateway's setting `broker-addresses`. Null if it has none.
     #[serde(default)]
     pub value: Option<String>,
 }

@@ -39,7 +39,7 @@ pub struct GroupQuery {
 pub struct Groups {
     /// Milliseconds since 1970, by the leading controller's clock.
     pub sampled_at_ms: i64,
-    /// False if a coordinator did not respond, or is older than 0.2. Its groups are then missing or have no numbers.
+    /// False if a coordinator did not respond. Its groups are then missing or have no numbers.
     pub complete: bool,
     /// Groups that match, on all pages.
     pub total_count: usize,
@@ -64,8 +64,8 @@ pub struct GroupSummary {
     /// Offsets that are left to read, in the partitions that have an offset or a consumer. A transaction's marker
     /// counts. Null without such partitions, or if a leader did not respond.
     pub lag: Option<u64>,
-    /// `lag` is not the whole truth: a broker did not respond or is older, an offset is beyond the end, a share group
-    /// has not fetched from a partition, or ACLs hide a topic.
+    /// `lag` is not the whole truth: a broker did not respond, an offset is beyond the end, a share group has not
+    /// fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,
     /// How fast the group's offsets advance, in all topics.

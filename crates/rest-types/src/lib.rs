@@ -1,8 +1,8 @@
 //! Requests and responses of the controllers' REST API, one file per resource. Field names come from the glossary, and
 //! doc comments become the OpenAPI description.
 //!
-//! Invariant: the types read the responses of earlier and later releases. A field that is added to a response has a
-//! default, and a field that is added to a request is sent only if it is used.
+//! Invariant: the types read the responses of the previous release and of later ones. A field that is added to a
+//! response has a default, and a field that is added to a request is sent only if it is used.
 
 mod acl;
 mod balancer;

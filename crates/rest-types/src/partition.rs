@@ -9,9 +9,7 @@ use crate::{CatchUp, Problem};
 pub struct Partition {
     pub partition: i32,
     /// Identifies the partition in the brokers' log lines and data folders.
-    // Absent before 0.2.
-    #[schema(value_type = u64, required = true)]
-    pub raft_group_id: Option<u64>,
+    pub raft_group_id: u64,
     pub leader: Option<i32>,
     pub leader_epoch: i32,
     pub partition_epoch: i32,

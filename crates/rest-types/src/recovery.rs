@@ -33,9 +33,6 @@ pub struct PlannedRecovery {
     /// A majority of the voters runs, so the partition should elect a leader without a recovery.
     pub has_majority: bool,
     /// The partition has a leader, but takes no writes, because the bucket has later records than its log.
-    // Absent before 0.4.
-    #[serde(default)]
-    #[schema(required = true)]
     pub behind_bucket: bool,
     /// Why the partition cannot be recovered now.
     pub obstacle: Option<String>,
@@ -58,7 +55,8 @@ pub struct SavedOffsets {
     pub group_count: usize,
     /// Partitions that the groups read, and that have lost their majority too. The groups may wait for them.
     pub needed_partitions: Vec<String>,
-    /// The groups get these offsets only if the upgrade is finalized before the recovery.
+    /// Always false.
+    // The commands of release 0.5 need the field.
     pub needs_finalize: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Field types for responses that come from another release.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 /// An enum in a response. Later releases may add values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,11 +14,4 @@ impl<T> From<T> for ExtensibleEnum<T> {
     fn from(value: T) -> Self {
         Self::Known(value)
     }
-}
-
-/// Reads null as `Some(None)`, so that it differs from an absent field.
-pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    field: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(field).map(Some)
 }

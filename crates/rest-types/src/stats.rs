@@ -48,19 +48,19 @@ pub struct BrokerStats {
     pub rates: Rates,
     /// Bytes of its replicas, with their `.raft` files and indexes.
     pub disk_bytes: Option<u64>,
-    /// Null if the broker did not respond, or is older than 0.2.
+    /// Null if the broker did not respond.
     pub disk: Option<Disk>,
     /// Only for a broker with `wal-dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_disk: Option<Disk>,
-    /// File system of the data folder, such as `ext4`. Null if the broker did not respond, or is older than 0.3.
+    /// File system of the data folder, such as `ext4`. Null if the broker did not respond.
     pub file_system: Option<String>,
     /// Only for a broker with `wal-dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_file_system: Option<String>,
     /// Mean time of the WAL's syncs between the last two samples. If there were none: since the broker's start.
     pub fsync_ms: Option<f64>,
-    /// Null if the broker did not respond, or is older than 0.2.
+    /// Null if the broker did not respond.
     pub process: Option<ProcessUsage>,
 }
 
@@ -90,7 +90,7 @@ pub struct GatewayStats {
     pub requests_per_second: Option<f64>,
     pub bytes_in_per_second: Option<f64>,
     pub bytes_out_per_second: Option<f64>,
-    /// Null if the gateway has not reported yet, or is older than 0.2.
+    /// Null if the gateway has not reported yet.
     pub process: Option<ProcessUsage>,
 }
 
@@ -157,7 +157,7 @@ pub struct TopicStats {
     /// The mirror that makes the topic read-only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
-    /// Absent before release 0.5.
+    /// The retention in force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<crate::TopicRetention>,
     /// The built-in registry keeps its schemas here, so the topic cannot be written to, grown or deleted.

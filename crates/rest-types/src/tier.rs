@@ -1,6 +1,4 @@
-//! The S3 tier. Requests leave out flags that are false, because earlier releases refuse those that they lack.
-
-use std::ops::Not;
+//! The S3 tier.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -69,9 +67,6 @@ pub struct BucketContents {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct BucketBackup {
     /// Distinguishes clusters that had the same id.
-    // Absent before 0.2.
-    #[serde(default)]
-    #[schema(required = true)]
     pub name: String,
     pub cluster_id: String,
     pub created_ms: i64,
@@ -115,10 +110,10 @@ pub struct NewMount {
     pub name: Option<String>,
     /// Write the topic from now on. The other cluster can then no longer upload or delete its records. Default:
     /// read-only.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub take_over: bool,
     /// Only show what would happen.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub dry_run: bool,
     pub replication_factor: Option<i32>,
 }
@@ -131,16 +126,16 @@ pub struct NewRestore {
     /// Default: that of each topic.
     pub replication_factor: Option<i32>,
     /// For a drill: the other cluster keeps its topics.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub read_only: bool,
     /// Take the topics even if the other cluster is running.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub force: bool,
     /// Give groups their newest offsets, even if output that they had written before is lost.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub latest_offsets: bool,
     /// Only show what would happen.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub dry_run: bool,
 }
 
@@ -153,19 +148,10 @@ pub struct Restored {
     pub group_count: u64,
     pub topics: Vec<MountedTopic>,
     /// The time of the groups' offsets. Null: the groups start over.
-    // Absent before 0.2, which is the outer `None`.
-    #[serde(default, deserialize_with = "crate::releases::present")]
-    #[schema(value_type = Option<i64>)]
-    pub offsets_ms: Option<Option<i64>>,
+    pub offsets_ms: Option<i64>,
     /// Topics in the bucket that were not restored.
-    // Absent before 0.2.
-    #[serde(default)]
-    #[schema(required = true)]
     pub left_out: Vec<LeftOutTopic>,
     /// What is lost, or differs from the other cluster.
-    // Absent before 0.2.
-    #[serde(default)]
-    #[schema(required = true)]
     pub warnings: Vec<String>,
 }
 
@@ -184,10 +170,10 @@ pub struct NewBucketRepair {
     /// A name or an id. A purge needs the id. A take-back without one is for all topics.
     pub topic: Option<String>,
     /// Accept the losses.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub force: bool,
     /// Only show what would happen.
-    #[serde(default, skip_serializing_if = "Not::not")]
+    #[serde(default)]
     pub dry_run: bool,
 }
 

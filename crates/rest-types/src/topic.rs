@@ -11,7 +11,7 @@ use crate::Partition;
 #[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct TopicIdQuery {
-    /// Only if the topic has this id, and is not a later one of the same name. Releases before 0.3 ignore it.
+    /// Only if the topic has this id, and is not a later one of the same name.
     pub topic_id: Option<Uuid>,
 }
 
@@ -37,7 +37,7 @@ pub struct TopicSummary {
     /// The mirror that makes the topic read-only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
-    /// Absent before release 0.5.
+    /// The retention in force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<TopicRetention>,
     /// The built-in registry keeps its schemas here, so the topic cannot be written to, grown or deleted.

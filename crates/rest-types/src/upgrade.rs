@@ -20,7 +20,7 @@ pub struct UpgradeMember {
     pub id: String,
     /// Null if the member has not reported.
     pub version: Option<String>,
-    /// Null also for releases before 0.2.
+    /// Null if the member has not reported.
     pub commit: Option<String>,
     /// The highest level that the member supports; null if it has not reported one.
     pub level_max: Option<u32>,

@@ -95,9 +95,8 @@ pub struct Identity {
     /// The groups that its token names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// The cluster of this port. Absent before 0.5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_id: Option<String>,
+    /// The cluster of this port.
+    pub cluster_id: String,
     /// Whether the controller, or the gateway before it, asks for a login.
     pub login_required: bool,
     /// Whether this is a gateway's port, which has the routes for records.

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use chronik_rest_types::{ClusterConfigs, ConfigChanges, Topics};
 use chronik_types::broker_config;
 use chronik_types::topic_config::{RETENTION_BYTES, RETENTION_MS};
-use reqwest::{Method, StatusCode};
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use toml::Table;
 
@@ -18,11 +18,10 @@ use super::is_default;
 use super::location::TomlLocation;
 use super::plan::{ApplyStep, TargetCluster};
 use crate::output::count_with_noun;
-use crate::rest::{RestClient, has_status};
+use crate::rest::RestClient;
 use crate::retention::{EffectiveTopicConfigs, config_can_delete_records};
 
 const CONFIGS: &str = "/v1/cluster/configs";
-pub const NEEDS_UPGRADE: &str = "this needs controllers of Chronik 0.5 or later";
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -67,15 +66,9 @@ impl ApprovedLosses {
     }
 }
 
-/// Returns `None` for controllers of 0.4.
-pub async fn fetch_cluster_configs(rest: &RestClient) -> anyhow::Result<Option<ClusterConfigs>> {
+pub async fn fetch_cluster_configs(rest: &RestClient) -> anyhow::Result<ClusterConfigs> {
     let found = rest.get::<ClusterConfigs>(CONFIGS).await;
-    if has_status(&found, StatusCode::NOT_FOUND) {
-        return Ok(None);
-    }
-    Ok(Some(
-        found.context("cannot read the cluster's configs")?.body,
-    ))
+    Ok(found.context("cannot read the cluster's configs")?.body)
 }
 
 impl DefaultsEntry {
@@ -108,9 +101,7 @@ impl DefaultsEntry {
         if desired.is_empty() {
             return Ok(DefaultsPlan::default());
         }
-        let set = &location
-            .annotate_error(cluster.configs.as_ref().context(NEEDS_UPGRADE))?
-            .defaults;
+        let set = &cluster.configs.defaults;
         let all = configs::diff_configs(&desired, set);
         let (mut plan, mut first, mut last) = (
             DefaultsPlan::default(),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Context as _;
 use chronik_rest_types::ClusterConfigs;
 use chronik_types::group_config::effective_value;
 use chronik_types::resource_configs::ConfigValues;
@@ -11,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use toml::Table;
 
 use super::configs::{self, ConfigOwner};
-use super::defaults::NEEDS_UPGRADE;
 use super::is_default;
 use super::location::TomlLocation;
 use super::plan::{ApplyStep, TargetCluster};
@@ -52,10 +50,7 @@ impl GroupEntry {
             location.field("configs"),
         )?;
         let none = ConfigValues::new();
-        let groups = &location
-            .annotate_error(cluster.configs.as_ref().context(NEEDS_UPGRADE))?
-            .groups;
-        let set = groups.get(id).unwrap_or(&none);
+        let set = cluster.configs.groups.get(id).unwrap_or(&none);
         let mut changes = configs::diff_configs(&desired, set);
         if changes.configs.is_empty() {
             return Ok(None);

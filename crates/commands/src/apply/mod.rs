@@ -93,7 +93,7 @@ impl ApplyArgs {
         let cluster = TargetCluster {
             configs: match file.has_configs() {
                 true => defaults::fetch_cluster_configs(&rest).await?,
-                false => None,
+                false => Default::default(),
             },
             rest,
             registry: match needs_registry {
@@ -163,17 +163,9 @@ impl ExportArgs {
     pub async fn run(self) -> anyhow::Result<()> {
         let rest = rest_client(&self.access)?;
         let (set, mut warnings) = (defaults::fetch_cluster_configs(&rest).await?, Vec::new());
-        let default_factor = set.as_ref().map(|set| set.replication_factor);
-        let set = set.unwrap_or_else(|| {
-            warnings.push(format!(
-                "the file has no [defaults] and no [groups]: {}",
-                defaults::NEEDS_UPGRADE
-            ));
-            Default::default()
-        });
         let mut file = ClusterFile {
             defaults: defaults::DefaultsEntry::export(&set, &mut warnings),
-            topics: topics::export(&rest, default_factor)
+            topics: topics::export(&rest, set.replication_factor)
                 .await
                 .context("cannot read the topics")?,
             groups: groups::export(set),

@@ -6,7 +6,6 @@
 
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::ClusterConfigs;
-use chronik_types::broker_config;
 use reqwest::Method;
 use serde::Serialize;
 use serde_json::Value;
@@ -24,8 +23,8 @@ pub struct TargetCluster {
     pub rest: RestClient,
     /// `None` if the file needs none.
     pub registry: Option<RegistryRestClient>,
-    /// `None` for controllers of 0.4, or if the file needs none.
-    pub configs: Option<ClusterConfigs>,
+    /// Empty if the file needs none.
+    pub configs: ClusterConfigs,
 }
 
 #[derive(Default)]
@@ -195,18 +194,7 @@ impl TargetCluster {
         if let Some(shown) = &step.approved_losses {
             shown.check_no_new_losses(&self.rest).await?;
         }
-        let mut body = step.body.clone();
-        if !self
-            .configs
-            .as_ref()
-            .is_some_and(|set| set.checks_expected_values)
-            && let Some(expected) = body
-                .as_mut()
-                .and_then(|body| body.as_object_mut()?.remove("expected"))
-        {
-            self.check_expected_configs(path, &expected).await?;
-        }
-        Ok(match (registry, &body) {
+        Ok(match (registry, &step.body) {
             (Some(registry), body) => {
                 let request = registry.request(method, path, body.as_ref());
                 match &step.unchecked_subject {
@@ -221,24 +209,5 @@ impl TargetCluster {
             (None, Some(body)) => self.rest.send(method, path, body).await?.body,
             (None, None) => self.rest.send_without_body(method, path).await?.body,
         })
-    }
-
-    /// Stands in for controllers that cannot check the values themselves. `path` is that of the configs.
-    async fn check_expected_configs(&self, path: &str, expected: &Value) -> anyhow::Result<()> {
-        let shown = self.rest.get::<Value>(path).await?.body;
-        for (name, value) in expected.as_object().into_iter().flatten() {
-            let mut listed = shown["configs"].as_array().into_iter().flatten();
-            let present = listed
-                .find(|config| config["name"] == **name)
-                .map_or(&shown["defaults"][name], |config| &config["value"]);
-            let present = present
-                .as_str()
-                .or_else(|| Some(broker_config::find_key(name).ok()?.default));
-            ensure!(
-                present == value.as_str(),
-                "{name} is no longer {value}; apply the file again"
-            );
-        }
-        Ok(())
     }
 }

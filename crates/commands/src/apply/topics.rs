@@ -50,7 +50,7 @@ pub struct TopicEntry {
 /// file fits a cluster of another size.
 pub async fn export(
     rest: &RestClient,
-    default_factor: Option<i32>,
+    default_factor: i32,
 ) -> anyhow::Result<BTreeMap<String, TopicEntry>> {
     let mut entries = BTreeMap::new();
     for listed in rest.get::<Topics>("/v1/topics").await?.body.topics {
@@ -65,7 +65,7 @@ pub async fn export(
         let factor = u16::try_from(topic.replication_factor)?;
         let entry = TopicEntry {
             partitions: Some(topic.partition_count.try_into()?),
-            replication_factor: (default_factor != Some(factor.into())).then_some(factor),
+            replication_factor: (default_factor != i32::from(factor)).then_some(factor),
             configs: configs::to_toml_table(topic.configs),
             ..TopicEntry::default()
         };
@@ -122,12 +122,8 @@ impl TopicEntry {
                     "gets the replication factor {factor}, because there are no more brokers"
                 ));
             }
-            let default_factor = context
-                .cluster
-                .configs
-                .as_ref()
-                .map(|set| set.replication_factor);
-            if factor.map(i32::from).or(default_factor) == Some(1)
+            let default_factor = context.cluster.configs.replication_factor;
+            if factor.map_or(default_factor, i32::from) == 1
                 && context.broker_count >= BROKERS_FOR_REPLICAS
             {
                 warn("gets only one replica, so it is offline while that broker restarts, and is lost with its disk".to_owned());
@@ -323,6 +319,6 @@ async fn config_change_step(
 /// Whether a single broker has a default for this topic config, so that the value in force is unknown.
 fn has_per_broker_default(cluster: &TargetCluster, name: &str) -> bool {
     let name = topic_config::find_key(name).and_then(|key| key.broker_name);
-    let mut brokers = cluster.configs.iter().flat_map(|set| set.brokers.values());
+    let mut brokers = cluster.configs.brokers.values();
     name.is_some_and(|name| brokers.any(|configs| configs.contains_key(name)))
 }

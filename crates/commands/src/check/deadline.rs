@@ -40,8 +40,7 @@ impl WaitDeadline {
         (end == self.expires_at()).then_some(time)
     }
 
-    /// Records one result of the check. A new minimum of problems also counts as progress, because services of earlier
-    /// releases report no other.
+    /// Records one result of the check. A new minimum of problems also counts as progress.
     pub fn record_check_result(
         &mut self,
         problem_count: usize,

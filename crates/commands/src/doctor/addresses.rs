@@ -1,32 +1,27 @@
 //! Checks how the gateways address the brokers.
 //!
-//! Invariant: no finding is a problem. A configuration of 0.2 still works, so the exit code for it stays 0.
+//! Invariant: no finding is a problem, so none changes the exit code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_rest_types::{Brokers, Gateway, Gateways};
+use chronik_rest_types::{Gateway, Gateways};
 
 use super::{Finding, FindingStatus};
 use crate::rest::{RestClient, RestError};
 
 const CHECK: &str = "addresses";
-const POOLED_ADVICE: &str = "Give the listener an entry in `broker-addresses`. docs/addresses.md has the steps, which need no downtime.";
 const DIFFERENT_ADVICE: &str = "Give these gateways the same entry in `broker-addresses`, with the address of their \
     load balancer. Only gateways in different racks should differ (docs/addresses.md).";
-const UNKNOWN_ADVICE: &str = "Try again. This needs a leading controller of release 0.3 or later.";
+const UNKNOWN_ADVICE: &str = "Try again. This needs a leading controller.";
 
 pub async fn check_broker_addressing(client: &RestClient) -> Result<Vec<Finding>, RestError> {
-    let (gateways, brokers) = tokio::join!(
-        client.get::<Gateways>("/v1/gateways"),
-        client.get::<Brokers>("/v1/brokers")
-    );
-    let gateways = gateways?.body.gateways;
-    let mut findings = check_address_forms(&gateways, brokers?.body.brokers.len());
+    let gateways = client.get::<Gateways>("/v1/gateways").await?.body.gateways;
+    let mut findings = list_address_forms(&gateways);
     findings.extend(check_gateways_agree(&gateways));
     Ok(findings)
 }
 
-fn check_address_forms(gateways: &[Gateway], broker_count: usize) -> Vec<Finding> {
+fn list_address_forms(gateways: &[Gateway]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for gateway in gateways {
         let name = format!("gateway {}", gateway.gateway_id);
@@ -41,14 +36,8 @@ fn check_address_forms(gateways: &[Gateway], broker_count: usize) -> Vec<Finding
             ));
         }
         for one in &gateway.broker_addresses {
-            let is_risky = one.form == "pooled" && broker_count > 1;
-            let mut detail = format!("listener {} has the form {}", one.listener, one.form);
-            if is_risky {
-                detail += ": the addresses of brokers move when gateways come and go, and a producer without \
-                    idempotence can swap records after a leader change";
-            }
-            let status = FindingStatus::from_conditions(is_risky, false);
-            findings.push(Finding::new(CHECK, &name, status, detail, POOLED_ADVICE));
+            let detail = format!("listener {} has the form {}", one.listener, one.form);
+            findings.push(Finding::new(CHECK, &name, FindingStatus::Ok, detail, ""));
         }
     }
     findings
@@ -101,25 +90,19 @@ mod tests {
             rest_url: None,
             broker_addresses: vec![BrokerAddresses {
                 listener: "default".to_owned(),
-                form: value.map_or("pooled", |_| "ports").to_owned(),
+                form: value.map_or("one-node", |_| "ports").to_owned(),
                 value: value.map(str::to_owned),
             }],
         }
     }
 
     #[test]
-    fn a_pooled_listener_is_a_warning_only_with_several_brokers() {
-        let status =
-            |gateway, broker_count| check_address_forms(&[gateway], broker_count)[0].status;
-        assert_eq!(status(gateway("g", "a", None), 1), FindingStatus::Ok);
-        assert_eq!(status(gateway("g", "a", None), 2), FindingStatus::Warning);
-        assert_eq!(
-            status(gateway("g", "a", Some("lb:{1+id}")), 2),
-            FindingStatus::Ok
-        );
+    fn a_gateway_that_reports_no_form_is_unknown() {
+        let status = |gateway| list_address_forms(&[gateway])[0].status;
+        assert_eq!(status(gateway("g", "a", None)), FindingStatus::Ok);
         let mut silent = gateway("g", "a", None);
         silent.broker_addresses.clear();
-        assert_eq!(status(silent, 2), FindingStatus::Unknown);
+        assert_eq!(status(silent), FindingStatus::Unknown);
     }
 
     #[test]

@@ -53,8 +53,8 @@ pub fn check_member_resources(stats: &Stats, rules: ServiceCheckRules) -> Vec<Fi
 
 fn check_process(name: &str, process: &Option<ProcessUsage>, now_ms: i64) -> Vec<Finding> {
     let Some(process) = process else {
-        let advice = "It is down, unreachable, older than 0.2, or has just started. `chronik doctor --data-dir` on \
-            its machine checks the disk, the clock and the limits.";
+        let advice = "It is down, unreachable, or has just started. `chronik doctor --data-dir` on its machine \
+            checks the disk, the clock and the limits.";
         return vec![Finding::new(
             "sample",
             name,

@@ -190,7 +190,7 @@ async fn check_cluster(
             stats.map(|stats| members::check_member_resources(&stats, rules)),
         ),
     ] {
-        let advice = "Try again. Disks, clocks and limits need a leading controller of release 0.2 or later.";
+        let advice = "Try again. Disks, clocks and limits need a leading controller.";
         let unknown = |error| {
             vec![Finding::new(
                 check,

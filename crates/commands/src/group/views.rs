@@ -93,7 +93,7 @@ pub fn render_list(response: &Groups) -> String {
     let warning = if response.complete {
         ""
     } else {
-        "\nincomplete: a coordinator did not answer, or is older than 0.2\n"
+        "\nincomplete: a coordinator did not answer\n"
     };
     let legend = if response.groups.iter().any(|one| one.lag_incomplete) {
         "\n?: the lag is incomplete; see `chronik group describe`\n"

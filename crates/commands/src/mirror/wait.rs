@@ -8,10 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use chronik_rest_types::{
-    Mirror, MirrorPartition, MirrorReadiness, MirrorReadinessQuery, MirrorTopic, MirrorTopics,
-    UpgradeStatus,
+    MirrorPartition, MirrorReadiness, MirrorReadinessQuery, MirrorTopic, MirrorTopics,
 };
-use reqwest::StatusCode;
 
 use super::{fetch_matching_topics, mirror_path, topics_path, views};
 use crate::access::AccessFlags;
@@ -26,8 +24,6 @@ const OUTAGE_MAX: Duration = Duration::from_secs(120);
 const READINESS_CHECK_TIME: Duration = Duration::from_secs(60);
 /// A blocker must show this often in a row: a source that is in use changes while it is read.
 const BLOCKED_POLLS_MAX: usize = 3;
-/// Controllers that support this cluster level have the route for readiness.
-const READINESS_LEVEL: u32 = 3;
 
 /// One wait for the topics of a mirror.
 pub struct MirrorCatchUpWait<'a> {
@@ -114,35 +110,7 @@ impl<'a> MirrorCatchUpWait<'a> {
             topics: self.patterns.map(|list| list.join(",")),
         };
         let route = with_query(&format!("{}/readiness", mirror_path(self.name)), &query);
-        match self.client.get::<MirrorReadiness>(&route).await {
-            // Release 0.2 lacks the route, and as a leader it refuses the request that another controller forwards.
-            Err(
-                error @ RestError::Refused {
-                    status: StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST,
-                    ..
-                },
-            ) => {
-                let upgrade = self
-                    .client
-                    .get::<UpgradeStatus>("/v1/cluster/upgrade")
-                    .await?;
-                if !has_old_controller(&upgrade) {
-                    return Err(error);
-                }
-                // The last sync is all that such a controller reports.
-                let mirror = self
-                    .client
-                    .get::<Mirror>(&mirror_path(self.name))
-                    .await?
-                    .body;
-                let blocks = mirror.findings.iter().any(|one| one.severity == "blocker");
-                Ok(MirrorReadiness {
-                    outcome: if blocks { "pending" } else { "ready" }.to_owned(),
-                    findings: mirror.findings,
-                })
-            }
-            response => Ok(response?.body),
-        }
+        Ok(self.client.get::<MirrorReadiness>(&route).await?.body)
     }
 
     /// Waits until each partition that is being copied has reached its target offset.
@@ -199,17 +167,6 @@ impl<'a> MirrorCatchUpWait<'a> {
     }
 }
 
-fn has_old_controller(upgrade: &UpgradeStatus) -> bool {
-    let controllers = upgrade
-        .members
-        .iter()
-        .filter(|one| one.role == "controller");
-    controllers
-        .filter_map(|one| one.level_max)
-        .chain([upgrade.level_max])
-        .any(|level| level < READINESS_LEVEL)
-}
-
 /// Returns `None` while the number is unknown. The first recent end offset of the source becomes the target.
 fn track_remaining_offsets(
     partition: &MirrorPartition,
@@ -244,24 +201,6 @@ pub async fn retry_during_outage<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_controller_of_an_earlier_release_excuses_a_refused_judgement() {
-        for (own, role, level_max, expected) in [
-            (2, "controller", Some(3), true),
-            (3, "controller", Some(2), true),
-            (3, "controller", Some(3), false),
-            (3, "controller", None, false),
-            (3, "broker", Some(2), false),
-        ] {
-            let upgrade = serde_json::json!({
-                "level": 2, "level_max": own, "blockers": [],
-                "members": [{"role": role, "id": "1", "level_max": level_max}]
-            });
-            let upgrade: UpgradeStatus = serde_json::from_value(upgrade).unwrap();
-            assert_eq!(has_old_controller(&upgrade), expected, "{upgrade:?}");
-        }
-    }
 
     #[test]
     fn the_goal_is_the_first_end_that_the_source_reports_during_the_wait() {

@@ -328,7 +328,7 @@ mod tests {
     fn fewer_replicas_get_a_warning() {
         let moving = read(json!({
             "topic": "t", "partition": 0, "replicas": [1, 2, 4, 3], "adding": [4], "min_insync_replicas": 2,
-            "leader_epoch": 0, "partition_epoch": 0, "isr": [1, 2, 3], "removing": [3],
+            "raft_group_id": 1, "leader_epoch": 0, "partition_epoch": 0, "isr": [1, 2, 3], "removing": [3],
         }));
         assert_eq!(replica_loss_warning(&moving, 3), None);
         assert_eq!(

@@ -52,13 +52,7 @@ pub(crate) async fn gateway_client_for_target(
         Duration::from_millis(access.timeout_ms),
     )?;
     let mut urls = target.urls;
-    let identity = match given.get::<Identity>(WHOAMI).await {
-        Err(RestError::Refused {
-            status: StatusCode::NOT_FOUND,
-            ..
-        }) => bail!("records need the REST port of a cluster of release 0.2 or later"),
-        identity => identity?,
-    };
+    let identity = given.get::<Identity>(WHOAMI).await?.body;
     let mut referring_cluster = None;
     if !identity.serves_records {
         urls = fetch_gateway_urls(&given).await?;
@@ -68,7 +62,7 @@ pub(crate) async fn gateway_client_for_target(
         if given.is_cluster_local() {
             urls = prepend_loopback_guesses(urls, target.login.is_some());
         }
-        referring_cluster = Some(given.resolve_cluster_id(&identity).await?);
+        referring_cluster = Some(identity.cluster_id);
     } else if urls.len() > 1 {
         // The list may also have controllers.
         for url in std::mem::take(&mut urls) {

@@ -105,11 +105,6 @@ impl<'a> RecordSearcher<'a> {
                     status: StatusCode::TOO_MANY_REQUESTS,
                     ..
                 }) => tokio::time::sleep(RETRY_DELAY).await,
-                // An earlier release does not have this field. It returns the same records, but reads more for them.
-                Err(RestError::Refused {
-                    status: StatusCode::UNPROCESSABLE_ENTITY,
-                    ..
-                }) if self.request.unmerged => self.request.unmerged = false,
                 Err(error)
                     if error.is_busy()
                         || (error.is_transient() && self.request.cursor.is_some()) =>

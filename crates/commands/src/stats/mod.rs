@@ -61,14 +61,7 @@ const TOPIC_COLUMNS: &[Column<TopicStats>] = &[
     ("OUT/S", |row| {
         byte_rate_cell(row.usage.rates.bytes_out_per_second)
     }),
-    ("SIZE", |row| {
-        // An earlier release has only the size on the disks, and marks no topic.
-        size_cell(if row.tiered {
-            row.usage.total_bytes
-        } else {
-            row.usage.size_bytes
-        })
-    }),
+    ("SIZE", |row| size_cell(row.usage.total_bytes)),
     ("OFFSETS", |row| cell(&row.usage.offset_count)),
     ("LAG", |row| {
         lag_cell(row.usage.lag, row.usage.lag_incomplete)

@@ -63,7 +63,7 @@ pub struct TierRestoreArgs {
 }
 
 #[derive(Args)]
-pub struct BucketRepairFlags {
+pub struct BucketChangeFlags {
     /// Accept the losses that the dry run shows.
     #[arg(long)]
     force: bool,
@@ -145,7 +145,7 @@ impl TierRestoreArgs {
     }
 }
 
-impl BucketRepairFlags {
+impl BucketChangeFlags {
     pub(crate) async fn run(self, route: &str, topic: Option<String>) -> anyhow::Result<()> {
         let body = |dry_run| NewBucketRepair {
             topic: topic.clone(),
@@ -155,9 +155,9 @@ impl BucketRepairFlags {
         if !self.change.dry_run && !self.change.consent.yes {
             let plan: RestResponse<BucketRepair> = self.change.post(route, &body(true)).await?;
             if plan.changes.is_empty() {
-                return print_response(&self.change.access, &plan, render_repair);
+                return print_response(&self.change.access, &plan, render_bucket_changes);
             }
-            render_repair(&plan).lines().for_each(output::note);
+            render_bucket_changes(&plan).lines().for_each(output::note);
             ensure!(
                 self.force || plan.losses.is_empty(),
                 "nothing was changed, as a loss needs --force"
@@ -165,7 +165,7 @@ impl BucketRepairFlags {
             self.change.consent.require_confirmation("Continue?")?;
         }
         self.change
-            .execute_and_print(route, body, render_repair)
+            .execute_and_print(route, body, render_bucket_changes)
             .await
             .map(drop)
     }
@@ -173,7 +173,7 @@ impl BucketRepairFlags {
 
 /// `body` makes the request for a value of `dry_run`.
 impl TierChangeFlags {
-    /// For the commands that scripts of earlier releases run without `--yes`.
+    /// Scripts continue without `--yes`.
     async fn confirm_takeover_if_interactive<B: Serialize, T: DeserializeOwned>(
         &self,
         route: &str,
@@ -223,8 +223,8 @@ pub fn render_restored(response: &Restored, is_plan: bool) -> String {
     let left_out =
         left_out.map(|one| format!("{} is left out: {}\n", cell(&one.name), cell(&one.reason)));
     let as_of = match response.offsets_ms {
-        Some(None) => ", which start over".to_owned(),
-        Some(Some(millis)) if millis != response.backup_ms => {
+        None => ", which start over".to_owned(),
+        Some(millis) if millis != response.backup_ms => {
             format!(", as of {}", format_time(millis))
         }
         _ => String::new(),
@@ -251,7 +251,7 @@ fn render_mounted(topics: &[MountedTopic]) -> String {
     render_table(columns, topics)
 }
 
-fn render_repair(response: &BucketRepair) -> String {
+fn render_bucket_changes(response: &BucketRepair) -> String {
     if response.changes.is_empty() {
         return "nothing to do\n".to_owned();
     }

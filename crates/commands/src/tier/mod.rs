@@ -1,4 +1,4 @@
-//! `chronik tier` commands: show the S3 tier's state, and mount, restore or repair topics in it.
+//! `chronik tier` commands: show the S3 tier's state, and mount, restore, take back, rebuild or purge topics in it.
 
 pub(crate) mod changes;
 
@@ -12,7 +12,7 @@ use chronik_rest_types::{
 use clap::Subcommand;
 use reqwest::StatusCode;
 
-use self::changes::{BucketRepairFlags, MountArgs, TierRestoreArgs};
+use self::changes::{BucketChangeFlags, MountArgs, TierRestoreArgs};
 use crate::access::AccessFlags;
 use crate::request::{get_and_print, print_response, rest_client, rest_client_with_timeout};
 use crate::rest::{RestClient, RestError, with_query};
@@ -58,21 +58,21 @@ pub enum TierCommand {
         /// [default: all]
         topic: Option<String>,
         #[command(flatten)]
-        repair: BucketRepairFlags,
+        flags: BucketChangeFlags,
     },
     /// Rebuild a topic's missing or damaged manifests from its segments.
     Rebuild {
         /// The topic's name or id.
         topic: String,
         #[command(flatten)]
-        repair: BucketRepairFlags,
+        flags: BucketChangeFlags,
     },
     /// Delete a topic that no running cluster has, or the objects of this cluster's topic that no manifest names.
     Purge {
         /// The topic's id, as `list` shows it.
         topic_id: String,
         #[command(flatten)]
-        repair: BucketRepairFlags,
+        flags: BucketChangeFlags,
     },
 }
 
@@ -95,15 +95,15 @@ pub async fn run(command: TierCommand) -> anyhow::Result<()> {
         TierCommand::List { reading } => reading.run(list).await,
         TierCommand::Mount(mount) => mount.run().await.context("cannot mount the topic"),
         TierCommand::Restore(restore) => restore.run().await,
-        TierCommand::TakeBack { topic, repair } => repair
+        TierCommand::TakeBack { topic, flags } => flags
             .run("take-back", topic)
             .await
             .context("cannot take topics back"),
-        TierCommand::Rebuild { topic, repair } => repair
+        TierCommand::Rebuild { topic, flags } => flags
             .run("rebuild", Some(topic))
             .await
             .context("cannot rebuild the manifests"),
-        TierCommand::Purge { topic_id, repair } => repair
+        TierCommand::Purge { topic_id, flags } => flags
             .run("purge", Some(topic_id))
             .await
             .context("cannot purge the topic"),
@@ -259,7 +259,7 @@ fn render_check(response: &TierCheck) -> String {
     )
 }
 
-pub(crate) fn render_contents(response: &BucketContents) -> String {
+fn render_contents(response: &BucketContents) -> String {
     let backups: &[Column<BucketBackup>] = &[
         ("CLUSTER", |row| cell(&row.cluster_id)),
         ("LAST-BACKUP", |row| format_time(row.created_ms)),
