@@ -47,12 +47,13 @@ settings! {
         /// Advertised address (`host:port`) of each listener, in the same order. Empty: the listeners themselves.
         advertised_listeners: Vec<String> = Vec::new();
         /// Where clients find the brokers, with `NAME://` for a named listener: `host:{9100+id}` for a port for each
-        /// broker, `broker-{id}.example.com:9093` for a name for each, or `one-node`. A listener without an entry is
-        /// pooled: brokers are spread over the listeners of all gateways, and move when gateways start and stop.
+        /// broker, `broker-{id}.example.com:9093` for a name for each, or `one-node`. A listener without an entry
+        /// shows one node too, and the listeners of other gateways stand by for it.
         broker_addresses: Vec<String> = Vec::new();
-        /// Rack of this gateway. Fetches read from replicas there, and brokers there get its pooled listeners first.
+        /// Rack of this gateway. Fetches read from replicas there.
         rack: Option<String> = None, name;
-        /// Pool only the listeners of gateways in `rack`, so that clients stay in their site.
+        /// A listener without an entry in `broker-addresses` names only the gateways in `rack`, so that clients stay in
+        /// their site.
         advertise_own_rack: bool = false;
         /// `host:port` of the controllers' gRPC services, or `srv:NAME`. One is enough: the others are learned.
         controllers: Vec<String> = Vec::new(), required;

@@ -26,7 +26,6 @@ use tracing::{info, warn};
 
 use self::address_report::AddressReporter;
 use self::sample::GatewaySampler;
-use crate::config::AclMode;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 
@@ -168,64 +167,13 @@ pub async fn keep_cached_image_current(
     }
 }
 
-/// Starts with the saved image, unless it may lack ACLs that this gateway has to enforce.
-pub fn store_saved_image(
-    view: &ClusterView,
-    acls: AclMode,
-    cache: &MetadataCache,
-    metrics: &Metrics,
-) {
-    if view.is_complete() || acls != AclMode::Enforce {
-        store_image(view, cache, metrics);
-    } else if view.image.revision > 0 {
-        warn!(
-            "ignored the saved cluster image: it is of a cluster level without ACLs; waiting for a controller"
-        );
-    }
-}
-
 /// Makes the image of `view` the current one. Does nothing if it already is.
-fn store_image(view: &ClusterView, cache: &MetadataCache, metrics: &Metrics) {
+pub fn store_image(view: &ClusterView, cache: &MetadataCache, metrics: &Metrics) {
     metrics.controller_connected.set(view.connected.into());
     let (image, current) = (&view.image, cache.load());
-    let is_new = |known: &str, revision| known != image.cluster_id || revision != image.revision;
-    // The level differs within one revision if an earlier release has saved the current image.
-    if is_new(&current.image.cluster_id, current.image.revision)
-        || current.image.level() != image.level()
-    {
+    if current.image.cluster_id != image.cluster_id || current.image.revision != image.revision {
         let revision = i64::try_from(image.revision).unwrap_or(i64::MAX);
         metrics.image_revision.set(revision);
         cache.store(image.clone());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use chronik_types::facts::ClusterFact;
-
-    use super::*;
-
-    #[test]
-    fn acls_are_never_enforced_by_an_image_that_an_earlier_release_saved() {
-        for (acls, is_used) in [(AclMode::Enforce, false), (AclMode::Log, true)] {
-            let cache = MetadataCache::new(Gateway {
-                gateway_id: "g".to_owned(),
-                incarnation_id: uuid::Uuid::nil(),
-                rack: None,
-                endpoints: Vec::new(),
-                transaction_version: 0,
-            });
-            let (mut view, metrics) = (
-                ClusterView::default(),
-                Metrics::new(&mut Default::default()),
-            );
-            let saved = Arc::make_mut(&mut view.image);
-            (saved.cluster_id, saved.revision) = ("ours".to_owned(), 9);
-            store_saved_image(&view, acls, &cache, &metrics);
-            assert_eq!(cache.load().has_image(), is_used);
-            Arc::make_mut(&mut view.image).set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-            store_saved_image(&view, acls, &cache, &metrics);
-            assert_eq!(cache.load().image, view.image);
-        }
     }
 }

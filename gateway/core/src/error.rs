@@ -343,9 +343,7 @@ pub fn security_error(cause: SecurityRefusalCause, change: &SecurityChange) -> E
         SecurityRefusalCause::Invalid if matches!(change, SecurityChange::User { .. }) => {
             ErrorCode::UnacceptableCredential
         }
-        SecurityRefusalCause::Invalid | SecurityRefusalCause::LevelTooLow => {
-            ErrorCode::InvalidRequest
-        }
+        SecurityRefusalCause::Invalid => ErrorCode::InvalidRequest,
         SecurityRefusalCause::Exists => ErrorCode::DuplicateResource,
         SecurityRefusalCause::NotFound => ErrorCode::ResourceNotFound,
         SecurityRefusalCause::Forbidden => ErrorCode::ClusterAuthorizationFailed,

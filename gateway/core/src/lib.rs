@@ -56,8 +56,8 @@ use chronik_rest::console::ConsoleAssets;
 use chronik_security::audit::AuditLog;
 use chronik_service::http::{ServiceReadiness, serve, serve_http};
 use chronik_service::shards::{ShardRuntimes, ShardThreads};
+use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{Gateway, TRANSACTION_VERSION};
-use chronik_types::cluster_level::ClusterLevel;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
@@ -67,15 +67,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
-use uuid::Uuid;
 
+use addresses::gateway_nodes::new_incarnation_id;
 use client_metrics::exporter::ClientMetricsExporter;
 use config::Config;
 use config::policy::ListenerPolicies;
 use controller_availability::{AvailabilityTrackingMember, ControllerAvailability};
 use controllers::{
     ControllerClient, GatewayMember, address_report, keep_cached_image_current, sample,
-    security_report, store_saved_image,
+    security_report, store_image,
 };
 use feature::{GatewayFeature, GatewayHandle, RecordValidator};
 use leader_router::LeaderRouter;
@@ -144,13 +144,13 @@ async fn start_components(
     tls.register_metrics(&mut registry, policies.tls_contexts().cloned().collect());
     let own = Gateway {
         gateway_id: config.gateway_id.clone(),
-        incarnation_id: Uuid::new_v4(),
+        incarnation_id: new_incarnation_id(now_ms()),
         rack: config.rack.clone(),
         endpoints: listeners.iter().map(|l| l.endpoint.clone()).collect(),
         transaction_version: TRANSACTION_VERSION,
     };
     let rack = config.rack.clone().filter(|_| config.advertise_own_rack);
-    let cache = Arc::new(MetadataCache::new(own.clone()).with_advertised_rack(rack));
+    let cache = Arc::new(MetadataCache::new(rack));
     let (drain, stop) = (CancellationToken::new(), CancellationToken::new());
     let controllers = ControllerClient::open(ControllerClientOptions {
         controllers: config.controllers.clone(),
@@ -167,7 +167,7 @@ async fn start_components(
         .name_resolver()
         .register_metrics(&mut registry);
     let view = controllers.watch_view();
-    store_saved_image(&view.borrow(), config.acl_mode(), &cache, &metrics);
+    store_image(&view.borrow(), &cache, &metrics);
     let in_flight_max = config.limits.broker_in_flight_bytes;
     let router = Arc::new(LeaderRouter::new(
         controllers.cluster().clone(),
@@ -328,17 +328,12 @@ impl RunningGateway {
     /// Runs until `stop`, or until a task ends that should never end.
     pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         // A gateway that has missed `finalize` cannot read the whole image, which has the rights of clients.
-        let mut view = self.controllers.watch_view();
-        let outdated = async move {
-            view.wait_for(|view| view.image.level() > ClusterLevel::TOP)
-                .await
-                .map(|view| view.image.level())
-        };
+        let unsupported = self.controllers.wait_for_unsupported_level();
         let ended = tokio::select! {
             () = stop.cancelled() => None,
-            Ok(level) = outdated => {
+            error = unsupported => {
                 self.shut_down().await;
-                anyhow::bail!("the cluster is at level {level}, which needs a later release")
+                return Err(error.into());
             }
             ended = self.tasks.join_next() => ended,
         };

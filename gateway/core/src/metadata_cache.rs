@@ -9,18 +9,18 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_security::access::AclAuthorizer;
 use chronik_security::quota_index::QuotaIndex;
-use chronik_types::cluster_image::{ClusterImage, Gateway};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::resource_configs::ResourceKind;
 use tokio::sync::watch;
 
-use crate::addresses::pooled::EndpointPools;
+use crate::addresses::gateway_nodes::GatewayNodes;
 use crate::client_metrics::subscriptions::MetricsSubscriptions;
 
 /// A cluster image, and what is computed from it.
 #[derive(Debug, Default)]
 pub struct CachedMetadata {
     pub image: Arc<ClusterImage>,
-    pub endpoints: EndpointPools,
+    pub gateway_nodes: GatewayNodes,
     pub subscriptions: Arc<MetricsSubscriptions>,
     pub access: AclAuthorizer,
     /// `None` if no quota is set.
@@ -49,27 +49,17 @@ pub struct MetadataCache {
     current: ArcSwap<CachedMetadata>,
     changed: watch::Sender<u64>,
     users_changed: watch::Sender<()>,
-    own: Gateway,
     advertised_rack: Option<String>,
 }
 
 impl MetadataCache {
-    pub fn new(own: Gateway) -> Self {
+    /// With a rack, clients get only the addresses of its gateways.
+    pub fn new(advertised_rack: Option<String>) -> Self {
         Self {
             current: ArcSwap::default(),
             changed: watch::Sender::new(0),
             users_changed: watch::Sender::default(),
-            own,
-            advertised_rack: None,
-        }
-    }
-
-    /// Advertises only the gateways of this rack. With `None`, all are advertised.
-    #[must_use]
-    pub fn with_advertised_rack(self, advertised_rack: Option<String>) -> Self {
-        Self {
             advertised_rack,
-            ..self
         }
     }
 
@@ -94,14 +84,8 @@ impl MetadataCache {
     pub fn store(&self, image: impl Into<Arc<ClusterImage>>) {
         let image = image.into();
         let before = self.current.load();
-        let same_mapping = before.has_image()
-            && before.image.brokers == image.brokers
-            && before.image.gateways == image.gateways;
-        let endpoints = if same_mapping {
-            before.endpoints.clone()
-        } else {
-            EndpointPools::new(&image, &self.own, self.advertised_rack.as_deref())
-        };
+        let rack = self.advertised_rack.as_deref();
+        let gateway_nodes = before.gateway_nodes.updated(&image, rack);
         let subscribed = image.resource_configs.of_kind(ResourceKind::ClientMetrics);
         let subscriptions = match before
             .image
@@ -130,7 +114,7 @@ impl MetadataCache {
             quotas: before.updated_quotas(&image),
             access: before.access.with_resources(&image.resource_configs),
             image,
-            endpoints,
+            gateway_nodes,
             subscriptions,
         }));
         if !has_same_users {
@@ -161,23 +145,11 @@ impl MetadataCache {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
-
-    fn own() -> Gateway {
-        Gateway {
-            gateway_id: "g".to_owned(),
-            incarnation_id: Uuid::nil(),
-            rack: None,
-            endpoints: Vec::new(),
-            transaction_version: 0,
-        }
-    }
 
     #[tokio::test]
     async fn waiters_see_the_image_they_wait_for() {
-        let cache = MetadataCache::new(own());
+        let cache = MetadataCache::new(None);
         let image = |revision| ClusterImage {
             cluster_id: "c".to_owned(),
             revision,

@@ -24,7 +24,6 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
-use crate::addresses::pooled::{ClientEndpointPool, MisdirectedBatchTracker};
 use crate::addresses::unbound_ports::UnboundPorts;
 use crate::addresses::{AddressForm, AddressView};
 use crate::admission::ClientAdmission;
@@ -44,7 +43,7 @@ use crate::metadata_cache::first_leaders::FirstLeaderWaiter;
 use crate::metadata_cache::{CachedMetadata, MetadataCache};
 use crate::metrics::Metrics;
 use crate::protocol::RequestHeader;
-use crate::protocol::client_library::ClientLibrary;
+use crate::protocol::client_library::drops_unlisted_brokers;
 use crate::quotas::{self, ClientQuotas, QuotaThrottle};
 use crate::record_check::RecordChecker;
 use crate::sasl::SaslAuthenticator;
@@ -81,7 +80,6 @@ pub struct GatewayServices {
     pub first_leaders: FirstLeaderWaiter,
     /// For the requests of `dispatch::all_topics`. With one thread, only one such response is built at a time.
     pub all_topics_pool: WorkerPool,
-    pub misdirected: MisdirectedBatchTracker,
     pub unbound_ports: UnboundPorts,
     pub quotas: Arc<ClientQuotas>,
     pub sampler: RequestSampler,
@@ -216,22 +214,19 @@ impl ClientConnection {
     }
 
     pub fn address_view<'a>(&'a self, snapshot: &'a CachedMetadata) -> AddressView<'a> {
-        let pool = (self.form == AddressForm::Pooled)
-            .then(|| ClientEndpointPool::new(&snapshot.endpoints, &self.endpoint, self.library()));
         AddressView::new(
             &snapshot.image,
             &self.form,
             &self.endpoint,
             &self.broker_id,
-            pool,
+            &snapshot.gateway_nodes,
         )
     }
 
-    pub fn library(&self) -> ClientLibrary {
+    /// Whether the client is librdkafka 2.10 or later.
+    pub fn drops_unlisted_brokers(&self) -> bool {
         let software = self.software.get();
-        software.map_or(ClientLibrary::Other, |(name, version)| {
-            ClientLibrary::from_software(name, version)
-        })
+        software.is_some_and(|(name, version)| drops_unlisted_brokers(name, version))
     }
 }
 
@@ -270,7 +265,6 @@ impl GatewayServices {
             shard_balancer: ShardBalancer::new(shards, &metrics),
             first_leaders: FirstLeaderWaiter::new(FIRST_LEADERS_WAIT),
             all_topics_pool: WorkerPool::new(1),
-            misdirected: MisdirectedBatchTracker::default(),
             unbound_ports: UnboundPorts::default(),
             quotas,
             sampler,

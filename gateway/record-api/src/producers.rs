@@ -6,8 +6,6 @@
 use std::sync::Arc;
 
 use chronik_gateway_core::feature::GatewayHandle;
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::id::ProducerId;
 use parking_lot::Mutex;
 
 /// Below the last epoch, which has a special meaning in transactions.
@@ -27,14 +25,11 @@ pub struct ProducerIdLease {
 impl ProducerIdPool {
     /// `None` if the gateway has no id left, and the controllers send none.
     pub async fn lease(&self, gateway: &GatewayHandle) -> Option<ProducerIdLease> {
-        // Other clusters also use the ids of release 0.2.
-        let takes_any = gateway.image().level() < ClusterLevel::V0_3;
         let idle = self.0.lock().pop();
-        let (id, epoch) =
-            match idle.filter(|(id, _)| takes_any || ProducerId(*id).is_unique_across_clusters()) {
-                Some(idle) => idle,
-                None => (gateway.next_producer_id().await?, 0),
-            };
+        let (id, epoch) = match idle {
+            Some(idle) => idle,
+            None => (gateway.next_producer_id().await?, 0),
+        };
         Some(ProducerIdLease {
             id,
             epoch,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_types::schema_subject::{is_qualified, qualified_name, subject_context};
+use chronik_types::schema_subject::{is_qualified, qualified_name};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -115,17 +115,6 @@ impl RegistryRecordKey {
             seq: None,
         };
         serde_json::to_vec(&key).expect("a key is plain data")
-    }
-
-    /// Whether it belongs to a context other than the default one.
-    pub fn has_context(&self) -> bool {
-        match self {
-            Self::Schema(subject, _)
-            | Self::DeleteSubject(subject)
-            | Self::Config(Some(subject))
-            | Self::Mode(Some(subject)) => !subject_context(subject).is_empty(),
-            _ => false,
-        }
     }
 
     /// `None` for a record that only another registry needs.

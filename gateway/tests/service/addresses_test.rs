@@ -146,7 +146,7 @@ async fn a_silent_former_leader_does_not_keep_its_clients_waiting() {
 }
 
 /// Asserts that every response names only the node 1, at the listener's address.
-pub(super) async fn assert_one_node(cluster: &Cluster, client: &mut KafkaClient) {
+async fn assert_one_node(cluster: &Cluster, client: &mut KafkaClient) {
     assert_eq!(
         nodes(client).await,
         [(1, cluster.gateway.kafka_addresses[0])]
@@ -182,10 +182,21 @@ pub(super) async fn assert_one_node(cluster: &Cluster, client: &mut KafkaClient)
 }
 
 #[tokio::test]
-async fn one_node_leads_everything_for_every_library() {
+async fn one_node_leads_everything_with_an_entry_and_without() {
+    let without = Cluster::start_with(1, |config| config.broker_addresses.clear()).await;
+    for cluster in [Cluster::one_node().await, without] {
+        let mut java = cluster.library("apache-kafka-java", "4.3.1").await;
+        assert_one_node(&cluster, &mut java).await;
+    }
+}
+
+#[tokio::test]
+async fn a_produce_request_without_topics_is_not_acknowledged() {
     let cluster = Cluster::one_node().await;
-    let mut java = cluster.library("apache-kafka-java", "4.3.1").await;
-    assert_one_node(&cluster, &mut java).await;
+    let (mut client, mut request) = (cluster.client(0).await, produce("t", 0, -1, 1000));
+    request.topic_data.clear();
+    client.send(&request, 7).await;
+    assert_eq!(client.frame().await, None);
 }
 
 #[tokio::test]

@@ -54,7 +54,8 @@ async fn admin_requests_work_in_every_version() {
         request.transactional_id = None;
         let response = client.call(&request, version).await;
         assert_eq!((response.error_code, response.producer_epoch), (0, 0));
-        assert_eq!(response.producer_id, 5000 + i64::from(version));
+        let first = chronik_types::id::ProducerId::LOWEST_UNIQUE.0;
+        assert_eq!(response.producer_id, first + i64::from(version));
     }
     for version in 0..=2 {
         let response = client

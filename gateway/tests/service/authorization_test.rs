@@ -10,6 +10,8 @@ mod topics_test;
 use std::collections::BTreeSet;
 
 use chronik_security::acl::{Acl, CLUSTER, PatternType, Permission};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::ClusterFact;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -72,6 +74,7 @@ impl Cluster {
     async fn set_acls(&self, acls: impl IntoIterator<Item = Acl>) {
         self.controller.change_image(|image| {
             image.resource_configs = Default::default();
+            image.set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
             for acl in acls {
                 image.resource_configs.set(acl.to_resource_entry());
             }

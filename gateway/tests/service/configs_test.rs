@@ -179,7 +179,7 @@ async fn an_empty_list_of_keys_means_all() {
 
 #[tokio::test]
 async fn broker_configs_come_from_all_services() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     let broker = describe(&mut client, BROKER, "2", None).await;
     let (by_default, configured) = (5, 4);
@@ -235,7 +235,7 @@ async fn an_unreachable_broker_is_not_described_in_part() {
 
 #[tokio::test]
 async fn defaults_of_topics_are_set_for_one_broker_or_for_all() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     let name = "log.retention.ms";
     let changes = vec![

@@ -145,7 +145,7 @@ async fn a_client_does_not_notice_that_a_broker_has_lost_its_session() {
     assert_eq!(consumer.poll().await, [(2, 0, true)]);
     assert_eq!(consumer.sent(), ["-[] +[]", "begin [90, 91, 92]"]);
 
-    // The broker goes back to a release without sessions.
+    // The broker declines further sessions.
     *consumer.cluster.brokers[0].state.session.lock() = None;
     for _ in 0..2 {
         assert_eq!(consumer.poll().await, [(2, 0, true)]);

@@ -196,7 +196,6 @@ async fn groups_and_offsets_are_deleted_in_every_version() {
         ("g", ErrorCode::None),
         ("with-members", ErrorCode::NonEmptyGroup),
         ("missing", ErrorCode::GroupIdNotFound),
-        ("on-an-old-broker", ErrorCode::UnsupportedVersion),
     ];
     for version in 0..=3 {
         let mut request = k::DeleteGroupsRequest::default();

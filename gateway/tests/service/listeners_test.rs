@@ -13,7 +13,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::testing::hint;
 use chronik_gateway_core::config::{AclMode, ListenerConfig};
 
 const OUTSIDE: usize = 1;
@@ -46,7 +45,7 @@ impl Cluster {
     }
 
     /// Waits until the gateway has the controller's present image.
-    async fn until_image_arrives(&self) {
+    pub(super) async fn until_image_arrives(&self) {
         let revision = self.controller.image.borrow().revision;
         self.gateway
             .until_metric("image_revision", |value| value >= revision as f64)
@@ -128,11 +127,6 @@ async fn clients_get_only_endpoints_with_the_name_and_protocol_of_their_listener
             ("wrong", SecurityProtocol::Ssl),
         ] {
             let mut other = image.gateways["gateway-1"].clone();
-            assert_eq!(
-                v1::Gateway::from(&other).endpoints.len(),
-                1,
-                "all that an earlier release reads"
-            );
             other.gateway_id = host.to_owned();
             other.endpoints[OUTSIDE].host = host.to_owned();
             other.endpoints[OUTSIDE].listener.as_mut().unwrap().protocol = protocol;
@@ -151,37 +145,6 @@ async fn clients_get_only_endpoints_with_the_name_and_protocol_of_their_listener
         hosts.dedup();
         assert_eq!(hosts.join(" "), expected);
     }
-}
-
-#[tokio::test]
-async fn a_new_leader_is_named_by_its_endpoint_of_the_same_listener() {
-    let cluster = Cluster::with_outside(with_protocol(SecurityProtocol::Plaintext), |config| {
-        config
-            .listeners
-            .resize(4, config.listeners[OUTSIDE].clone());
-    })
-    .await;
-    let brokers = cluster
-        .client(OUTSIDE)
-        .await
-        .call(&all_topics(), 1)
-        .await
-        .brokers;
-    cluster.replace_leader().await;
-    let mut at_former = KafkaClient::connect(([127, 0, 0, 1], brokers[0].port as u16).into()).await;
-    at_former.call(&protocol_test::api_versions(), 3).await;
-    let refused = at_former.call(&produce("t", 0, -1, 10_000), 10).await;
-    assert_eq!(
-        partition_of(&refused).error_code,
-        ErrorCode::NotLeaderOrFollower.code()
-    );
-    cluster.brokers[2].set_mode(ProduceMode::Refuse(
-        PartitionError::NotLeader,
-        Some(hint(2, 5)),
-    ));
-    let mut client = cluster.client(OUTSIDE).await;
-    let hinted = client.call(&produce("t", 2, -1, 10_000), 10).await;
-    assert_eq!(hinted.node_endpoints[0].port, brokers[1].port);
 }
 
 fn proxy_header(client: &str) -> Vec<u8> {

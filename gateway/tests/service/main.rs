@@ -23,7 +23,6 @@ mod life_test;
 mod listeners_test;
 mod memory_test;
 mod metadata_test;
-mod pooled_test;
 mod produce_test;
 mod protocol_test;
 mod quotas_test;
@@ -31,6 +30,7 @@ mod rest_port_test;
 mod rest_records_test;
 mod security_changes_test;
 mod shards_test;
+mod standbys_test;
 mod throttling_test;
 mod topic_names_test;
 mod transactions_test;
@@ -86,7 +86,7 @@ fn free_ports() -> u16 {
 }
 
 impl Cluster {
-    /// A single listener has a port for each broker, unless the test chooses otherwise. Several are pooled.
+    /// A single listener has a port for each broker, unless the test chooses otherwise. Several have no entry.
     async fn start(listeners: usize) -> Self {
         Self::start_with(listeners, |_| {}).await
     }

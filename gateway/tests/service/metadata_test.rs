@@ -12,40 +12,15 @@ use super::*;
 use crate::testing::hint;
 
 #[tokio::test]
-async fn three_brokers_get_one_of_three_endpoints_each() {
-    let cluster = Cluster::start(3).await;
-    let mut ports = Vec::new();
-    let mut groups = Vec::new();
-    for endpoint in 0..3 {
-        let mut client = cluster.client(endpoint).await;
+async fn each_broker_lists_its_own_groups() {
+    let cluster = Cluster::start(1).await;
+    for broker_id in 1..=3 {
+        let mut client = cluster.client_of(broker_id).await;
         let metadata = client.call(&all_topics(), 12).await;
         assert_eq!(metadata.cluster_id.as_deref(), Some("test-cluster"));
-        let seen: Vec<(i32, i32)> = metadata
-            .brokers
-            .iter()
-            .map(|b| (b.node_id, b.port))
-            .collect();
-        ports.push(seen);
         let listed = client.call(&k::ListGroupsRequest::default(), 4).await;
-        assert_eq!(listed.groups.len(), 1);
-        groups.push((
-            cluster.gateway.kafka_addresses[endpoint].port(),
-            listed.groups[0].clone(),
-        ));
-    }
-    assert_eq!(ports[0], ports[1]);
-    assert_eq!(ports[1], ports[2]);
-    let mut distinct: Vec<i32> = ports[0].iter().map(|(_, port)| *port).collect();
-    distinct.sort();
-    distinct.dedup();
-    assert_eq!(distinct.len(), 3);
-    for (port, group) in groups {
-        let broker = ports[0]
-            .iter()
-            .find(|(_, p)| *p == i32::from(port))
-            .unwrap()
-            .0;
-        assert_eq!(&*group.group_id, format!("group-of-{broker}"));
+        let groups: Vec<_> = listed.groups.iter().map(|one| &*one.group_id).collect();
+        assert_eq!(groups, [format!("group-of-{broker_id}")]);
     }
 }
 
@@ -275,7 +250,7 @@ async fn without_controllers_a_leader_is_found_that_neither_the_image_nor_a_refu
     .await;
 
     assert_eq!(shown_leader(&mut client, "t").await, Some((1, 1)));
-    // Like a broker of 0.4, the fake refuses this request without naming the leader.
+    // The fake refuses this request without naming the leader.
     let mut topic = k::describe_producers_request::TopicRequest::default();
     (topic.name, topic.partition_indexes) = ("t".into(), vec![0]);
     let mut request = k::DescribeProducersRequest::default();

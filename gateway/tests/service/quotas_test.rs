@@ -1,7 +1,5 @@
 //! Requests that change and describe quotas.
 
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use k::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use k::describe_client_quotas_request::ComponentData;
 
@@ -118,9 +116,6 @@ async fn valid_entries_are_stored_and_filters_find_them() {
         (&[("client-id", DEFAULT, None)], false, &[2]),
     ];
     let cluster = Cluster::start(1).await;
-    cluster
-        .controller
-        .change_image(|image| image.set_fact(ClusterFact::Level(ClusterLevel::TOP)));
     let mut client = cluster.client(0).await;
     for (version, validate_only) in [(1, true), (0, false), (1, false)] {
         request.validate_only = validate_only;

@@ -1,4 +1,4 @@
-//! What the REST port decides without a controller. The fake one takes no forwarded request, like that of release 0.1.
+//! What the REST port decides without a controller. The fake one takes no forwarded request.
 
 use chronik_security::credential::{ScramCredential, ScramMechanism};
 use chronik_security::secret::Secret;
@@ -49,12 +49,7 @@ async fn only_pages_of_the_port_itself_get_through() {
     let own = post()
         .header("host", "gateway.test:1")
         .header("origin", "http://gateway.test:1");
-    check(
-        own,
-        503,
-        "nothing was changed: the service is of an earlier release",
-    )
-    .await;
+    check(own, 503, "nothing was changed").await;
     check(
         request(&cluster.gateway, Method::GET, "/healthz"),
         200,

@@ -2,8 +2,6 @@
 
 use chronik_security::credential::{ScramCredential, ScramMechanism};
 use chronik_security::user::ClusterUser;
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
 use k::alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
 use k::create_acls_request::AclCreation;
@@ -17,11 +15,8 @@ const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
-async fn start(level: ClusterLevel) -> (Cluster, KafkaClient) {
+async fn start() -> (Cluster, KafkaClient) {
     let cluster = Cluster::start_with(1, |config| config.security.acls = Some(AclMode::Log)).await;
-    cluster
-        .controller
-        .change_image(|image| image.set_fact(ClusterFact::Level(level)));
     let client = cluster.client(0).await;
     (cluster, client)
 }
@@ -96,7 +91,7 @@ async fn alter(
 
 #[tokio::test]
 async fn acls_are_created_described_and_deleted_in_every_version() {
-    let (_cluster, mut client) = start(ClusterLevel::TOP).await;
+    let (_cluster, mut client) = start().await;
     let invalid = ErrorCode::InvalidRequest.code();
     for version in 1..=3 {
         let request = create(&[
@@ -142,28 +137,16 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
 
 #[tokio::test]
 async fn a_refusal_of_all_acls_says_why() {
-    let (_cluster, mut client) = start(ClusterLevel::V0_1).await;
-    for (count, cause) in [
-        (1, "chronik cluster upgrade finalize"),
-        (10_001, "more than 10000"),
-    ] {
-        let results = client
-            .call(&create(&vec![("t", LITERAL, "User:billing"); count]), 3)
-            .await
-            .results;
-        assert!(
-            results[count - 1]
-                .error_message
-                .as_ref()
-                .unwrap()
-                .contains(cause)
-        );
-    }
+    let (_cluster, mut client) = start().await;
+    let request = create(&vec![("t", LITERAL, "User:billing"); 10_001]);
+    let results = client.call(&request, 3).await.results;
+    let message = results[10_000].error_message.as_ref().unwrap();
+    assert!(message.contains("more than 10000"));
 }
 
 #[tokio::test]
 async fn a_credential_is_stored_as_its_derived_keys() {
-    let (cluster, mut client) = start(ClusterLevel::TOP).await;
+    let (cluster, mut client) = start().await;
     assert_eq!(alter(&mut client, &[], &[("billing", 1, 4096)]).await, [0]);
     assert_eq!(
         alter(&mut client, &[], &[("billing", 2, 16_384)]).await,
@@ -198,7 +181,7 @@ async fn a_credential_is_stored_as_its_derived_keys() {
 
 #[tokio::test]
 async fn each_user_gets_its_first_error() {
-    let (cluster, mut client) = start(ClusterLevel::TOP).await;
+    let (cluster, mut client) = start().await;
     let role = ResourceEntry::with_value(ResourceKind::Role, "reader", "read");
     cluster
         .controller

@@ -1,8 +1,6 @@
 //! What clients see when they exceed a quota. Delays are far longer than a test, and a change of quotas ends them.
 
 use chronik_fuzz::Random;
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -22,8 +20,6 @@ const EXCEEDED: i16 = ErrorCode::ThrottlingQuotaExceeded as i16;
 impl Cluster {
     /// Sets or removes the default quota of an entity type.
     async fn set_quota(&self, entity_type: &str, key: &str, value: Option<f64>) {
-        self.controller
-            .change_image(|image| image.set_fact(ClusterFact::Level(ClusterLevel::TOP)));
         let mut client = self.client(0).await;
         client.client_id = "operator";
         let request = alter(vec![alteration(&[(entity_type, None)], &[(key, value)])]);

@@ -8,8 +8,6 @@ mod replaced_test;
 use std::sync::atomic::Ordering;
 
 use chronik_proto::v1::TransactionError;
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use chronik_types::id::ProducerId;
 use parking_lot::MutexGuard;
 
@@ -97,26 +95,11 @@ async fn a_transactional_id_gets_a_producer_in_every_version() {
 }
 
 #[tokio::test]
-async fn after_the_upgrade_no_new_producer_gets_an_id_that_other_clusters_use_too() {
+async fn a_new_producer_does_not_inherit_a_stored_id_that_other_clusters_use_too() {
     let cluster = Cluster::with_coordinators().await;
     let mut client = cluster.client(0).await;
-    let old = client.call(&init(Some(ID)), 5).await.producer_id;
-    assert_eq!(old, 5000);
-    cluster
-        .controller
-        .change_image(|image| image.set_fact(ClusterFact::Level(ClusterLevel::TOP)));
-    let revision = cluster.controller.image.borrow().revision as f64;
-    cluster
-        .gateway
-        .until_metric("image_revision", |seen| seen >= revision)
-        .await;
-    let mut old_count = 0;
-    until("the gateway drops its block", async || {
-        old_count += 1;
-        ProducerId(client.call(&init(None), 5).await.producer_id).is_unique_across_clusters()
-    })
-    .await;
-    assert!(old_count < 999, "it has used the block up");
+    let stored = [(ID.to_owned(), 5000)];
+    cluster.coordinator().producer_ids.extend(stored);
     let renewed = client.call(&init(Some(ID)), 5).await.producer_id;
     assert!(ProducerId(renewed).is_unique_across_clusters(), "{renewed}");
 }
@@ -457,7 +440,7 @@ async fn markers_reach_the_leaders_of_their_partitions() {
 }
 
 #[tokio::test]
-async fn the_feature_of_transactions_needs_all_brokers() {
+async fn features_have_their_highest_levels_and_cannot_be_changed() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     let request = api_versions();
@@ -468,7 +451,7 @@ async fn the_feature_of_transactions_needs_all_brokers() {
         let expected = [
             ("group.version", 1),
             ("metadata.version", 25),
-            ("share.version", 1),
+            ("share.version", 2),
             ("transaction.version", 2),
         ];
         assert_eq!(levels, expected, "{version}");
@@ -507,23 +490,4 @@ async fn the_feature_of_transactions_needs_all_brokers() {
             assert_eq!(response.results.len(), usize::from(has_result));
         }
     }
-    cluster.controller.change_image(|image| {
-        let broker = image.brokers.values_mut().next().unwrap();
-        broker.transaction_version = 0;
-    });
-    until("the gateway learns of the old broker", async || {
-        let response = client.call(&request, 4).await;
-        response.finalized_features.is_empty()
-    })
-    .await;
-    let unsupported = ErrorCode::UnsupportedVersion.code();
-    let mut find = k::FindCoordinatorRequest::default();
-    find.key = ID.into();
-    find.key_type = 1;
-    assert_eq!(client.call(&find, 1).await.error_code, unsupported);
-    let code = client.call(&init(Some(ID)), 4).await.error_code;
-    assert_eq!(code, unsupported);
-    assert_eq!(client.call(&end(true), 4).await.error_code, unsupported);
-    // An idempotent producer needs no coordinator.
-    assert_eq!(client.call(&init(None), 4).await.error_code, 0);
 }

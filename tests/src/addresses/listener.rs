@@ -15,10 +15,10 @@ pub enum Listener {
     NamesByProxy,
     OneNode,
     OneNodeTls,
-    /// As in 0.2: all gateways advertise HAProxy's address.
-    Pooled,
-    /// As in 0.2: each gateway advertises its own IP address. Only the bootstrap address is HAProxy's.
-    PooledByGatewayTls,
+    /// No entry in `broker-addresses`. All gateways advertise HAProxy's address.
+    NoEntry,
+    /// No entry either. Each gateway advertises its own IP address. Only the bootstrap address is HAProxy's.
+    StandbysTls,
 }
 
 impl Listener {
@@ -29,8 +29,8 @@ impl Listener {
         Self::NamesByProxy,
         Self::OneNode,
         Self::OneNodeTls,
-        Self::Pooled,
-        Self::PooledByGatewayTls,
+        Self::NoEntry,
+        Self::StandbysTls,
     ];
 
     pub fn name(self) -> &'static str {
@@ -41,14 +41,14 @@ impl Listener {
             Self::NamesByProxy => "names-by-proxy",
             Self::OneNode => "one-node",
             Self::OneNodeTls => "one-node-tls",
-            Self::Pooled => "pooled",
-            Self::PooledByGatewayTls => "pooled-by-gateway-tls",
+            Self::NoEntry => "no-entry",
+            Self::StandbysTls => "standbys-tls",
         }
     }
 
     /// Whether its clients use TLS.
     pub fn has_tls(self) -> bool {
-        !matches!(self, Self::Ports | Self::OneNode | Self::Pooled)
+        !matches!(self, Self::Ports | Self::OneNode | Self::NoEntry)
     }
 
     pub(super) fn has_names(self) -> bool {
@@ -70,7 +70,7 @@ impl Listener {
             Self::Ports | Self::PortsTls => Some(format!("127.0.0.1:{{{port}+id}}")),
             Self::Names | Self::NamesByProxy => Some(format!("broker-{{id}}.{DOMAIN}:{port}")),
             Self::OneNode | Self::OneNodeTls => Some("one-node".to_owned()),
-            Self::Pooled | Self::PooledByGatewayTls => None,
+            Self::NoEntry | Self::StandbysTls => None,
         }
     }
 

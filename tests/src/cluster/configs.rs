@@ -16,12 +16,12 @@ impl Cluster {
 
     /// Adds a listener on a free port to a gateway's file, with these lines in its table. Returns its address.
     ///
-    /// It has the form of the gateway's own listener: `ports`, or `pooled` if the cluster has several gateways.
+    /// It has the form of the gateway's own listener: `ports`, or no entry if the cluster has several gateways.
     pub fn add_listener(&mut self, gateway: &str, listener: &str, settings: &str) -> String {
         let text = std::fs::read_to_string(&self.service(gateway).config)
             .expect("`chronik dev` has written it");
         if !text.contains(BROKER_ADDRESSES) {
-            return self.add_pooled_listener(gateway, listener, settings);
+            return self.add_one_port_listener(gateway, listener, settings);
         }
         let base = self.ports.pick_block(self.options.brokers + 1);
         let address = format!("127.0.0.1:{base}");
@@ -31,14 +31,19 @@ impl Cluster {
     }
 
     /// Like `add_listener`, with one port for all brokers and no entry in `broker-addresses`.
-    pub fn add_pooled_listener(&mut self, gateway: &str, listener: &str, settings: &str) -> String {
+    pub fn add_one_port_listener(
+        &mut self,
+        gateway: &str,
+        listener: &str,
+        settings: &str,
+    ) -> String {
         let address = self.ports.pick();
         self.add_listener_at(gateway, listener, &address, settings);
         address
     }
 
     /// Adds an entry to `broker-addresses` of the only gateway.
-    pub fn add_broker_addresses(&self, gateway: &str, entry: &str) {
+    fn add_broker_addresses(&self, gateway: &str, entry: &str) {
         self.edit_config(gateway, |text| {
             text.replace(
                 BROKER_ADDRESSES,

@@ -30,8 +30,8 @@ type Address = (String, u16);
 #[test]
 fn every_form_of_addresses_serves_clients_behind_haproxy() {
     let mut balanced = BalancedCluster::start("addresses", 2);
-    let pooled = balanced.bootstrap(Listener::Pooled);
-    let tools = KafkaTools::start_at(&balanced.cluster, &pooled);
+    let shared = balanced.bootstrap(Listener::NoEntry);
+    let tools = KafkaTools::start_at(&balanced.cluster, &shared);
     let rest = balanced.cluster.rest();
     rest.create_topic("java", PARTITIONS, 3, json!({}));
     for topic in ["source", COPIES[0], COPIES[1]] {
@@ -44,7 +44,7 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
     balanced.cluster.wait_until_spread();
 
     // The script fails unless it reads every record back.
-    let mut roundtrip = node("roundtrip.js", &[&pooled, "30"]);
+    let mut roundtrip = node("roundtrip.js", &[&shared, "30"]);
     let kafkajs = InteractiveProcess::spawn(
         "kafkajs",
         &mut roundtrip,
@@ -52,7 +52,7 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
     );
     let mut copiers = Copiers::start(&balanced);
     java_tools_write_and_read(&tools, "java");
-    let read = Kcat::at(&pooled, "java", DEADLINE).read("-o beginning");
+    let read = Kcat::at(&shared, "java", DEADLINE).read("-o beginning");
     assert_eq!(read.lines().count(), RECORDS);
     let groups = tools.ok(CONSUMER_GROUPS, &["--list"]);
     assert_eq!(groups.matches("java-readers").count(), 1, "{groups}");
@@ -67,14 +67,14 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
     }
 
     let clients = [
-        (Client::Kafkajs, Listener::PooledByGatewayTls),
+        (Client::Kafkajs, Listener::StandbysTls),
         (Client::Kafkajs, Listener::Ports),
         (Client::Librdkafka, Listener::Names),
         (Client::FranzGo, Listener::OneNodeTls),
     ];
     let mut load = Load::start(&balanced, &clients);
-    load.interrupt(&mut balanced, "gateway-2", Fault::Sigterm);
-    load.resume(&mut balanced, "gateway-2");
+    load.interrupt(&mut balanced, "gateway-1", Fault::Sigterm);
+    load.resume(&mut balanced, "gateway-1");
     let coordinator = format!("broker-{}", rest.wait_for_leader("__consumer_offsets", 0));
     load.interrupt(&mut balanced, &coordinator, Fault::Kill9);
     copiers.copy();
@@ -86,7 +86,7 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
     balanced.cluster.stop();
 }
 
-/// An old and the newest librdkafka, which copy a topic exactly once through the pooled address. Old versions merge
+/// An old and the newest librdkafka, which copy a topic exactly once through one shared address. Old versions merge
 /// brokers with the same address. New ones hang if their group's coordinator leaves Metadata.
 struct Copiers {
     address: String,
@@ -96,7 +96,7 @@ struct Copiers {
 
 impl Copiers {
     fn start(balanced: &BalancedCluster) -> Self {
-        let address = balanced.bootstrap(Listener::Pooled);
+        let address = balanced.bootstrap(Listener::NoEntry);
         let programs = COPIES.map(|target| {
             let mut command = python("copier.py", &[]);
             if target == COPIES[0] {
@@ -209,7 +209,7 @@ fn java_tools_write_and_read(tools: &KafkaTools, topic: &str) {
 /// Replicas have their real ids at every listener. Leaders do where each broker has an address.
 fn assert_partitions_are_true(balanced: &BalancedCluster) {
     let rest = balanced.cluster.rest();
-    for listener in [Listener::Ports, Listener::OneNode, Listener::Pooled] {
+    for listener in [Listener::Ports, Listener::OneNode, Listener::NoEntry] {
         let kcat = Kcat::at(&balanced.bootstrap(listener), "java", DEADLINE);
         wait_for(&format!("true Metadata at {listener:?}"), DEADLINE, || {
             let told = kcat.metadata()?;
@@ -232,20 +232,22 @@ fn assert_partitions_are_true(balanced: &BalancedCluster) {
 fn assert_addresses(
     balanced: &BalancedCluster,
     listener: Listener,
-    brokers: &BTreeMap<u16, Address>,
+    brokers: &BTreeMap<u32, Address>,
 ) {
     let port = balanced.port(listener);
     let local = |port: u16| ("127.0.0.1".to_owned(), port);
-    let expected: BTreeMap<u16, Address> = match listener {
-        Listener::Ports | Listener::PortsTls => [1, 2, 3].map(|id| (id, local(port + id))).into(),
+    let expected: BTreeMap<u32, Address> = match listener {
+        Listener::Ports | Listener::PortsTls => [1_u16, 2, 3]
+            .map(|id| (u32::from(id), local(port + id)))
+            .into(),
         Listener::Names | Listener::NamesByProxy => [1, 2, 3]
             .map(|id| (id, (format!("broker-{id}.{DOMAIN}"), port)))
             .into(),
-        Listener::OneNode | Listener::OneNodeTls | Listener::Pooled => {
+        Listener::OneNode | Listener::OneNodeTls | Listener::NoEntry => {
             BTreeMap::from([(1, local(port))])
         }
-        // Two of the three brokers share a gateway, and are shown as one node.
-        Listener::PooledByGatewayTls => {
+        // Each gateway is a node, whose id follows from its address.
+        Listener::StandbysTls => {
             let mut hosts: Vec<&str> = brokers.values().map(|(host, _)| host.as_str()).collect();
             hosts.sort_unstable();
             assert_eq!(hosts, ["127.0.0.2", "127.0.0.3"], "{brokers:?}");
@@ -259,7 +261,7 @@ fn assert_addresses(
 fn assert_listed_once(
     balanced: &BalancedCluster,
     listener: Listener,
-    brokers: &BTreeMap<u16, Address>,
+    brokers: &BTreeMap<u32, Address>,
 ) {
     let list_groups = request_header(16, 0, 1, false);
     // Two empty filters, and no tagged fields.
@@ -281,7 +283,7 @@ fn assert_listed_once(
 }
 
 /// The brokers in Metadata, by id.
-fn brokers_at(balanced: &BalancedCluster, listener: Listener) -> BTreeMap<u16, Address> {
+fn brokers_at(balanced: &BalancedCluster, listener: Listener) -> BTreeMap<u32, Address> {
     let bootstrap = balanced.bootstrap(listener);
     let (host, _) = bootstrap.split_once(':').expect("a host and a port");
     let address = (host.to_owned(), balanced.port(listener));
@@ -301,7 +303,7 @@ fn brokers_at(balanced: &BalancedCluster, listener: Listener) -> BTreeMap<u16, A
     let small = |bytes: &[u8]| u16::from_be_bytes([bytes[bytes.len() - 2], bytes[bytes.len() - 1]]);
     let mut brokers = BTreeMap::new();
     for _ in 0..small(take(4)) {
-        let id = small(take(4));
+        let id = u32::from_be_bytes(take(4).try_into().expect("four bytes"));
         let length = usize::from(small(take(2)));
         let host = String::from_utf8_lossy(take(length)).into_owned();
         brokers.insert(id, (host, small(take(4))));

@@ -39,9 +39,9 @@ fn clients_keep_their_records_with_one_node() {
     write_through_every_fault("one-node", 2, &clients);
 }
 
-/// With three gateways, each broker has an endpoint of its own, except while a gateway is down.
+/// Each fault of a gateway hits the leading one, because a restarted gateway becomes the last standby.
 #[test]
-fn clients_keep_their_records_with_pooled_endpoints() {
-    let clients = every_client_at(&[Listener::Pooled, Listener::PooledByGatewayTls]);
-    write_through_every_fault("pooled", 3, &clients);
+fn clients_keep_their_records_without_broker_addresses() {
+    let clients = every_client_at(&[Listener::StandbysTls]);
+    write_through_every_fault("standbys", 3, &clients);
 }

@@ -1,9 +1,8 @@
 //! The addresses under which clients see brokers (docs/design/requests.md).
 //!
-//! Invariant: outside `pooled`, the address of a broker follows from the settings and its id alone. So no two nodes
-//! share an address, and none moves when a gateway starts or stops.
+//! Invariant: no two nodes share an address, and the address of a node does not change when a gateway starts or stops.
 
-pub mod pooled;
+pub mod gateway_nodes;
 mod template;
 pub mod unbound_ports;
 mod view;
@@ -26,11 +25,11 @@ pub enum AddressForm {
     Ports(Arc<AddressTemplate>),
     /// Each broker has a host name, and all have one port.
     Names(Arc<AddressTemplate>),
-    /// One node stands for all brokers.
-    OneNode,
-    /// Without an entry: the brokers are spread over the endpoints of the gateways that run.
+    /// One node stands for all brokers. It has the advertised address of the gateway that responds.
     #[default]
-    Pooled,
+    OneNode,
+    /// Without an entry: like `OneNode`, but gateways with different addresses agree on one (`gateway_nodes`).
+    OneNodeWithStandbys,
 }
 
 /// The host and port that a value of `broker-addresses` gives a broker. Returns `None` if brokers have no addresses of
@@ -62,15 +61,14 @@ impl AddressForm {
         match self {
             Self::Ports(_) => "ports",
             Self::Names(_) => "names",
-            Self::OneNode => ONE_NODE,
-            Self::Pooled => "pooled",
+            Self::OneNode | Self::OneNodeWithStandbys => ONE_NODE,
         }
     }
 
     pub fn template(&self) -> Option<&AddressTemplate> {
         match self {
             Self::Ports(template) | Self::Names(template) => Some(template),
-            Self::OneNode | Self::Pooled => None,
+            Self::OneNode | Self::OneNodeWithStandbys => None,
         }
     }
 }
@@ -80,7 +78,7 @@ impl fmt::Display for AddressForm {
         match self {
             Self::Ports(template) | Self::Names(template) => template.fmt(f),
             Self::OneNode => f.write_str(ONE_NODE),
-            Self::Pooled => Ok(()),
+            Self::OneNodeWithStandbys => Ok(()),
         }
     }
 }

@@ -10,7 +10,7 @@ use chronik_types::cluster_image::{ClusterImage, GatewayEndpoint};
 use chronik_types::id::BrokerId;
 
 use super::AddressForm;
-use super::pooled::ClientEndpointPool;
+use super::gateway_nodes::{GatewayNode, GatewayNodes};
 use crate::protocol::fetch::NodeEndpoint;
 
 pub struct AddressView<'a> {
@@ -20,8 +20,8 @@ pub struct AddressView<'a> {
     endpoint: &'a GatewayEndpoint,
     /// The id in the port or the host name that the client connected to.
     broker_id: &'a OnceLock<BrokerId>,
-    /// Only for `AddressForm::Pooled`.
-    pool: Option<ClientEndpointPool<'a>>,
+    /// The leading node and the standbys, if the listener has any.
+    gateways: &'a [GatewayNode],
 }
 
 impl<'a> AddressView<'a> {
@@ -30,19 +30,19 @@ impl<'a> AddressView<'a> {
         form: &'a AddressForm,
         endpoint: &'a GatewayEndpoint,
         broker_id: &'a OnceLock<BrokerId>,
-        pool: Option<ClientEndpointPool<'a>>,
+        gateways: &'a GatewayNodes,
     ) -> Self {
+        let gateways: &[GatewayNode] = match form {
+            AddressForm::OneNodeWithStandbys => gateways.of_listener(endpoint),
+            _ => &[],
+        };
         Self {
             image,
             form,
             endpoint,
             broker_id,
-            pool,
+            gateways,
         }
-    }
-
-    pub fn pool(&self) -> Option<&ClientEndpointPool<'a>> {
-        self.pool.as_ref()
     }
 
     /// The broker whose address the client has connected to. `None` at a bootstrap address, and in other forms.
@@ -52,49 +52,49 @@ impl<'a> AddressView<'a> {
     }
 
     /// The brokers that the connection's address represents, including fenced ones. A bootstrap address represents all.
+    /// A standby represents none, so a client that asks every node gets each group and transaction once.
     pub fn represented_brokers(&self) -> Vec<BrokerId> {
-        let mut brokers = match &self.pool {
-            Some(pool) => pool.brokers_at_connected_endpoint(),
-            None => Vec::from_iter(self.connected_broker()),
-        };
-        if brokers.is_empty() {
-            brokers.extend(self.image.brokers.keys());
+        let mut standbys = self.gateways.iter().skip(1);
+        if standbys.any(|node| node.endpoint == *self.endpoint) {
+            return Vec::new();
         }
-        brokers
+        match self.connected_broker() {
+            Some(broker_id) => vec![broker_id],
+            None => self.image.brokers.keys().copied().collect(),
+        }
     }
 
-    /// Whether a change of the leader can leave the client at this address.
-    pub fn is_shared_address(&self) -> bool {
-        *self.form == AddressForm::OneNode
-            || self
-                .pool
-                .as_ref()
-                .is_some_and(ClientEndpointPool::is_connected_endpoint_shared)
+    /// Whether one node stands for all brokers. A change of the leader then leaves the client at its address.
+    pub fn is_one_node(&self) -> bool {
+        self.form.template().is_none()
     }
 
     /// The node that stands for a broker.
     pub fn node_id(&self, broker_id: BrokerId) -> BrokerId {
-        match (&self.pool, self.form) {
-            (Some(pool), _) => pool.node_id(broker_id),
-            (_, AddressForm::OneNode) => {
-                self.image.brokers.keys().next().map_or(broker_id, |id| *id)
-            }
-            _ => broker_id,
+        match self.gateways.first() {
+            Some(leading) => leading.id,
+            None if self.is_one_node() => self.lowest_broker_id().unwrap_or(broker_id),
+            None => broker_id,
         }
+    }
+
+    /// The broker whose configs a node shows.
+    pub fn broker_of_node(&self, node_id: BrokerId) -> BrokerId {
+        let is_gateway = self.gateways.iter().any(|node| node.id == node_id);
+        let lowest = self.lowest_broker_id().filter(|_| is_gateway);
+        lowest.unwrap_or(node_id)
     }
 
     /// Like `node_id`, with the address. `None` if the broker is not registered, or has no address.
     pub fn node(&self, broker_id: BrokerId) -> Option<NodeEndpoint> {
+        if let Some(leading) = self.gateways.first() {
+            return Some(gateway_endpoint(leading));
+        }
         let node_id = self.node_id(broker_id);
         let rack = self.image.brokers.get(&node_id)?.rack.clone();
-        let (host, port) = if let Some(template) = self.form.template() {
-            (template.host(node_id), template.port(node_id)?)
-        } else {
-            let endpoint = match &self.pool {
-                Some(pool) => pool.endpoint_of(node_id)?,
-                None => self.endpoint,
-            };
-            (endpoint.host.clone(), endpoint.port)
+        let (host, port) = match self.form.template() {
+            Some(template) => (template.host(node_id), template.port(node_id)?),
+            None => (self.endpoint.host.clone(), self.endpoint.port),
         };
         Some(NodeEndpoint {
             broker_id: node_id.0,
@@ -102,6 +102,11 @@ impl<'a> AddressView<'a> {
             port,
             rack,
         })
+    }
+
+    /// The nodes that stand for no broker. Only Metadata lists them.
+    pub fn standby_nodes(&self) -> Vec<NodeEndpoint> {
+        self.gateways.iter().skip(1).map(gateway_endpoint).collect()
     }
 
     /// The nodes that stand for these brokers, each once.
@@ -118,5 +123,18 @@ impl<'a> AddressView<'a> {
         let live = self.image.brokers.values().filter(|broker| !broker.fenced);
         let mut nodes = live.filter_map(|broker| self.node(broker.broker_id));
         nodes.next().map_or(-1, |node| node.broker_id)
+    }
+
+    fn lowest_broker_id(&self) -> Option<BrokerId> {
+        self.image.brokers.keys().next().copied()
+    }
+}
+
+fn gateway_endpoint(node: &GatewayNode) -> NodeEndpoint {
+    NodeEndpoint {
+        broker_id: node.id.0,
+        host: node.endpoint.host.clone(),
+        port: node.endpoint.port,
+        rack: None,
     }
 }

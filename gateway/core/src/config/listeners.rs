@@ -222,7 +222,7 @@ impl Config {
             .iter()
             .map(|entry| split_listener_name(entry).0);
         let mut forms: BTreeMap<_, _> = names
-            .map(|name| (name_of(name), AddressForm::Pooled))
+            .map(|name| (name_of(name), AddressForm::OneNodeWithStandbys))
             .collect();
         for entry in &self.broker_addresses {
             let (name, text) = split_listener_name(entry);
@@ -235,10 +235,10 @@ impl Config {
             let is_blind = matches!(form, AddressForm::Names(_)) && !learns_names;
             let why = match forms.insert(name.clone(), form) {
                 None => "does not exist; begin the entry with NAME:// as in listeners",
-                Some(AddressForm::Pooled) if is_blind => {
+                Some(AddressForm::OneNodeWithStandbys) if is_blind => {
                     "needs TLS or proxy-protocol-from to learn which name a client has connected to"
                 }
-                Some(AddressForm::Pooled) => continue,
+                Some(AddressForm::OneNodeWithStandbys) => continue,
                 Some(_) => "has another entry",
             };
             return Err(format!(

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use crate::protocol::Api;
-use crate::protocol::client_library::ClientLibrary;
 use crate::services::ClientConnection;
 
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +27,7 @@ pub enum StuckProducerDetector {
 impl StuckProducerDetector {
     pub fn record_request(&mut self, api: Api, origin: &ClientConnection) {
         match api {
-            Api::AddOffsetsToTxn if origin.library() == ClientLibrary::Librdkafka => {
+            Api::AddOffsetsToTxn if origin.drops_unlisted_brokers() => {
                 *self = Self::Possible;
             }
             Api::EndTxn | Api::InitProducerId => *self = Self::Impossible,

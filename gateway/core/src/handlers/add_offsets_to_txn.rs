@@ -6,8 +6,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::coordinator::group_coordinator_partition;
 use super::transaction_coordinator::{
-    TRANSACTION_VERSION_EXPLICIT_ADD, add_or_verify_partitions, check_transactions_supported,
-    fenced_error_for_version,
+    TRANSACTION_VERSION_EXPLICIT_ADD, add_or_verify_partitions, fenced_error_for_version,
 };
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
@@ -34,7 +33,6 @@ async fn add_offsets_partition(
     request: &m::AddOffsetsToTxnRequest,
 ) -> Result<(), ErrorCode> {
     let services = &context.services;
-    check_transactions_supported(&services.cache.load().image)?;
     let snapshot = services.ensure_offsets_topic().await;
     // Whatever prevents the creation of the topic, the client should try again.
     let snapshot = snapshot.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;

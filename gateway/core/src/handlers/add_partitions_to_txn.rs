@@ -11,7 +11,7 @@ use chronik_security::acl::CLUSTER;
 use super::resolve;
 use super::transaction_coordinator::{
     TRANSACTION_VERSION_EPOCH_BUMP, TRANSACTION_VERSION_EXPLICIT_ADD, add_or_verify_partitions,
-    check_transactions_supported, fenced_error_for_version,
+    fenced_error_for_version,
 };
 use crate::authorization::needs::add_partitions_to_txn::{
     CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID,
@@ -141,7 +141,6 @@ async fn send_to_coordinator(
     snapshot: &CachedMetadata,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Result<HashSet<(String, i32)>, ErrorCode> {
-    check_transactions_supported(&snapshot.image)?;
     let topic = |topic: &AddPartitionsToTxnTopic| v1::TopicPartitions {
         topic: topic.name.to_string(),
         partitions: topic.partitions.clone(),

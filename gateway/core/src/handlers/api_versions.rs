@@ -4,7 +4,6 @@
 //! for another cluster. Gateways with the same image return the same features, and a newer image has a higher epoch.
 
 use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
-use chronik_types::cluster_level::ClusterLevel;
 
 use crate::error::ErrorCode;
 use crate::metadata_cache::CachedMetadata;
@@ -79,19 +78,13 @@ pub fn feature_levels(image: &ClusterImage) -> [KafkaFeatureLevels; 4] {
         max_level: supported,
         finalized_level: present,
     };
-    let groups = i16::from(image.level() >= ClusterLevel::V0_1);
-    let dead_letters = i16::from(image.level() >= ClusterLevel::V0_4);
     [
-        feature("group.version", 1, groups),
+        feature("group.version", 1, 1),
         KafkaFeatureLevels {
             min_level: METADATA_VERSION,
-            ..feature(
-                "metadata.version",
-                METADATA_VERSION,
-                groups * METADATA_VERSION,
-            )
+            ..feature("metadata.version", METADATA_VERSION, METADATA_VERSION)
         },
-        feature("share.version", 2, groups + dead_letters),
+        feature("share.version", 2, 2),
         feature(
             "transaction.version",
             level(TRANSACTION_VERSION),
@@ -123,7 +116,7 @@ fn with_features(
                     max_version: feature.max_level,
                 }));
         }
-        if feature.finalized_level > 0 {
+        if snapshot.has_image() && feature.finalized_level > 0 {
             response
                 .finalized_features
                 .push(message!(FinalizedFeatureKey {

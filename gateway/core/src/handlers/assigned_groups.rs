@@ -8,7 +8,6 @@ use chronik_client::rpc::TracedChannel;
 use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use tonic::{Response, Status};
 use uuid::Uuid;
@@ -22,18 +21,6 @@ use crate::metadata_cache::CachedMetadata;
 use crate::protocol::messages::{self as m, StrBytes, WireUuid};
 use crate::services::RequestContext;
 
-/// A broker of an earlier version would skip the records of these groups, and a gateway would not list them.
-pub fn check_assigned_groups_supported(context: &RequestContext) -> Result<(), GroupRequestError> {
-    let image = &context.services.cache.load().image;
-    match image.level() >= ClusterLevel::V0_1 || image.brokers.is_empty() {
-        true => Ok(()),
-        false => {
-            let why = "this type of group can be used once the whole cluster has been upgraded";
-            Err((ErrorCode::UnsupportedVersion, Some(why.into())))
-        }
-    }
-}
-
 /// Sends a request to a group's coordinator. `error_of` returns a response's error, and its message if it has one.
 pub async fn call_group_coordinator<A, F>(
     context: &RequestContext,
@@ -44,7 +31,6 @@ pub async fn call_group_coordinator<A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    check_assigned_groups_supported(context)?;
     if group.is_empty() {
         return Err((ErrorCode::InvalidGroupId, None));
     }

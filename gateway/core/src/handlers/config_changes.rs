@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use chronik_proto::v1;
 use chronik_proto::v1::config_change::Operation;
 use chronik_security::audit::{self, AuditEvent};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::group_config::{self, GroupConfigRanges};
 use chronik_types::resource_configs::ResourceKind;
 use chronik_types::{broker_config, client_metrics, topic_config};
@@ -51,7 +50,6 @@ pub async fn alter_resources(
     validate_only: bool,
 ) -> Vec<(ConfigResourceKey, AdminOutcome)> {
     let services = &context.services;
-    let level = services.cache.load().image.level();
     let mut topics = Vec::new();
     let mut counts: HashMap<ConfigResourceKey, usize> = HashMap::new();
     for resource in &resources {
@@ -64,7 +62,7 @@ pub async fn alter_resources(
         // This comes before the changes are validated, so that a denied client learns nothing from the validation.
         let allowed = authorize_config_resource(context, needs, *resource_type, name);
         let allowed = allowed.map_err(|code| (code, code.denial_message()));
-        let requested = allowed.and_then(|()| validate_changes(resource, level));
+        let requested = allowed.and_then(|()| validate_changes(resource));
         let is_sent = matches!(
             requested,
             Ok(ResourceChanges::Topic(_) | ResourceChanges::NonTopic(..))
@@ -237,10 +235,7 @@ enum ResourceChanges {
     NonTopic(ResourceKind, Vec<v1::ConfigChange>),
 }
 
-fn validate_changes(
-    resource: &ResourceAlteration,
-    level: ClusterLevel,
-) -> Result<ResourceChanges, AdminOutcome> {
+fn validate_changes(resource: &ResourceAlteration) -> Result<ResourceChanges, AdminOutcome> {
     let mut changes = Vec::with_capacity(resource.configs.len() + 1);
     let mut seen = HashSet::new();
     for config in &resource.configs {
@@ -260,12 +255,9 @@ fn validate_changes(
     }
     let (resource_type, name) = &resource.key;
     let name = name.to_string();
-    // kafka-reassign-partitions deletes its throttles from all brokers. That works with old controllers, too.
+    // kafka-reassign-partitions deletes its throttles from all brokers.
     let is_never_set = |change: &v1::ConfigChange| {
-        let is_too_new = level < ClusterLevel::V0_1
-            && broker_config::find_config_added_in_0_3(&change.name).is_some();
-        change.operation() == Operation::Delete
-            && (is_too_new || broker_config::find_key(&change.name).is_err())
+        change.operation() == Operation::Delete && broker_config::find_key(&change.name).is_err()
     };
     match *resource_type {
         TOPIC if name.is_empty() => Err(invalid_request("the topic has no name".to_owned())),

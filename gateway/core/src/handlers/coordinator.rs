@@ -16,7 +16,7 @@ use chronik_types::id::BrokerId;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use futures::future::{Either, select};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::error::{ErrorCode, group_call_error, group_error};
 use crate::leader_router::BrokerLink;
@@ -87,20 +87,13 @@ where
         let is_replaced = leader_changed_predicate(services, &partition, link.broker_id);
         let response = match wait_unless_leader_replaced(wait, is_replaced, called).await? {
             Ok(response) => response.into_inner(),
-            // An older broker does not support the call. Another one may lead the partition.
-            Err(status) if status.code() == Code::Unimplemented => {
-                refused = ErrorCode::UnsupportedVersion;
-                continue;
-            }
             Err(status) => return Err(group_call_error(&call_error(&status))),
         };
         if error_of(&response) != GroupError::NotCoordinator {
             return Ok(response);
         }
         services.router.start_leader_search(&partition);
-        if refused != ErrorCode::UnsupportedVersion {
-            refused = group_error(GroupError::NotCoordinator);
-        }
+        refused = group_error(GroupError::NotCoordinator);
     }
     Err(refused)
 }

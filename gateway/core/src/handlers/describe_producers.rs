@@ -84,7 +84,6 @@ fn partition_response(
     let error = match group.map(|group| responses.get(&group)) {
         Err(code) => code,
         Ok(None) => ErrorCode::LeaderNotAvailable,
-        Ok(Some(Err(CallError::Refused(_)))) => ErrorCode::UnsupportedVersion,
         Ok(Some(Err(_))) => ErrorCode::NotLeaderOrFollower,
         Ok(Some(Ok(found))) => {
             response.active_producers = found.producers.iter().map(to_producer_state).collect();

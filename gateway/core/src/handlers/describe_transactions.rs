@@ -4,7 +4,7 @@ use chronik_proto::v1;
 use futures::StreamExt;
 
 use super::coordinator::transaction_coordinator_partition;
-use super::transaction_coordinator::{call_partition_leader, check_transactions_supported};
+use super::transaction_coordinator::call_partition_leader;
 use crate::authorization::needs::describe_transactions::{
     DESCRIBE_TOPIC, DESCRIBE_TRANSACTIONAL_ID,
 };
@@ -59,7 +59,6 @@ async fn fetch_description(
     }
     let services = &context.services;
     let snapshot = services.cache.load();
-    check_transactions_supported(&snapshot.image)?;
     let partition = transaction_coordinator_partition(&snapshot, transactional_id)?;
     let response: v1::DescribeTransactionsResponse = call_partition_leader(
         services,

@@ -7,7 +7,7 @@ use super::coordinator::transaction_coordinator_partition;
 use super::init_producer_id::new_producer_id;
 use super::transaction_coordinator::{
     TRANSACTION_VERSION_EPOCH_BUMP, TRANSACTION_VERSION_EXPLICIT_ADD, call_partition_leader,
-    check_transactions_supported, fenced_error_for_version,
+    fenced_error_for_version,
 };
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
@@ -40,7 +40,6 @@ async fn end_transaction(
 ) -> Result<v1::ProducerResponse, ErrorCode> {
     let services = &context.services;
     let snapshot = services.cache.load();
-    check_transactions_supported(&snapshot.image)?;
     let partition = transaction_coordinator_partition(&snapshot, &request.transactional_id)?;
     let ends_epoch = context.version >= NEW_EPOCH_FROM;
     let new_producer_id = match ends_epoch && request.producer_epoch >= LAST_EPOCHS_FROM {

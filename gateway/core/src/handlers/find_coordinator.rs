@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use chronik_security::acl::CLUSTER;
 use chronik_types::id::BrokerId;
 
-use super::{coordinator, metadata, transaction_coordinator};
+use super::{coordinator, metadata};
 use crate::authorization::needs::find_coordinator::{
     CLUSTER_ACTION, DESCRIBE_GROUP, DESCRIBE_TRANSACTIONAL_ID,
 };
@@ -48,7 +48,7 @@ pub async fn handle(
     let alive = metadata::live_brokers(&context.services, &snapshot.image);
     let find = |key: &StrBytes| {
         ensured.map_err(|code| match code {
-            ErrorCode::UnsupportedVersion | ErrorCode::InvalidRequest => code,
+            ErrorCode::InvalidRequest => code,
             // Whatever prevents the creation of the topic, the client should try again.
             _ => ErrorCode::CoordinatorNotAvailable,
         })?;
@@ -84,10 +84,7 @@ async fn ensure_coordinator_topic(context: &RequestContext, key_type: i8) -> Res
     let services = &context.services;
     match key_type {
         GROUP => services.ensure_offsets_topic().await?,
-        TRANSACTION => {
-            transaction_coordinator::check_transactions_supported(&services.cache.load().image)?;
-            services.ensure_transactions_topic().await?
-        }
+        TRANSACTION => services.ensure_transactions_topic().await?,
         _ => return Err(ErrorCode::InvalidRequest),
     };
     Ok(())
@@ -114,7 +111,6 @@ fn coordinator_node(
 fn error_message_for(code: ErrorCode) -> Option<StrBytes> {
     match code {
         ErrorCode::InvalidRequest => Some("only groups and transactions have coordinators".into()),
-        ErrorCode::UnsupportedVersion => Some("not all brokers support transactions yet".into()),
         ErrorCode::ClusterAuthorizationFailed => code.denial_message(),
         _ => None,
     }

@@ -2,13 +2,10 @@
 //! coordinator.
 
 use chronik_proto::v1;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ProducerId;
 
 use super::coordinator::transaction_coordinator_partition;
-use super::transaction_coordinator::{
-    call_partition_leader, check_transactions_supported, fenced_error_for_version,
-};
+use super::transaction_coordinator::{call_partition_leader, fenced_error_for_version};
 use crate::authorization::needs::init_producer_id::{IDEMPOTENT_WRITE, WRITE_TOPIC};
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
@@ -62,16 +59,12 @@ pub async fn new_producer_id(context: &RequestContext) -> Result<i64, ErrorCode>
 }
 
 /// Producer ids come from the controllers, so one is taken only if the coordinator refuses the request without it, or
-/// if a new producer would inherit an id from before release 0.3.
+/// if a new producer would inherit a stored id from before release 0.3, which mirror topics reject.
 async fn init_transactional(
     context: &RequestContext,
     request: &m::InitProducerIdRequest,
 ) -> Result<v1::ProducerResponse, ErrorCode> {
-    check_transactions_supported(&context.services.cache.load().image)?;
-    let level = context.services.cache.load().image.level();
-    // Replace an old id even before `finalize`. After it, mirror topics reject ids that are not unique across clusters.
-    let gets_unique = level >= ClusterLevel::V0_3 || context.services.producer_ids.has_unique_id();
-    let can_renew = request.producer_id == NO_ID && gets_unique;
+    let can_renew = request.producer_id == NO_ID;
     match init_at_coordinator(context, request, NO_ID).await {
         Err(ErrorCode::InvalidRequest) => {}
         Ok(given) if can_renew && !ProducerId(given.producer_id).is_unique_across_clusters() => {}

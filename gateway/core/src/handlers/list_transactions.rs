@@ -13,7 +13,6 @@ use super::coordinator::{
     COORDINATOR_TIMEOUT, all_leaders_changed_predicate, wait_unless_leader_replaced,
 };
 use super::resolve;
-use super::transaction_coordinator::check_transactions_supported;
 use crate::authorization::needs::list_transactions::DESCRIBE_TRANSACTIONAL_ID;
 use crate::error::{ErrorCode, transaction_error};
 use crate::protocol::messages as m;
@@ -83,9 +82,9 @@ pub async fn handle(
     };
     let services = &context.services;
     let snapshot = services.cache.load();
-    if let Err(code) = check_transactions_supported(&snapshot.image) {
+    if snapshot.image.brokers.is_empty() {
         return message!(m::ListTransactionsResponse {
-            error_code: code.code()
+            error_code: ErrorCode::CoordinatorNotAvailable.code()
         });
     }
     let brokers = resolve::live_represented_brokers(&context, &snapshot);

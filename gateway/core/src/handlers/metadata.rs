@@ -268,11 +268,8 @@ fn broker_nodes(
 ) -> Vec<MetadataResponseBroker> {
     let listed = snapshot.image.brokers.keys().copied();
     let listed = listed.filter(|id| alive.is_empty() || alive.contains(id));
-    let nodes = context
-        .origin
-        .address_view(snapshot)
-        .nodes(listed)
-        .into_iter();
+    let view = context.origin.address_view(snapshot);
+    let nodes = view.nodes(listed).into_iter().chain(view.standby_nodes());
     let nodes = nodes.map(|node| {
         message!(MetadataResponseBroker {
             node_id: node.broker_id,

@@ -28,7 +28,6 @@ use self::added_partitions::AddedPartitions;
 use self::delivery::ProduceOperation;
 use self::pipelines::ProducePipelines;
 use self::stream_selector::StreamSelector;
-use crate::addresses::pooled::IntendedBrokers;
 use crate::error::ErrorCode;
 use crate::handlers::resolve;
 use crate::metadata_cache::CachedMetadata;
@@ -49,7 +48,6 @@ pub struct ProduceConnectionState {
     pipelines: ProducePipelines,
     stream_selector: StreamSelector,
     added_partitions: AddedPartitions,
-    intended_brokers: IntendedBrokers,
 }
 
 impl ProduceConnectionState {

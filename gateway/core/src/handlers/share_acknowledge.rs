@@ -1,6 +1,5 @@
 //! ShareAcknowledge, versions 1 and 2.
 
-use super::assigned_groups::check_assigned_groups_supported;
 use super::share_exchange::{
     ShareExchangeRequest, SharePartitionOutcome, acknowledge_and_fetch, error_fields,
     group_outcomes_by_topic, named_partitions,
@@ -32,7 +31,6 @@ pub async fn handle(
     };
     let named: Vec<_> = request.partitions.keys().copied().collect();
     let acknowledge = async {
-        check_assigned_groups_supported(&context)?;
         let mut memory = FetchMemory::new(&context.services.memory.fetch);
         acknowledge_and_fetch(&context, request, &mut memory).await
     };

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use chronik_types::id::TopicId;
 use tokio::time::{Instant, sleep_until};
 
-use super::assigned_groups::check_assigned_groups_supported;
 use super::share_exchange::{
     GroupRequestError, ShareExchangeRequest, ShareExchangeResponse, ShareFetchParams,
     SharePartitionOutcome, acknowledge_and_fetch, error_fields, group_outcomes_by_topic,
@@ -75,7 +74,6 @@ fn parse_request(
     max_wait: Duration,
     memory: &mut FetchMemory,
 ) -> Result<ShareExchangeRequest, GroupRequestError> {
-    check_assigned_groups_supported(context)?;
     let limits = [
         request.max_wait_ms,
         request.min_bytes,

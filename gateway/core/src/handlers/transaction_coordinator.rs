@@ -9,7 +9,7 @@ use chronik_client::rpc::TracedChannel;
 use chronik_proto::v1;
 use chronik_proto::v1::transactions_client::TransactionsClient;
 use chronik_proto::v1::{GroupError, TransactionError};
-use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::cluster_image::Partition;
 use tokio::time::sleep;
 use tonic::{Response, Status};
 use tracing::debug;
@@ -100,16 +100,6 @@ pub struct CoordinatorRequestHeader {
     pub raft_group_id: u64,
     /// When the client's request reached this gateway, by the broker's clock.
     pub arrived_ms: i64,
-}
-
-/// Whether the cluster has transactions. They need all brokers.
-pub fn check_transactions_supported(image: &ClusterImage) -> Result<(), ErrorCode> {
-    match image.supports_transactions() {
-        true => Ok(()),
-        // The cluster is just being started.
-        false if image.brokers.is_empty() => Err(ErrorCode::CoordinatorNotAvailable),
-        false => Err(ErrorCode::UnsupportedVersion),
-    }
 }
 
 /// Asks the leader of a partition of `__transaction_state` or `__consumer_offsets`. A broker that does not lead it has

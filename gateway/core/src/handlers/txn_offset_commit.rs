@@ -10,9 +10,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::coordinator::group_coordinator_partition;
 use super::resolve;
-use super::transaction_coordinator::{
-    ConfirmationMode, call_partition_leader, check_transactions_supported, confirm_partitions,
-};
+use super::transaction_coordinator::{ConfirmationMode, call_partition_leader, confirm_partitions};
 use crate::authorization::needs::txn_offset_commit::READ_TOPIC;
 use crate::error::{ErrorCode, group_error};
 use crate::metadata_cache::CachedMetadata;
@@ -95,7 +93,6 @@ async fn commit_offsets(
     request: &m::TxnOffsetCommitRequest,
     offsets: Vec<v1::OffsetToCommit>,
 ) -> Result<ErrorCodesByPartition, ErrorCode> {
-    check_transactions_supported(&snapshot.image)?;
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }

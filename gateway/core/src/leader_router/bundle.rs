@@ -36,8 +36,7 @@ pub struct StreamBundle<T: StreamProtocol> {
     peer: Arc<BrokerStreamTarget>,
     /// The stream for the small requests of cell 0.
     pub(super) first: Arc<BrokerStream<T>>,
-    /// `None` for a broker of release 0.1, which expects one stream from each gateway.
-    grid: Option<StreamGrid>,
+    grid: StreamGrid,
     /// For each cell: small, bulk.
     slots: Vec<[Mutex<StreamSlot<T>>; 2]>,
     round_robin: AtomicUsize,
@@ -58,10 +57,10 @@ impl<T: StreamProtocol> StreamBundle<T> {
     pub(super) fn new(
         peer: Arc<BrokerStreamTarget>,
         first: Arc<BrokerStream<T>>,
-        broker_shards: Option<usize>,
+        broker_shards: usize,
     ) -> Self {
-        let grid = broker_shards.map(|count| StreamGrid::new(peer.shards.count(), count));
-        let slots = (0..grid.map_or(0, StreamGrid::cell_count))
+        let grid = StreamGrid::new(peer.shards.count(), broker_shards);
+        let slots = (0..grid.cell_count())
             .map(|_| [StreamSlot::Closed, StreamSlot::Closed].map(Mutex::new));
         StreamBundle {
             peer,
@@ -100,7 +99,7 @@ impl<T: StreamProtocol> StreamBundle<T> {
     }
 
     fn additional_stream(self: &Arc<Self>, stream_key: StreamKey) -> Option<Arc<BrokerStream<T>>> {
-        let grid = self.grid?;
+        let grid = self.grid;
         let column = match stream_key.raft_group_id {
             Some(group) => grid.column_for_raft_group(group),
             // A plain count could give each row the same column every time.

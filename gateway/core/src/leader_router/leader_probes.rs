@@ -21,7 +21,7 @@ use super::LeaderRouter;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(40);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// ListOffsets for the log start reads nothing from the disk, and every release names the leader in its response.
+/// ListOffsets for the log start reads nothing from the disk, and its response names the leader.
 const EARLIEST: i64 = -2;
 
 type GroupsByBroker = BTreeMap<BrokerId, BTreeSet<u64>>;

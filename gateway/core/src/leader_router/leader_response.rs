@@ -46,7 +46,7 @@ leader_responses! {
 
 impl LeaderRouter {
     /// Stores the leader that a result names. If the broker refuses without one, the other replicas are asked: it may
-    /// be cut off from them, have lost its replica, or be of a release before 0.5.
+    /// be cut off from them, or have lost its replica.
     pub fn learn_leader_from_response(&self, result: &impl LeaderResponse) {
         if let Some(leader) = result.leader() {
             self.record_leader_hint(result.raft_group_id(), leader);

@@ -171,7 +171,7 @@ impl<T: StreamProtocol> LinkTask<T> {
         let bundle = Arc::new(StreamBundle::new(
             peer.clone(),
             reader.stream.clone(),
-            self.channel.peer_shard_count(),
+            self.channel.peer_shard_count().unwrap_or(1),
         ));
         let _guard = bundle.mark_link_up();
         self.state.send_replace(LinkState::Up(bundle));

@@ -73,7 +73,7 @@ fn awaits_first_leaders(image: &ClusterImage, topic_id: TopicId) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use chronik_types::cluster_image::{Gateway, Partition, Topic};
+    use chronik_types::cluster_image::{Partition, Topic};
     use chronik_types::epoch::LeaderEpoch;
     use futures::FutureExt;
     use uuid::Uuid;
@@ -81,16 +81,6 @@ mod tests {
     use super::*;
 
     const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
-
-    fn cache() -> MetadataCache {
-        MetadataCache::new(Gateway {
-            gateway_id: "g".to_owned(),
-            incarnation_id: Uuid::nil(),
-            rack: None,
-            endpoints: Vec::new(),
-            transaction_version: 0,
-        })
-    }
 
     /// An image with one topic of two partitions, with these leader epochs.
     fn image(epochs: [i32; 2]) -> ClusterImage {
@@ -114,7 +104,10 @@ mod tests {
 
     #[tokio::test]
     async fn requests_wait_until_all_partitions_of_a_new_topic_have_leaders() {
-        let (cache, first_leaders) = (cache(), FirstLeaderWaiter::new(Duration::from_secs(20)));
+        let (cache, first_leaders) = (
+            MetadataCache::new(None),
+            FirstLeaderWaiter::new(Duration::from_secs(20)),
+        );
         cache.store(image([1, 0]));
         let wait = async {
             first_leaders.wait(&cache, all).await;
@@ -129,7 +122,10 @@ mod tests {
 
     #[tokio::test]
     async fn requests_wait_only_once_for_a_topic_that_gets_no_leaders() {
-        let (cache, first_leaders) = (cache(), FirstLeaderWaiter::new(Duration::from_millis(1)));
+        let (cache, first_leaders) = (
+            MetadataCache::new(None),
+            FirstLeaderWaiter::new(Duration::from_millis(1)),
+        );
         cache.store(image([0, 0]));
         assert!(first_leaders.wait(&cache, all).now_or_never().is_none());
         first_leaders.wait(&cache, all).await;

@@ -20,7 +20,6 @@ use chronik_rest::session::OFFER_PATH;
 use chronik_rest::{BODY_BYTES_MAX, RestCaller, openapi, peer_address, session};
 use chronik_rest_types::{Identity, SignOnOffer};
 use chronik_security::principal::IdentitySource;
-use chronik_types::cluster_level::ClusterLevel;
 use futures::TryStreamExt as _;
 use serde_json::Value;
 use tonic::{Code, ConnectError, Status, Streaming};
@@ -158,7 +157,7 @@ async fn serve_identity(
         role: caller.role.map(|role| role.name().to_owned()),
         source: (source != IdentitySource::None).then(|| source.name().to_owned()),
         groups: caller.principal.groups().map(str::to_owned).collect(),
-        cluster_id: Some(forwarder.services.cache.load().image.cluster_id.to_string()),
+        cluster_id: forwarder.services.cache.load().image.cluster_id.to_string(),
         login_required: forwarder.services.config.requires_rest_login(),
         serves_records: true,
         without_controller: true,
@@ -176,10 +175,6 @@ async fn log_out(forwarder: &RestForwarder, request: Request) -> Response {
     }
     let reply = match forward_to_controller(forwarder, request).await {
         Ok(response) => response,
-        // No logout is stored at these levels.
-        Err(_) if is_known && image.level() < ClusterLevel::V0_3 => {
-            StatusCode::NO_CONTENT.into_response()
-        }
         Err(error) => session::logout_failure_error(error).into_response(),
     };
     (removal, reply).into_response()

@@ -26,8 +26,8 @@ use chronik_types::resource_configs::ResourceKind;
 use super::RestPort;
 use crate::services::GatewayServices;
 
-const NO_USERS: &str = "no user has a password yet: set security.admin-password-file on the controllers, \
-                        and after an upgrade run `chronik cluster upgrade finalize`";
+const NO_USERS: &str =
+    "no user has a password yet: set security.admin-password-file on the controllers";
 
 pub struct GatewayRestGuard {
     services: Arc<GatewayServices>,

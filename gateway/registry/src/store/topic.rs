@@ -6,7 +6,6 @@ use chronik_gateway_core::PartitionRequest;
 use chronik_gateway_core::feature::{FetchOptions, GatewayHandle, TopicCreationError};
 use chronik_proto::v1::{self, PartitionError};
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::mirror::MirrorState;
 use chronik_types::topic_config::tier::TopicTierConfig;
 use chronik_types::topic_config::{SCHEMA_REGISTRY_STORE, SCHEMAS_TOPIC, is_registry_store};
@@ -17,7 +16,6 @@ use crate::ids::SchemasTopicHistory;
 const FETCH_BYTES: u32 = 1 << 20;
 /// An offset that no log reaches.
 const BEYOND_END: i64 = i64::MAX / 2;
-pub const UPGRADE_NOT_FINALIZED: &str = "the registry takes changes once the upgrade is finalized: run `chronik cluster upgrade finalize`";
 
 const CONFIGS: [(&str, &str); 6] = [
     (SCHEMA_REGISTRY_STORE, "true"),
@@ -103,8 +101,6 @@ fn read_only_reason(image: &ClusterImage, topic: &Topic) -> Option<String> {
         Some(format!(
             "{SCHEMAS_TOPIC} is mounted read-only from the bucket"
         ))
-    } else if image.level() < ClusterLevel::V0_4 {
-        Some(UPGRADE_NOT_FINALIZED.to_owned())
     } else if !is_registry_store(&topic.configs) {
         Some(format!(
             "the registry is read-only, because {SCHEMAS_TOPIC} belongs to another registry: stop that one, and set \

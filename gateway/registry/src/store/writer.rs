@@ -11,7 +11,6 @@ use chronik_gateway_core::feature::ProduceCondition;
 use chronik_proto::v1::PartitionError;
 use chronik_records::RecordBatchBuilder;
 use chronik_types::clock::now_ms;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::record_batch::CompressionType;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -64,12 +63,6 @@ impl RegistryStore {
             if records.is_empty() {
                 return Ok(result);
             }
-            // Gateways of release 0.4 skip the records of contexts.
-            if records.iter().any(|record| record.key().has_context()) {
-                let allowed =
-                    (self.gateway.image()).require_level(ClusterLevel::V0_5, "a schema context");
-                allowed.map_err(|error| RegistryError::NotPermitted(error.to_string()))?;
-            }
             match self.try_append(&snapshot, &records).await? {
                 AppendOutcome::Appended => return Ok(result),
                 AppendOutcome::Retry(pause, _) if Instant::now() + pause < deadline => {
@@ -88,9 +81,6 @@ impl RegistryStore {
         let image = self.gateway.image();
         let again = |why: &str| Ok(AppendOutcome::Retry(Duration::ZERO, why.to_owned()));
         let Some(topic) = SchemasTopic::from_image(&image) else {
-            if image.level() < ClusterLevel::V0_4 {
-                return Err(NotPermitted(topic::UPGRADE_NOT_FINALIZED.to_owned()));
-            }
             let created = topic::create_schemas_topic(&self.gateway).await;
             created
                 .map_err(|error| Unavailable(format!("its topic cannot be created: {error}")))?;

@@ -4,8 +4,6 @@ use chronik_fuzz::{Random, damaged, each, panics};
 use chronik_security::credential::{ScramCredential, ScramMechanism};
 use chronik_security::secret::Secret;
 use chronik_security::user::{ClusterUser, UserRole};
-use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use k::alter_user_scram_credentials_request::ScramCredentialDeletion;
 
 use super::*;
@@ -329,10 +327,6 @@ async fn connections_end_when_their_user_is_deleted_or_gets_a_role_with_a_new_pa
 #[tokio::test]
 async fn a_client_that_deletes_its_own_password_gets_the_answer_first() {
     let cluster = Cluster::with_sasl(|_| {}).await;
-    cluster
-        .controller
-        .change_image(|image| image.set_fact(ClusterFact::Level(ClusterLevel::TOP)));
-    cluster.until_image_arrives().await;
     let mut client = cluster.logged_in("billing").await;
     let own = message!(ScramCredentialDeletion {
         name: "billing".into(),

@@ -173,7 +173,6 @@ async fn logging_a_user_out_ends_its_connections_and_refuses_its_older_tokens() 
     use chronik_security::change::{
         RequestOrigin, SecurityActor, SecurityChange, SecurityChangeBatch,
     };
-    use chronik_types::cluster_level::ClusterLevel;
 
     let signer = Signer::new("one", 1);
     let (cluster, _keys) = Cluster::with_tokens(&[&signer]).await;
@@ -187,7 +186,6 @@ async fn logging_a_user_out_ends_its_connections_and_refuses_its_older_tokens() 
     let (name, at) = ("billing".to_owned(), 100);
     let batch = SecurityChangeBatch::new(actor, vec![SecurityChange::LogoutUser { name, at }]);
     cluster.controller.change_image(|image| {
-        image.set_fact(chronik_types::facts::ClusterFact::Level(ClusterLevel::V0_4));
         for resource in batch.plan(image).resources {
             image.resource_configs.set(resource);
         }

@@ -217,7 +217,7 @@ fn kcat_reaches_three_brokers_at_one_port_and_checks_the_host() {
     let addresses = [("by-address", "127.0.0.1"), ("by-name", "localhost")].map(|(name, host)| {
         let pair = cluster.authority().listener(name, host).toml();
         let address =
-            cluster.add_pooled_listener(GATEWAY, name, &format!("protocol = 'SASL_SSL'\n{pair}"));
+            cluster.add_one_port_listener(GATEWAY, name, &format!("protocol = 'SASL_SSL'\n{pair}"));
         let advertised = address.replace("127.0.0.1", host);
         if advertised != address {
             cluster.edit_config(GATEWAY, |text| text.replace(&address, &advertised));

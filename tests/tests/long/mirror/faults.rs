@@ -32,8 +32,8 @@ impl Site {
     fn new(name: &str, mut cluster: Cluster, network: &Network) -> Self {
         let relay = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let remote = relay.local_addr().expect("it is bound").to_string();
-        let listener = cluster.add_pooled_listener("gateway-1", "remote", "protocol = 'PLAINTEXT'");
-        cluster.add_broker_addresses("gateway-1", "remote://one-node");
+        let listener =
+            cluster.add_one_port_listener("gateway-1", "remote", "protocol = 'PLAINTEXT'");
         network.relay(name, relay, listener.parse().expect("an address"));
         let advertised = json!([&remote, &cluster.kafka()[0]]);
         cluster.restart_with_config("gateway-1", |text| {

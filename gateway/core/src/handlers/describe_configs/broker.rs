@@ -108,18 +108,19 @@ pub async fn describe_broker(
             .filter(|config| config.source == ALL_BROKERS_SOURCE)
             .collect());
     }
-    let broker_id = name
+    let node_id = name
         .parse()
         .map_err(|_| invalid_request_error("a broker id must be a number"))?;
-    let broker = snapshot.image.brokers.get(&BrokerId(broker_id));
+    let view = context.origin.address_view(snapshot);
+    let broker_id = view.broker_of_node(BrokerId(node_id));
+    let broker = snapshot.image.brokers.get(&broker_id);
     let broker = broker.ok_or_else(|| invalid_request_error("this broker does not exist"))?;
     let cluster = services.router.cluster(&snapshot.image);
     // If the client sees several brokers as this one node, any of them can supply its settings.
-    let view = context.origin.address_view(snapshot);
     let others = snapshot.image.brokers.values().filter(|one| {
         one.broker_id != broker.broker_id
             && !one.fenced
-            && view.node_id(one.broker_id) == broker.broker_id
+            && view.node_id(one.broker_id) == BrokerId(node_id)
     });
     let addresses = std::iter::once(broker)
         .chain(others)
@@ -351,7 +352,7 @@ async fn fetch_settings_from_any(
     None
 }
 
-/// The settings of a broker or controller. `None` if it does not respond, and empty if its version is too old.
+/// The settings of a broker or controller. `None` if it does not respond.
 pub(super) async fn fetch_settings(
     cluster: &OwnCluster,
     role: ServiceRole,
@@ -359,15 +360,9 @@ pub(super) async fn fetch_settings(
 ) -> Option<Vec<v1::Setting>> {
     let call = async {
         let mut client = rpc::settings(rpc::channel(address, role, cluster)?);
-        match client
-            .describe_settings(v1::DescribeSettingsRequest {})
-            .await
-        {
-            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Vec::new()),
-            response => {
-                Ok::<_, Box<dyn std::error::Error + Send + Sync>>(response?.into_inner().settings)
-            }
-        }
+        let request = v1::DescribeSettingsRequest {};
+        let response = client.describe_settings(request).await?;
+        Ok::<_, Box<dyn std::error::Error + Send + Sync>>(response.into_inner().settings)
     };
     let settings = timeout(SETTINGS_TIMEOUT, call)
         .await

@@ -4,7 +4,6 @@
 
 mod check;
 mod confirm;
-mod misdirected;
 mod reply;
 mod route;
 mod send;

@@ -2,13 +2,12 @@
 //!
 //! Invariant: a request has one transaction at most.
 
-use chronik_types::cluster_image::ClusterImage;
 use chronik_types::record_batch::BatchHeader;
 
 use super::added_partitions::TransactionProducer;
 use crate::authorization::needs::produce::WRITE_TRANSACTIONAL_ID;
-use crate::error::{ErrorCode, produce_confirmation_error};
-use crate::handlers::transaction_coordinator::{ConfirmationMode, check_transactions_supported};
+use crate::error::ErrorCode;
+use crate::handlers::transaction_coordinator::ConfirmationMode;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::produce::ProduceRequest;
 use crate::services::RequestContext;
@@ -36,7 +35,6 @@ impl ProduceTransaction {
     pub fn from_request(
         request: &ProduceRequest,
         context: &RequestContext,
-        image: &ClusterImage,
     ) -> Result<Option<ProduceTransaction>, ErrorCode> {
         let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
         let records = partitions.filter_map(|partition| partition.records.as_ref());
@@ -51,8 +49,6 @@ impl ProduceTransaction {
         if producers.any(|other| other != producer) {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
-        check_transactions_supported(image)
-            .map_err(|code| produce_confirmation_error(code, false))?;
         Ok(Some(ProduceTransaction {
             transactional_id,
             producer,

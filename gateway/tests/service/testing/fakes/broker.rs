@@ -49,7 +49,7 @@ pub struct BrokerState {
     pub produced: Mutex<Vec<v1::ProduceRequest>>,
     /// For each of them, the shard that its stream has asked for.
     pub produced_on: Mutex<Vec<Option<usize>>>,
-    /// The number of shards that new streams announce. `None`: as release 0.1, which also sends no pieces.
+    /// The number of shards that new streams announce. `None`: one shard, and fetch responses are not cut.
     pub shards: Mutex<Option<usize>>,
     /// Records that fetches return, by Raft group.
     pub records: Mutex<HashMap<u64, Bytes>>,
@@ -58,9 +58,9 @@ pub struct BrokerState {
     /// The high watermarks that the fetch session has last reported.
     reported: Mutex<HashMap<u64, i64>>,
     pub fetches: Mutex<Vec<v1::FetchStart>>,
-    /// The partitions of one fetch session; empty if there is none. `None`: as releases before 0.3, which keep none.
+    /// The partitions of one fetch session; empty if there is none. `None`: the broker declines sessions.
     pub session: Mutex<Option<Vec<v1::PartitionFetch>>>,
-    /// As in release 0.1, and in reads from the bucket.
+    /// As in reads from the bucket.
     pub ignores_first_batch_max: Mutex<bool>,
     /// The partitions of all share requests.
     pub shared: Mutex<Vec<v1::PartitionShare>>,

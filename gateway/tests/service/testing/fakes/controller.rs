@@ -12,7 +12,9 @@ use std::sync::Arc;
 use chronik_proto::settings::SettingsService;
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Controller, Partition, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
+use chronik_types::facts::ClusterFact;
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use futures::StreamExt;
 use tokio::sync::watch;
@@ -38,6 +40,7 @@ impl FakeController {
             revision: 1,
             ..ClusterImage::default()
         };
+        image.set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
         for broker in brokers {
             let broker = live_broker(broker.broker_id, broker.address.to_string());
             image.brokers.insert(broker.broker_id, broker);

@@ -141,7 +141,7 @@ fn discard_records(partition: &mut FetchPartitionResponse, metrics: &Metrics) {
         .for_each(Vec::clear);
 }
 
-/// Makes a response look as if its broker had withheld the first batch. Release 0.1 and reads from the bucket never do.
+/// Makes a response look as if its broker had withheld the first batch. Reads from the bucket never do.
 fn mark_as_withheld(partitions: &mut [v1::PartitionFetchResult]) {
     let mut is_first = true;
     for partition in partitions {

@@ -126,7 +126,7 @@ impl ProduceOperation {
                 self.context
                     .origin
                     .address_view(&self.snapshot)
-                    .is_shared_address()
+                    .is_one_node()
                     && self.are_leaders_replaced(&[slot_index])
             }
             _ => false,

@@ -9,7 +9,6 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use chronik_types::record_batch::{BatchHeader, InvalidBatch};
 
-use super::misdirected::should_refuse_misdirected;
 use super::{PartitionSlot, PartitionsByBroker, ProduceOperation, RoutedRecords, TopicSlots};
 use crate::authorization::needs::produce::WRITE_TOPIC;
 use crate::error::ErrorCode;
@@ -37,8 +36,7 @@ struct PartitionTarget {
 impl ProduceOperation {
     /// Gives every partition a slot, and groups the partitions that can be sent by broker.
     pub fn route_partitions(&mut self, request: ProduceRequest) -> PartitionsByBroker {
-        let transaction =
-            ProduceTransaction::from_request(&request, &self.context, &self.snapshot.image);
+        let transaction = ProduceTransaction::from_request(&request, &self.context);
         let transaction_error = transaction.as_ref().err().copied();
         self.transaction = transaction.unwrap_or_default();
         let mut by_broker = PartitionsByBroker::new();
@@ -151,7 +149,7 @@ impl ProduceOperation {
         let direct = own.and_then(|own| router.route_to(own, known));
         let unverified_leader =
             own.filter(|_| direct.as_ref().is_some_and(|to| to.leader_epoch.is_none()));
-        let is_unserved = own.is_some() && direct.is_none();
+        let is_misdirected = own.is_some() && direct.is_none();
         let route = direct.or_else(|| router.route(known));
         let route = route.ok_or(ErrorCode::LeaderNotAvailable)?;
         if route.leader_epoch.is_none() {
@@ -161,14 +159,10 @@ impl ProduceOperation {
         // Batches with sequence numbers keep their order over any connection.
         let is_pinned =
             own.is_none() && self.acks != 0 && SequencePosition::from_records(records).is_none();
-        let (intended_brokers, to) = (&self.produce_state.intended_brokers, route.link.broker_id);
-        let is_refused_by = |pool| {
-            is_pinned && should_refuse_misdirected(intended_brokers, &self.context, pool, known, to)
-        };
         Ok(PartitionTarget {
             raft_group_id: known.raft_group_id.0,
             unverified_leader,
-            is_misdirected: is_unserved || view.pool().is_some_and(is_refused_by),
+            is_misdirected,
             is_pinned,
             route,
         })

@@ -168,14 +168,12 @@ impl v1::groups_server::Groups for BrokerService {
         &self,
         request: Request<v1::DeleteGroupsRequest>,
     ) -> RpcResult<v1::DeleteGroupsResponse> {
-        let groups = request.into_inner().groups.into_iter().map(|group| {
-            let error = deletion_error(&group.consumer_group)?;
-            Ok(v1::DeletedGroup {
-                consumer_group: group.consumer_group,
-                error: error.into(),
-            })
+        let groups = request.into_inner().groups.into_iter();
+        let groups = groups.map(|group| v1::DeletedGroup {
+            error: deletion_error(&group.consumer_group).into(),
+            consumer_group: group.consumer_group,
         });
-        let groups = groups.collect::<Result<_, Status>>()?;
+        let groups = groups.collect();
         Ok(Response::new(v1::DeleteGroupsResponse { groups }))
     }
 
@@ -184,7 +182,7 @@ impl v1::groups_server::Groups for BrokerService {
         request: Request<v1::DeleteOffsetsRequest>,
     ) -> RpcResult<v1::DeleteOffsetsResponse> {
         let request = request.into_inner();
-        let error = deletion_error(&request.consumer_group)?;
+        let error = deletion_error(&request.consumer_group);
         let mut results = Vec::new();
         for topic in request.topics {
             results.extend(topic.partitions.iter().map(|at| v1::DeletedOffset {
@@ -203,13 +201,10 @@ impl v1::groups_server::Groups for BrokerService {
     }
 }
 
-fn deletion_error(group: &str) -> Result<v1::GroupError, Status> {
+fn deletion_error(group: &str) -> v1::GroupError {
     match group {
-        "with-members" => Ok(v1::GroupError::NonEmptyGroup),
-        "missing" => Ok(v1::GroupError::UnknownGroup),
-        "on-an-old-broker" => Err(Status::unimplemented(
-            "an older broker does not know this call",
-        )),
-        _ => Ok(v1::GroupError::None),
+        "with-members" => v1::GroupError::NonEmptyGroup,
+        "missing" => v1::GroupError::UnknownGroup,
+        _ => v1::GroupError::None,
     }
 }

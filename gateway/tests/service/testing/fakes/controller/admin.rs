@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::ImageChange;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ProducerId;
 use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
 use chronik_types::{client_metrics, group_config, topic_config};
@@ -201,14 +200,8 @@ impl v1::admin_server::Admin for ControllerService {
         request: Request<v1::AllocateProducerIdsRequest>,
     ) -> RpcResult<v1::AllocateProducerIdsResponse> {
         let count = request.into_inner().count;
-        let is_finalized = self.image.borrow().level() >= ClusterLevel::V0_3;
-        let lowest = if is_finalized {
-            ProducerId::LOWEST_UNIQUE.0
-        } else {
-            0
-        };
         Ok(Response::new(v1::AllocateProducerIdsResponse {
-            first: lowest + 5000,
+            first: ProducerId::LOWEST_UNIQUE.0,
             count,
         }))
     }
