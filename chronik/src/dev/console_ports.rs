@@ -1,7 +1,7 @@
 //! The REST ports of the local cluster's gateways, which serve the console.
 //!
 //! Invariant: they prevent no start that worked without them. A port that is taken is replaced unless a flag names it,
-//! and they are not saved in `cluster.toml`, where earlier releases would refuse them.
+//! and they are not saved in `cluster.toml`, where the previous release would refuse them.
 
 use std::path::Path;
 

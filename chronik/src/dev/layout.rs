@@ -2,7 +2,7 @@
 //! that a restart brings up the same cluster.
 //!
 //! Invariant: a service that holds data is never removed. The number of controllers is fixed, and that of brokers only
-//! grows. A secured cluster stays secured. The file has no field that 0.2 would refuse.
+//! grows. A secured cluster stays secured. The file has no field that the previous release would refuse.
 
 use std::io;
 
@@ -27,14 +27,12 @@ pub struct RequestedLayout {
     /// 0 picks a free port.
     pub rest_port: Option<u16>,
     pub secure: bool,
-    /// The gateway's program is of a release without the setting `broker-addresses`.
-    pub only_pooled: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct LocalClusterLayout {
-    /// Saved only if true. Releases without security then refuse the folder, and accept an open one.
+    /// Saved only if true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secure: bool,
     /// The requested first port; 0 if free ports were picked.
@@ -62,8 +60,7 @@ pub struct BrokerPorts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct GatewayPorts {
-    /// In the form `ports`, the bootstrap port and then one for each broker, in a row. Otherwise as many listeners as
-    /// there are brokers.
+    /// In the form `ports`, the bootstrap port and then one for each broker, in a row. Otherwise only the first.
     pub kafka: Vec<u16>,
     pub http: u16,
 }
@@ -180,10 +177,10 @@ impl LocalClusterLayout {
         layout.rest_port = requested.rest_port.unwrap_or(layout.rest_port);
 
         // Several gateways would need a load balancer to share the brokers' ports.
-        let has_broker_ports = gateways == 1 && !requested.only_pooled;
-        let mut kept_block = None;
-        if has_broker_ports && let Some(gateway) = layout.gateways.first_mut() {
-            kept_block = gateway.kafka.get(1).copied();
+        let has_broker_ports = gateways == 1;
+        let first_gateway = layout.gateways.first();
+        let kept_block = first_gateway.and_then(|gateway| gateway.kafka.get(1).copied());
+        for gateway in &mut layout.gateways {
             gateway.kafka.truncate(1);
         }
         let kept_block =
@@ -203,10 +200,8 @@ impl LocalClusterLayout {
                 http: 0,
             },
         );
-        // A pooled listener has one endpoint per broker, so that clients see each broker at its own address.
-        let listeners = if has_broker_ports { 1 } else { brokers };
         for gateway in &mut layout.gateways {
-            gateway.kafka.resize(listeners, 0);
+            gateway.kafka.resize(1, 0);
         }
         // First the ports that flags set, so that no free port is picked from among them.
         layout.reserve_flag_ports(ports)?;

@@ -11,7 +11,6 @@ const FREE: RequestedLayout = RequestedLayout {
     kafka_port: Some(0),
     rest_port: Some(0),
     secure: false,
-    only_pooled: false,
 };
 
 fn plan(
@@ -88,12 +87,12 @@ fn a_restart_with_the_saved_layout_keeps_every_port() {
 
 #[test]
 fn endpoints_follow_the_kafka_port_over_all_gateways() {
-    // Find four consecutive free ports.
+    // Find two consecutive free ports.
     let mut ports = PortReservations::in_separate_range();
     let base = loop {
         let port = ports.reserve_free_port().unwrap();
         let mut probe = PortReservations::in_separate_range();
-        if (1..4).all(|offset| probe.reserve(port + offset).is_ok()) {
+        if probe.reserve(port + 1).is_ok() {
             break port;
         }
     };
@@ -105,7 +104,6 @@ fn endpoints_follow_the_kafka_port_over_all_gateways() {
         kafka_port: Some(base),
         rest_port: Some(0),
         secure: false,
-        only_pooled: false,
     };
     let layout = plan(None, wanted).unwrap();
     let endpoints: Vec<u16> = layout
@@ -113,7 +111,7 @@ fn endpoints_follow_the_kafka_port_over_all_gateways() {
         .iter()
         .flat_map(|g| g.kafka.clone())
         .collect();
-    assert_eq!(endpoints, [base, base + 1, base + 2, base + 3]);
+    assert_eq!(endpoints, [base, base + 1]);
 }
 
 #[test]
@@ -144,24 +142,17 @@ fn the_ports_of_brokers_follow_the_kafka_port_unless_one_is_taken() {
 }
 
 #[test]
-fn a_folder_keeps_its_first_port_when_the_form_changes() {
-    let earlier = RequestedLayout {
-        only_pooled: true,
+fn several_gateways_keep_only_the_first_of_their_saved_ports() {
+    let two = RequestedLayout {
+        gateways: Some(2),
         ..FREE
     };
-    let pooled = plan(None, earlier).unwrap();
-    let kafka = pooled.gateways[0].kafka.clone();
-    assert_eq!((kafka.len(), pooled.broker_port_base()), (3, None));
-
-    let ports = plan(Some(pooled), FREE).unwrap();
-    let base = ports.broker_port_base().unwrap();
-    let gateway = &ports.gateways[0];
-    assert_eq!(gateway.kafka, [kafka[0], base + 1, base + 2, base + 3]);
-    assert!(!gateway.kafka.contains(&gateway.http), "{ports:?}");
-
-    let back = plan(Some(ports), earlier).unwrap();
-    assert_eq!(back.gateways[0].kafka, [kafka[0], base + 1, base + 2]);
-    assert_eq!(back.broker_port_base(), None);
+    let first = plan(None, two).unwrap();
+    // Release 0.5 saved a port for each broker.
+    let mut saved = first.clone();
+    saved.gateways[0].kafka.extend([1, 2]);
+    saved.gateways[1].kafka.extend([3, 4]);
+    assert_eq!(plan(Some(saved), FREE).unwrap(), first);
 }
 
 #[test]
@@ -189,7 +180,7 @@ fn brokers_and_gateways_can_be_added() {
             .iter()
             .map(|g| g.kafka.len())
             .collect::<Vec<_>>(),
-        [3, 3]
+        [1, 1]
     );
     assert_eq!(second.broker_port_base(), None);
 }

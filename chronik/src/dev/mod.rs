@@ -65,7 +65,7 @@ pub struct DevArgs {
     /// Number of brokers. Can be raised later, but not lowered. [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: Option<u16>,
-    /// Number of gateways. Several share the brokers among their Kafka endpoints, in the form `pooled`. [default: 1]
+    /// Number of gateways. With several, clients see one node, and the other gateways stand by. [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=20))]
     gateways: Option<u16>,
     /// Folder for the data, configs and logs of all services.
@@ -126,7 +126,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "URL", requires = "bucket")]
     bucket_endpoint: Option<String>,
     /// Run the programs chronik-controller, chronik-broker and chronik-gateway from this folder instead of this one,
-    /// for example those of another release.
+    /// for example those of the previous release.
     #[arg(long, value_name = "FOLDER")]
     program_dir: Option<PathBuf>,
     /// Print one JSON line when the cluster is up, with its addresses, pids and files, and one for each process that
@@ -215,13 +215,8 @@ async fn launch(arguments: DevArgs, mut signals: StopSignals) -> anyhow::Result<
     environment::warn_of_ignored_variables();
     // Keeps the ports reserved until this function returns.
     let mut ports = PortReservations::default();
-    let (layout, budgets) = plan_and_save_layout(
-        &arguments,
-        &extra_listeners,
-        &programs,
-        &data_dir,
-        &mut ports,
-    )?;
+    let (layout, budgets) =
+        plan_and_save_layout(&arguments, &extra_listeners, &data_dir, &mut ports)?;
     let report = LauncherReporter::new(
         arguments.json,
         layout.secure,
@@ -233,7 +228,7 @@ async fn launch(arguments: DevArgs, mut signals: StopSignals) -> anyhow::Result<
         () = signals.next() => return report.report_stopped(),
     };
     let (services, probe) = configure_services(
-        &arguments, &programs, &layout, addresses, budgets, &data_dir, &mut ports,
+        &arguments, &layout, addresses, budgets, &data_dir, &mut ports,
     )?;
     ports.release_if_unshareable();
 
@@ -320,10 +315,9 @@ async fn resolve_addresses(
 /// The services with their configurations, and a client for them. Also writes the files of a secured cluster.
 fn configure_services(
     arguments: &DevArgs,
-    programs: &ProgramSource,
     layout: &LocalClusterLayout,
     addresses: GatewayAddresses,
-    budgets: Option<RoleMemoryBudgets>,
+    budgets: RoleMemoryBudgets,
     data_dir: &Path,
     ports: &mut PortReservations,
 ) -> anyhow::Result<(Vec<LocalService>, ServiceProbe)> {
@@ -354,7 +348,6 @@ fn configure_services(
         url,
         endpoint: arguments.bucket_endpoint.clone(),
     });
-    // Gateways of earlier releases refuse the setting.
     let consoles = if arguments.program_dir.is_none() || arguments.console_port.is_some() {
         console_ports::reserve(layout, arguments.console_port, data_dir, ports)?
     } else {
@@ -365,8 +358,7 @@ fn configure_services(
         budgets,
         telemetry,
         bucket,
-        serves_registry: !environment::disables_built_in_registry(std::env::vars_os())
-            && programs.supports_registry(),
+        serves_registry: !environment::disables_built_in_registry(std::env::vars_os()),
     };
     let mut services = service_config::build_services(layout, &consoles, data_dir, &shared)?;
     if let Some(secrets) = &secrets {
@@ -382,10 +374,9 @@ fn configure_services(
 fn plan_and_save_layout(
     arguments: &DevArgs,
     extra_listeners: &[ExtraListener],
-    programs: &ProgramSource,
     data_dir: &Path,
     ports: &mut PortReservations,
-) -> anyhow::Result<(LocalClusterLayout, Option<RoleMemoryBudgets>)> {
+) -> anyhow::Result<(LocalClusterLayout, RoleMemoryBudgets)> {
     let path = data_dir.join(LAYOUT_FILE);
     let kept: Option<LocalClusterLayout> = match std::fs::read_to_string(&path) {
         Ok(text) => Some(toml::from_str(&text).with_context(|| {
@@ -418,7 +409,6 @@ fn plan_and_save_layout(
             arguments.rest_port
         },
         secure: arguments.secure || (kept.is_none() && data_dir.join(ADMIN_PASSWORD_FILE).exists()),
-        only_pooled: !programs.supports_broker_addresses(),
     };
     reserve_extra_listener_ports(extra_listeners, ports)?;
     let mut layout = LocalClusterLayout::plan(kept.clone(), requested, ports)?;
@@ -430,16 +420,7 @@ fn plan_and_save_layout(
         // The next start tries it again.
         layout.rest_port = DEFAULT_REST_PORT;
     }
-    let budgets = if programs.supports_memory_budgets() {
-        Some(RoleMemoryBudgets::plan(
-            &layout,
-            arguments.memory_budget_mib,
-        )?)
-    } else if arguments.memory_budget_mib.is_some() {
-        bail!("the programs of --program-dir have no memory budget; omit --memory-budget-mib");
-    } else {
-        None
-    };
+    let budgets = RoleMemoryBudgets::plan(&layout, arguments.memory_budget_mib)?;
     if kept.as_ref() != Some(&layout) {
         let text = format!(
             "# Kept by `chronik dev`: the ports of this cluster, the same at every start.\n{}",
@@ -476,8 +457,7 @@ fn check_advertise_flags(
     layout: &LocalClusterLayout,
 ) -> Result<(), UsageError> {
     if all.iter().any(AdvertiseFlag::may_have_port) && layout.broker_port_base().is_none() {
-        let why = "one advertised port needs a single gateway of this release; give --advertise only a host, \
-                   and only once";
+        let why = "one advertised port needs a single gateway; give --advertise only a host, and only once";
         return Err(UsageError(why.to_owned()));
     }
     match extra_listeners.iter().find(|one| layout.has_port(one.port)) {

@@ -1,8 +1,7 @@
-//! Finds the programs that run the services: this one, or those of another release.
+//! Finds the programs that run the services: this one, or those of the previous release.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
@@ -34,31 +33,6 @@ impl ProgramSource {
             bail!("{} is missing; check --program-dir", missing.display());
         }
         Ok(programs)
-    }
-
-    /// Whether the gateway has the setting `broker-addresses`. Releases before 0.3 refuse a file that names it.
-    pub fn supports_broker_addresses(&self) -> bool {
-        self.gateway_help_contains("--broker-address")
-    }
-
-    /// Whether the services have the setting `memory-budget-bytes`, which came with 0.2.
-    pub fn supports_memory_budgets(&self) -> bool {
-        self.gateway_help_contains("memory-budget-bytes")
-    }
-
-    /// Whether the gateway has the setting `schema-registry.built-in`.
-    pub fn supports_registry(&self) -> bool {
-        self.gateway_help_contains("\n  built-in ")
-    }
-
-    fn gateway_help_contains(&self, setting: &str) -> bool {
-        if matches!(self, Self::Own(_)) {
-            return true;
-        }
-        let help = Command::new(self.program_for(ProcessRole::Gateway).binary)
-            .arg("--help")
-            .output();
-        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(setting))
     }
 
     pub fn program_for(&self, role: ProcessRole) -> ServiceProgram {

@@ -96,7 +96,6 @@ async fn wait_for_admin_login(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-    let mut is_stored = true;
     for controller in services_with_role(services, ProcessRole::Controller) {
         loop {
             let response = probe
@@ -111,19 +110,12 @@ async fn wait_for_admin_login(
                 "{ADMIN} cannot log in as an administrator; write its password into {ADMIN_PASSWORD_FILE} in the data \
                  folder, or delete that file to reset the user"
             );
-            is_stored &= status != Some(StatusCode::NOT_FOUND);
             if gateways_have_current_image(probe, controller, services).await == Some(true) {
                 break;
             }
             waiting(&[format!("the login of {ADMIN}")]);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-    }
-    if !is_stored {
-        // The folder is from a release without users. The cluster has to run for that command.
-        output::note(
-            "warning: the console and Kafka clients can log in only after `chronik cluster upgrade finalize`",
-        );
     }
     Ok(())
 }
@@ -139,10 +131,6 @@ fn services_with_role(
 async fn partitions_have_leaders(probe: &ServiceProbe, services: &[LocalService]) -> Option<bool> {
     let controller = services_with_role(services, ProcessRole::Controller).next()?;
     let health = probe.send_get(controller, "/v1/cluster/health").await?;
-    if health.status() == StatusCode::NOT_FOUND {
-        // A controller of the first release, from --program-dir.
-        return Some(true);
-    }
     let health: ClusterHealth = read_json_body(health).await?;
     let mut problems = health.problems.iter();
     if problems.any(|problem| LEADERS_UNKNOWN.contains(&problem.kind)) {

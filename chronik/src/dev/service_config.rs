@@ -22,8 +22,7 @@ const ONE_NODE: &str = "one-node";
 /// What the flags ask of the services, besides the layout.
 pub struct CommonServiceSettings {
     pub addresses: GatewayAddresses,
-    /// `None` for programs without the setting.
-    pub budgets: Option<RoleMemoryBudgets>,
+    pub budgets: RoleMemoryBudgets,
     pub telemetry: TelemetrySection,
     pub bucket: Option<BucketSection>,
     /// Whether gateways with a REST port serve the built-in schema registry.
@@ -95,7 +94,7 @@ struct ControllerConfig<'a> {
     rpc_listen: String,
     rest_listen: String,
     controllers: &'a [ControllerAddress],
-    memory_budget_bytes: Option<usize>,
+    memory_budget_bytes: usize,
     topic_defaults: TopicDefaults,
     bucket: Option<&'a BucketSection>,
     telemetry: &'a TelemetrySection,
@@ -119,7 +118,7 @@ struct BrokerConfig<'a> {
     rpc_advertised: String,
     http_listen: String,
     controllers: Vec<String>,
-    memory_budget_bytes: Option<usize>,
+    memory_budget_bytes: usize,
     worker_threads: usize,
     consumer_groups: ConsumerGroups,
     bucket: Option<&'a BucketSection>,
@@ -146,7 +145,7 @@ struct GatewayConfig<'a> {
     rest_listen: Option<String>,
     advertised_rest: Option<String>,
     controllers: Vec<String>,
-    memory_budget_bytes: Option<usize>,
+    memory_budget_bytes: usize,
     worker_threads: usize,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     listener: BTreeMap<String, UnsecuredListener>,
@@ -209,7 +208,7 @@ pub fn build_services(
             rpc_listen: loopback_address(ports.rpc),
             rest_listen: loopback_address(ports.rest),
             controllers: &controllers,
-            memory_budget_bytes: shared.budgets.map(|budgets| budgets.controller),
+            memory_budget_bytes: shared.budgets.controller,
             topic_defaults: TopicDefaults {
                 replication_factor: layout.brokers.len().clamp(1, REPLICATION_FACTOR),
             },
@@ -233,7 +232,7 @@ pub fn build_services(
             rpc_advertised: loopback_address(ports.rpc),
             http_listen: loopback_address(ports.http),
             controllers: controller_rpc.clone(),
-            memory_budget_bytes: shared.budgets.map(|budgets| budgets.broker),
+            memory_budget_bytes: shared.budgets.broker,
             worker_threads: worker_threads(layout),
             consumer_groups: ConsumerGroups {
                 initial_rebalance_delay_ms: 0,
@@ -257,7 +256,7 @@ pub fn build_services(
             data_dir: data_dir.join(&service.name),
             http_listen: loopback_address(ports.http),
             controllers: controller_rpc.clone(),
-            memory_budget_bytes: shared.budgets.map(|budgets| budgets.gateway),
+            memory_budget_bytes: shared.budgets.gateway,
             worker_threads: worker_threads(layout),
             telemetry: Some(telemetry),
             ..GatewayConfig::default()
@@ -285,15 +284,13 @@ fn add_kafka_listeners(
     layout: &LocalClusterLayout,
     addresses: &GatewayAddresses,
 ) {
-    let (listened, advertised, form) = match layout.broker_port_base() {
-        None => (ports, ports, None),
-        Some(base) if addresses.is_default() => (
-            &ports[..1],
-            ports,
-            Some(format!("{LOOPBACK}:{{{base}+id}}")),
-        ),
+    let listened = &ports[..1];
+    let (advertised, form) = match layout.broker_port_base() {
+        // Without an entry, each gateway stands by for the others.
+        None => (listened, None),
+        Some(base) if addresses.is_default() => (ports, Some(format!("{LOOPBACK}:{{{base}+id}}"))),
         // A container or a tunnel may map only one port.
-        Some(_) => (&ports[..1], &ports[..1], Some(ONE_NODE.to_owned())),
+        Some(_) => (listened, Some(ONE_NODE.to_owned())),
     };
     service.kafka_addresses = advertised
         .iter()

@@ -33,11 +33,11 @@ fn gateway(kafka: &[&[u16]], listen: Option<&str>, advertise: &[&str]) -> (Local
                 .map(|text| AdvertisedAddress::parse(text).unwrap()),
             extra_listeners: ExtraListener::from_flags(&values).unwrap(),
         },
-        budgets: Some(RoleMemoryBudgets {
+        budgets: RoleMemoryBudgets {
             controller: 100 << 20,
             broker: 300 << 20,
             gateway: 200 << 20,
-        }),
+        },
         telemetry: TelemetrySection {
             otlp_endpoint: None,
             trace_sample_ratio: None,
@@ -116,9 +116,9 @@ fn each_further_address_has_a_listener_and_reaches_the_console() {
 }
 
 #[test]
-fn several_gateways_advertise_each_of_their_ports() {
-    let (_, config) = gateway(&[&[9092, 9093], &[9094, 9095]], Some("[::]"), &["host"]);
-    assert_eq!(config.listeners, ["[::]:9092", "[::]:9093"]);
-    assert_eq!(config.advertised_listeners, ["host:9092", "host:9093"]);
+fn each_of_several_gateways_advertises_its_own_port() {
+    let (_, config) = gateway(&[&[9092], &[9093]], Some("[::]"), &["host"]);
+    assert_eq!(config.listeners, ["[::]:9092"]);
+    assert_eq!(config.advertised_listeners, ["host:9092"]);
     assert!(config.broker_addresses.is_empty());
 }
