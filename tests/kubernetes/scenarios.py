@@ -228,7 +228,7 @@ def upgrade_from_previous() -> None:
     old.create_namespace()
     try:
         # An upgrade must keep these two, although a new installation has other defaults.
-        kept = {"gateway": {"addresses": {"form": "pooled"}}, "schemaRegistry": {"builtIn": False}}
+        kept = {"gateway": {"addresses": {"form": "one-node"}}, "schemaRegistry": {"builtIn": False}}
         old.install({"image": {"tag": "previous"}} | kept, PREVIOUS / "deploy/helm/chronik")
         old.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
         with (

@@ -11,9 +11,9 @@ from pathlib import Path
 import yaml
 from api_server import cluster_with
 from chart import ROLES, Object, environment, make_secrets, mount, of_kind, render
-from tools import CHART, HELM, HERE, ICEBERG_PROGRAM, PROGRAM, ROOT, refusal, run
+from tools import CHART, HELM, HERE, ICEBERG_PROGRAM, PREVIOUS_COMMIT, PROGRAM, ROOT, refusal, run
 
-RELEASE_0_2, RELEASE_0_3, RELEASE_0_4 = "2a4ab0a", "66bfa4e3", "66078562"
+PREVIOUS_VALUES = ROOT / f"tests/fixtures/{PREVIOUS_COMMIT}/chart-values.yaml"
 ON = {"enabled": True}
 OUTSIDE = ON | {"host": "kafka.example.test", "port": 443, "listener": {"proxy-protocol-from": ["10.0.0.0/8"]}}
 PORTS, NAMES, ONE_NODE = ({"addresses": {"form": form}} for form in ["ports", "names", "one-node"])
@@ -92,11 +92,11 @@ class Chart(unittest.TestCase):
         self.addCleanup(shutil.rmtree, folder)
         return folder
 
-    def with_values_of(self, commit: str) -> Path:
-        """With --reuse-values, the defaults of the earlier chart take the place of today's."""
+    def with_previous_values(self) -> Path:
+        """With --reuse-values, the defaults of the previous chart take the place of today's."""
         reused = self.folder() / "chronik"
         shutil.copytree(CHART, reused)
-        shutil.copy(ROOT / f"tests/fixtures/{commit}/chart-values.yaml", reused / "values.yaml")
+        shutil.copy(PREVIOUS_VALUES, reused / "values.yaml")
         return reused
 
     def test_lint_passes(self) -> None:
@@ -138,12 +138,19 @@ class Chart(unittest.TestCase):
             said = refusal(lambda line=line, env=env: run(PROGRAM, *line, "--profile", profile, env=env))
             self.assertIn(str(profile), said)
 
-    def test_the_values_of_each_release_are_accepted(self) -> None:
-        files = list(ROOT.glob("tests/fixtures/*/chart-values.yaml"))
-        self.assertTrue(files)
-        for file in files:
-            # The schema refuses a value that the chart has lost.
-            self.assertIn("StatefulSet/chronik-broker", render(yaml.safe_load(file.read_text())))
+    def test_the_values_of_the_previous_release_are_accepted(self) -> None:
+        # The schema refuses a value that the chart has lost.
+        self.assertIn("StatefulSet/chronik-broker", render(yaml.safe_load(PREVIOUS_VALUES.read_text())))
+        reused = self.with_previous_values()
+        for values in [{}, EVERYTHING | with_iceberg()]:
+            self.assertEqual(list(render(values, chart=reused)), list(render(values)))
+
+    def test_reused_values_from_before_the_previous_release_are_refused_with_advice(self) -> None:
+        reused, older = self.with_previous_values(), yaml.safe_load(PREVIOUS_VALUES.read_text())
+        for key in ["iceberg", "apply", "schemaRegistry", "networkPolicy"]:
+            del older[key]
+            (reused / "values.yaml").write_text(json.dumps(older))
+            self.assertIn("--reset-then-reuse-values", refusal(lambda: render({}, chart=reused, upgrade=True)))
 
     def test_a_restore_gives_each_controller_a_container_that_reads_the_backup(self) -> None:
         objects = render(EVERYTHING | {"controller": {"restore": True}})
@@ -183,8 +190,8 @@ class Chart(unittest.TestCase):
         [volume] = [one for one in pod(objects, "gateway")["volumes"] if one["name"] == "oauth"]
         self.assertIn({"serviceAccountToken": {"path": "token"}}, volume["projected"]["sources"])
         self.assertIn("security.enabled", refusal(lambda: render({"security": {"oauth": own}})))
-        of_0_3 = render({"security": ON | {"oauth": own, "sso": SSO}}, upgrade=True)
-        self.assertIn("oauth.jwks-token-file", config(of_0_3, "controller"))
+        kept = render({"security": ON | {"oauth": own, "sso": SSO}}, upgrade=True)
+        self.assertIn("oauth.jwks-token-file", config(kept, "controller"))
 
     def test_only_controllers_get_the_secret_of_single_sign_on(self) -> None:
         sso = SSO | {"existingSecret": "sso"}
@@ -206,7 +213,6 @@ class Chart(unittest.TestCase):
         values = with_providers(k8s=KUBERNETES, partner=partner | {"caSecret": "partner-ca"}, removed=None)
         objects = render(values)
         self.assertEqual(restarted(render(with_providers()), objects), ["controller", "gateway"])
-        self.assertEqual(render(values, chart=self.with_values_of(RELEASE_0_3)), objects)
         k8s = {"issuer": KUBERNETES["issuer"], "audience": "a", "ca-file": "/etc/chronik/provider-k8s/ca.crt"}
         k8s["jwks-url"] = "https://kubernetes.default.svc/openid/v1/jwks"
         k8s["jwks-token-file"] = "/etc/chronik/provider-k8s/token"
@@ -236,19 +242,13 @@ class Chart(unittest.TestCase):
         self.assertEqual(Path(f"{root}{environment(container)['CHRONIK_PASSWORD_FILE']}").read_text(), "the password")
 
     def test_a_file_adds_only_its_hook_which_runs_last(self) -> None:
-        for chart in [CHART, self.with_values_of(RELEASE_0_3)]:
-            objects = render({"apply": {"file": "[topics.a]"}}, chart=chart)
-            job, _ = objects.pop("Job/chronik-apply"), objects.pop("ConfigMap/chronik-apply")
-            self.assertEqual(objects, DEFAULT)
-            annotations = job["metadata"]["annotations"]
-            self.assertEqual(annotations["helm.sh/hook"], "post-install,post-upgrade")
-            self.assertEqual(annotations["helm.sh/hook-weight"], "1")
-            self.assertEqual([one["name"] for one in job["spec"]["template"]["spec"]["volumes"]], ["files"])
-
-    def test_reused_values_of_0_4_give_all_objects(self) -> None:
-        reused = self.with_values_of(RELEASE_0_4)
-        for values, objects in [({}, DEFAULT), (EVERYTHING, FULL)]:
-            self.assertEqual(list(render(values, chart=reused)), list(objects))
+        objects = render({"apply": {"file": "[topics.a]"}})
+        job, _ = objects.pop("Job/chronik-apply"), objects.pop("ConfigMap/chronik-apply")
+        self.assertEqual(objects, DEFAULT)
+        annotations = job["metadata"]["annotations"]
+        self.assertEqual(annotations["helm.sh/hook"], "post-install,post-upgrade")
+        self.assertEqual(annotations["helm.sh/hook-weight"], "1")
+        self.assertEqual([one["name"] for one in job["spec"]["template"]["spec"]["volumes"]], ["files"])
 
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)
@@ -295,15 +295,14 @@ class Chart(unittest.TestCase):
             self.assertGreaterEqual(startup["periodSeconds"] * startup["failureThreshold"], 1200)
 
     def test_a_refusal_holds_a_stop_but_not_the_restart_of_a_process_that_hangs(self) -> None:
-        for objects in [DEFAULT, render({}, chart=self.with_values_of(RELEASE_0_2), upgrade=True)]:
-            for spec in (pod(objects, role) for role in ["controller", "broker"]):
-                [container] = spec["containers"]
-                self.assertEqual(environment(container)["CHRONIK_STOP_HOLD"], "604800s")
-                self.assertEqual(spec["terminationGracePeriodSeconds"], 604860)
-                command = container["lifecycle"]["preStop"]["exec"]["command"]
-                self.assertEqual(command[2:], ["may-stop", "--wait", "60s"])
-                for kind, seconds in {"startup": 120, "liveness": 120, "readiness": None}.items():
-                    self.assertEqual(container[f"{kind}Probe"].get("terminationGracePeriodSeconds"), seconds)
+        for spec in (pod(DEFAULT, role) for role in ["controller", "broker"]):
+            [container] = spec["containers"]
+            self.assertEqual(environment(container)["CHRONIK_STOP_HOLD"], "604800s")
+            self.assertEqual(spec["terminationGracePeriodSeconds"], 604860)
+            command = container["lifecycle"]["preStop"]["exec"]["command"]
+            self.assertEqual(command[2:], ["may-stop", "--wait", "60s"])
+            for kind, seconds in {"startup": 120, "liveness": 120, "readiness": None}.items():
+                self.assertEqual(container[f"{kind}Probe"].get("terminationGracePeriodSeconds"), seconds)
         short = render({"broker": {"stopHoldSeconds": 0}, "controller": {"stopCheckSeconds": 0}})
         self.assertEqual([pod(short, role)["terminationGracePeriodSeconds"] for role in ROLES], [60, 120, 65])
 
@@ -365,8 +364,6 @@ class Chart(unittest.TestCase):
         self.assertEqual(rules(FULL, "broker"), [members, (namespace, [9645])])
         kafka = [(namespace, [9092, 10001, 10002, 10003]), (None, list(routes(FULL, "external").values()))]
         self.assertEqual(rules(FULL, "gateway"), [members, (namespace, [9644, 8090]), *kafka])
-        reused = render({"networkPolicy": ON}, chart=self.with_values_of(RELEASE_0_2), upgrade=True)
-        self.assertEqual(rules(reused, "gateway"), [members, (namespace, [9644, 8090]), (namespace, [9092])])
         clients = rules(render({"networkPolicy": ON | {"operators": []}} | BUILT_IN), "gateway")
         self.assertEqual(clients, [members, (namespace, [9092, 10001, 10002, 10003, 8090])])
         closed = render({"networkPolicy": ON | {"clients": [], "operators": []}} | BUILT_IN)
@@ -435,15 +432,24 @@ class Chart(unittest.TestCase):
         self.assertEqual([*routes(objects, "gateway"), *routes(objects, "external")], [9092, 8090, 443])
         self.assertIn("*.kafka.example.test", objects["Certificate/chronik-gateway"]["spec"]["dnsNames"])
 
-    def test_an_upgrade_keeps_the_addresses_of_0_2(self) -> None:
-        reused = self.with_values_of(RELEASE_0_2)
-        for chart in [CHART, reused]:
-            objects = render({"security": ON, "external": OUTSIDE}, chart=chart, upgrade=True)
-            self.assertIsNone(broker_addresses(objects))
-            self.assertEqual([*routes(objects, "gateway"), *routes(objects, "external")], [9092, 8090, 443])
-        changed = render({"gateway": PORTS}, chart=reused, upgrade=True)
-        self.assertEqual(routes(changed, "gateway"), routes(DEFAULT, "gateway"))
-        self.assertEqual(changed["ConfigMap/chronik-gateway"]["data"]["inside-form"], "ports")
+    def test_an_upgrade_keeps_the_ports_of_a_release_that_was_pooled(self) -> None:
+        values, reused = {"security": ON, "external": OUTSIDE}, self.with_previous_values()
+        before = render(values, upgrade=True)
+        for form in ["unset", "pooled"]:
+            before["ConfigMap/chronik-gateway"]["data"] |= {"inside-form": form, "outside-form": form}
+            with cluster_with(before) as cluster:
+                for chart in [CHART, reused]:
+                    objects = render(values, chart=chart, upgrade=True, cluster=cluster)
+                    self.assertIsNone(broker_addresses(objects))
+                    self.assertEqual([*routes(objects, "gateway"), *routes(objects, "external")], [9092, 8090, 443])
+                changed = render({"gateway": PORTS}, chart=reused, upgrade=True, cluster=cluster)
+            self.assertEqual(routes(changed, "gateway"), routes(DEFAULT, "gateway"))
+            self.assertEqual(changed["ConfigMap/chronik-gateway"]["data"]["inside-form"], "ports")
+
+    def test_a_listener_that_an_upgrade_adds_gets_ports(self) -> None:
+        with cluster_with(DEFAULT) as cluster:
+            objects = render({"security": ON, "external": OUTSIDE}, upgrade=True, cluster=cluster)
+        self.assertEqual(list(routes(objects, "external")), [443, 444, 445, 446])
 
     def test_ports_that_the_chart_does_not_control_stay_as_they_are(self) -> None:
         outside = render({"security": ON, "external": OUTSIDE})
@@ -471,7 +477,7 @@ class Chart(unittest.TestCase):
                 self.assertNotIn("built-in", config(render(values, cluster=cluster), "gateway"))
 
     def test_an_upgrade_keeps_the_registry_on_or_off_unless_a_value_changes_it(self) -> None:
-        reused = self.with_values_of(RELEASE_0_3)
+        reused = self.with_previous_values()
         for before, opposite in [(render(BUILT_IN), NOT_BUILT_IN), (DEFAULT, BUILT_IN)]:
             with cluster_with(before) as cluster:
                 for chart in [CHART, reused]:
@@ -512,13 +518,8 @@ class Chart(unittest.TestCase):
     def test_the_iceberg_service_accepts_the_files_of_its_pod(self) -> None:
         examples = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.S)
         [documented] = [values for values in map(yaml.safe_load, examples) if "iceberg" in values]
-        for values, chart in [
-            (with_iceberg() | {"listenHost": "[::]"}, CHART),
-            (EVERYTHING | with_iceberg(), CHART),
-            (EVERYTHING | with_iceberg(), self.with_values_of(RELEASE_0_4)),
-            (documented, CHART),
-        ]:
-            objects, root = render(values, chart=chart), self.folder()
+        for values in [with_iceberg() | {"listenHost": "[::]"}, EVERYTHING | with_iceberg(), documented]:
+            objects, root = render(values), self.folder()
             contents = make_secrets(objects, self.folder())
             contents |= {"login": {"password": "of the user"}, "catalog": {"token": "of-the-catalog"}}
             contents |= {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
@@ -600,6 +601,7 @@ class Chart(unittest.TestCase):
             ({"external": ON}, "external.host"),
             ({"external": ON | {"host": "a.test"}}, "allowPlaintext"),
             ({"gateway": {"addresses": {"form": "port"}}}, "form"),
+            ({"gateway": {"addresses": {"form": "pooled"}}}, "set it to one-node"),
             ({"gateway": NAMES, "security": ON}, "gateway.addresses.domain"),
             ({"external": ON | NAMES | {"host": "192.0.2.1"}, "security": ON}, "external.addresses.domain"),
             ({"external": ON | NAMES | {"host": "a.test", "allowPlaintext": True}}, "needs TLS"),

@@ -110,8 +110,8 @@ gateway:
   # How clients inside Kubernetes reach each broker (docs/addresses.md).
   addresses:
     # ports: broker N has the port 10000+N. names: it has the name broker-N.DOMAIN. one-node: clients see one node.
-    # pooled: as in 0.2. auto: ports in a new installation, and in an upgrade the form that the release has.
-    # With `helm template` or Argo CD, set the form. There, auto means ports inside and pooled outside.
+    # auto: ports in a new installation, and in an upgrade the form that the release has.
+    # With `helm template` or Argo CD, set the form. There, auto means ports inside and one node outside.
     form: auto
     # For names. Point *.DOMAIN at the Service. cert-manager adds that name to the gateways' certificate.
     domain: ""

@@ -1,10 +1,10 @@
 {{/* The brokers' addresses (docs/addresses.md). Templates take `list $ SIDE`, where SIDE is inside or outside. */}}
 
-{{/* All facts about a side, as YAML. Values that are reused from 0.2 have no `addresses`. */}}
+{{/* All facts about a side, as YAML. The form `unset` stands for no entry in `broker-addresses`. */}}
 {{- define "chronik.addresses" -}}
 {{- $ := first . }}{{ $inside := eq (last .) "inside" }}
 {{- $value := $inside | ternary "gateway" "external" }}
-{{- $own := (get $.Values $value).addresses | default dict }}
+{{- $own := (get $.Values $value).addresses }}
 {{- $form := $own.form | default "auto" }}
 {{- if eq $form "auto" }}{{ $form = include "chronik.addresses.auto" . }}{{ end }}
 {{- $port := $inside | ternary 9092 $.Values.external.port | int }}
@@ -31,16 +31,17 @@ named: 32
 {{- $service := (eq $side "inside" | ternary $.Values.gateway $.Values.external).service }}
 {{- if or $config.listeners (get $config "advertised-listeners") (($service).spec).ports }}
   {{- /* The user has replaced the chart's listeners or ports. */ -}}
-  pooled
+  unset
 {{- else if $.Release.IsUpgrade }}
   {{- $data := (lookup "v1" "ConfigMap" $.Release.Namespace (print (include "chronik.name" $) "-gateway")).data }}
-  {{- $isNew := and $data (not (regexMatch (print "\"" $side "(-tls)?://") (get $data "chronik.toml"))) }}
-  {{- get ($data | default dict) (print $side "-form") | default (empty $isNew | ternary "pooled" "ports") }}
+  {{- $form := get ($data | default dict) (print $side "-form") | default (empty $data | ternary "unset" "ports") }}
+  {{- /* This was the name in 0.5. */}}
+  {{- $form | replace "pooled" "unset" }}
 {{- else if or (eq $side "inside") (lookup "v1" "Service" $.Release.Namespace "") -}}
   ports
 {{- else }}
   {{- /* Without a cluster, even a list is empty. This may be an upgrade, and the path from outside is unknown. */ -}}
-  pooled
+  unset
 {{- end }}
 {{- end }}
 

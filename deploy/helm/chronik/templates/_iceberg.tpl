@@ -8,7 +8,7 @@
 {{- define "chronik.iceberg.settings" -}}
 {{- $own := .Values.iceberg }}
 {{- $gateway := include "chronik.host" (list . "gateway") }}
-{{- $user := dig "login" "user" "iceberg" $own -}}
+{{- $user := $own.login.user -}}
 bootstrap: ["{{ $gateway }}:9092"]
 http-listen: "{{ .Values.listenHost }}:9647"
 telemetry:
@@ -33,13 +33,11 @@ schema-registry:
 {{- end }}
 {{- end }}
 
-{{/* Values that are reused from 0.4 have none of the defaults of `iceberg`. */}}
 {{- define "chronik.iceberg.pod" -}}
 {{- $own := .Values.iceberg }}
-{{- $image := dict "repository" (($own.image).repository | default (print .Values.image.repository "-iceberg")) }}
-{{- $_ := set $image "digest" ($own.image).digest }}
-{{- $_ = merge $image (pick .Values.image "tag" "pullPolicy") }}
-{{- $memory := dict "memory" "512Mi" -}}
+{{- $image := dict "repository" ($own.image.repository | default (print .Values.image.repository "-iceberg")) }}
+{{- $_ := set $image "digest" $own.image.digest }}
+{{- $_ = merge $image (pick .Values.image "tag" "pullPolicy") -}}
 metadata:
   labels:
     {{- include "chronik.selector" (list . "iceberg") | nindent 4 }}
@@ -53,7 +51,7 @@ spec:
     - name: iceberg
       {{- include "chronik.containerBasics" (dict "Chart" .Chart "Values" (dict "image" $image)) | nindent 6 }}
       args: [--config, /etc/chronik/config/chronik.toml]
-      resources: {{ $own.resources | default (dict "requests" $memory "limits" $memory) | toJson }}
+      resources: {{ toJson $own.resources }}
       env: {{ $own.env | default list | toJson }}
       {{- with $own.credentialsSecret }}
       envFrom:
@@ -85,7 +83,7 @@ spec:
         items: [{ key: ca.crt, path: ca.crt }]
     - name: login
       secret:
-        secretName: {{ ($own.login).passwordSecret | quote }}
+        secretName: {{ $own.login.passwordSecret | quote }}
         items: [{ key: password, path: password }]
     {{- end }}
     {{- range $own.volumes }}

@@ -1,6 +1,10 @@
 {{/* Names and labels. Templates that take a role get `list $ ROLE`. */}}
 
+{{/* The check is here because every file begins with a name, and checks.yaml is not rendered first. */}}
 {{- define "chronik.name" -}}
+{{- if not (hasKey (.Values.iceberg | default dict) "podTemplate") }}
+  {{- fail "the reused values are from a chart before 0.5: use --reset-then-reuse-values instead of --reuse-values" }}
+{{- end }}
 {{- $name := contains "chronik" .Release.Name | ternary .Release.Name (print .Release.Name "-chronik") -}}
 {{- .Values.fullnameOverride | default $name -}}
 {{- end }}
@@ -14,9 +18,9 @@
 {{ include "chronik.name" (first .) }}-{{ last . }}.{{ include "chronik.domain" (first .) }}
 {{- end }}
 
-{{/* The components that have pods all the time, separated by spaces. Values reused from 0.4 have no iceberg. */}}
+{{/* The components that have pods all the time, separated by spaces. */}}
 {{- define "chronik.components" -}}
-controller broker gateway{{ if (.Values.iceberg).enabled }} iceberg{{ end }}
+controller broker gateway{{ if .Values.iceberg.enabled }} iceberg{{ end }}
 {{- end }}
 
 {{- define "chronik.scheme" -}}

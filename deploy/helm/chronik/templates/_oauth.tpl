@@ -1,4 +1,4 @@
-{{/* The identity providers. Values that are reused from 0.2 have no security.oauth, and those of 0.3 no providers. */}}
+{{/* The identity providers. */}}
 
 {{/*
 The providers of a role by the name of their volume, which is also their folder. Each has its settings, and the chart's

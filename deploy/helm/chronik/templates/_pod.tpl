@@ -44,7 +44,7 @@ spec:
   {{- include "chronik.pod.volumes" . | nindent 2 }}
 {{- end }}
 
-{{/* Seconds for which a refusal holds a stop. Values that are reused from 0.2 have no stopHoldSeconds. */}}
+{{/* Seconds for which a refusal holds a stop. */}}
 {{- define "chronik.pod.hold" -}}
 {{- $own := get (first .).Values (last .) }}
 {{- empty $own.stopCheckSeconds | ternary 0 (dig "stopHoldSeconds" 604800 $own) | int }}
@@ -93,7 +93,7 @@ env:
   # Peers need not wait until DNS caches have dropped the pod's last address.
   - name: {{ $prefix }}_RPC_ADVERTISED_IP
     valueFrom: { fieldRef: { fieldPath: status.podIP } }
-  # For the stop check. It is no flag, because the program of 0.2 would refuse that and stop at once.
+  # For the stop check.
   - { name: CHRONIK_STOP_HOLD, value: {{ include "chronik.pod.hold" . }}s }
   - { name: CHRONIK_STOP_HOLD_WHILE, value: {{ include "chronik.host" (list $ (print $role "-ready")) }} }
   {{- include "chronik.commandEnv" (list $ (eq $role "broker" | ternary "stop-check" "admin")) | nindent 2 }}

@@ -1,8 +1,8 @@
 {{/* The built-in schema registry. Templates take `$`, and give "true" or nothing. */}}
 
-{{/* Whether gateways serve it. Values that are reused from 0.3 have no schemaRegistry. */}}
+{{/* Whether gateways serve it. */}}
 {{- define "chronik.registry.builtIn" -}}
-{{- $wanted := dig "builtIn" "auto" (.Values.schemaRegistry | default dict) | toString }}
+{{- $wanted := toString .Values.schemaRegistry.builtIn }}
 {{- $setting := get (get (.Values.gateway.config | default dict) "schema-registry" | default dict) "built-in" }}
 {{- if kindIs "bool" $setting }}{{ $wanted = toString $setting }}{{ end }}
 {{- if eq $wanted "true" -}}

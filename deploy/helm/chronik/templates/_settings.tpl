@@ -6,7 +6,6 @@
 {{- $shared := include "chronik.settings.shared" . | fromYaml }}
 {{- $own := include (print "chronik.settings." $role) $ | fromYaml }}
 {{- $all := mergeOverwrite $shared $own (get $.Values $role).config }}
-{{- /* It is left out while it is off, because the program of 0.3 would refuse it. */}}
 {{- if and (eq $role "gateway") (include "chronik.registry.builtIn" $) }}
 {{- $_ := set $all "schema-registry" (merge (dict "built-in" true) (get $all "schema-registry" | default dict)) }}
 {{- end }}

@@ -1,5 +1,4 @@
-{{- /* Values that are reused from 0.3 have no apply. */}}
-{{- if (.Values.apply).file }}
+{{- if .Values.apply.file }}
 {{- /* The key of a ConfigMap cannot have a slash, but the path of a schema can. */}}
 {{- $data := dict "chronik.toml" .Values.apply.file }}
 {{- $items := list (dict "key" "chronik.toml" "path" "chronik.toml") }}

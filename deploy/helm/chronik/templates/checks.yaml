@@ -34,7 +34,7 @@
   {{- if and .caSecret .keysFromKubernetes }}
     {{- fail "security.oauth.keysFromKubernetes uses the CA of Kubernetes: remove security.oauth.caSecret" }}
   {{- end }}
-  {{- /* An upgrade keeps these values of 0.3, with which the tokens of service accounts work. */}}
+  {{- /* A release may have these values already. An upgrade keeps them, since the tokens of service accounts work. */}}
   {{- if and $.Release.IsInstall .keysFromKubernetes ($.Values.security.sso).clientId }}
     {{- fail (print "security.sso cannot sign people on at Kubernetes: put your company's provider into "
       "security.oauth.config, and move Kubernetes with keysFromKubernetes to security.oauth.providers.NAME") }}
@@ -59,10 +59,10 @@
   {{- end }}
 {{- end }}
 
-{{- if and (.Values.apply).files (not (.Values.apply).file) }}
+{{- if and .Values.apply.files (not .Values.apply.file) }}
   {{- fail "apply.files has no effect without apply.file" }}
 {{- end }}
-{{- with (.Values.apply).file }}
+{{- with .Values.apply.file }}
   {{- if not (regexMatch "[\\[=#]" .) }}
     {{- fail "apply.file takes the text of the file, not its name: use --set-file apply.file=FILE" }}
   {{- end }}
@@ -75,7 +75,9 @@
 {{- $taken := list 8090 9092 9094 9644 }}
 {{- range $side := include "chronik.sides" . | splitList " " }}
   {{- $own := include "chronik.addresses" (list $ $side) | fromYaml }}
-  {{- if eq $own.form "names" }}
+  {{- if eq $own.form "pooled" }}
+    {{- fail (printf "%s.form is pooled, which was removed: set it to one-node, which uses the same port" $own.value) }}
+  {{- else if eq $own.form "names" }}
     {{- if regexMatch "^[0-9.]*$" $own.domain }}
       {{- fail (printf "%s.domain is missing: the form names needs a domain with a wildcard record" $own.value) }}
     {{- end }}
@@ -101,15 +103,15 @@
   {{- fail "security.crlConfigMap has no effect without security.enabled" }}
 {{- end }}
 
-{{- if (.Values.iceberg).enabled }}
+{{- if .Values.iceberg.enabled }}
   {{- $config := .Values.iceberg.config | default dict }}
   {{- if not (and $config.topics ($config.catalog).url ($config.bucket).url) }}
     {{- fail "iceberg.config needs topics, catalog.url and bucket.url" }}
   {{- end }}
-  {{- if and .Values.security.enabled (not (.Values.iceberg.login).passwordSecret) }}
+  {{- if and .Values.security.enabled (not .Values.iceberg.login.passwordSecret) }}
     {{- fail "iceberg.login.passwordSecret is missing: with security.enabled, the Iceberg service needs a login" }}
   {{- end }}
-  {{- if and .Values.image.digest (not (.Values.iceberg.image).digest) }}
+  {{- if and .Values.image.digest (not .Values.iceberg.image.digest) }}
     {{- fail "iceberg.image.digest is missing: image.digest does not apply to the image of the Iceberg service" }}
   {{- end }}
   {{- /* Without a registry, values become bytes for good. So that must not happen by accident. */}}

@@ -12,7 +12,6 @@
 {{ include "chronik.job" (dict
   "root" . "name" "scale-prepare" "events" "pre-upgrade" "wave" $waves.prepare
   "retries" 0 "env" $counts "args" $prepare) }}
-{{- /* The program of 0.2 would refuse the flag. */}}
 ---
 {{ include "chronik.job" (dict
   "root" . "name" "scale-back" "events" "pre-rollback" "retries" 0

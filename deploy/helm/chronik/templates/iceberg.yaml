@@ -1,4 +1,4 @@
-{{- if (.Values.iceberg).enabled }}
+{{- if .Values.iceberg.enabled }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -21,5 +21,5 @@ spec:
       {{- include "chronik.selector" (list . "iceberg") | nindent 6 }}
   template:
     {{- $pod := include "chronik.iceberg.pod" . }}
-    {{- include "chronik.merged" (list $pod (.Values.iceberg.podTemplate | default dict)) | nindent 4 }}
+    {{- include "chronik.merged" (list $pod .Values.iceberg.podTemplate) | nindent 4 }}
 {{- end }}

@@ -1,5 +1,5 @@
-{{- /* Only incoming connections are limited. Values that are reused from 0.2 have no networkPolicy. */}}
-{{- $own := .Values.networkPolicy | default dict }}
+{{- /* Only incoming connections are limited. */}}
+{{- $own := .Values.networkPolicy }}
 {{- if $own.enabled }}
 {{- $namespace := list (dict "podSelector" dict) }}
 {{- $release := omit (include "chronik.selector" (list . "any") | fromYaml) "app.kubernetes.io/component" }}
