@@ -55,8 +55,7 @@ pub enum Command {
     },
     DeleteTopics {
         topic_ids: Vec<TopicId>,
-        /// The cluster has a bucket, where any topic may have objects, whatever its configs are by now. Set only from
-        /// `ClusterLevel::V0_2` on.
+        /// The cluster has a bucket, where any topic may have objects, whatever its configs are by now.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         purges: bool,
     },
@@ -142,7 +141,6 @@ pub struct RegisterBroker {
     pub broker_id: BrokerId,
     pub incarnation_id: Uuid,
     pub rpc_address: String,
-    /// Takes effect from `ClusterLevel::V0_2` on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rpc_ip: Option<IpAddr>,
     pub rack: Option<String>,
@@ -189,7 +187,7 @@ pub struct TopicPlan {
     pub configs: BTreeMap<String, String>,
     /// Brokers of each partition, preferred leader first.
     pub assignments: Vec<Vec<BrokerId>>,
-    /// The request named the brokers. From `ClusterLevel::V0_2` on, that excludes the topic from balancing.
+    /// The request named the brokers, which excludes the topic from balancing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_hand: bool,
 }
@@ -205,7 +203,7 @@ pub struct PartitionsPlan {
     #[serde(default)]
     pub replication_factor: Option<usize>,
     pub assignments: Vec<Vec<BrokerId>>,
-    /// The request named the brokers. From `ClusterLevel::V0_2` on, that excludes the topic from balancing.
+    /// The request named the brokers, which excludes the topic from balancing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_hand: bool,
 }
@@ -284,7 +282,7 @@ pub enum CommandOutcome {
     BrokerChangedFolder(BrokerEpoch),
     /// Another process with another data folder uses the broker id.
     BrokerIdInUse,
-    /// The cluster has transactions, tiered topics or configs of brokers, and the broker is of a release without them.
+    /// The cluster has transactions, tiered topics or configs of brokers, and the entry is of a broker of the preview.
     BrokerWithoutTransactions,
     /// One per topic of the command, in order.
     Topics(Vec<Result<TopicId, TopicRefusal>>),

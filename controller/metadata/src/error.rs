@@ -59,9 +59,7 @@ pub fn refusal_status(SecurityRefusal { cause, message }: SecurityRefusal) -> St
         SecurityRefusalCause::Exists => Status::already_exists(message),
         SecurityRefusalCause::NotFound => Status::not_found(message),
         SecurityRefusalCause::Forbidden => Status::permission_denied(message),
-        SecurityRefusalCause::Conflict | SecurityRefusalCause::LevelTooLow => {
-            Status::failed_precondition(message)
-        }
+        SecurityRefusalCause::Conflict => Status::failed_precondition(message),
     }
 }
 

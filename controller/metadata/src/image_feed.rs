@@ -95,6 +95,14 @@ struct ChangeHistory {
     /// Entries in all changes together, so that a large change counts for more than a small one.
     entry_count: usize,
     entries_max: usize,
+    /// Set while the image is hidden. It is kept here so that it changes under the same lock as the published image.
+    hidden_image: Option<HiddenImage>,
+}
+
+#[derive(Debug, Clone)]
+struct HiddenImage {
+    image: Arc<ClusterImage>,
+    is_restored: bool,
 }
 
 impl ImageFeed {
@@ -104,6 +112,7 @@ impl ImageFeed {
             changes_max,
             entry_count: 0,
             entries_max: changes_max.saturating_mul(50),
+            hidden_image: None,
         };
         Self {
             history: Arc::new(Mutex::new(history)),
@@ -118,9 +127,30 @@ impl ImageFeed {
         }
     }
 
-    /// The image after the last applied command.
+    /// The image after the last applied command, or an empty one while that is hidden.
     pub fn image(&self) -> Arc<ClusterImage> {
         self.image.borrow().clone()
+    }
+
+    /// The image after the last applied command, even if it is hidden.
+    pub fn applied_image(&self) -> Arc<ClusterImage> {
+        self.image_or_hidden(|_| true)
+    }
+
+    /// The image by which the controllers find and recognise each other, which they also have to do below the floor. A
+    /// restored one stays hidden, because its controllers found a new group.
+    pub(crate) fn image_for_peers(&self) -> Arc<ClusterImage> {
+        self.image_or_hidden(|hidden| !hidden.is_restored)
+    }
+
+    fn image_or_hidden(&self, is_wanted: fn(&HiddenImage) -> bool) -> Arc<ClusterImage> {
+        let image = self.image();
+        if !image.cluster_id.is_empty() {
+            return image;
+        }
+        let history = self.lock();
+        let hidden = history.hidden_image.clone().filter(is_wanted);
+        hidden.map_or_else(|| self.image(), |hidden| hidden.image)
     }
 
     /// The partition counts of an image that is at least as new as any that `image` has returned before.
@@ -144,10 +174,11 @@ impl ImageFeed {
         self.image.subscribe()
     }
 
-    /// Shows an empty image that belongs to no cluster until the next `reset`.
-    pub fn hide_image_until_reset(&self) {
+    /// In place of `image`, shows an empty one that belongs to no cluster until the next `reset`.
+    pub fn hide_image_until_reset(&self, image: Arc<ClusterImage>, is_restored: bool) {
         let mut history = self.lock();
         history.clear();
+        history.hidden_image = Some(HiddenImage { image, is_restored });
         self.hidden.store(true, Ordering::Release);
         self.image.send_replace(Arc::default());
     }
@@ -169,10 +200,11 @@ impl ImageFeed {
     }
 
     /// Publishes an image that does not follow from the previous one: an installed
-    /// snapshot, or the first image after a restore.
+    /// snapshot, or the first image after a hidden one.
     pub fn reset(&self, image: Arc<ClusterImage>) {
         let mut history = self.lock();
         history.clear();
+        history.hidden_image = None;
         self.hidden.store(false, Ordering::Release);
         self.image.send_replace(image);
     }

@@ -18,10 +18,10 @@ pub mod state_hash;
 
 // Rules and plans, which call no other process.
 pub mod apply;
+mod legacy;
 pub mod mirror_configs;
 pub mod placement_policy;
 pub mod recovery;
-pub mod rules;
 
 // The database and Raft.
 pub mod db;

@@ -9,7 +9,6 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_client::rpc::{self, OwnCluster, ServiceChannel};
 use chronik_types::cluster_image::{ClusterImage, Controller as Addresses};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
 use parking_lot::Mutex;
@@ -86,11 +85,12 @@ impl ControllerPeers {
         self.directory.feed.get_or_init(|| feed.clone());
     }
 
+    /// The image that names the controllers. It may be below the floor, so it is not for clients.
     pub fn image(&self) -> Arc<ClusterImage> {
         self.directory
             .feed
             .get()
-            .map(ImageFeed::image)
+            .map(ImageFeed::image_for_peers)
             .unwrap_or_default()
     }
 
@@ -108,12 +108,10 @@ impl ControllerPeers {
         &self.directory.seeds
     }
 
-    /// The controllers that are meant to run. Until the level allows removals, the settings can leave dead ones out.
+    /// The controllers that are meant to run.
     pub fn expected_controller_ids(&self) -> Vec<u64> {
         let image = self.image();
-        if image.controllers.is_empty()
-            || (image.level() < ClusterLevel::V0_2 && self.seeds().is_empty())
-        {
+        if image.controllers.is_empty() {
             return self.directory.founder_ids.iter().copied().collect();
         }
         image.controllers.keys().map(|id| id.0).collect()

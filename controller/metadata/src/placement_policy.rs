@@ -1,19 +1,19 @@
 //! What operators have chosen: the balancer's mode, the topics that it leaves alone, and the racks of leaders. Also
 //! the tasks of the balancer, which a stored move names as its cause.
 //!
-//! Invariant: none of it is stored below `ClusterLevel::V0_2`, and only topics that exist are excluded.
+//! Invariant: only topics that exist are excluded.
 
 use std::collections::BTreeSet;
 
 use chronik_rest_types::BalancerMode;
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, ReassignmentCause};
-use chronik_types::cluster_level::{ClusterLevel, LevelTooLow};
 use chronik_types::facts::{self, ClusterFact};
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{ALL_BROKERS, ConfigValues, ResourceKind, split_list};
 use chronik_types::topic_config::LEADER_RACKS;
 
 use crate::command::decision::BalancerPolicyChange;
+use crate::legacy;
 
 impl BalancerPolicyChange {
     pub fn apply(self, image: &ClusterImage, change: &mut ImageChange) {
@@ -65,7 +65,7 @@ pub fn excluded_topics(image: &ClusterImage) -> BTreeSet<TopicId> {
 /// What to record so that the balancer leaves a topic alone, if anything.
 pub fn exclusion_fact(image: &ClusterImage, topic_id: TopicId) -> Option<ClusterFact> {
     let is_excluded = image.facts.excluded_topics.contains(&topic_id);
-    (!is_excluded && image.level() >= ClusterLevel::V0_2)
+    (!is_excluded && legacy::records_facts(image))
         .then_some(ClusterFact::ExcludedTopic(topic_id, true))
 }
 
@@ -95,13 +95,6 @@ impl<'a> LeaderRacks<'a> {
             .iter()
             .position(|one| Some(*one) == rack)
             .unwrap_or(self.0.len())
-    }
-
-    pub fn check_level(image: &ClusterImage, configs: &ConfigValues) -> Result<(), LevelTooLow> {
-        if configs.contains_key(LEADER_RACKS) {
-            image.require_level(ClusterLevel::V0_2, LEADER_RACKS)?;
-        }
-        Ok(())
     }
 }
 

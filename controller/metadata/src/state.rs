@@ -10,6 +10,7 @@ use chronik_types::cluster_image::{
     Broker, ClusterImage, ClusterSettings, Controller, ControllerRestore, Gateway, ImageChange,
     Topic,
 };
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, ControllerId, RaftGroupId};
 use chronik_types::resource_configs::ResourceEntry;
 use chronik_types::stored::UnreadableResource;
@@ -69,6 +70,13 @@ impl Default for MetadataState {
 impl MetadataState {
     pub(crate) fn next_revision(&self) -> u64 {
         self.image.revision + 1
+    }
+
+    /// Whether readers must not see the image, until a leader has raised its level or resumed from its restore.
+    pub(crate) fn is_hidden(&self) -> bool {
+        let image = &self.image;
+        self.pending_restore.is_some()
+            || (!image.cluster_id.is_empty() && image.level() < ClusterLevel::FLOOR)
     }
 
     pub fn refresh_partition_counts(&mut self) -> Arc<PartitionCounts> {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use chronik_types::cluster_image::{
     Broker, ClusterImage, DrainMode, ImageChange, Partition, Topic,
 };
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, PartitionEpoch};
 use chronik_types::id::BrokerId;
 use chronik_types::members::MemberId;
@@ -18,8 +17,8 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::{former_folders, restore};
 use crate::command::{BrokerRefusal, BrokerSession, CommandOutcome, RegisterBroker};
+use crate::legacy;
 use crate::partition_counts::PartitionCounter;
-use crate::rules;
 use crate::state::MetadataState;
 
 /// Starts a session. The broker epoch is the revision, so it is higher than all earlier ones.
@@ -39,7 +38,7 @@ pub fn register_broker(
         .of_kind(ResourceKind::Broker)
         .is_empty();
     if command.transaction_version == 0
-        && rules::uses_level_one_rules(&state.image)
+        && legacy::uses_level_one_rules(&state.image)
         && (has_defaults || state.image.topics.values().any(is_new))
     {
         return CommandOutcome::BrokerWithoutTransactions;
@@ -53,8 +52,8 @@ pub fn register_broker(
         && current.rpc_address == command.rpc_address
         && current.rack == command.rack
     {
-        // The same process registers again: a response was lost, or a controller of an earlier release did not store
-        // its transaction version.
+        // The same process registers again: a response was lost, or an earlier leader did not store its transaction
+        // version.
         if current.transaction_version != command.transaction_version {
             change.brokers.push(Broker {
                 transaction_version: command.transaction_version,
@@ -80,7 +79,7 @@ pub fn register_broker(
         .filter(|current| state.image.registration_predates_restore(current))
         .and(command.held.as_deref())
         .map(restore::incarnations_by_group);
-    let remembers_folders = state.image.level() >= ClusterLevel::V0_2;
+    let remembers_folders = legacy::records_facts(&state.image);
     let mut records = Vec::new();
     let incarnation = |partition: &Partition| {
         let replica = partition.replica_on_broker(broker_id)?;
@@ -105,11 +104,11 @@ pub fn register_broker(
     };
     revoke_leadership_and_isr(&state.partition_counter, &replaced, incarnation, change);
     change.facts.extend(records);
-    change.facts.extend(
-        state
-            .image
-            .announced_ip_fact(MemberId::Broker(broker_id), command.rpc_ip),
-    );
+    change.facts.extend(legacy::announced_ip_fact(
+        &state.image,
+        MemberId::Broker(broker_id),
+        command.rpc_ip,
+    ));
     let broker_epoch = BrokerEpoch(change.revision);
     change.brokers.push(Broker {
         broker_id,
@@ -165,7 +164,7 @@ pub fn set_drain(
     let Some(broker) = state.image.brokers.get(&broker_id) else {
         return CommandOutcome::Broker(Err(BrokerRefusal::Unknown(broker_id)));
     };
-    if rules::uses_level_one_rules(&state.image)
+    if legacy::uses_level_one_rules(&state.image)
         && let Err(refusal) = check_drain(&state.image, broker, drain)
     {
         return CommandOutcome::Broker(Err(refusal));
@@ -257,11 +256,11 @@ pub fn unregister_broker(
     }
     state.storage_ids.remove(&broker_id);
     change.removed_brokers.push(broker_id);
-    change.facts.extend(
-        state
-            .image
-            .announced_ip_fact(MemberId::Broker(broker_id), None),
-    );
+    change.facts.extend(legacy::announced_ip_fact(
+        &state.image,
+        MemberId::Broker(broker_id),
+        None,
+    ));
     CommandOutcome::Broker(Ok(()))
 }
 

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::{ChangedItem, ClusterFact};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::{RecordedRecovery, RecoverySource, ReplicaHistory};
@@ -21,6 +20,7 @@ use super::{controllers, since_restore};
 use crate::command::decision::{
     GroupRecovery, NEW_INCARNATION, OperatorDecision, PartitionRecovery, TopicRecovery,
 };
+use crate::legacy;
 use crate::state::MetadataState;
 
 /// The error says why nothing was changed.
@@ -74,7 +74,7 @@ pub fn apply_decision(
 
 /// Adds the record on which brokers delete the logs of the topics that `change` removes.
 pub fn record_deletions(image: &ClusterImage, change: &mut ImageChange) {
-    if change.removed_topics.is_empty() || image.level() < ClusterLevel::V0_2 {
+    if change.removed_topics.is_empty() || !legacy::records_facts(image) {
         return;
     }
     let topics = change
@@ -96,7 +96,7 @@ pub fn record_deletions(image: &ClusterImage, change: &mut ImageChange) {
 pub fn set_resource(image: &ClusterImage, resource: ResourceEntry, change: &mut ImageChange) {
     if resource.kind == ResourceKind::Group
         && !image.restores.is_empty()
-        && image.level() >= ClusterLevel::V0_2
+        && legacy::records_facts(image)
     {
         change.facts.push(ClusterFact::DecidedGroup(
             resource.name.clone(),
@@ -291,7 +291,12 @@ fn recovered_topic(
         let is_next = index == partitions.len();
         match partitions.get_mut(index) {
             Some(slot)
-                if image.is_partition_stranded(partition, slot, image.last_restore_revision()) =>
+                if (slot.leader.is_none() || legacy::guards_restores(image))
+                    && image.is_partition_stranded(
+                        partition,
+                        slot,
+                        image.last_restore_revision(),
+                    ) =>
             {
                 if slot.leader.is_some() {
                     next.leader_epoch = next.leader_epoch.max(slot.leader_epoch);

@@ -17,8 +17,8 @@ use crate::command::{
     CommandOutcome, PartitionAtEpoch, PartitionKey, ReassignmentChange, ReassignmentRefusal,
     WantedLeader,
 };
+use crate::legacy;
 use crate::placement_policy::{self, BalancerTask};
-use crate::rules;
 use crate::state::MetadataState;
 
 /// Records requested moves; `activate_reassignments` starts them. A new order of the same replicas takes effect at
@@ -37,7 +37,7 @@ pub fn alter_reassignments(
             results.push(Err(ReassignmentRefusal::UnknownPartition));
             continue;
         };
-        let checked = match rules::uses_level_one_rules(&state.image) {
+        let checked = match legacy::uses_level_one_rules(&state.image) {
             true => validate_change(&state.image, partition, &request),
             false => check_target(&state.image, partition, &request),
         };

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ControllerRestore, ImageChange, Partition, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::PartitionEpoch;
 use chronik_types::facts::ClusterFact;
 use chronik_types::id::RaftGroupId;
 
 use crate::command::{CommandOutcome, HeldReplica};
+use crate::legacy;
 use crate::state::MetadataState;
 
 /// Numbers rise by at least this much if the clock that chose the floor may be wrong.
@@ -29,7 +29,10 @@ pub fn begin_restore(
 ) -> CommandOutcome {
     let backup_revision = match state.pending_restore.take() {
         Some(pending) => Some(pending.backup_revision),
-        None if floor > state.image.revision && state.image.can_raise_restore_revision() => {
+        None if floor > state.image.revision
+            && legacy::guards_restores(&state.image)
+            && state.image.can_raise_restore_revision() =>
+        {
             let last = Arc::make_mut(&mut state.image).restores.pop();
             last.map(|restore| restore.backup_revision)
         }
@@ -39,8 +42,8 @@ pub fn begin_restore(
         return CommandOutcome::Done;
     };
     // After an earlier restore, the numbers are times. A step could put them ahead of the clock, and the next restore
-    // would then fall below them. Release 0.1 always takes the step, and all controllers must agree.
-    let are_times = !state.image.restores.is_empty() && state.image.level() >= ClusterLevel::V0_2;
+    // would then fall below them.
+    let are_times = !state.image.restores.is_empty() && legacy::restores_to_clock(&state.image);
     let above = |number: u64| match are_times && number < floor {
         true => floor,
         false => number.saturating_add(STEP_MIN).max(floor),
@@ -54,7 +57,7 @@ pub fn begin_restore(
         backup_revision,
         revision: change.revision,
     });
-    if image.level() >= ClusterLevel::V0_3 {
+    if legacy::guards_restores(image) {
         change
             .facts
             .push(ClusterFact::DeletionsPausedAt(Some(change.revision)));

@@ -134,7 +134,7 @@ fn numbers_rise_with_each_of_several_restores_within_minutes() {
     let as_in_0_1 = restored(&restored(&oldest, FLOOR), FLOOR + MINUTE);
     assert_eq!(numbers(as_in_0_1), [FLOOR + (1 << 32); 3]);
 
-    Arc::make_mut(&mut oldest.image).set_fact(ClusterFact::Level(ClusterLevel::V0_2));
+    Arc::make_mut(&mut oldest.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let newer = restored(&oldest, FLOOR);
     for (minutes, backup) in (1..).zip([&newer, &newer, &oldest]) {
         let now = FLOOR + minutes * MINUTE;
@@ -194,7 +194,7 @@ fn a_restore_pauses_deletions_until_an_operator_decides() {
             .topics_with_paused_deletions()
             .is_empty()
     );
-    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let mut state = restored(&backup, FLOOR);
     assert_eq!(state.image.topics_with_paused_deletions().len(), 2);
     for (decision, left) in [
@@ -210,7 +210,7 @@ fn a_restore_pauses_deletions_until_an_operator_decides() {
 #[test]
 fn a_topic_that_is_recovered_without_a_broker_stays_paused_and_open_to_its_newer_configs() {
     let mut backup = cluster();
-    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let held_by = |broker_id: i32, later: u64, retention: &str| {
         let mut topic = Topic::clone(&backup.image.topics[&topic_id(1)]);
         topic.configs = configs(&[("retention.ms", retention)]);
@@ -252,7 +252,7 @@ fn a_topic_that_is_recovered_without_a_broker_stays_paused_and_open_to_its_newer
 #[test]
 fn a_move_stays_forgotten_while_its_old_leader_has_no_majority() {
     let mut backup = cluster();
-    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let mut state = restored(&backup, FLOOR);
     register(&mut state, 1, None);
     let epoch = partition(&state).partition_epoch;
@@ -279,7 +279,7 @@ fn set_configs(state: &mut MetadataState, pairs: &[(&str, &str)]) {
 #[test]
 fn a_recovery_keeps_the_configs_and_defaults_that_have_changed_since_the_restore() {
     let mut old = cluster();
-    Arc::make_mut(&mut old.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut old.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let (removed, forgotten) = (("retention.bytes", "1"), ("max.compaction.lag.ms", "5"));
     set_configs(&mut old, &[removed]);
     let mut state = restored(&old, FLOOR);
@@ -322,7 +322,7 @@ fn a_recovery_keeps_the_configs_and_defaults_that_have_changed_since_the_restore
 #[test]
 fn a_partition_that_has_moved_back_is_not_stranded_by_a_later_failure() {
     let mut backup = cluster();
-    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut backup.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let mut then = Topic::clone(&backup.image.topics[&topic_id(1)]);
     then.partitions[0].replicas[2].broker_id = BrokerId(4);
     let mut state = restored(&backup, FLOOR);
@@ -341,7 +341,7 @@ fn a_partition_that_has_moved_back_is_not_stranded_by_a_later_failure() {
 #[test]
 fn the_image_of_a_broker_that_was_down_adds_no_config_that_the_newest_one_contradicts() {
     let mut old = cluster();
-    Arc::make_mut(&mut old.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut old.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let set = |state: &mut MetadataState, kind, name: &str, pairs: &[(&str, &str)]| {
         let (name, configs) = (name.to_owned(), configs(pairs));
         apply(
@@ -395,7 +395,7 @@ fn the_image_of_a_broker_that_was_down_adds_no_config_that_the_newest_one_contra
 #[test]
 fn a_second_restore_from_an_older_backup_brings_back_the_state_from_between_the_two() {
     let mut old = cluster();
-    Arc::make_mut(&mut old.image).set_fact(ClusterFact::Level(ClusterLevel::V0_3));
+    Arc::make_mut(&mut old.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     let last = restored(&old, 2 * FLOOR);
     set_configs(&mut old, &[("retention.ms", "30")]);
     let outdated = ClusterImage::clone(&old.image);

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::{ChangedItem, ClusterFact};
 use chronik_types::resource_configs::ConfigValues;
+
+use crate::legacy;
 
 /// Records each config that differs between `old` and `new`.
 pub fn record_config_changes(
@@ -65,7 +66,7 @@ pub fn remove_records_of_deleted_topics(image: &ClusterImage, change: &mut Image
 }
 
 fn record_changed_item(image: &ClusterImage, item: ChangedItem, change: &mut ImageChange) {
-    if !image.restores.is_empty() && image.level() >= ClusterLevel::V0_3 {
+    if !image.restores.is_empty() && legacy::guards_restores(image) {
         change
             .facts
             .push(ClusterFact::ChangedAt(item, Some(change.revision)));

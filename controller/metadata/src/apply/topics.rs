@@ -19,9 +19,9 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::{TopicNames, since_restore};
 use crate::command::{CommandOutcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
+use crate::legacy;
 use crate::mirror_configs::check_mirrored_configs_unchanged;
 use crate::placement_policy;
-use crate::rules;
 use crate::state::MetadataState;
 
 pub fn create_topics(
@@ -87,7 +87,7 @@ pub fn delete_topics(
                 let tier = TopicTierConfig::new(&topic.configs);
                 if (purges || tier.may_have_objects())
                     && !tier.is_read_only()
-                    && rules::uses_level_one_rules(&state.image)
+                    && legacy::uses_level_one_rules(&state.image)
                 {
                     let name = Some(topic.name.to_string());
                     change
@@ -202,7 +202,7 @@ pub fn replace_configs(
     }
 }
 
-/// The config that protects the topic from deletion. Both exist only from level 4 on.
+/// The config that protects the topic from deletion.
 pub fn deletion_protection(image: &ClusterImage, topic: &Topic) -> Option<TopicRefusal> {
     if image.cluster_config(DELETE_TOPIC_ENABLE) == "false" {
         return Some(TopicRefusal::DeletionDisabled);
@@ -227,7 +227,7 @@ fn has_other_replication_factor(
     let present = first.map(|first| first.planned_brokers().len());
     plan.replication_factor.is_some()
         && plan.replication_factor != present
-        && rules::uses_level_one_rules(image)
+        && legacy::uses_level_one_rules(image)
 }
 
 fn creation_refusal(
@@ -244,7 +244,7 @@ fn creation_refusal(
     }
     if name == TRANSACTION_STATE
         && !image.supports_transactions()
-        && rules::uses_level_one_rules(image)
+        && legacy::uses_level_one_rules(image)
     {
         return Some(TopicRefusal::BrokersWithoutTransactions);
     }

@@ -49,7 +49,7 @@ pub struct PartitionRecovery {
     /// The new assignment. The first broker holds the first voter.
     pub brokers: Vec<BrokerId>,
     pub leader_epoch: LeaderEpoch,
-    /// Records from this offset on are discarded. Set from level 4 on.
+    /// Records from this offset on are discarded. Absent in log entries from below level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_offset: Option<i64>,
     /// For `__consumer_offsets`: its groups wait until they have the offsets of the newest backup.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no match has a wildcard, so a new variant does not compile until it has a level.
 
-use chronik_types::cluster_image::{GatewayEndpoint, ReassignmentCause};
+use chronik_types::cluster_image::ReassignmentCause;
 use chronik_types::cluster_level::{ClusterLevel, LevelGated};
 
 use super::{Command, ReassignmentChange};
@@ -12,14 +12,15 @@ use crate::command::mirror::MirrorAction;
 impl LevelGated for Command {
     fn needed_level(&self) -> ClusterLevel {
         match self {
-            Self::BecomeLeader(command) if command.leadership.is_some() => ClusterLevel::V0_3,
-            // A founding brings its own level, which all controllers have reported.
+            // A founding brings its own level, which all controllers support.
             Self::BecomeLeader(_)
+            | Self::LocateController { .. }
             | Self::RegisterBroker(_)
             | Self::FenceBrokers { .. }
+            | Self::RegisterGateway { .. }
             | Self::RemoveGateways { .. }
             | Self::CreateTopics { .. }
-            | Self::DeleteTopics { purges: false, .. }
+            | Self::DeleteTopics { .. }
             | Self::CreatePartitions { .. }
             | Self::SetTopicConfigs(_)
             | Self::AllocateProducerIds { .. }
@@ -30,22 +31,10 @@ impl LevelGated for Command {
             | Self::SetBrokerDrain { .. }
             | Self::UnregisterBroker { .. }
             | Self::SetClusterSettings { .. }
-            | Self::BeginAfterRestore { .. } => ClusterLevel::V0_1,
-            Self::LocateController { .. } | Self::DeleteTopics { purges: true, .. } => {
-                ClusterLevel::V0_2
-            }
-            Self::RegisterGateway { gateway } => {
-                let is_named = |endpoint: &GatewayEndpoint| endpoint.listener.is_some();
-                match gateway.endpoints.iter().any(is_named) {
-                    true => ClusterLevel::V0_2,
-                    false => ClusterLevel::V0_1,
-                }
-            }
+            | Self::BeginAfterRestore { .. } => ClusterLevel::FLOOR,
             Self::AlterReassignments { changes } => changes.needed_level(),
             Self::SetResourceConfigs(resource) => resource.needed_level(),
-            Self::ChangeSecurity { resources, .. } => {
-                resources.needed_level().max(ClusterLevel::V0_2)
-            }
+            Self::ChangeSecurity { resources, .. } => resources.needed_level(),
             Self::Decide { decision } => decision.needed_level(),
             Self::ChangeMirror(command) => command.action.needed_level(),
         }
@@ -56,8 +45,7 @@ impl LevelGated for ReassignmentChange {
     fn needed_level(&self) -> ClusterLevel {
         use ReassignmentCause::*;
         match self.cause {
-            Request | Drain | Balance => ClusterLevel::V0_1,
-            Heal | Racks | Disk | Spread => ClusterLevel::V0_2,
+            Request | Drain | Balance | Heal | Racks | Disk | Spread => ClusterLevel::FLOOR,
         }
     }
 }
@@ -65,30 +53,20 @@ impl LevelGated for ReassignmentChange {
 impl LevelGated for OperatorDecision {
     fn needed_level(&self) -> ClusterLevel {
         match self {
-            // The leader proposes it only after all members have reported the new level.
-            Self::RaiseLevel(_) => ClusterLevel::V0_1,
-            Self::RecoverPartitions(plans)
-                if plans
-                    .iter()
-                    .any(|one| one.end_offset.is_some() || one.restores_offsets) =>
-            {
-                ClusterLevel::V0_4
-            }
-            Self::FinishOffsetRestores(_) => ClusterLevel::V0_4,
-            Self::ChangeBalancer(_)
+            // The leader raises the level above the floor only after all members have reported the new one.
+            Self::RaiseLevel(_)
+            | Self::ChangeBalancer(_)
             | Self::RecoverPartitions(_)
+            | Self::FinishOffsetRestores(_)
             | Self::KeepRestored(_)
             | Self::RecoverGroups(_)
             | Self::AddController(_)
-            | Self::RemoveController(_) => ClusterLevel::V0_2,
-            Self::ResumeDeletions(_) => ClusterLevel::V0_3,
+            | Self::RemoveController(_)
+            | Self::ResumeDeletions(_) => ClusterLevel::FLOOR,
             Self::RecoverTopics(topics) => topics
                 .iter()
-                .map(|topic| match topic.newest_seen {
-                    Some(_) => ClusterLevel::V0_3,
-                    None => topic.facts.needed_level(),
-                })
-                .fold(ClusterLevel::V0_2, Ord::max),
+                .map(|topic| topic.facts.needed_level())
+                .fold(ClusterLevel::FLOOR, Ord::max),
         }
     }
 }
@@ -100,7 +78,7 @@ impl LevelGated for MirrorAction {
             | Self::Delete
             | Self::CreateTopics(_)
             | Self::CreatePartitions(_)
-            | Self::SetConfigs(_) => ClusterLevel::V0_2,
+            | Self::SetConfigs(_) => ClusterLevel::FLOOR,
         }
     }
 }

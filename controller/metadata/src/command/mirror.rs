@@ -1,4 +1,4 @@
-//! The command that changes a mirror and its topics. It came with `ClusterLevel::V0_2`.
+//! The command that changes a mirror and its topics.
 //!
 //! Invariant: it names the state that it was planned on, and is `Outdated` if that has changed. A switch of any number
 //! of topics is one command, so no crash leaves some of them switched.

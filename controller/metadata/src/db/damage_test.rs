@@ -9,6 +9,8 @@ use crate::db::{
 };
 use crate::state::StateDump;
 
+/// The level of a stored database that has no seal.
+const UNSEALED: ClusterLevel = ClusterLevel(2);
 const VOTE: VoteRow = VoteRow {
     term: 7,
     voted_for: 2,
@@ -189,7 +191,7 @@ async fn an_unreadable_end_is_damage_until_an_operator_removes_it() {
 
 #[tokio::test]
 async fn an_unreadable_level_is_damage() {
-    let folder = stopped(ClusterLevel::V0_2).await;
+    let folder = stopped(UNSEALED).await;
     change(
         &folder,
         "UPDATE resource_configs SET configs = '{\"value\":\"r\"}'",
@@ -204,7 +206,7 @@ async fn an_unreadable_level_is_damage() {
 
 #[tokio::test]
 async fn a_log_entry_that_is_damaged_after_the_start_is_not_returned() {
-    let folder = stopped(ClusterLevel::V0_2).await;
+    let folder = stopped(UNSEALED).await;
     let (db, _, _) = MetadataDb::open(folder.path(), Default::default())
         .await
         .unwrap();
@@ -223,8 +225,8 @@ async fn a_log_entry_that_is_damaged_after_the_start_is_not_returned() {
 }
 
 #[tokio::test]
-async fn an_earlier_release_may_change_rows_until_level_3() {
-    let folder = stopped(ClusterLevel::V0_2).await;
+async fn an_old_database_gets_no_seal_before_its_level_is_raised() {
+    let folder = stopped(UNSEALED).await;
     change(&folder, "UPDATE cluster SET revision = revision + 1").await;
     assert_starts(&folder).await;
     assert!(!file(&folder, end::SUFFIX).exists());
@@ -254,7 +256,7 @@ async fn the_database_of_a_survivor_is_read_like_a_backup_if_it_is_whole() {
 
 #[tokio::test]
 async fn a_survivor_is_only_read_from_its_folder_at_every_level() {
-    for level in [ClusterLevel::V0_2, ClusterLevel::TOP] {
+    for level in [UNSEALED, ClusterLevel::TOP] {
         let folder = stopped(level).await;
         let [piped, whole] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         for copy in [&piped, &whole] {

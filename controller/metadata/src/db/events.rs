@@ -1,7 +1,6 @@
 //! Reads and writes the table `events`.
 //!
-//! Invariant: no migration creates it. Release 0.1 refuses a database with an unknown migration, but ignores an unknown
-//! table. Snapshots and backups do not have it.
+//! Invariant: no migration creates it, because released databases have it without. Snapshots and backups lack it.
 
 use chronik_rest_types::Event;
 use sqlx::SqliteConnection;

@@ -1,7 +1,7 @@
 //! The steps that bring a database of any released version to the schema of its cluster level.
 //!
-//! Invariant: a database has no migration above its level, because earlier releases refuse one that they do not have.
-//! A level and its migrations are stored in one transaction.
+//! Invariant: a database has no migration above its level or the floor, whichever is higher, because the previous
+//! release refuses one that it does not have. A level and its migrations are stored in one transaction.
 
 use std::sync::{Arc, LazyLock};
 
@@ -11,6 +11,7 @@ use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::{SqlSafeStr, SqliteConnection};
 
 use super::DbError;
+use crate::legacy::UNSTORED_LEVEL;
 
 /// Version, level, description and SQL.
 type MigrationStep = (i64, ClusterLevel, &'static str, &'static str);
@@ -21,61 +22,61 @@ type MigrationStep = (i64, ClusterLevel, &'static str, &'static str);
 const MIGRATIONS: &[MigrationStep] = &[
     (
         1,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "create raft",
         include_str!("../../../../migrations/0001_create_raft.sql"),
     ),
     (
         2,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "create state",
         include_str!("../../../../migrations/0002_create_state.sql"),
     ),
     (
         3,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "add reassignment",
         include_str!("../../../../migrations/0003_add_reassignment.sql"),
     ),
     (
         4,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "add broker drain",
         include_str!("../../../../migrations/0004_add_broker_drain.sql"),
     ),
     (
         5,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "add cluster settings",
         include_str!("../../../../migrations/0005_add_cluster_settings.sql"),
     ),
     (
         6,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "create identity",
         include_str!("../../../../migrations/0006_create_identity.sql"),
     ),
     (
         7,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "add restores",
         include_str!("../../../../migrations/0007_add_restores.sql"),
     ),
     (
         8,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "create backup",
         include_str!("../../../../migrations/0008_create_backup.sql"),
     ),
     (
         9,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "add transaction version",
         include_str!("../../../../migrations/0009_add_transaction_version.sql"),
     ),
     (
         10,
-        ClusterLevel::V0_1,
+        ClusterLevel::FLOOR,
         "create resource configs",
         include_str!("../../../../migrations/0010_create_resource_configs.sql"),
     ),
@@ -97,7 +98,7 @@ static MIGRATOR: LazyLock<Migrator> = LazyLock::new(|| {
     Migrator::with_migrations(MIGRATIONS.iter().map(migration).collect())
 });
 
-/// Runs the missing migrations up to `level`, in the caller's transaction.
+/// Runs the missing migrations up to `level`, and at least those of the floor, in the caller's transaction.
 pub async fn migrate(
     connection: &mut SqliteConnection,
     level: ClusterLevel,
@@ -105,6 +106,7 @@ pub async fn migrate(
     if level > ClusterLevel::TOP {
         return Err(DbError::LevelTooHigh(level));
     }
+    let level = level.max(ClusterLevel::FLOOR);
     let last = MIGRATIONS.iter().rfind(|(_, needed, ..)| *needed <= level);
     let last = last.map_or(0, |(version, ..)| *version);
     // `run_direct`, because the future of `run` is not `Send`.
@@ -112,10 +114,10 @@ pub async fn migrate(
     done.map_err(|error| DbError::Migrate(Arc::new(error)))
 }
 
-/// The level of a database of any release, also of a later one. It is level 1 if none is stored.
+/// The level of a database of any release, also of a later one.
 pub async fn stored_level(connection: &mut SqliteConnection) -> Result<ClusterLevel, sqlx::Error> {
     if !has_table(connection, "resource_configs").await? {
-        return Ok(ClusterLevel::V0_1);
+        return Ok(UNSTORED_LEVEL);
     }
     let row: Option<String> = sqlx::query_scalar(
         "SELECT json_object('kind', kind, 'name', name, 'configs', json(configs))
@@ -124,13 +126,13 @@ pub async fn stored_level(connection: &mut SqliteConnection) -> Result<ClusterLe
     .fetch_optional(connection)
     .await?;
     let Some(row) = row else {
-        return Ok(ClusterLevel::V0_1);
+        return Ok(UNSTORED_LEVEL);
     };
     let resource: ResourceEntry =
         serde_json::from_str(&row).map_err(|error| sqlx::Error::Decode(error.into()))?;
     let level = ClusterLevel::from_resources(&[resource])
         .map_err(|error| sqlx::Error::Decode(error.into()))?;
-    Ok(level.unwrap_or(ClusterLevel::V0_1))
+    Ok(level.unwrap_or(UNSTORED_LEVEL))
 }
 
 /// Whether this version of the program has the migration.

@@ -40,7 +40,7 @@ fn real_steps() -> impl Iterator<Item = &'static MigrationStep> {
 /// Has a row in every table.
 fn dump(level: ClusterLevel) -> StateDump {
     let mut dump: StateDump = serde_json::from_str(&samples(1, "snapshot")[0]).unwrap();
-    dump.resources = Vec::from_iter((level > ClusterLevel::V0_1).then(|| level.to_resource()));
+    dump.resources = Vec::from_iter((level > UNSTORED_LEVEL).then(|| level.to_resource()));
     dump
 }
 
@@ -87,7 +87,9 @@ async fn assert_at(file: &Path, level: ClusterLevel) {
     assert_eq!(stored_level(&mut connection).await.unwrap(), level);
     let found = sqlx::query_scalar("SELECT version FROM _sqlx_migrations ORDER BY version");
     let found: Vec<i64> = found.fetch_all(&mut connection).await.unwrap();
-    let due = MIGRATIONS.iter().filter(|step| step.1 <= level);
+    let due = MIGRATIONS
+        .iter()
+        .filter(|step| step.1 <= level.max(ClusterLevel::FLOOR));
     assert_eq!(found, Vec::from_iter(due.map(|step| step.0)));
     assert_eq!(
         has_table(&mut connection, "later").await.unwrap(),
@@ -144,14 +146,14 @@ fn a_released_level_gets_no_new_migration() {
 
 #[tokio::test]
 async fn a_migration_waits_for_the_command_that_brings_its_level() {
-    for from in [None, Some(ClusterLevel::V0_1), Some(BEFORE)] {
+    for from in [None, Some(UNSTORED_LEVEL), Some(BEFORE)] {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join(FILE_NAME);
         start_and_stop(folder.path(), from.map(dump)).await;
         let (db, ..) = MetadataDb::open(folder.path(), Default::default())
             .await
             .unwrap();
-        assert_at(&file, from.unwrap_or(ClusterLevel::V0_1)).await;
+        assert_at(&file, from.unwrap_or(UNSTORED_LEVEL)).await;
         db.save_state(raise()).await.unwrap();
         assert_at(&file, ClusterLevel::TOP).await;
     }

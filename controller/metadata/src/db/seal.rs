@@ -1,17 +1,16 @@
 //! Keeps the table `seal`: a checksum of the schema and of all rows, and the number of commits (docs/design/damage.md).
 //!
-//! Invariant: from cluster level 3 on, every commit updates the seal, at a cost that follows the changed rows. Below
-//! that level there is none, because earlier releases would change rows without it. How the checksum is computed must
-//! never change. No migration creates the table, so that release 0.2 still names the level as its reason to refuse.
+//! Invariant: once a database has a seal, every commit updates it, at a cost that follows the changed rows. How the
+//! checksum is computed must never change. No migration creates the table, because released databases have it without.
 
 use std::collections::BTreeMap;
 
-use chronik_types::cluster_level::ClusterLevel;
 use crc_fast::CrcAlgorithm;
 use futures::TryStreamExt;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::migrations::{has_table, stored_level};
+use crate::legacy;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS seal (
     id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -57,7 +56,7 @@ impl SealUpdater {
         &mut self,
         connection: &mut SqliteConnection,
     ) -> Result<Option<i64>, sqlx::Error> {
-        if self.last.is_none() && stored_level(connection).await? < ClusterLevel::V0_3 {
+        if self.last.is_none() && !legacy::is_sealed(stored_level(connection).await?) {
             return Ok(None);
         }
         let version = schema_version(connection).await?;

@@ -117,7 +117,7 @@ pub async fn replace_state(
     dump: &StateDump,
     applied: &AppliedRow,
 ) -> Result<(), DbError> {
-    let level = ClusterLevel::from_resources(&dump.resources)?.unwrap_or(ClusterLevel::V0_1);
+    let level = ClusterLevel::from_resources(&dump.resources)?.unwrap_or(ClusterLevel::FLOOR);
     migrate(connection, level).await?;
     for sql in [
         "DELETE FROM controllers",

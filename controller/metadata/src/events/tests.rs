@@ -202,10 +202,10 @@ fn changes_by_operators_name_the_old_and_the_new_values() {
         drain: DrainMode::Leaders,
     };
     history.check(drain, "broker 3 is being drained of leadership");
-    let decision = OperatorDecision::RaiseLevel(ClusterLevel::V0_2);
+    let decision = OperatorDecision::RaiseLevel(ClusterLevel::FLOOR);
     history.check(
         Command::Decide { decision },
-        "the upgrade to cluster level 2 was finalized",
+        "the upgrade to cluster level 5 was finalized",
     );
     history.check(
         Command::DeleteTopics {

@@ -139,8 +139,8 @@ pub fn restored_raft_state(
     })
 }
 
-/// The controllers that `restored_raft_state` has made the founders.
-pub fn restored_founder_ids(applied: &AppliedRow) -> Result<BTreeSet<u64>, DbError> {
+/// The controllers that vote by the applied state. After `restored_raft_state`, they are the founders.
+pub fn applied_voter_ids(applied: &AppliedRow) -> Result<BTreeSet<u64>, DbError> {
     let membership = membership_from_json(&applied.membership)?;
     let voters = membership.voter_ids();
     Ok(voters

@@ -8,6 +8,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use super::type_config::EncodedCommand;
 use crate::apply::apply;
 use crate::command::Command;
+use crate::legacy::UNSTORED_LEVEL;
 use crate::state::{MetadataState, StateDump};
 
 /// The samples have placeholders where releases write the settings of a mirror, and a deleted topic. These are no
@@ -31,29 +32,40 @@ const PLACEHOLDERS: [(&str, &str); 4] = [
     ),
 ];
 
+/// The snapshot after the sample commands of all levels up to this one.
+fn state_after_commands(level: u32) -> String {
+    let mut state = MetadataState::default();
+    if ClusterLevel(level) > UNSTORED_LEVEL {
+        apply(
+            &mut state,
+            Command::SetResourceConfigs(ClusterLevel(level).to_resource()),
+        );
+    }
+    for mut json in (1..=level).flat_map(|at| samples(at, "command")) {
+        for (placeholder, real) in PLACEHOLDERS {
+            json = json.replace(placeholder, real);
+        }
+        apply(&mut state, EncodedCommand(json.into()).decode().unwrap());
+    }
+    let mut snapshot = serde_json::to_string(&StateDump::from(&state)).unwrap();
+    for (placeholder, real) in PLACEHOLDERS {
+        snapshot = snapshot.replace(real, placeholder);
+    }
+    snapshot
+}
+
 /// Finds a new effect of an old command, and a new field in snapshots, that do not wait for their level.
 #[test]
 fn the_commands_of_a_level_give_the_snapshot_of_its_release() {
+    const NAME: &str = "state after the commands";
     assert_pinned(ClusterLevel::TOP.0, &|level| {
-        let mut state = MetadataState::default();
-        if level > ClusterLevel::V0_1.0 {
-            apply(
-                &mut state,
-                Command::SetResourceConfigs(ClusterLevel(level).to_resource()),
-            );
-        }
-        for mut json in (1..=level).flat_map(|at| samples(at, "command")) {
-            for (placeholder, real) in PLACEHOLDERS {
-                json = json.replace(placeholder, real);
-            }
-            apply(&mut state, EncodedCommand(json.into()).decode().unwrap());
-        }
-        let mut snapshot = serde_json::to_string(&StateDump::from(&state)).unwrap();
-        for (placeholder, real) in PLACEHOLDERS {
-            snapshot = snapshot.replace(real, placeholder);
-        }
-        vec![("state after the commands", snapshot)]
+        vec![(NAME, state_after_commands(level))]
     });
+    // Logs from below the floor are still replayed.
+    for level in 1..ClusterLevel::FLOOR.0 {
+        let pinned = (1..=level).rev().find_map(|at| samples(at, NAME).pop());
+        assert_eq!(Some(state_after_commands(level)), pinned, "level {level}");
+    }
 }
 
 #[test]

@@ -40,6 +40,8 @@ pub enum BootstrapBlocker {
     MissingPeers(Vec<u64>),
     /// DNS has not led to a group, and this controller may not found one.
     NoGroupDiscovered(&'static str),
+    /// The cluster may be below the floor, and it is not known yet whether it may be raised.
+    BelowFloor(String),
     /// The responses contradict each other: an operator has to act.
     Conflict(String),
 }
@@ -52,7 +54,7 @@ impl fmt::Display for BootstrapBlocker {
                 write!(f, "no answer yet from controllers {}", ids.join(", "))
             }
             Self::NoGroupDiscovered(why) => f.write_str(why),
-            Self::Conflict(why) => f.write_str(why),
+            Self::BelowFloor(why) | Self::Conflict(why) => f.write_str(why),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Bootstraps a controller into the Raft group: probes its peers, and carries out what `founding` decides.
 //!
 //! Invariant: the decision is on disk before the controller starts Raft, and is never made again. A controller whose
-//! database was damaged joins like one with an empty disk, but never founds a group.
+//! database was damaged joins like one with an empty disk, but never founds a group. Below the floor,
+//! `floor_check` has to agree before Raft starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::backoff::Backoff;
+use chronik_types::cluster_level::ClusterLevel;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -20,9 +22,10 @@ use crate::db::{DbContents, DbError, MetadataDb, damage};
 use crate::identity::{ControllerIdentity, ControllerNodeId, INCARNATION_END};
 use crate::image_feed::ImageFeed;
 use crate::peers::ControllerPeers;
+use crate::raft::floor_check::check_floor;
 use crate::raft::founding::{BootstrapBlocker, BootstrapDecision, decide_bootstrap};
 use crate::raft::probe::ProbeResults;
-use crate::raft::{RaftNode, UnstartedNode};
+use crate::raft::{RaftNode, UnstartedNode, codec};
 use crate::state::PendingRestore;
 
 /// First pause between two rounds of probes; it doubles each time. A peer that starts sends a request itself, which
@@ -66,41 +69,59 @@ pub struct BootstrappingNode {
     config: Config,
     db: MetadataDb,
     node: RaftNode,
+    feed: ImageFeed,
+    /// The controllers that vote by the stored state, or else the founders.
+    voters: BTreeSet<u64>,
     /// `None` once Raft is started.
     unstarted: Option<UnstartedNode>,
     blocker: watch::Sender<Option<String>>,
 }
 
 impl BootstrappingNode {
-    /// Recovers from the database. A controller starts Raft at once if it has no peers or has run it before.
+    /// Recovers from the database. A controller starts Raft at once if it has no peers or has run it before, unless
+    /// it may be below the floor.
     pub fn prepare(
         config: &Config,
         peers: ControllerPeers,
         db: MetadataDb,
-        contents: DbContents,
+        mut contents: DbContents,
     ) -> BoxFuture<'_, anyhow::Result<(Self, ImageFeed)>> {
         Box::pin(async move {
-            let identity = contents.identity.clone();
-            let has_raft_data = contents.has_raft_data();
             let pending = contents
                 .state
                 .as_ref()
                 .and_then(|state| state.pending_restore.as_ref());
             let restored_backup = pending.map(PendingRestore::name).unwrap_or_default();
-            let is_restored = !restored_backup.is_empty();
+            if contents.identity.node_id.is_none()
+                && contents.has_raft_data()
+                && restored_backup.is_empty()
+            {
+                // The data is from before controllers had disk ids: this controller was a founder.
+                contents.identity.node_id = Some(ControllerNodeId::founder(config.controller_id));
+                db.save_identity(contents.identity.clone()).await?;
+            }
+            let identity = contents.identity.clone();
+            let applied = contents.applied.as_ref();
+            let voters = applied.map(codec::applied_voter_ids).transpose()?;
+            let voters = voters.filter(|voters| !voters.is_empty());
             let (unstarted, feed) =
                 RaftNode::prepare(config, peers.clone(), db.clone(), contents, restored_backup)?;
+            peers.attach_feed(&feed);
             // Raft's first message has to name the cluster.
-            peers.cluster().adopt_identity(&feed.image());
+            peers.cluster().adopt_identity(&peers.image());
             peers
                 .cluster()
                 .name_resolver()
-                .update_from_image(&feed.image());
-            peers.attach_feed(&feed);
+                .update_from_image(&peers.image());
+            let image = feed.applied_image();
+            let has_floor = image.level() >= ClusterLevel::FLOOR;
+            let is_alone = config.discovery.is_empty() && config.controllers.len() <= 1;
             let mut joining = Self {
                 config: config.clone(),
                 db,
                 node: unstarted.node().clone(),
+                feed: feed.clone(),
+                voters: voters.unwrap_or_else(|| config.founder_ids()),
                 unstarted: Some(unstarted),
                 blocker: watch::Sender::new(None),
             };
@@ -112,23 +133,13 @@ impl BootstrappingNode {
                         node_id.controller_id()
                     );
                 }
-                Some(_) => joining.start_raft(identity).await?,
-                // The data is from before controllers had disk ids: this controller was a founder.
-                None if has_raft_data && !is_restored => {
-                    let node_id = Some(ControllerNodeId::founder(config.controller_id));
-                    joining
-                        .save_identity_and_start(ControllerIdentity {
-                            node_id,
-                            ..identity
-                        })
-                        .await?;
-                }
-                None if config.discovery.is_empty() && config.controllers.len() <= 1 => {
+                Some(_) if has_floor => joining.start_raft(identity).await?,
+                None if is_alone && (has_floor || image.cluster_id.is_empty()) => {
                     let own = joining.node.bootstrap_state();
                     let decision = decide_bootstrap(config.controller_id, &own, &BTreeMap::new());
                     joining.apply_decision(decision).await?;
                 }
-                None => {}
+                _ => {}
             }
             Ok((joining, feed))
         })
@@ -146,10 +157,14 @@ impl BootstrappingNode {
     /// Returns only with an error.
     pub fn run(mut self) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let is_new = self.unstarted.is_some();
+            let stored = self.node.bootstrap_state().identity;
+            let is_new = stored.node_id.is_none();
             if is_new {
-                let decision = self.probe_until_decided().await;
+                let decision = self.probe_until_decided().await?;
                 self.apply_decision(decision).await?;
+            } else if self.unstarted.is_some() {
+                self.probe_until_floor_allows().await?;
+                self.start_raft(stored).await?;
             }
             self.blocker.send_replace(None);
             let identity = self.node.bootstrap_state().identity;
@@ -170,7 +185,34 @@ impl BootstrappingNode {
         })
     }
 
-    async fn probe_until_decided(&self) -> BootstrapDecision {
+    /// For a member whose state is below the floor.
+    async fn probe_until_floor_allows(&self) -> anyhow::Result<()> {
+        let mut warn_at = Instant::now() + FIRST_WARNING_AFTER;
+        let mut backoff = Backoff::new(PROBE_RETRY_MIN, PROBE_RETRY_MAX);
+        loop {
+            let probes = self.node.probe_peers().await;
+            let Some(blocker) = self.floor_blocker(&probes).await? else {
+                return Ok(());
+            };
+            self.blocker.send_replace(Some(blocker.to_string()));
+            if warn_at <= Instant::now() {
+                log_blocker(&blocker);
+                warn_at = Instant::now() + REMINDER_INTERVAL;
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    async fn floor_blocker(
+        &self,
+        probes: &ProbeResults,
+    ) -> anyhow::Result<Option<BootstrapBlocker>> {
+        let image = self.feed.applied_image();
+        let why = check_floor(&self.node, &image, &self.voters, &probes.responses).await?;
+        Ok(why.map(BootstrapBlocker::BelowFloor))
+    }
+
+    async fn probe_until_decided(&self) -> anyhow::Result<BootstrapDecision> {
         let began = Instant::now();
         let mut last_warning: Option<(Instant, BootstrapBlocker)> = None;
         let mut backoff = Backoff::new(PROBE_RETRY_MIN, PROBE_RETRY_MAX);
@@ -190,9 +232,12 @@ impl BootstrappingNode {
                 tokio::time::sleep(backoff.next_delay()).await;
                 continue;
             }
-            let blocker = match self.decide_from_probes(probes) {
+            let blocker = match self.decide_from_probes(&probes) {
                 BootstrapDecision::Wait(blocker) => blocker,
-                decided => return decided,
+                decided => match self.floor_blocker(&probes).await? {
+                    Some(blocker) => blocker,
+                    None => return Ok(decided),
+                },
             };
             let why = format!("the controllers' group is not founded yet: {blocker}");
             self.blocker.send_replace(Some(why));
@@ -212,7 +257,7 @@ impl BootstrappingNode {
 
     /// The results of DNS can only delay a founding. The settings name the founders, and an existing group names its
     /// members.
-    fn decide_from_probes(&self, probes: ProbeResults) -> BootstrapDecision {
+    fn decide_from_probes(&self, probes: &ProbeResults) -> BootstrapDecision {
         let (own_id, mut own) = (self.config.controller_id, self.node.bootstrap_state());
         let members = probes
             .peer_with_newest_image()
@@ -220,8 +265,8 @@ impl BootstrappingNode {
         let mut responses = BTreeMap::from_iter(
             probes
                 .responses
-                .into_iter()
-                .map(|(id, one)| (id, one.state)),
+                .iter()
+                .map(|(id, one)| (*id, one.state.clone())),
         );
         if let Some(members) = members {
             for state in responses.values_mut().chain([&mut own]) {
@@ -267,19 +312,11 @@ impl BootstrappingNode {
         let node_id = ControllerNodeId::new(own_id, incarnation)
             .ok_or_else(|| anyhow!("controller-id {own_id} is out of range"))?;
         let disk_id = self.node.bootstrap_state().identity.disk_id;
-        self.save_identity_and_start(ControllerIdentity {
+        let identity = ControllerIdentity {
             disk_id,
             node_id: Some(node_id),
             founders,
-        })
-        .await
-    }
-
-    /// Saves the identity, then starts Raft.
-    async fn save_identity_and_start(
-        &mut self,
-        identity: ControllerIdentity,
-    ) -> anyhow::Result<()> {
+        };
         self.db.save_identity(identity.clone()).await?;
         self.start_raft(identity).await
     }
@@ -304,6 +341,7 @@ fn log_blocker(blocker: &BootstrapBlocker) {
             "waiting for controllers: the group is founded once all founders have answered"
         ),
         BootstrapBlocker::NoGroupDiscovered(why) => warn!(why, "waiting for controllers"),
+        BootstrapBlocker::BelowFloor(why) => warn!(why, "waiting for controllers"),
         BootstrapBlocker::Conflict(why) => error!(why, "the controllers' group cannot be founded"),
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::cluster_level::{BELOW_FLOOR_ADVICE, ClusterLevel};
 use chronik_types::id::ControllerId;
 use futures::future::{BoxFuture, join_all};
 use openraft::ChangeMembers;
@@ -207,12 +207,14 @@ impl RaftNode {
         let own = self.bootstrap_state().identity;
         let is_other = |history: String| own.is_other_history(Some(&history));
         match peer_rpc::fetch_peer_description(channel, self.controller_id(), id).await {
-            Ok(found) if ClusterLevel::from_reported(found.supported_level) < image.level() => {
-                Err(format!(
-                    "controller {id} does not support cluster level {}: upgrade it",
-                    image.level()
-                ))
-            }
+            Ok(found) if found.supported_level < ClusterLevel::FLOOR => Err(format!(
+                "controller {id} does not support cluster level {}: {BELOW_FLOOR_ADVICE}",
+                image.level()
+            )),
+            Ok(found) if found.supported_level < image.level() => Err(format!(
+                "controller {id} does not support cluster level {}: upgrade it",
+                image.level()
+            )),
             Ok(found) if found.state.identity.history_id().is_some_and(is_other) => {
                 Err(OTHER_HISTORY_MESSAGE.to_owned())
             }

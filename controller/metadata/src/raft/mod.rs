@@ -3,6 +3,7 @@
 
 pub mod caught_up;
 mod codec;
+mod floor_check;
 pub(crate) mod founding;
 mod gauges;
 pub mod joining;

@@ -44,7 +44,7 @@ const SNAPSHOT_CHUNK_BYTES: usize = 512 * 1024;
 /// Largest snapshot that is accepted; enough for millions of partitions.
 const SNAPSHOT_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
 
-/// Metadata key of a Raft request: the history of its sender. Releases before 0.3 send none.
+/// Metadata key of a Raft request: the history of its sender.
 const HISTORY_METADATA_KEY: &str = "chronik-history";
 
 /// Creates the client of each peer.

@@ -185,7 +185,7 @@ impl RaftNode {
     ) -> Result<(UnstartedNode, ImageFeed), RaftStartError> {
         let group = match &contents.applied {
             Some(applied) if !restored_backup.is_empty() && !config.discovery.is_empty() => {
-                super::codec::restored_founder_ids(applied)?
+                super::codec::applied_voter_ids(applied)?
             }
             _ => config.founder_ids(),
         };

@@ -32,10 +32,10 @@ pub struct PeerDescription {
     /// The peer has started Raft, so it responds to vote requests.
     pub runs_raft: bool,
     /// The highest cluster level by whose rules the peer can apply commands.
-    pub supported_level: u32,
+    pub supported_level: ClusterLevel,
     pub build: Option<v1::Build>,
     pub card: Option<v1::ControllerCard>,
-    /// The members in its image; empty if it has no image, or is of a release before 0.2.
+    /// The members in its image; empty if it has no image.
     pub members: Vec<Addresses>,
     pub revision: u64,
     /// Whether the peer could connect back to the caller; `None` if it has not tried.
@@ -58,7 +58,7 @@ pub fn fetch_peer_description(
     })
 }
 
-/// Asks controller `to` for the hashes of its image and its counters. A release before 0.3 has none.
+/// Asks controller `to` for the hashes of its image and its counters.
 pub fn fetch_state_hashes(
     channel: ServiceChannel,
     from: u64,
@@ -136,7 +136,7 @@ pub async fn request_join(
     })
 }
 
-async fn with_timeout<T>(
+pub(super) async fn with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, Status> {
@@ -199,7 +199,7 @@ fn description_from_wire(
             configured_ids: wire.group.into_iter().collect(),
         },
         runs_raft: wire.takes_part,
-        supported_level: wire.rules,
+        supported_level: ClusterLevel(wire.rules),
         build: wire.build,
         card: wire.card,
         members: wire.members.into_iter().map(Into::into).collect(),

@@ -2,7 +2,8 @@
 //!
 //! Invariant: an image is published, and a proposer gets its result, only after the transaction with the
 //! change and its log id is synced. The snapshot is the state after the last applied entry; the tables hold
-//! it durably, so no second copy is kept. A restored state stays hidden until a leader resumes from it.
+//! it durably, so no second copy is kept. A state stays hidden while it is below the floor, and after a restore
+//! until a leader resumes from it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -73,8 +74,8 @@ impl MetadataStateMachine {
             .update_counters_hash(applied.map(|id| id.index), &state);
         feed.event_log()
             .append(std::mem::take(&mut contents.events));
-        if state.pending_restore.is_some() {
-            feed.hide_image_until_reset();
+        if state.is_hidden() {
+            feed.hide_image_until_reset(state.image.clone(), state.pending_restore.is_some());
         }
         Ok((
             Self {
@@ -150,6 +151,7 @@ impl MetadataStateMachine {
                 })?;
                 let step = ControlPlaneSpan::child_of(proposal.trace().as_ref(), "raft.apply");
                 step.set_number_attribute("log_index", log_id.index);
+                batch.resets_image |= self.state.is_hidden();
                 let restored_at = self.state.image.last_restore_revision();
                 let (outcome, change) =
                     apply_with_observer(&mut self.state, command, &mut |state, change, outcome| {
@@ -191,7 +193,11 @@ impl MetadataStateMachine {
         self.feed
             .hasher
             .update_counters_hash(log_index, &self.state);
-        if batch.resets_image {
+        if self.state.is_hidden() {
+            let is_restored = self.state.pending_restore.is_some();
+            self.feed
+                .hide_image_until_reset(self.state.image.clone(), is_restored);
+        } else if batch.resets_image {
             self.feed.reset(self.state.image.clone());
         } else if !batch.changes.is_empty() {
             self.feed.publish(self.state.image.clone(), batch.changes);
@@ -271,13 +277,10 @@ impl RaftStateMachine<TypeConfig> for MetadataStateMachine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let rows = ChangedKeys::default().into_rows(self, events.clone())?;
-        if self.state.pending_restore.is_some() {
-            self.feed.hide_image_until_reset();
-        }
         self.store_and_publish(
             rows,
             ApplyBatch {
-                resets_image: self.state.pending_restore.is_none(),
+                resets_image: true,
                 events,
                 ..ApplyBatch::default()
             },
@@ -325,7 +328,7 @@ struct ApplyBatch {
     row_count: usize,
     changes: Vec<ImageChange>,
     events: Vec<Event>,
-    /// The batch contains the first image after a restore, which does not follow from the previous one.
+    /// Watchers cannot follow the batch's changes, because they begin at a hidden image or include a restore.
     resets_image: bool,
     /// The trace spans of the entries. They end when the batch is stored and published.
     steps: Vec<ControlPlaneSpan>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use chronik_controller_fixtures::{gateway, topic_id};
 use chronik_types::cluster_image::Controller;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, ControllerId};
 use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
 use openraft::entry::RaftEntry;
@@ -18,7 +19,8 @@ use super::log_store::ControllerLogStore;
 use super::network::{snapshot_chunks, snapshot_from_wire};
 use super::state_machine::MetadataStateMachine;
 use super::type_config::{EncodedCommand, LogId, MetadataLogEntry, RaftVote, TypeConfig};
-use crate::command::{BecomeLeader, Command, RegisterBroker, TopicPlan};
+use crate::command::decision::OperatorDecision;
+use crate::command::{BecomeLeader, ClusterFounding, Command, RegisterBroker, TopicPlan};
 use crate::db::{DbContents, LogPosition, MetadataDb};
 use crate::image_feed::{ImageFeed, PendingUpdate};
 use crate::state::{PendingRestore, StateDump};
@@ -74,7 +76,10 @@ fn commands() -> Vec<Command> {
         Command::BecomeLeader(BecomeLeader {
             controller_id: ControllerId(1),
             cluster_id: "cluster".to_owned(),
-            founding: None,
+            founding: Some(ClusterFounding {
+                founding_id: Uuid::from_u128(1),
+                level: ClusterLevel::FLOOR,
+            }),
             leadership: None,
             controllers: vec![Controller {
                 controller_id: ControllerId(1),
@@ -183,6 +188,32 @@ async fn a_restart_recovers_log_vote_and_state() {
     let state = log_store.get_log_state().await.unwrap();
     assert_eq!(state.last_purged_log_id.map(|id| id.index), Some(1));
     assert_eq!(state.last_log_id.map(|id| id.index), Some(7));
+}
+
+#[tokio::test]
+async fn an_image_below_the_floor_is_shown_only_to_peers_until_it_is_raised() {
+    let folder = tempfile::tempdir().unwrap();
+    let (log_store, mut machine, feed) = open(&folder).await;
+    let mut old_log = entries();
+    let Command::BecomeLeader(mut first) = commands().remove(0) else {
+        panic!("a log begins with its leader");
+    };
+    first.founding = None;
+    old_log[1] = entry(1, &Command::BecomeLeader(first));
+    apply_all(&mut machine, old_log).await;
+    assert_eq!(feed.image().revision, 0);
+
+    let (_log, mut machine, feed) = reopen(&folder, (log_store, machine)).await;
+    assert_eq!(feed.image().revision, 0);
+    let old = feed.image_for_peers();
+    assert_eq!(old.cluster_id, "cluster");
+    let decision = OperatorDecision::RaiseLevel(ClusterLevel::FLOOR);
+    apply_all(&mut machine, vec![entry(8, &Command::Decide { decision })]).await;
+    assert_eq!(feed.image().level(), ClusterLevel::FLOOR);
+    assert_eq!(
+        feed.pending_update_since(old.revision),
+        PendingUpdate::Image(feed.image())
+    );
 }
 
 #[tokio::test]

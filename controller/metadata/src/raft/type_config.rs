@@ -8,7 +8,7 @@ use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder, Vote, lea
 
 use crate::command::{Command, CommandOutcome};
 
-/// The last field of a dated command. Earlier releases ignore it.
+/// The last field of a dated command.
 const PROPOSED_MS_FIELD: &str = ",\"proposed_ms\":";
 
 /// The controllers' Raft group. A node id names a controller and its disk
@@ -48,7 +48,7 @@ pub type RaftMembership = openraft::Membership<u64, ()>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
-/// How a traced proposal begins. All releases ignore the field when they decode the command.
+/// How a traced proposal begins.
 const TRACED_PREFIX: &str = r#"{"traceparent":""#;
 
 /// An encoded command: encoded once by the proposer, stored and sent as it is.

@@ -5,7 +5,6 @@
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Partition};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId, TopicId};
 use chronik_types::recovery::RecoverySource;
@@ -36,12 +35,6 @@ pub struct PartitionRecoveryPlan {
 pub fn can_elect_without_recovery(partition: &Partition, holdings: &BrokerHoldings) -> bool {
     let logs = holdings.replica_logs(partition.raft_group_id);
     let running = Vec::from_iter(logs.filter(|(_, log)| log.is_voter));
-    // Brokers before 0.4 name no voters, so those from before any move are assumed.
-    if running.iter().any(|(_, log)| log.voters.is_empty()) {
-        let moving = partition.reassignment.as_ref();
-        let count = moving.map_or(partition.replicas.len(), |moving| moving.original.len());
-        return running.len() > count / 2;
-    }
     let end = |log: &v1::HeldLog| (log.last_term, log.last_index);
     running.iter().any(|(_, candidate)| {
         let granting = running.iter().filter(|(_, log)| end(log) <= end(candidate));
@@ -111,7 +104,7 @@ pub fn plan_partition_recovery(
         source,
         brokers,
         leader_epoch: LeaderEpoch(highest.saturating_add(LEADER_EPOCH_STEP)),
-        end_offset: (image.level() >= ClusterLevel::V0_4).then_some(end_offset),
+        end_offset: Some(end_offset),
         restores_offsets: false,
     };
     (!recovery.brokers.is_empty()).then_some(PartitionRecoveryPlan {
@@ -203,9 +196,7 @@ mod tests {
         // The joint change has reached only broker 4, so the old voters still elect among themselves.
         let joint: &[_] = &[old, [1, 4, 5]];
         assert!(can_elect(&[(2, 5, &[old]), (3, 5, &[old]), (4, 8, joint)]));
-        // Brokers of 0.3.
-        assert!(can_elect(&[(2, 0, &[]), (3, 9, &[old])]));
-        assert!(!can_elect(&[(2, 0, &[])]) && !can_elect(&[]));
+        assert!(!can_elect(&[]));
     }
 
     #[test]

@@ -10,11 +10,11 @@ use crate::command::decision::{BalancerPolicyChange, OperatorDecision};
 use crate::placement_policy::excluded_topics;
 
 #[test]
-fn a_requested_move_excludes_its_topic_from_level_2_on() {
+fn a_requested_move_excludes_its_topic_except_in_a_log_without_a_level() {
     let mut state = five_brokers();
     move_to(&mut state, Some(&[1, 2, 4]));
     assert!(excluded_topics(&state.image).is_empty());
-    Arc::make_mut(&mut state.image).set_fact(ClusterFact::Level(ClusterLevel::V0_2));
+    Arc::make_mut(&mut state.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
     move_to(&mut state, Some(&[1, 2, 9]));
     assert!(
         excluded_topics(&state.image).is_empty(),
@@ -48,7 +48,7 @@ fn cancelling_a_move_for_balance_excludes_its_topic() {
     use ReassignmentCause::{Balance, Heal, Spread};
     for (cause, count) in [(Spread, 1), (Heal, 0), (Balance, 0)] {
         let mut state = five_brokers();
-        Arc::make_mut(&mut state.image).set_fact(ClusterFact::Level(ClusterLevel::V0_2));
+        Arc::make_mut(&mut state.image).set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
         let changes = vec![moves::planned_move(&[1, 2, 4], cause)];
         apply(&mut state, Command::AlterReassignments { changes });
         assert!(excluded_topics(&state.image).is_empty());

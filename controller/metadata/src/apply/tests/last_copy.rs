@@ -14,7 +14,10 @@ fn decide(state: &mut MetadataState, decision: OperatorDecision) -> CommandOutco
 
 fn finalized() -> MetadataState {
     let mut state = five_brokers();
-    decide(&mut state, OperatorDecision::RaiseLevel(ClusterLevel::V0_2));
+    decide(
+        &mut state,
+        OperatorDecision::RaiseLevel(ClusterLevel::FLOOR),
+    );
     state
 }
 
@@ -123,7 +126,6 @@ fn a_recovery_applies_once_and_shuts_out_earlier_leaders() {
 #[test]
 fn groups_wait_until_the_restore_of_their_last_recovery_has_finished() {
     let mut state = finalized();
-    decide(&mut state, OperatorDecision::RaiseLevel(ClusterLevel::V0_4));
     let topics = vec![TopicPlan {
         topic_id: topic_id(2),
         name: CONSUMER_OFFSETS.to_owned(),
