@@ -16,7 +16,6 @@ use chronik_controller_metadata::identity::ControllerNodeId;
 use chronik_controller_metadata::raft;
 use chronik_controller_metadata::state::{MetadataState, PendingRestore, StateDump};
 use chronik_types::clock::now_ms;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::stored::is_membership_resource;
 use futures::future::BoxFuture;
 use uuid::Uuid;
@@ -104,9 +103,6 @@ pub fn remove_stale_backup_files(folder: &Path) {
     }
 }
 
-const NO_DELETION_PAUSE_WARNING: &str = "the backup is from below cluster level 3, so a broker with an empty folder applies the \
-                        backup's retention: start such brokers only after `chronik topic recover`";
-
 /// What was restored, to be reported to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
@@ -157,14 +153,12 @@ async fn restore_into_data_dir(config: &Config, from: &Path) -> anyhow::Result<R
     let state = MetadataState::try_from(dump.clone())
         .with_context(|| format!("{} cannot be restored", from.display()))?;
     let revived = restored_rights_warning(&state.image.resource_configs);
-    let unpaused =
-        (state.image.level() < ClusterLevel::V0_3).then(|| NO_DELETION_PAUSE_WARNING.to_owned());
     let restored = RestoreSummary {
         cluster_id: dump.cluster_id.clone(),
         backup_id: label.backup_id,
         revision: dump.revision,
         topic_count: dump.topics.len(),
-        warnings: Vec::from_iter(revived.into_iter().chain(unpaused)),
+        warnings: Vec::from_iter(revived),
     };
     dump.pending_restore = Some(PendingRestore {
         backup_id: label.backup_id,

@@ -9,7 +9,6 @@ pub mod security;
 pub(crate) mod short_passwords;
 pub mod work_pools;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -22,7 +21,6 @@ use chronik_controller_metadata::opaque_arc::OpaqueArc;
 use chronik_controller_metadata::peers::ControllerPeers;
 use chronik_controller_metadata::raft::caught_up::CatchUpTimes;
 use chronik_controller_metadata::raft::{NOT_A_MEMBER_MESSAGE, ProposeError, RaftNode};
-use chronik_controller_metadata::rules;
 use chronik_oauth::OauthVerifier;
 use chronik_security::audit::AuditLog;
 use chronik_types::cluster_image::{Broker, ClusterImage};
@@ -79,8 +77,6 @@ struct ControllerShared {
     behind_reason: Mutex<Option<String>>,
     /// Held while the cluster's settings are read, changed and written, so that no change undoes another.
     settings_lock: tokio::sync::Mutex<()>,
-    /// Whether all controllers support the rules of this release. Only of use while this controller leads.
-    rules_supported: AtomicBool,
     role: watch::Sender<ControllerRole>,
     metrics: Metrics,
     /// Weak, because each feature holds the controller.
@@ -114,7 +110,6 @@ impl ControllerHandle {
             behind_reason: Mutex::default(),
             registration_lock: tokio::sync::RwLock::default(),
             settings_lock: tokio::sync::Mutex::default(),
-            rules_supported: AtomicBool::new(false),
             role,
             metrics,
             features: OnceLock::new(),
@@ -250,32 +245,10 @@ impl ControllerHandle {
         self.inner.settings_lock.lock().await
     }
 
-    pub(crate) fn set_rules_supported(&self, are_supported: bool) {
-        self.inner
-            .rules_supported
-            .store(are_supported, Ordering::Release);
-    }
-
-    pub(crate) fn are_rules_supported(&self) -> bool {
-        self.inner.rules_supported.load(Ordering::Acquire)
-    }
-
-    /// What the image should show of a broker or gateway that supports this version of transactions.
-    pub fn effective_transaction_version(&self, supported: u32) -> u32 {
-        match self.are_rules_supported() {
-            true => supported,
-            false => 0,
-        }
-    }
-
     /// Proposes a command and waits until it is applied. Succeeds only on the leader, and only if the cluster has
     /// the level that the command needs.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<CommandOutcome, ProposeError>> {
         Box::pin(async move {
-            let command = match self.are_rules_supported() {
-                true => command,
-                false => rules::without_transaction_support(command),
-            };
             let behind = self.lock_stale_reason().clone();
             let result = match (
                 behind,

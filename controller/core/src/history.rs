@@ -96,7 +96,7 @@ pub async fn watch_for_later_history(controller: &ControllerHandle) {
     }
 }
 
-/// `leadership` is as in requests: releases before 0.3 send none, and are not checked.
+/// `leadership` is as in requests. If it is no id, nothing is checked.
 pub fn has_diverged(image: &ClusterImage, revision: u64, leadership: &[u8]) -> bool {
     Uuid::from_slice(leadership).is_ok_and(|id| image.has_diverged_from(revision, id))
 }

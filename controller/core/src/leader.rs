@@ -1,13 +1,13 @@
 //! Follows Raft leadership: takes over when this controller is elected, and ends expired sessions while it leads.
 //!
-//! Invariant: `ControllerRole::Leader` is announced only after this leader's first command is applied here.
+//! Invariant: `ControllerRole::Leader` is announced only after this leader's first command is applied here. Only
+//! a raise to the floor precedes that command.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use chronik_controller_metadata::command::{BecomeLeader, Command};
 use chronik_controller_metadata::raft::RaftLeadership;
 use chronik_telemetry::step::ControlPlaneSpan;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
 use futures::future::{BoxFuture, join_all};
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use crate::controller::{ControllerHandle, ControllerRole};
 use crate::feature::ControllerFeatures;
 use crate::members::{self, reach};
 use crate::session_tracker::ExpiredSessions;
-use crate::upgrade::rule_check;
+use crate::upgrade;
 
 /// Pause between two attempts to take over: right after an election the leader may not have its lease yet.
 const TAKE_OVER_RETRY: Duration = Duration::from_millis(20);
@@ -66,6 +66,7 @@ async fn run_as_leader(
     let Some(term) = term else {
         return std::future::pending().await;
     };
+    upgrade::raise_to_floor(controller).await;
     let config = controller.config();
     let cluster_id = match config.cluster_id.as_str() {
         "" => Uuid::new_v4().simple().to_string(),
@@ -75,8 +76,9 @@ async fn run_as_leader(
         controller_id: ControllerId(config.controller_id),
         cluster_id,
         controllers: members::addresses_for_new_leader(controller),
-        founding: crate::upgrade::plan_founding(controller).await,
-        leadership: (controller.image().level() >= ClusterLevel::V0_3).then(Uuid::new_v4),
+        founding: upgrade::plan_founding(controller).await,
+        // A founding and a restore begin a new history by themselves.
+        leadership: (!controller.image().cluster_id.is_empty()).then(Uuid::new_v4),
     });
     let step = ControlPlaneSpan::for_event("controller.take_over");
     step.set_number_attribute("controller_id", config.controller_id)
@@ -88,8 +90,6 @@ async fn run_as_leader(
     if controller.feed().is_hidden() {
         begin_after_restore(controller).await;
     }
-    let unconfirmed = rule_check::controllers_to_confirm(controller).await;
-    controller.set_rules_supported(unconfirmed.is_empty());
     let image = controller.image();
     controller
         .lock_session_tracker()
@@ -110,8 +110,7 @@ async fn run_as_leader(
         members::record_addresses(controller),
         crate::scheduler::run::run(controller),
         track_member_progress(controller),
-        join_all(features.iter().map(|feature| feature.run_as_leader())),
-        rule_check::poll_until_confirmed(controller, unconfirmed)
+        join_all(features.iter().map(|feature| feature.run_as_leader()))
     );
 }
 

@@ -1,16 +1,15 @@
-//! Finds out which cluster level the members support.
+//! Finds out which cluster level the members support, and gives a new or old cluster its first usable level.
 //!
-//! Invariant: the level rises only when every controller, and every registered broker and gateway, has reported that it
-//! supports the new one. A member that does not respond blocks it.
-
-pub(crate) mod rule_check;
+//! Invariant: the level rises above the floor only when every controller, and every registered broker and gateway, has
+//! reported that it supports the new one. A member that does not respond blocks it.
 
 use std::time::Duration;
 
-use chronik_controller_metadata::command::ClusterFounding;
+use chronik_controller_metadata::command::decision::OperatorDecision;
+use chronik_controller_metadata::command::{ClusterFounding, Command};
 use chronik_controller_metadata::raft;
 use chronik_proto::v1;
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::cluster_level::{BELOW_FLOOR_ADVICE, ClusterLevel};
 use futures::future::{BoxFuture, join_all};
 use uuid::Uuid;
 
@@ -20,9 +19,10 @@ use crate::controller::member_reports::{MemberReport, registered_processes};
 /// How often the first leader asks for the levels of controllers that do not respond, and the pause in between.
 const FOUNDING_ATTEMPTS: usize = 10;
 const FOUNDING_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two attempts to raise the level to the floor.
+const RAISE_RETRY: Duration = Duration::from_millis(20);
 
-/// All controllers, brokers and gateways. Only the leader has the levels of the last two, which are left out while
-/// `has_old_controller`.
+/// All controllers, brokers and gateways. Only the leader has the levels of the last two.
 pub fn fetch_member_levels(controller: &ControllerHandle) -> BoxFuture<'_, Vec<v1::MemberLevel>> {
     Box::pin(async move {
         let member = |role: &str, id, report: Option<MemberReport>| v1::MemberLevel {
@@ -35,22 +35,12 @@ pub fn fetch_member_levels(controller: &ControllerHandle) -> BoxFuture<'_, Vec<v
         let mut members: Vec<_> = controllers
             .map(|(id, report)| member("controller", id.to_string(), report))
             .collect();
-        if has_old_controller(&members) {
-            return members;
-        }
         let (image, levels) = (controller.image(), controller.member_reports());
         let others = registered_processes(&image)
             .map(|(role, id, process)| member(role, id, levels.process_report(process).cloned()));
         members.extend(others);
         members
     })
-}
-
-/// A controller before 0.2 drops the level from the registrations and heartbeats that it forwards.
-pub fn has_old_controller(members: &[v1::MemberLevel]) -> bool {
-    members
-        .iter()
-        .any(|one| one.role == "controller" && one.level_max == Some(ClusterLevel::V0_1.0))
 }
 
 /// Why the cluster cannot rise to `level`.
@@ -70,30 +60,66 @@ pub fn upgrade_blockers(members: &[v1::MemberLevel], level: ClusterLevel) -> Vec
     members.iter().filter_map(blocker).collect()
 }
 
-/// A new cluster starts at the highest level that all controllers support. Returns `None` if the cluster exists, or a
-/// controller may be of a release before 0.2.
+/// For a new leader, before any other command. Returns once the cluster has the floor, or is known not to exist yet.
+/// The controller has checked that no older program runs before it started Raft.
+pub(crate) async fn raise_to_floor(controller: &ControllerHandle) {
+    let floor = ClusterLevel::FLOOR;
+    while controller.feed().applied_image().level() < floor {
+        // Entries of earlier leaders that are not applied yet may found the cluster, or raise its level.
+        if controller.node().confirm_leadership().await {
+            let image = controller.feed().applied_image();
+            if image.cluster_id.is_empty() || image.level() >= floor {
+                return;
+            }
+            let decision = OperatorDecision::RaiseLevel(floor);
+            match controller.propose(Command::Decide { decision }).await {
+                Ok(_) => {
+                    let (from, to) = (image.level().0, floor.0);
+                    tracing::info!(from, to, "raised the cluster level to the floor");
+                    return;
+                }
+                Err(error) => tracing::debug!(%error, "cannot raise the cluster level yet"),
+            }
+        }
+        tokio::time::sleep(RAISE_RETRY).await;
+    }
+}
+
+/// A new cluster starts at the highest level that all controllers support, or at the floor if one does not respond.
+/// Waits for as long as one below the floor responds. Returns `None` if the cluster exists.
 pub(crate) async fn plan_founding(controller: &ControllerHandle) -> Option<ClusterFounding> {
-    if !controller.image().cluster_id.is_empty() || controller.feed().is_hidden() {
+    if !controller.feed().applied_image().cluster_id.is_empty() {
         return None;
     }
-    for _ in 0..FOUNDING_ATTEMPTS {
-        let levels = fetch_controller_reports(controller).await.into_iter();
-        if let Some(lowest) = levels
-            .map(|(_, report)| Some(report?.level_max))
-            .min()
-            .flatten()
-        {
-            return (lowest >= ClusterLevel::V0_2).then(|| ClusterFounding {
-                founding_id: Uuid::new_v4(),
-                level: lowest,
-            });
+    let (mut attempts, mut reported_id) = (0, None);
+    let level = loop {
+        let reports = fetch_controller_reports(controller).await.into_iter();
+        let levels = Vec::from_iter(reports.map(|(id, one)| (id, one.map(|one| one.level_max))));
+        let too_old = levels
+            .iter()
+            .find(|(_, level)| level.is_some_and(|level| level < ClusterLevel::FLOOR));
+        if let Some(&(id, _)) = too_old {
+            if reported_id.replace(id) != Some(id) {
+                let why = format!("controller {id} runs an older program: {BELOW_FLOOR_ADVICE}");
+                tracing::error!(why, "the controllers' group cannot be founded");
+            }
+        } else if let Some(lowest) = levels.iter().map(|(_, level)| *level).min().flatten() {
+            break lowest;
+        } else {
+            attempts += 1;
+            if attempts == FOUNDING_ATTEMPTS {
+                tracing::warn!(
+                    "a controller does not answer, so the new cluster needs `chronik cluster upgrade finalize`"
+                );
+                break ClusterLevel::FLOOR;
+            }
         }
         tokio::time::sleep(FOUNDING_PAUSE).await;
-    }
-    tracing::warn!(
-        "a controller does not answer, so the new cluster needs `chronik cluster upgrade finalize`"
-    );
-    None
+    };
+    Some(ClusterFounding {
+        founding_id: Uuid::new_v4(),
+        level,
+    })
 }
 
 /// The report of each controller; `None` if it does not respond.
@@ -112,7 +138,7 @@ async fn fetch_controller_reports(
             .await
             .ok()?;
         Some(MemberReport::from_reported(
-            response.supported_level,
+            response.supported_level.0,
             response.build,
         ))
     };
@@ -128,16 +154,16 @@ mod tests {
     #[test]
     fn old_and_silent_members_block_the_upgrade() {
         let members =
-            [("1", Some(2)), ("2", Some(1)), ("3", None)].map(|(id, level_max)| v1::MemberLevel {
+            [("1", Some(6)), ("2", Some(5)), ("3", None)].map(|(id, level_max)| v1::MemberLevel {
                 role: "broker".to_owned(),
                 id: id.to_owned(),
                 level_max,
                 build: None,
             });
         assert_eq!(
-            upgrade_blockers(&members, ClusterLevel::V0_2),
+            upgrade_blockers(&members, ClusterLevel::V0_6),
             [
-                "broker 2 supports only level 1: upgrade it",
+                "broker 2 supports only level 5: upgrade it",
                 "broker 3 has not reported its level: start it"
             ]
         );

@@ -183,6 +183,13 @@ impl Group {
             .unwrap();
     }
 
+    /// Waits until a controller ends by itself, and returns its error.
+    pub async fn failure(&mut self, index: usize) -> String {
+        let running = self.controllers[index].take().unwrap();
+        let ended = within("a failure", running.run_until(Default::default())).await;
+        format!("{:#}", ended.unwrap_err())
+    }
+
     pub fn controller(&self, index: usize) -> &ControllerHandle {
         self.controllers[index].as_ref().unwrap().controller()
     }

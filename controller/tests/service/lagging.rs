@@ -18,7 +18,9 @@ async fn a_controller_that_lags_behind_shows_what_it_has_changed() {
     FakeBroker::register(&group, leader, 2).await;
     let images = group.controller(leader).feed().subscribe();
     let behind = group.controller(group.follower_of(leader));
-    behind.feed().hide_image_until_reset();
+    behind
+        .feed()
+        .hide_image_until_reset(Default::default(), false);
     let router = router(behind);
     let work = async {
         let topic = r#"{"name":"t","assignments":[[1]]}"#;

@@ -7,6 +7,7 @@ mod cluster;
 mod common;
 mod damage;
 mod disk;
+mod floor;
 mod growth;
 mod histories;
 mod lagging;

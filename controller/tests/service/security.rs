@@ -20,7 +20,6 @@ use chronik_security::quota::{EntityQuotas, QuotaChange, QuotaEntity, QuotaKey};
 use chronik_security::secret::Secret;
 use chronik_security::user::{ClusterUser, UserRole};
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::ResourceKind;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -295,48 +294,7 @@ async fn the_password_file_replaces_a_planted_password_and_resets_a_lost_one() {
 }
 
 #[tokio::test]
-async fn before_the_upgrade_is_finalized_the_administrator_can_log_in_but_is_not_stored() {
-    let mut group = start(1, |_| {}).await;
-    let set_level = |level: ClusterLevel| Command::SetResourceConfigs(level.to_resource());
-    group
-        .controller(0)
-        .propose(set_level(ClusterLevel::V0_1))
-        .await
-        .unwrap();
-    assert!(restart_with_password(&mut group, "first").await);
-    let refused = change(group.controller(0), "admin", vec![new_admin("second")])
-        .await
-        .require_accepted()
-        .unwrap_err();
-    assert!(refused.message().contains("upgrade finalize"));
-    // Controllers of the earlier release could not read the command. The only one is the leader's first.
-    let metrics = group.http_get(0, "/metrics").await;
-    assert!(
-        metrics.contains("commands_total{result=\"applied\"} 1\n"),
-        "{metrics}"
-    );
-    // A caller that forgets to check the level gets no further.
-    let ungated = Command::ChangeSecurity {
-        based_on: 0,
-        resources: Vec::new(),
-    };
-    let refused = group.controller(0).propose(ungated).await.unwrap_err();
-    assert!(refused.to_string().contains("needs cluster level 2"));
-    group
-        .controller(0)
-        .node()
-        .propose(&set_level(ClusterLevel::V0_2))
-        .await
-        .unwrap();
-    group
-        .image(0, "the administrator", |image| {
-            count(image, ResourceKind::Role) == 1
-        })
-        .await;
-}
-
-#[tokio::test]
-async fn brokers_and_old_gateways_get_no_credentials() {
+async fn a_watcher_that_does_not_ask_gets_no_credentials() {
     let group = start(1, |_| {}).await;
     change(
         group.controller(0),

@@ -261,67 +261,27 @@ async fn two_gateways_with_the_same_id_get_different_names() {
     assert_eq!(names().1, ["g"]);
 }
 
+/// The image of the preview has version 0 for each broker.
 #[tokio::test]
-async fn a_cluster_with_transactions_refuses_brokers_without() {
+async fn transactions_begin_once_all_brokers_have_registered_with_them() {
     let group = Group::start(1).await;
     group.leader().await;
     let mut sessions = group.sessions(0);
-    let register = async |broker_id: i32, transaction_version: u32| {
-        let request = registration_with(broker_id, transaction_version);
-        group.sessions(0).register_broker(request).await
+    let register = async |transaction_version: u32| {
+        let request = registration_with(1, transaction_version);
+        let response = group.sessions(0).register_broker(request).await;
+        response.unwrap().into_inner().broker_epoch
     };
     let transactions = || vec![new_topic("__transaction_state", 1, 1)];
-    register(1, 0).await.unwrap();
+    let epoch = register(0).await;
     let refused = create(&mut group.admin(0), transactions(), 0).await;
     assert_eq!(refused[0].error(), v1::AdminError::InvalidTopicName);
 
-    // The same process, with what a controller of an earlier release did not store.
-    let epoch =
-        |response: tonic::Response<v1::RegisterBrokerResponse>| response.into_inner().broker_epoch;
-    let before = epoch(register(1, 0).await.unwrap());
-    let after = epoch(register(1, 2).await.unwrap());
-    assert_eq!(before, after);
-    assert!(is_fenced(&mut sessions, heartbeat(1, after, 3)).await);
-    assert!(!is_fenced(&mut sessions, heartbeat(1, after, 2)).await);
-
+    assert!(is_fenced(&mut sessions, heartbeat(1, epoch, 2)).await);
+    assert_eq!(register(2).await, epoch);
+    assert!(!is_fenced(&mut sessions, heartbeat(1, epoch, 2)).await);
     let created = create(&mut group.admin(0), transactions(), 0).await;
     assert_eq!(created[0].error(), v1::AdminError::TimedOut);
-    let refused = register(2, 0).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    register(2, 2).await.unwrap();
-}
-
-/// Regression: during an upgrade, controllers of the previous release ignored what a new leader stored about a broker.
-/// They counted one change less, and gave other epochs and incarnations than the others from then on.
-#[tokio::test]
-async fn support_for_transactions_is_stored_once_all_controllers_know_it() {
-    let mut group = Group::start(3).await;
-    group.leader().await;
-    group.kill_all().await;
-    // The third one may still have the previous release.
-    group.restart(0).await;
-    group.restart(1).await;
-    let leader = group.leader().await;
-    let mut sessions = group.sessions(leader);
-    let register = || registration_with(1, 2);
-    let registered = sessions.register_broker(register()).await.unwrap();
-    let broker_epoch = registered.into_inner().broker_epoch;
-    let stored = |group: &Group| {
-        let image = group.controller(leader).image();
-        image.brokers[&BrokerId(1)].transaction_version
-    };
-    assert_eq!(stored(&group), 0);
-    let fenced = is_fenced(&mut sessions, heartbeat(1, broker_epoch, 2)).await;
-    assert!(!fenced, "registering again is no use");
-
-    group.restart(2).await;
-    until("the broker has to register again", async || {
-        let fenced = is_fenced(&mut sessions, heartbeat(1, broker_epoch, 2)).await;
-        fenced.then_some(())
-    })
-    .await;
-    sessions.register_broker(register()).await.unwrap();
-    assert_eq!(stored(&group), 2);
 }
 
 #[tokio::test]

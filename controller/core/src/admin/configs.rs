@@ -8,7 +8,6 @@ use chronik_controller_metadata::command::{Command, SetTopicConfigs, TopicRefusa
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
 use chronik_controller_metadata::mirror_configs;
-use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_proto::v1;
 use chronik_types::cluster_image::Topic;
 use chronik_types::facts::{ChangedItem, ClusterFact};
@@ -85,8 +84,6 @@ async fn alter_one_topic(
             mirror_configs::check_mirrored_configs_unchanged(&image, topic, &next)?;
             super::tier_configs::check_config_change(controller, &image, topic, &next).await?;
             let next = super::internal_topics::checked_configs(topic, next)?;
-            LeaderRacks::check_level(&image, &next).map_err(invalid_config)?;
-            topic_config::check_level(&image, &next).map_err(invalid_config)?;
             check_deletion_protection_kept(topic, &changes, &next)?;
             super::registry_configs::check_config_change(topic, &changes, &next)?;
             Ok::<_, AdminRefusal>(next)

@@ -318,18 +318,10 @@ impl<'a> TopicPlanner<'a> {
             .resource_configs
             .check_effective_topic_configs(&configs)
             .map_err(invalid)?;
-        super::tier_configs::check_configs(
-            self.config,
-            self.image,
-            &topic.name,
-            &BTreeMap::new(),
-            &configs,
-        )?;
+        super::tier_configs::check_configs(self.config, &topic.name, &BTreeMap::new(), &configs)?;
         if topic.name == TRANSACTION_STATE && !self.image.supports_transactions() {
             return Err(TopicRefusal::BrokersWithoutTransactions.into());
         }
-        LeaderRacks::check_level(self.image, &configs).map_err(super::configs::invalid_config)?;
-        topic_config::check_level(self.image, &configs).map_err(super::configs::invalid_config)?;
         super::internal_topics::prepare_new_topic(&topic.name, &mut configs)?;
         let assignments = if topic.assignments.is_empty() {
             self.place_topic(topic, &configs)?

@@ -25,7 +25,6 @@ use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits;
 use chronik_proto::{parse_uuid, uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use tonic::Status;
 
@@ -71,7 +70,7 @@ pub async fn delete_topics(
     if !found.is_empty() {
         let command = Command::DeleteTopics {
             topic_ids: found,
-            purges: controller.config().bucket.url.is_some() && image.level() >= ClusterLevel::V0_2,
+            purges: controller.config().bucket.url.is_some(),
         };
         let outcomes = propose_topic_command(controller, command).await?;
         let proposed = results.iter_mut().filter(|(_, _, result)| result.is_ok());

@@ -6,12 +6,10 @@ use chronik_controller_metadata::admin_refusal::AdminRefusal;
 use chronik_controller_metadata::command::Command;
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits::run_blocking;
-use chronik_controller_metadata::placement_policy::LeaderRacks;
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
 use chronik_types::client_metrics::{self, InvalidClientMetricsConfig};
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::ChangedItem;
 use chronik_types::group_config::{self, GroupConfigRanges};
 use chronik_types::id::BrokerId;
@@ -144,9 +142,6 @@ pub async fn alter_resource_configs(
     .await?;
     let checked = configs.and_then(|configs| match kind {
         ResourceKind::Broker => check_broker_configs(&image, &name, &configs).map(|()| configs),
-        ResourceKind::Group => group_config::check_level(&image, &configs)
-            .map(|()| configs)
-            .map_err(invalid_config),
         _ => Ok(configs),
     });
     let configs = match checked {
@@ -158,10 +153,6 @@ pub async fn alter_resource_configs(
     }
     let confirmed = reasserted_configs(resources.get(kind, &name), &configs, &request.changes);
     if *resources.get(kind, &name) != configs {
-        if !controller.are_rules_supported() {
-            let why = "these configs can be set once all controllers have been upgraded";
-            return refuse(AdminRefusal::new(E::InvalidRequest, why));
-        }
         tracing::info!(kind = rules.noun, name, "changing configs");
         let command = Command::SetResourceConfigs(ResourceEntry {
             kind,
@@ -191,14 +182,7 @@ fn check_broker_configs(
     if !configs.is_empty() && name != ALL_BROKERS && !image.brokers.keys().any(is_named) {
         return refuse(format!("there is no broker '{name}'"));
     }
-    if !configs.is_empty() && image.level() < ClusterLevel::V0_1 {
-        return refuse(
-            "configs of brokers can be set once the whole cluster has been upgraded".into(),
-        );
-    }
-    LeaderRacks::check_level(image, configs).map_err(invalid_config)?;
     for config in configs.keys() {
-        broker_config::check_level(image, config).map_err(invalid_config)?;
         if name != ALL_BROKERS && broker_config::CLUSTER_WIDE.contains(&config.as_str()) {
             return refuse(format!(
                 "{config} can only be set for all brokers (--entity-default)"
@@ -290,8 +274,7 @@ fn canonical_metrics_config(name: &str, value: &str) -> Result<String, AdminRefu
 mod tests {
     use std::collections::BTreeMap;
 
-    use chronik_controller_fixtures::{broker_mut, configs, image, topic_mut};
-    use chronik_types::facts::ClusterFact;
+    use chronik_controller_fixtures::{configs, image, topic_mut};
     use v1::config_change::Operation;
 
     use super::*;
@@ -373,36 +356,23 @@ mod tests {
 
     #[test]
     fn defaults_are_refused_where_they_would_be_ignored() {
-        let mut image = image(1, &[]);
+        let image = image(1, &[]);
         let for_ever = [("log.retention.ms", "-1")];
-        assert_refused(&image, ALL_BROKERS, &for_ever, "has been upgraded");
         assert_eq!(
             check_broker_configs(&image, "2", &ConfigValues::new()),
             Ok(())
         );
-        broker_mut(&mut image, 1).transaction_version = 2;
         assert_refused(&image, "2", &for_ever, "there is no broker '2'");
         assert_eq!(
             check_broker_configs(&image, "1", &configs(&for_ever)),
             Ok(())
         );
-        assert_refused(
-            &image,
-            ALL_BROKERS,
-            &[(LEADER_RACKS, "a")],
-            "upgrade finalize",
-        );
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
         assert_refused(&image, "1", &[(LEADER_RACKS, "a")], "for all brokers");
         let new = [
             (broker_config::PRODUCER_ID_EXPIRATION_MS, "3600000"),
             (broker_config::LEADER_THROTTLED_RATE, "1000"),
             (connection_limits::MAX_CONNECTIONS, "10"),
         ];
-        for one in new {
-            assert_refused(&image, ALL_BROKERS, &[one], "needs cluster level 3");
-        }
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_3));
         assert_eq!(
             check_broker_configs(&image, ALL_BROKERS, &configs(&new)),
             Ok(())
@@ -417,7 +387,6 @@ mod tests {
     #[test]
     fn defaults_are_refused_if_they_contradict_each_other_or_a_topic() {
         let mut image = image(1, &[&[1]]);
-        broker_mut(&mut image, 1).transaction_version = 2;
         let lags = configs(&[
             ("log.cleaner.min.compaction.lag.ms", "6"),
             ("log.cleaner.max.compaction.lag.ms", "5"),

@@ -20,7 +20,6 @@ const NAMED_PARTITIONS_MAX: usize = 10;
 /// Checks a topic's new configs against the cluster. `before` is empty for a new topic.
 pub fn check_configs(
     config: &Config,
-    image: &ClusterImage,
     name: &str,
     before: &ConfigValues,
     after: &ConfigValues,
@@ -29,10 +28,6 @@ pub fn check_configs(
     let (before, after) = (TopicTierConfig::new(before), TopicTierConfig::new(after));
     match after.is_enabled && !before.is_enabled {
         true if config.bucket.url.is_none() => refuse(NO_BUCKET),
-        // The tier came with the same release.
-        true if !image.supports_transactions() => {
-            refuse("the tier can be used once all controllers and brokers have been upgraded")
-        }
         true if [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&name) => {
             refuse("internal topics cannot use the tier")
         }
@@ -49,7 +44,7 @@ pub(crate) async fn check_config_change(
     next: &ConfigValues,
 ) -> Result<(), AdminRefusal> {
     let config = controller.config();
-    let Err(mut refused) = check_configs(config, image, &topic.name, &topic.configs, next) else {
+    let Err(mut refused) = check_configs(config, &topic.name, &topic.configs, next) else {
         return Ok(());
     };
     if TopicTierConfig::new(&topic.configs).is_enabled {

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use chronik_proto::v1;
+use chronik_telemetry::log_limit::ReminderLogLimit;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::cluster_level::{BELOW_FLOOR_ADVICE, ClusterLevel};
 use tonic::Status;
 use uuid::Uuid;
 
@@ -25,7 +26,7 @@ pub struct MemberReport {
 impl MemberReport {
     pub fn from_reported(level_max: u32, build: Option<v1::Build>) -> Self {
         Self {
-            level_max: ClusterLevel::from_reported(level_max),
+            level_max: ClusterLevel(level_max),
             build,
             security: None,
             rest_url: String::new(),
@@ -56,7 +57,10 @@ impl MemberReport {
 
 /// The report of each process of a broker or gateway, by incarnation id. Only in the leader's memory.
 #[derive(Default)]
-pub struct MemberReports(HashMap<Uuid, MemberReport>);
+pub struct MemberReports {
+    by_process: HashMap<Uuid, MemberReport>,
+    refusal_reminder: ReminderLogLimit,
+}
 
 impl MemberReports {
     /// Takes the level from a registration or heartbeat. Refuses a member that is too old for the cluster.
@@ -68,20 +72,28 @@ impl MemberReports {
     ) -> Result<(), Status> {
         let (supported, level) = (member_report.level_max, image.level());
         if supported < level {
+            let mut advice = "upgrade it";
+            if supported < ClusterLevel::FLOOR {
+                advice = BELOW_FLOOR_ADVICE;
+                // Such a member may exit because of the image, before it logs the refusal.
+                if self.refusal_reminder.admit_now() {
+                    tracing::warn!(%supported, advice, "refused a broker or gateway of an old release");
+                }
+            }
             return Err(Status::failed_precondition(format!(
-                "the cluster is at level {level}, and this program supports only level {supported}: upgrade it"
+                "the cluster is at level {level}, and this program supports only level {supported}: {advice}"
             )));
         }
-        if self.0.len() > 2 * (image.brokers.len() + image.gateways.len()) + STARTING_MAX {
-            let known = |(_, _, process)| Some((process, self.0.remove(&process)?));
-            self.0 = registered_processes(image).filter_map(known).collect();
+        if self.by_process.len() > 2 * (image.brokers.len() + image.gateways.len()) + STARTING_MAX {
+            let known = |(_, _, process)| Some((process, self.by_process.remove(&process)?));
+            self.by_process = registered_processes(image).filter_map(known).collect();
         }
-        self.0.insert(process, member_report);
+        self.by_process.insert(process, member_report);
         Ok(())
     }
 
     pub fn process_report(&self, process: Uuid) -> Option<&MemberReport> {
-        self.0.get(&process)
+        self.by_process.get(&process)
     }
 
     /// The REST URL of each gateway that has reported, by its id. Empty for one without a REST port.
@@ -91,36 +103,23 @@ impl MemberReports {
             .filter_map(|(id, one)| {
                 Some((
                     id.clone(),
-                    self.0.get(&one.incarnation_id)?.rest_url.clone(),
+                    self.by_process.get(&one.incarnation_id)?.rest_url.clone(),
                 ))
             })
             .collect()
     }
 
-    /// The addresses of each gateway that has reported, by its id. A release before 0.3 sends no addresses, and is
-    /// pooled.
+    /// The addresses of each gateway that has reported, by its id.
     pub fn gateway_address_reports(
         &self,
         image: &ClusterImage,
     ) -> HashMap<String, v1::AddressReport> {
-        let pooled = |name: &str| v1::ListenerAddresses {
-            listener: name.to_owned(),
-            form: "pooled".to_owned(),
-            ..Default::default()
-        };
         let reports = image.gateways.iter().filter_map(|(id, gateway)| {
-            let sent = self.0.get(&gateway.incarnation_id)?.addresses.clone();
-            let report = sent.unwrap_or_else(|| {
-                let mut names =
-                    Vec::from_iter(gateway.endpoints.iter().map(|one| one.listener_name()));
-                names.sort_unstable();
-                names.dedup();
-                let listeners = names.into_iter().map(pooled).collect();
-                v1::AddressReport {
-                    listeners,
-                    ..Default::default()
-                }
-            });
+            let report = self
+                .by_process
+                .get(&gateway.incarnation_id)?
+                .addresses
+                .clone()?;
             Some((id.clone(), report))
         });
         reports.collect()
@@ -133,7 +132,7 @@ impl MemberReports {
             let reported = image
                 .gateways
                 .values()
-                .filter_map(|one| self.0.get(&one.incarnation_id)?.offsets_topic);
+                .filter_map(|one| self.by_process.get(&one.incarnation_id)?.offsets_topic);
             if *requested == -1 {
                 *requested = reported.map(setting).fold(-1, i32::max);
             }
@@ -152,7 +151,7 @@ impl MemberReports {
             role: role.to_owned(),
             id,
             report: self
-                .0
+                .by_process
                 .get(&process)
                 .and_then(|member_report| member_report.security.clone()),
         });
@@ -183,28 +182,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_release_is_refused_only_after_the_level_has_risen() {
+    fn a_member_is_refused_below_the_clusters_level() {
         let (mut levels, mut image) = (MemberReports::default(), ClusterImage::default());
-        levels
-            .admit(&image, Uuid::nil(), MemberReport::from_reported(0, None))
-            .unwrap();
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-        let refused = levels
-            .admit(&image, Uuid::nil(), MemberReport::from_reported(0, None))
-            .unwrap_err();
-        assert!(
-            refused.message().contains("supports only level 1"),
-            "{refused}"
-        );
+        let report = |level: u32| MemberReport::from_reported(level, None);
+        let floor = ClusterLevel::FLOOR.0;
+        image.set_fact(ClusterFact::Level(ClusterLevel::FLOOR));
+        levels.admit(&image, Uuid::nil(), report(floor)).unwrap();
+        image.set_fact(ClusterFact::Level(ClusterLevel::TOP));
+        for (level, advice) in [
+            (0, BELOW_FLOOR_ADVICE),
+            (floor - 1, BELOW_FLOOR_ADVICE),
+            (floor, "upgrade it"),
+        ] {
+            let refused = levels.admit(&image, Uuid::nil(), report(level));
+            assert!(refused.unwrap_err().message().ends_with(advice), "{level}");
+        }
         for process in 0..1000 {
             levels
                 .admit(
                     &image,
                     Uuid::from_u128(process),
-                    MemberReport::from_reported(2, None),
+                    report(ClusterLevel::TOP.0),
                 )
                 .unwrap();
         }
-        assert!(levels.0.len() <= STARTING_MAX + 1);
+        assert!(levels.by_process.len() <= STARTING_MAX + 1);
     }
 }

@@ -12,7 +12,6 @@ use chronik_controller_metadata::command::Command;
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::raft::ControllerRemovalError;
 use chronik_types::cluster_image::Controller as Addresses;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
 use tonic::Status;
@@ -28,7 +27,7 @@ pub fn member_ids(controller: &ControllerHandle) -> BTreeSet<u64> {
     ids
 }
 
-/// The addresses for a new leader's first command. A longer list in its settings adds members, as in release 0.1.
+/// The addresses for a new leader's first command. A longer list in its settings adds members.
 pub(crate) fn addresses_for_new_leader(controller: &ControllerHandle) -> Vec<Addresses> {
     let mut ids = controller.node().voter_ids();
     ids.extend(controller.config().controllers.iter().map(|one| one.id));
@@ -76,10 +75,8 @@ fn address_update_command(controller: &ControllerHandle, id: ControllerId) -> Op
     let is_removed = recorded.is_none() && image.was_controller_added_or_removed(id);
     let has_changed =
         recorded != Some(&addresses) || image.announced_ip(MemberId::Controller(id)) != ip;
-    (has_changed && !is_removed && image.level() >= ClusterLevel::V0_2).then_some(
-        Command::LocateController {
-            controller: addresses,
-            ip,
-        },
-    )
+    (has_changed && !is_removed).then_some(Command::LocateController {
+        controller: addresses,
+        ip,
+    })
 }

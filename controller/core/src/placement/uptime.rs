@@ -11,7 +11,6 @@ use chronik_controller_metadata::config::BalancerSettings;
 use chronik_controller_metadata::placement_policy;
 use chronik_rest_types::{BalancerMode, DownBroker};
 use chronik_types::cluster_image::{ClusterImage, DrainMode};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::BrokerId;
 
@@ -130,9 +129,6 @@ impl BrokerUptimes {
         let mode = placement_policy::effective_balancer_mode(image, settings.default_mode);
         if mode == BalancerMode::Off {
             return (BalanceScope::Nothing, None);
-        }
-        if let Err(too_low) = image.require_level(ClusterLevel::V0_2, "the balancer") {
-            return (BalanceScope::Nothing, Some(too_low.to_string()));
         }
         if self.is_mass_failure() {
             let why = "nothing moves while more than a third of the brokers are down";

@@ -8,7 +8,6 @@ use chronik_controller_metadata::error;
 use chronik_proto::v1;
 use chronik_proto::v1::decisions_server::Decisions;
 use chronik_telemetry::rpc::control_plane_server_span;
-use chronik_types::cluster_level::LevelGated;
 use futures::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
@@ -55,11 +54,6 @@ impl DecisionsRpc {
             decision,
             OperatorDecision::AddController(_) | OperatorDecision::RemoveController(_)
         );
-        let feature = if changes_members {
-            "a change of the controllers"
-        } else {
-            "a recovery"
-        };
         if let OperatorDecision::RaiseLevel(level) = decision {
             _registrations = self.0.registration_lock().write().await;
             let blockers =
@@ -67,8 +61,6 @@ impl DecisionsRpc {
             if image.level() < level && !blockers.is_empty() {
                 return Ok(Some(blockers.join("; ")));
             }
-        } else if let Err(too_low) = image.require_level(decision.needed_level(), feature) {
-            return Ok(Some(too_low.to_string()));
         }
         if changes_members {
             _membership = self.0.node().membership_lock().lock().await;

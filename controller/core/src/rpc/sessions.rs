@@ -20,7 +20,6 @@ use chronik_proto::{parse_uuid, v1};
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::incarnation::have_same_lock;
-use chronik_types::topic_name::TRANSACTION_STATE;
 use tonic::{Request, Status};
 
 use crate::controller::forwarding::{LeaderCall, ResponseFuture};
@@ -75,9 +74,6 @@ impl SessionsRpc {
         if !image.brokers.contains_key(&broker_id) && image.brokers.len() >= MEMBERS_MAX {
             return Err(Status::resource_exhausted("too many brokers"));
         }
-        if request.transaction_version == 0 && image.topic_by_name(TRANSACTION_STATE).is_some() {
-            return Err(no_transactions_error());
-        }
         check_length("rpc_address", &request.rpc_address)?;
         check_length("rack", request.rack.as_deref().unwrap_or("none"))?;
         let incarnation_id = parse_uuid("incarnation_id", &request.incarnation_id)
@@ -92,7 +88,8 @@ impl SessionsRpc {
         if was_replaced && same_lock == Some(false) {
             return Err(refuse_clone(broker_id));
         }
-        // Only a proof that the registered process has ended cuts its session short. Before 0.3, that is its port.
+        // Only a proof that the registered process has ended cuts its session short. If its stored incarnation id
+        // names no lock, that proof is its port.
         // A copy of a machine's memory names the same lock, so that is no proof about a later process.
         if let Some(holder) = other
             && !holder.fenced
@@ -177,7 +174,6 @@ impl SessionsRpc {
             CommandOutcome::BrokerIdInUse => Err(Status::already_exists(format!(
                 "broker id {broker_id} is in use by another process with another data folder"
             ))),
-            CommandOutcome::BrokerWithoutTransactions => Err(no_transactions_error()),
             _ => Err(error::unexpected_outcome("RegisterBroker")),
         }
     }
@@ -234,9 +230,8 @@ impl SessionsRpc {
                 .lock_session_tracker()
                 .renew_broker(session, now());
         }
-        let version = self
-            .controller
-            .effective_transaction_version(request.transaction_version);
+        // A leader of the previous release stores version 0 in a new cluster, until all controllers have responded.
+        let version = request.transaction_version;
         let is_as_registered = broker.is_some_and(|b| b.transaction_version == version);
         Ok(v1::BrokerHeartbeatResponse {
             fenced: !live || !is_as_registered,
@@ -294,14 +289,6 @@ fn refuse_clone(broker_id: BrokerId) -> Status {
     mark_as_duplicate_process(Status::already_exists(format!(
         "another process has run as broker {broker_id} at the same time"
     )))
-}
-
-/// The broker would take the markers of transactions for data.
-fn no_transactions_error() -> Status {
-    Status::failed_precondition(
-        "the cluster has transactions, tiered topics or configs of brokers, which this release of the broker does \
-         not support",
-    )
 }
 
 fn check_length(field: &'static str, text: &str) -> Result<(), Status> {

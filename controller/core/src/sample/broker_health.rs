@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::BrokerId;
 use uuid::Uuid;
 
@@ -83,9 +82,7 @@ impl BrokerHealthTracker {
         begun: Instant,
     ) -> Self {
         let live = Vec::from_iter(image.brokers.values().filter(|broker| !broker.fenced));
-        // Brokers of 0.1 do not respond to requests for a sample.
-        let silence_counts =
-            image.level() >= ClusterLevel::V0_2 && 2 * responses.len() >= live.len();
+        let silence_counts = 2 * responses.len() >= live.len();
         let mut all = BTreeMap::new();
         for broker in live {
             let (id, incarnation_id) = (broker.broker_id, broker.incarnation_id);
@@ -138,14 +135,12 @@ impl BrokerHealthTracker {
 #[cfg(test)]
 mod tests {
     use chronik_controller_fixtures::{broker_mut, image};
-    use chronik_types::facts::ClusterFact;
 
     use super::*;
 
     /// The faults of three brokers after samples, each with its second and the brokers that responded.
     fn faults_after(samples: &[(u64, &[i32])]) -> BrokerFaults {
-        let (mut image, start) = (image(3, &[]), Instant::now());
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
+        let (image, start) = (image(3, &[]), Instant::now());
         let mut tracker = BrokerHealthTracker::default();
         for (second, ids) in samples {
             let responses = ids.iter().map(|id| (BrokerId(*id), None)).collect();
@@ -166,8 +161,7 @@ mod tests {
 
     #[test]
     fn a_late_broker_stays_sound_unless_it_has_never_answered() {
-        let (mut image, start) = (image(4, &[]), Instant::now());
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
+        let (image, start) = (image(4, &[]), Instant::now());
         let mut responses = BTreeMap::from([1, 2, 3].map(|id| (BrokerId(id), None)));
         let mut tracker = BrokerHealthTracker::default().with_sample(&image, &responses, start);
         responses.remove(&BrokerId(3));

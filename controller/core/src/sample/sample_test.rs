@@ -149,7 +149,6 @@ fn scraped(view: &SampleView, max: usize) -> String {
 #[test]
 fn disk_use_and_placement_count_all_files_and_a_topic_s_size_only_its_records() {
     let mut responses = broker_samples(10, &[]);
-    // Broker 2 is of an earlier release.
     for log in &mut responses[0].sample.logs {
         log.disk_bytes = Some(131);
     }
@@ -264,9 +263,6 @@ fn an_incomplete_lag_is_marked() {
         "{text}"
     );
     assert_eq!(marks(&first(without(2, later()))), [false, false, true]);
-    let mut older = later();
-    older[0].sample.coordinators[0].groups[0].reports_uncommitted = false;
-    assert_eq!(marks(&first(older)), [true, false, false]);
 }
 
 #[test]

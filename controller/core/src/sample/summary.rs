@@ -74,7 +74,7 @@ pub struct GroupSums {
     pub state: String,
     pub member_count: Option<u64>,
     pub topics: BTreeMap<TopicId, GroupTopicProgress>,
-    /// Its coordinator did not respond, or is too old to report the partitions without a commit.
+    /// Its coordinator did not respond.
     may_lack_partitions: bool,
     beyond_end: PositionsBeyondEnd,
 }
@@ -169,7 +169,7 @@ impl ClusterSample {
                         raft_group_id: id,
                         coordinator: Some(broker_id),
                         topics,
-                        may_lack_partitions: group.member_count > 0 && !group.reports_uncommitted,
+                        may_lack_partitions: false,
                         beyond_end: ahead,
                         group_type: group.group_type,
                         state: group.state,

@@ -1,6 +1,6 @@
 //! Requests for the sample, and the service `Samples` that brings them to the leader. Only the response's page travels.
 //!
-//! Invariant: if there is no leader, or it is unreachable or older than 0.2, this controller responds without rates.
+//! Invariant: if there is no leader, or it is unreachable, this controller responds without rates.
 
 use std::time::{Duration, Instant};
 
@@ -30,11 +30,11 @@ pub enum SampleQuery {
     Stats,
     /// Not from the sample, but also only in the memory of the leader.
     Balancer,
-    /// From the gateways' last heartbeats. Since 0.3.
+    /// From the gateways' last heartbeats.
     GatewayMemory,
-    /// From the brokers' reports of progress. Since 0.5.
+    /// From the brokers' reports of progress.
     CatchUpOverview,
-    /// The replicas of each of these partitions that are behind. Since 0.5.
+    /// The replicas of each of these partitions that are behind.
     CatchUps(Vec<RaftGroupId>),
     Topics(dto::TopicStatsQuery, PageQuery),
     Groups(dto::GroupQuery, PageQuery),

@@ -14,7 +14,6 @@ use chronik_security::user::{
     ClusterUser, UserRole, allowed_login_methods, credentials_share_password,
 };
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 
 const SUBJECTS_MAX: usize = 100;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
@@ -37,10 +36,8 @@ macro_rules! kinds {
 
 // In the order in which an operator closes them. From `FIRST_WARNING` on, they leave nothing open.
 kinds! {
-    Level "cluster-level" "users, ACLs and quotas cannot be stored yet"
-        "upgrade all services, then run `chronik cluster upgrade finalize`";
-    NoReport "no-report" "no report: not running, just started, or of a release that enforces nothing"
-        "start or upgrade each, and ask again";
+    NoReport "no-report" "no report: not running, or just started"
+        "start each, and ask again";
     ServiceTls "service-tls" "gRPC needs no certificate, so anyone can act as a service, past all other checks"
         "set [service-tls] on all services, in three rounds: mode accept, dial, then require";
     HttpTls "http-tls" "the HTTP port serves without TLS"
@@ -71,12 +68,12 @@ kinds! {
     ShortPassword "short-password" "administrators that have logged in with a password of fewer than 8 characters"
         "give each a long, random password with `chronik user set`";
     RoleByName "role-by-name" "any token or certificate with the name of one of these users has its role"
-        "say how each logs in: `chronik user set NAME --logs-in-with token` or `certificate`; needs cluster level 3";
+        "say how each logs in: `chronik user set NAME --logs-in-with token` or `certificate`";
     UndecidedLogins "undecided-logins"
-        "a token or certificate with the name of one of these users has its ACLs, but since 0.3 not its role"
-        "run `chronik user set NAME --logs-in-with password`, adding token or certificate; needs cluster level 3";
+        "a token or certificate with the name of one of these users has its ACLs, but not its role"
+        "run `chronik user set NAME --logs-in-with password`, adding token or certificate";
     TwoPasswords "two-passwords" "these users may have a different password for each SCRAM mechanism, and both log in"
-        "run `chronik user set NAME`, which sets one for both; the same password will do; needs cluster level 3";
+        "run `chronik user set NAME`, which sets one for both; the same password will do";
     IdTokens "possible-id-tokens" "since their start, these accepted tokens that may be ID tokens"
         "set oauth.required-type or oauth.required-scope, if the provider's access tokens have one";
     Lag "gateway-lag" "the last change of users, ACLs or quotas had not arrived at the last heartbeat"
@@ -85,8 +82,6 @@ kinds! {
         "replace them with ACLs for single users";
     UnmatchedHost "unmatched-host" "ACLs whose host matches no client"
         "name a network or an address; an IPv6 address needs all eight groups, in lower case without leading zeros";
-    IgnoredNetwork "ignored-network" "ACLs for a network, which services of 0.3 and earlier ignore"
-        "upgrade all services, then run `chronik cluster upgrade finalize`";
     AuditLog "audit-log" "there is no audit log"
         "set security.audit-log";
     Metrics "open-metrics" "metrics, which name topics, need no password"
@@ -111,11 +106,6 @@ pub fn collect_findings(
     now_seconds: i64,
 ) -> [Vec<SecurityFinding>; 2] {
     let mut found = SecurityFindings::default();
-    found.add_if(
-        image.level() < ClusterLevel::V0_2,
-        Kind::Level,
-        &format!("cluster level {}", image.level()),
-    );
     for v1::MemberSecurity { role, id, report } in members {
         let member = format!("{role} {id}");
         found.add_if(report.is_none(), Kind::NoReport, &member);
@@ -132,7 +122,7 @@ pub fn collect_findings(
         }
     }
     found.add_user_findings(&ClusterUser::all(&image.resource_configs), image);
-    found.add_acl_findings(Acl::all(&image.resource_configs), image.level());
+    found.add_acl_findings(Acl::all(&image.resource_configs));
     let warnings = found.0.split_off(&FIRST_WARNING);
     [found.0, warnings].map(|findings| findings.into_values().collect())
 }
@@ -248,7 +238,7 @@ impl SecurityFindings {
     }
 
     /// Call it after the listeners were checked.
-    fn add_acl_findings(&mut self, acls: impl Iterator<Item = Acl>, level: ClusterLevel) {
+    fn add_acl_findings(&mut self, acls: impl Iterator<Item = Acl>) {
         let anonymous = Principal::anonymous();
         let for_all = if self.0.contains_key(&Kind::AnonymousListener) {
             Kind::AnonymousAcl
@@ -271,9 +261,6 @@ impl SecurityFindings {
                 Kind::UnmatchedHost,
                 &acl,
             );
-            let may_be_ignored =
-                level < ClusterLevel::V0_4 && host::parse_network(&acl.host).is_some();
-            self.add_if(may_be_ignored, Kind::IgnoredNetwork, &acl);
         }
     }
 

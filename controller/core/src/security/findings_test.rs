@@ -5,7 +5,9 @@ use chronik_security::change::{
 };
 use chronik_security::credential::{ScramCredential, ScramMechanism};
 use chronik_security::principal::IdentitySource;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::ClusterFact;
+use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
 use v1::security_report::{Certificate, Listener};
 
 use super::*;
@@ -33,13 +35,22 @@ fn with_user(
     image
 }
 
-fn secured_image() -> ClusterImage {
-    secured_at(ClusterLevel::TOP)
+/// Removes what release 0.2 did not store about a user.
+fn store_as_release_0_2(image: &mut ClusterImage, name: &str) {
+    for kind in [ResourceKind::Role, ResourceKind::Credentials] {
+        let mut configs = image.resource_configs.get(kind, name).clone();
+        configs.retain(|key, _| key != "logins" && key != "one-password");
+        image.resource_configs.set(ResourceEntry {
+            kind,
+            name: name.to_owned(),
+            configs,
+        });
+    }
 }
 
-fn secured_at(level: ClusterLevel) -> ClusterImage {
+fn secured_image() -> ClusterImage {
     let mut image = ClusterImage::default();
-    image.set_fact(ClusterFact::Level(level));
+    image.set_fact(ClusterFact::Level(ClusterLevel::TOP));
     image.set_fact(ClusterFact::SecurityRevision(7));
     with_user(
         image,
@@ -144,13 +155,9 @@ fn an_upgraded_cluster_must_say_how_its_users_with_roles_log_in() {
         logins: None,
     };
     let admin = SecurityActor::new(&Principal::user("admin"), "", RequestOrigin::Rest);
-    let mut image = with_user(
-        secured_at(ClusterLevel::V0_2),
-        admin.clone(),
-        "tool",
-        without_password,
-    );
-    image.set_fact(ClusterFact::Level(ClusterLevel::TOP));
+    let mut image = with_user(secured_image(), admin.clone(), "tool", without_password);
+    store_as_release_0_2(&mut image, "admin");
+    store_as_release_0_2(&mut image, "tool");
     assert_eq!(
         kinds(&image, Some(secured_report())),
         "/role-by-name undecided-logins"
@@ -181,8 +188,8 @@ fn credentials_that_may_be_of_two_passwords_are_found() {
         credentials: vec![key(), strong(b"old")],
         logins: None,
     };
-    let mut image = with_user(secured_at(ClusterLevel::V0_2), admin(), "tool", create);
-    image.set_fact(ClusterFact::Level(ClusterLevel::TOP));
+    let mut image = with_user(secured_image(), admin(), "tool", create);
+    store_as_release_0_2(&mut image, "tool");
     assert!(finds(&image));
     let set_again = UserChange::Update {
         role: RoleChange::Keep,
@@ -208,10 +215,10 @@ fn credentials_that_may_be_of_two_passwords_are_found() {
 }
 
 #[test]
-fn a_cluster_with_old_members_is_open() {
+fn a_member_without_a_report_counts_as_open() {
     assert_eq!(
         kinds(&ClusterImage::default(), None),
-        "cluster-level no-report/no-administrator"
+        "no-report/no-administrator"
     );
 }
 
@@ -269,20 +276,4 @@ fn broad_and_ineffective_acls_are_found() {
         report.listeners[0].authenticates = authenticates;
         assert_eq!(kinds(&image, Some(report)), expected, "{acl}");
     }
-}
-
-#[test]
-fn an_acl_for_a_network_is_found_while_services_may_ignore_it() {
-    let acl = Acl {
-        resource_type: ResourceType::Topic,
-        pattern_type: PatternType::Literal,
-        resource_name: "t".to_owned(),
-        principal: "User:billing".to_owned(),
-        host: "10.0.0.0/8".to_owned(),
-        operation: Operation::Read,
-        permission: Permission::Deny,
-    };
-    let mut image = secured_at(ClusterLevel::V0_3);
-    image.resource_configs.set(acl.to_resource_entry());
-    assert_eq!(kinds(&image, Some(secured_report())), "/ignored-network");
 }

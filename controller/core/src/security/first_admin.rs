@@ -10,7 +10,6 @@ use chronik_security::change::{SecurityActor, SecurityChange, SecurityChangeBatc
 use chronik_security::credential::{ScramCredential, ScramMechanism};
 use chronik_security::secret::Secret;
 use chronik_security::user::ClusterUser;
-use chronik_types::cluster_level::ClusterLevel;
 use futures::future::BoxFuture;
 use tonic::Status;
 use tracing::{debug, error, info, warn};
@@ -20,15 +19,9 @@ use crate::controller::security::FirstAdmin;
 
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A user for a login. While the cluster level allows no users, the file's administrator counts: otherwise
-/// `security.rest-login` would rule out the command that raises the level.
+/// A user for a login.
 pub fn find_user(controller: &ControllerHandle, name: &str) -> Option<ClusterUser> {
-    let image = controller.image();
-    if image.cluster_id.is_empty() || image.level() >= ClusterLevel::V0_2 {
-        return ClusterUser::find(&image.resource_configs, name);
-    }
-    let (user, _) = controller.security().first_admin.configured.as_ref()?;
-    (user.name == name).then(|| user.clone())
+    ClusterUser::find(&controller.image().resource_configs, name)
 }
 
 /// Returns when there is nothing left to do.
@@ -48,18 +41,6 @@ pub fn ensure_first_admin(controller: &ControllerHandle) -> BoxFuture<'_, ()> {
         }
         let mut images = controller.feed().subscribe();
         drop(images.wait_for(|image| !image.cluster_id.is_empty()).await);
-        if let Err(too_low) = controller
-            .image()
-            .require_level(ClusterLevel::V0_2, "storing it")
-        {
-            warn!(reason = %too_low, "the administrator of security.admin-password-file can use only REST");
-            is_pending.send_replace(false);
-            drop(
-                images
-                    .wait_for(|image| image.level() >= ClusterLevel::V0_2)
-                    .await,
-            );
-        }
         let revision = loop {
             match submit_admin_user(controller, user, password).await {
                 Ok(revision) => break revision,

@@ -10,7 +10,7 @@ use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_rest::bearer;
 use futures::future::{BoxFuture, join_all};
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use crate::controller::ControllerHandle;
 use crate::security::service::SecurityRpc;
@@ -23,16 +23,8 @@ pub fn fetch_security_reports(
 ) -> BoxFuture<'_, Result<Vec<v1::MemberSecurity>, Status>> {
     Box::pin(async move {
         let leader = SecurityRpc(controller.clone());
-        match leader
-            .describe_members(Request::new(v1::DescribeSecurityRequest {}))
-            .await
-        {
-            Ok(response) => Ok(response.into_inner().members),
-            Err(status) if status.code() == Code::Unimplemented => {
-                Ok(collect_security_reports(controller).await)
-            }
-            Err(status) => Err(status),
-        }
+        let request = Request::new(v1::DescribeSecurityRequest {});
+        Ok(leader.describe_members(request).await?.into_inner().members)
     })
 }
 

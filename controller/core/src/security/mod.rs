@@ -21,7 +21,6 @@ use chronik_security::change::{
     security_revision,
 };
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
 use futures::future::BoxFuture;
 use tonic::Status;
 
@@ -101,9 +100,9 @@ async fn plan_and_propose(
 ) -> Result<SecurityChangeResults, Status> {
     for _ in 0..ATTEMPTS {
         let (image, planned) = (controller.image(), batch.clone());
-        let (based_on, level) = (security_revision(&image), image.level());
+        let based_on = security_revision(&image);
         let plan = run_blocking(move || planned.plan(&image)).await?;
-        if batch.validate_only || level < ClusterLevel::V0_2 {
+        if batch.validate_only {
             return Ok(plan.results);
         }
         // Also without resources: a leader that has been replaced must not report that there was nothing to revoke.

@@ -11,8 +11,7 @@ use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_proto::v1::security_server::Security;
 use chronik_security::change::{RequestOrigin, SecurityChangeBatch};
 use chronik_telemetry::rpc::control_plane_server_span;
-use chronik_types::cluster_level::ClusterLevel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::controller::ControllerHandle;
 use crate::controller::forwarding::LeaderRoute;
@@ -45,21 +44,9 @@ impl SecurityRpc {
                 .await?
             }
             LeaderRoute::Remote(remote) => {
-                match (
-                    remote
-                        .call(request, leader_call!(security_admin, change))
-                        .await,
-                    self.0.image(),
-                ) {
-                    // The leader is of an earlier release. The plan refuses everything, and says why.
-                    (Err(status), image)
-                        if status.code() == Code::Unimplemented
-                            && image.level() < ClusterLevel::V0_2 =>
-                    {
-                        batch.plan(&image).results
-                    }
-                    (response, _) => return response,
-                }
+                return remote
+                    .call(request, leader_call!(security_admin, change))
+                    .await;
             }
         };
         Ok(self.0.respond(v1::ChangeSecurityResponse {

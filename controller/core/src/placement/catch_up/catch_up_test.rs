@@ -439,7 +439,7 @@ fn progress_of_the_latest_leader_is_shown_while_it_reports() {
 }
 
 #[test]
-fn a_leader_of_the_previous_release_shows_progress_without_bytes() {
+fn a_report_without_bytes_shows_progress_by_entries() {
     let mut case = Case::new(1);
     for position in [1, 2] {
         let mut report = follows(0, position, 10);

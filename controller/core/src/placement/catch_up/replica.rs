@@ -186,7 +186,6 @@ impl TrackedReplica {
         }
         let is_closing = match gap.bytes {
             Some(_) => closed_bytes > Some(0) && self.rate.is_closing(),
-            // A leader of 0.4 reports only entries.
             None => gap.entries < before.entries,
         };
         let is_best = match gap.copy {

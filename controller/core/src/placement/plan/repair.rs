@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{DrainMode, Partition, ReassignmentCause};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::BrokerId;
 
 use super::layout::{CountKind, DiskThreshold, PlannedLayout};
@@ -106,12 +105,11 @@ impl PlannedLayout<'_> {
         count
     }
 
-    /// Unlike healing, a drain can wait for sizes that are unknown. Only brokers of 0.1 never report them.
+    /// Unlike healing, a drain can wait for sizes that are unknown.
     fn drain_target(&self, slot: usize, from: usize) -> Result<usize, BlockerReason> {
         let group = self.slots[slot].partition.raft_group_id;
         let is_measured = |to: usize| {
-            (self.nodes[to].capacity.is_some() && self.conditions.sizes.contains_key(&group))
-                || self.image.level() < ClusterLevel::V0_2
+            self.nodes[to].capacity.is_some() && self.conditions.sizes.contains_key(&group)
         };
         let fits = |to: usize| self.replica_fits_broker(slot, to, DiskThreshold::Heal);
         self.best_target(slot, from, |_| true)

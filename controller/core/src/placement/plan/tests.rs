@@ -224,32 +224,28 @@ fn leaders_change_while_replicas_are_being_moved() {
 #[test]
 fn replicas_of_a_drained_broker_move_to_the_emptiest_suitable_one() {
     let mut image = image(5, &[&[1, 2, 3], &[2, 3, 4], &[1, 3, 4]]);
+    let conditions = PlanConditions {
+        capacities: by_broker(&[1000; 5]),
+        sizes: by_group(&[0_u64; 3]).into(),
+        ..PlanConditions::default()
+    };
     for (id, rack) in [(1, "a"), (2, "b"), (3, "c"), (4, "a"), (5, "b")] {
         broker_mut(&mut image, id).rack = Some(rack.to_owned());
     }
-    assert!(
-        plan_drain_moves(&image, &PlanConditions::default(), 100)
-            .0
-            .is_empty()
-    );
+    assert!(plan_drain_moves(&image, &conditions, 100).0.is_empty());
     broker_mut(&mut image, 1).drain = DrainMode::Replicas;
-    let moves = plan_drain_moves(&image, &PlanConditions::default(), 100).0;
+    let moves = plan_drain_moves(&image, &conditions, 100).0;
     // Partition 0 keeps racks b and c, so broker 4 of rack a. Partition 2 keeps racks c and a, so broker 5 of rack b.
     assert_eq!(
         targets(&moves),
         [(0, vec![4, 2, 3]), (2, vec![5, 3, 4])],
         "{moves:?}"
     );
-    assert_eq!(
-        plan_drain_moves(&image, &PlanConditions::default(), 1)
-            .0
-            .len(),
-        1
-    );
+    assert_eq!(plan_drain_moves(&image, &conditions, 1).0.len(), 1);
     broker_mut(&mut image, 4).fenced = true;
     broker_mut(&mut image, 5).fenced = true;
     assert!(
-        targets(&plan_drain_moves(&image, &PlanConditions::default(), 100).0)
+        targets(&plan_drain_moves(&image, &conditions, 100).0)
             .iter()
             .all(|(p, _)| *p == 2),
         "partition 0 has nowhere to go"
@@ -372,7 +368,7 @@ pub fn cluster(racks: &str, topics: &[Vec<Vec<i32>>]) -> ClusterImage {
         cluster.put_topic(Arc::new(topic));
     }
     cluster.set_fact(ClusterFact::Level(
-        chronik_types::cluster_level::ClusterLevel::V0_2,
+        chronik_types::cluster_level::ClusterLevel::FLOOR,
     ));
     cluster
 }

@@ -11,7 +11,6 @@ use chronik_controller_metadata::error;
 use chronik_proto::{parse_uuid, v1};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Gateway};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::listener::NamedListener;
 use tonic::Status;
 
@@ -113,10 +112,7 @@ impl SessionsRpc {
             gateways.record_report(session.incarnation_id, sample, request.memory, now_ms());
         }
         let registered = image.gateways.get(&session.gateway_id);
-        let version = self
-            .controller
-            .effective_transaction_version(request.transaction_version);
-        let has_named = request.has_named_endpoints && image.level() >= ClusterLevel::V0_2;
+        let (version, has_named) = (request.transaction_version, request.has_named_endpoints);
         let is_as_registered = registered.is_some_and(|g| {
             g.transaction_version == version && g.named_listeners().next().is_some() == has_named
         });
@@ -173,11 +169,6 @@ fn validate_gateway(
     for endpoint in &gateway.endpoints {
         check_length("endpoint host", &endpoint.host)?;
         check_length("listener name", endpoint.listener_name())?;
-    }
-    if image.level() < ClusterLevel::V0_2 {
-        gateway
-            .endpoints
-            .retain(|endpoint| endpoint.listener.is_none());
     }
     check_protocols(&gateway, image)?;
     Ok(gateway)
@@ -245,8 +236,6 @@ fn other_gateway_with_same_id(
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::facts::ClusterFact;
-
     use super::*;
 
     fn request(gateway_id: &str, has_tls: bool) -> v1::RegisterGatewayRequest {
@@ -268,15 +257,8 @@ mod tests {
     }
 
     #[test]
-    fn named_listeners_are_stored_from_level_2_and_with_one_protocol() {
+    fn a_named_listener_has_one_protocol() {
         let mut image = ClusterImage::default();
-        assert_eq!(
-            validate_gateway(request("a", true), &image)
-                .unwrap()
-                .endpoints,
-            []
-        );
-        image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
         let first = validate_gateway(request("a", true), &image).unwrap();
         image.gateways.insert("a".to_owned(), first);
         assert!(validate_gateway(request("b", true), &image).is_ok());

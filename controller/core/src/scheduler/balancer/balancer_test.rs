@@ -6,7 +6,6 @@ use chronik_controller_fixtures::{broker_mut, topic_id};
 use chronik_controller_metadata::command::decision::BalancerPolicyChange;
 use chronik_rest_types::BalancerMode;
 use chronik_types::cluster_image::{DrainMode, ImageChange, ReassignmentCause};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::facts::ClusterFact;
 use proptest::collection::vec;
@@ -85,18 +84,12 @@ impl Scene {
 }
 
 #[test]
-fn an_upgraded_cluster_only_heals_and_not_before_it_is_finalized() {
+fn an_upgraded_cluster_only_heals() {
     let mut scene = Scene::new(4);
     scene.assert_waits(3600, "(Heal, None)");
-    scene.image.set_fact(ClusterFact::Level(ClusterLevel::V0_1));
-    assert_eq!(
-        placement_policy::exclusion_fact(&scene.image, topic_id(1)),
-        None
-    );
     fence(&mut scene.image, 1);
-    scene.assert_waits(3600, "upgrade finalize");
-    scene.image.set_fact(ClusterFact::Level(ClusterLevel::V0_2));
-    assert_eq!(scene.after(0).len(), 6);
+    assert_eq!(scene.after(0), []);
+    assert_eq!(scene.after(3600).len(), 6);
     scene.image.set_fact(ClusterFact::Founding(Uuid::nil()));
     assert_eq!(
         placement_policy::effective_balancer_mode(&scene.image, None),

@@ -80,7 +80,6 @@ pub async fn run(controller: &ControllerHandle) {
                     .has_same_resources(kind, &image.resource_configs)
             };
             now.brokers != image.brokers
-                || now.level() != image.level()
                 || now.facts.excluded_topics != image.facts.excluded_topics
                 || !has_same(ResourceKind::Broker)
         };
