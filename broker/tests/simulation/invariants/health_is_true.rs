@@ -67,11 +67,9 @@ pub fn problems(world: &World) -> Vec<HealthProblem> {
                 && world.cluster.network.is_open(CONTROLLER, broker.broker_id)
         });
         let report = running.map(|running| {
-            Some(
-                running
-                    .process
-                    .enter(|| running.health.build_health_report()),
-            )
+            running
+                .process
+                .enter(|| running.health.build_health_report())
         });
         (broker.broker_id, report.ok_or("no response".to_owned()))
     };
