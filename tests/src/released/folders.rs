@@ -88,8 +88,8 @@ pub fn unpack(release: &Path) -> TempDir {
     data
 }
 
-/// Restarts a cluster on unpacked data. It keeps its own ports and configuration.
-pub fn restart_on(cluster: &mut Cluster, outside: Option<&ExternalFolders>, data: &Path) {
+/// Kills a cluster, and gives it unpacked data. It keeps its own ports and configuration.
+pub fn replace_data(cluster: &mut Cluster, outside: Option<&ExternalFolders>, data: &Path) {
     cluster.kill_9_everything();
     let replace = |parent: &Path, name: &str| {
         fs::remove_dir_all(parent.join(name)).expect("a folder of the first start");
@@ -103,7 +103,6 @@ pub fn restart_on(cluster: &mut Cluster, outside: Option<&ExternalFolders>, data
             replace(outside.0.path(), name);
         }
     }
-    start(cluster);
 }
 
 /// Starts the services without `chronik dev`, which does not pass `wal-dir` on.
@@ -115,7 +114,7 @@ pub fn start(cluster: &mut Cluster) {
     cluster.wait_until_spread();
 }
 
-/// Starts the second broker of a cluster that `restart_on` has restarted, on empty folders.
+/// Starts the second broker of a cluster that has got its data from `replace_data`, on empty folders.
 pub fn add_broker(cluster: &mut Cluster) {
     let (name, wal) = ("broker-2", cluster.file("wal-2"));
     fs::remove_dir_all(cluster.data_dir().join(name)).expect("a folder of the first start");

@@ -93,7 +93,8 @@ pub fn assert_copy_is_read_only(cluster: &Cluster) {
     assert!(refused.stderr.contains("Invalid topic"), "{refused:?}");
 }
 
-/// Asserts that passwords, roles, ACLs and quotas take effect. The gateway enforces ACLs until its next start.
+/// Asserts that passwords, roles, ACLs and quotas take effect. Writes to `segments` and `plain`. The gateway enforces
+/// ACLs until its next start.
 pub fn assert_enforced(cluster: &mut Cluster) {
     let open = read(&cluster.service(GATEWAY).config);
     let mechanisms = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
@@ -115,12 +116,12 @@ pub fn assert_enforced(cluster: &mut Cluster) {
         assert_eq!(read, "before the loss\nafter the recovery\n");
     }
     let [admin, billing, former] = ["admin", "billing", "former"].map(|user| login(user, "PLAIN"));
-    topic("jobs").write(&admin, "allowed by a role\n");
+    topic("segments").write(&admin, "allowed by a role\n");
     for (user, why) in [
         (&billing, "Topic authorization failed"),
         (&former, "Invalid username or password"),
     ] {
-        let refused = topic("jobs").try_write(user, "refused\n");
+        let refused = topic("segments").try_write(user, "refused\n");
         assert!(refused.stderr.contains(why), "{refused:?}");
     }
     // The user may read every topic, but an ACL denies it this prefix.
@@ -134,7 +135,7 @@ pub fn assert_enforced(cluster: &mut Cluster) {
 }
 
 /// Gives the mirror the new address of its source.
-pub fn point_mirror_at(cluster: &Cluster, source: &Cluster) {
+fn point_mirror_at(cluster: &Cluster, source: &Cluster) {
     let change = json!({"source": source.kafka(), "credentials": ""});
     let response = cluster
         .rest()

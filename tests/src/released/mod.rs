@@ -8,6 +8,7 @@ pub mod contracts;
 pub mod features;
 pub mod folders;
 pub mod history;
+pub mod interfaces;
 pub mod level_2;
 pub mod level_3;
 pub mod level_4;
