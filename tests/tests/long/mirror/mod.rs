@@ -13,7 +13,6 @@ mod producers;
 mod restored;
 mod switching;
 mod sync;
-mod unfinalized;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;

@@ -1,14 +1,13 @@
 //! Leaders and replicas that pass from one release to the other, while clients write.
 //!
 //! Invariant: an election does not count as a hand-over. The old leader must have logged one, and its successor must
-//! have received the request and lead in the very next term. Only a campaign of a 0.2 broker excuses further terms:
-//! those brokers do not wait for the election of a hand-over.
+//! have received the request and lead in the very next term.
 
 use chronik_tests::checker::workload::TOPICS;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_quietly_for};
 
-use super::Release::{Current, V0_2};
+use super::Release::{Current, Previous};
 use super::{DEADLINE, Release, Upgrade};
 
 pub(super) const TOPIC: &str = TOPICS[0].0;
@@ -23,13 +22,13 @@ impl Upgrade {
         for id in UPGRADED {
             self.restart_as(Current, &broker(id));
         }
-        self.hand_over_controllers(self.previous, Current);
+        self.hand_over_controllers(Previous, Current);
         // One leader of each release hands over, and one of each moves a replica.
         for _ in 0..2 {
             self.hand_over_partition();
             self.move_follower();
         }
-        self.hand_over_controllers(Current, self.previous);
+        self.hand_over_controllers(Current, Previous);
         self.workload.note(phase);
         self.assert_controllers_agree();
     }
@@ -37,7 +36,7 @@ impl Upgrade {
     pub(super) fn go_back_from_mixed(&mut self, phase: &str) {
         self.workload.note(phase);
         for name in self.fleet.names("") {
-            self.ensure_release(self.previous, &name);
+            self.ensure_release(Previous, &name);
         }
         self.workload.note(phase);
         self.assert_controllers_agree();
@@ -91,7 +90,6 @@ impl Upgrade {
             self.metric(&successor, TRANSFERS),
             self.fleet.log(&leader).len(),
         );
-        let campaigns = self.campaigns_of_0_2(&replicas);
         let after = self.reassign(TOPIC, &replicas);
         self.wait_until_served();
 
@@ -106,18 +104,10 @@ impl Upgrade {
         }
         assert!(self.metric(&successor, TRANSFERS) > transfers);
         let epochs = after.leader_epoch - before.leader_epoch;
-        let is_disturbed = self.campaigns_of_0_2(&replicas) > campaigns;
-        if epochs < 1 || (epochs > 1 && !is_disturbed) {
+        if epochs != 1 {
             self.fail(format!("the hand-over of {leader} took {epochs} epochs"));
         }
-        eprintln!("{leader} ({from:?}) handed over to {successor} ({to:?}) in {epochs} epochs");
-    }
-
-    /// Campaigns that the drivers have started. The election of a hand-over is not among them.
-    fn campaigns_of_0_2(&self, brokers: &[i64]) -> f64 {
-        let names = brokers.iter().map(|id| broker(*id));
-        let old = names.filter(|name| self.releases[name] == V0_2);
-        old.map(|name| self.metric(&name, "campaigns_total")).sum()
+        eprintln!("{leader} ({from:?}) handed over to {successor} ({to:?})");
     }
 
     fn move_follower(&mut self) {

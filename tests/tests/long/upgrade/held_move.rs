@@ -1,6 +1,6 @@
 //! A move that stays under way while the services change their release, are killed, and the upgrade is finalized.
 //!
-//! Invariant: no step waits for a healthy cluster before the move ends. A broker of 0.3 may be unready until then.
+//! Invariant: no step waits for a healthy cluster before the move ends.
 
 use chronik_tests::wait::{holds, wait_quietly_for};
 use reqwest::Method;

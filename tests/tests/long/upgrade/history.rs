@@ -1,5 +1,4 @@
-//! Logs of many segments, with retention and compaction running. They grow whenever a broker is down, by more than a
-//! leader of 0.4 keeps for it.
+//! Logs of many segments, with retention and compaction running. They grow whenever a broker is down.
 //!
 //! Invariant: a record's value and key follow from its offset, so each replica can be checked by itself.
 
@@ -26,7 +25,7 @@ struct OldLog {
     is_compacted: bool,
 }
 
-/// Retention keeps what a broker has missed. A leader of 0.4 purges it, which takes a round of more than 5 MiB.
+/// Retention keeps what a broker has missed. A round is several times `raft-keep-bytes`.
 const LONG: OldLog = OldLog {
     name: "old-long",
     records_per_round: 600,
@@ -100,16 +99,13 @@ impl Upgrade {
 
     /// Lets each replica of the old logs lead, and reads its records.
     pub(super) fn assert_each_replica_has_history(&mut self) {
-        let Some(history) = &self.history else {
-            return;
-        };
         for log in &LOGS {
             let partition = self.fleet.rest().partition(log.name, 0);
             let mut replicas = partition.expect("REST responds").replicas;
             for _ in 0..replicas.len() {
                 replicas.rotate_left(1);
                 self.reassign(log.name, &replicas);
-                log.wait_until_served(&self.fleet, history.rounds);
+                log.wait_until_served(&self.fleet, self.history.rounds);
             }
         }
     }

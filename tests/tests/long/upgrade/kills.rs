@@ -6,7 +6,7 @@
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
-use super::Release::Current;
+use super::Release::{Current, Previous};
 use super::hand_over::{TOPIC, UPGRADED, broker};
 use super::{DEADLINE, Release, Upgrade};
 
@@ -15,9 +15,9 @@ impl Upgrade {
     pub(super) fn kill_leaders_of_mixed_groups(&mut self) {
         let ([new, other_new], [old, other_old]) = (UPGRADED, [3, 4]);
         // The first survivor campaigns first, so each release asks the other one for its vote.
-        self.kill_partition_leader(self.previous, [old, new, other_old]);
+        self.kill_partition_leader(Previous, [old, new, other_old]);
         self.kill_partition_leader(Current, [new, old, other_new]);
-        self.kill_leading_controller(self.previous);
+        self.kill_leading_controller(Previous);
         self.kill_leading_controller(Current);
     }
 
@@ -55,7 +55,7 @@ impl Upgrade {
         let mut survivors = self.fleet.names("controller");
         survivors.retain(|name| *name != victim);
         survivors.sort_by_key(|name| self.releases[name] == Current);
-        self.ensure_release(self.previous, &survivors[0]);
+        self.ensure_release(Previous, &survivors[0]);
         self.ensure_release(Current, &survivors[1]);
         assert_eq!(self.leading_controller(), victim);
         assert_eq!(self.releases[&victim], release, "{victim}");

@@ -1,15 +1,14 @@
-//! The cluster level as an operator sees it: what blocks it, what waits for it, and what it shuts out.
+//! The cluster level as an operator sees it: what blocks it, and what it shuts out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_quietly_for};
-use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Release::{Current, V0_1, V0_3};
-use super::{DEADLINE, DOWN, Upgrade};
+use super::Release::{Current, Previous};
+use super::{DEADLINE, Upgrade};
 
 impl Upgrade {
     /// `last` is the only service that runs the previous release.
@@ -23,46 +22,33 @@ impl Upgrade {
             let status = operator.chronik("cluster upgrade status");
             let is_right = |member: &Value| {
                 if member["role"] == role && member["id"] == id {
-                    member["version"] == self.previous.version()
+                    member["version"] == Previous.version()
                 } else {
                     is_current(member)
                 }
             };
-            // A controller of 0.1 drops the versions from the heartbeats that it forwards.
-            let shows_all = self.previous != V0_1 || role != "controller";
-            let is_shown = |member: &&Value| shows_all || member["role"] == role;
-            holds(
-                members(&status).iter().filter(is_shown).all(is_right),
-                &status,
-            )
-            .map(|()| status)
+            holds(members(&status).iter().all(is_right), &status).map(|()| status)
         });
+        let too_old = format!("supports only level {}", Previous.level());
         assert_eq!(
             status["blockers"][0],
-            format!("{role} {id} {}: upgrade it", self.too_old())
+            format!("{role} {id} {too_old}: upgrade it")
         );
-        operator.assert_fails("cluster upgrade finalize", &self.too_old());
+        operator.assert_fails("cluster upgrade finalize", &too_old);
         assert_eq!(
             operator.chronik("cluster upgrade status")["level"],
-            self.previous.level()
+            Previous.level()
         );
     }
 
     pub(super) fn finalize(&mut self) {
-        let (operator, rest) = (self.fleet.operator(), self.fleet.rest());
-        let recovery_names_the_command = || {
-            let nothing = json!({"partitions": []});
-            let response = rest.ask(Method::POST, "/v1/recovery/partitions", Some(&nothing));
-            let text = response.expect("a controller answers").body.to_string();
-            text.contains("chronik cluster upgrade finalize")
-        };
+        let operator = self.fleet.operator();
         wait_quietly_for("all members to report this version", DEADLINE, || {
             let status = operator.chronik("cluster upgrade status");
             let current = members(&status).iter().filter(|member| is_current(member));
             let are_all = current.count() == self.fleet.names("").len();
             holds(are_all && status["blockers"] == json!([]), status)
         });
-        assert_eq!(recovery_names_the_command(), self.previous == V0_1);
         self.workload.note("finalize");
         assert_eq!(
             operator.chronik("cluster upgrade finalize")["level"],
@@ -70,56 +56,40 @@ impl Upgrade {
         );
         self.wait_until_served();
         self.workload.note("finalize");
-        assert!(!recovery_names_the_command());
     }
 
     /// Starts the previous release on a finalized folder of each role, and then this build again.
     pub(super) fn assert_previous_release_is_refused(&mut self) {
+        let reason = format!("level {}, which needs a later release", Current.level());
         for role in self.roles {
             let name = self.shuffled(role).remove(0);
             self.stop(&name);
-            self.fleet.install(&name, &self.previous.binary());
-            if let Some(reason) = self.previous.exit_reason(role) {
-                let before = files(&self.fleet.data_dir(&name));
-                let refusal = self.fleet.refusal_to_start(&name);
-                assert!(
-                    matches!(&refusal, Ok(Some(log)) if log.contains(reason)),
-                    "{name}: {refusal:?}"
-                );
-                // Earlier releases open the storage before they find out.
-                if self.previous >= V0_3 {
-                    let after = files(&self.fleet.data_dir(&name));
-                    let paths = before.keys().chain(after.keys());
-                    let changed = BTreeSet::from_iter(
-                        paths.filter(|path| before.get(*path) != after.get(*path)),
-                    );
-                    assert!(
-                        changed.is_empty(),
-                        "the refused start of {name} has changed {changed:?}"
-                    );
-                }
-            } else if self.previous >= V0_3 {
-                // This gateway may serve from its saved image until a controller sends it the level.
+            self.fleet.install(&name, &Previous.binary());
+            if role == "gateway" {
+                // It may serve from its saved image until a controller sends it the level.
                 let log = self.fleet.run_until_exit(&name);
                 assert!(
-                    matches!(&log, Ok(log) if log.contains("level 6, which needs a later release")),
+                    matches!(&log, Ok(log) if log.contains(&reason)),
                     "{name}: {log:?}"
                 );
             } else {
-                let logged = self.fleet.log(&name).len();
-                self.fleet.start_service(&name);
-                wait_quietly_for("the registration to be refused", DEADLINE, || {
-                    let log = self.fleet.log(&name).split_off(logged);
-                    holds(log.contains(&self.too_old()), log)
-                });
-                self.fleet.kill(DOWN, std::slice::from_ref(&name));
+                let before = files(&self.fleet.data_dir(&name));
+                let refusal = self.fleet.refusal_to_start(&name);
+                assert!(
+                    matches!(&refusal, Ok(Some(log)) if log.contains(&reason)),
+                    "{name}: {refusal:?}"
+                );
+                let after = files(&self.fleet.data_dir(&name));
+                let paths = before.keys().chain(after.keys());
+                let changed =
+                    BTreeSet::from_iter(paths.filter(|path| before.get(*path) != after.get(*path)));
+                assert!(
+                    changed.is_empty(),
+                    "the refused start of {name} has changed {changed:?}"
+                );
             }
             self.start_as(Current, &[name]);
         }
-    }
-
-    fn too_old(&self) -> String {
-        format!("supports only level {}", self.previous.level())
     }
 }
 

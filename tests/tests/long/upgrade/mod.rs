@@ -1,4 +1,4 @@
-//! From each earlier release to this build and back, under the load and the judge of the consistency checker.
+//! From the previous release to this build and back, under the load and the judge of the consistency checker.
 //! `CHRONIK_CHECKER_SEED` repeats the order of the services. A run continues after a failure, and lists all at its end.
 
 mod hand_over;
@@ -7,9 +7,9 @@ mod history;
 mod kills;
 mod level;
 mod mixed;
-mod old_gateway;
 mod phase;
-pub mod release;
+mod release;
+mod too_old;
 mod wal_folder;
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use serde_json::json;
 
 use self::history::UpgradeLogs;
 use self::phase::Phase;
-use self::release::Release::{self, Current, V0_1, V0_2, V0_3, V0_4, V0_5};
+use self::release::Release::{self, Current, Previous};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The number of the one fault by which this test keeps services down.
@@ -38,67 +38,22 @@ const DOWN: usize = 0;
 
 /// The cluster and its clients.
 struct Upgrade {
-    /// The release that has founded the cluster.
-    previous: Release,
     /// What each service runs now.
     releases: BTreeMap<String, Release>,
     fleet: Fleet,
     workload: Workload,
-    /// Clusters have it from 0.4 on.
-    history: Option<UpgradeLogs>,
+    history: UpgradeLogs,
     random: Random,
     /// In the order of the last rolling restart.
     roles: [&'static str; 3],
     failures: Vec<String>,
 }
 
+/// Before the upgrade, leaders and replicas pass between the two releases.
 #[test]
 fn a_cluster_of_0_5_with_history_goes_up_and_back_under_load_until_it_is_finalized() {
-    mix_and_upgrade(V0_5);
-}
-
-#[test]
-fn a_move_that_begins_in_0_5_survives_kills_up_back_up_and_finalize() {
-    move_and_upgrade(V0_5);
-}
-
-#[test]
-fn a_cluster_of_0_4_with_history_goes_up_and_back_under_load_until_it_is_finalized() {
-    mix_and_upgrade(V0_4);
-}
-
-#[test]
-fn a_move_that_begins_in_0_4_survives_kills_up_back_up_and_finalize() {
-    move_and_upgrade(V0_4);
-}
-
-#[test]
-fn a_cluster_of_0_3_goes_up_and_back_under_load_until_it_is_finalized() {
-    mix_and_upgrade(V0_3);
-}
-
-#[test]
-fn a_move_that_begins_in_0_3_survives_kills_up_back_up_and_finalize() {
-    move_and_upgrade(V0_3);
-}
-
-#[test]
-fn a_cluster_of_0_2_goes_up_and_back_under_load_until_it_is_finalized() {
-    mix_and_upgrade(V0_2);
-}
-
-#[test]
-fn a_cluster_of_0_1_goes_up_and_back_under_load_until_it_is_finalized() {
     let _permit = ClusterPermit::alone();
-    let mut upgrade = Upgrade::start(V0_1, seed_from_environment());
-    upgrade.go_up_and_back_until_finalized();
-    upgrade.judge(&["up", "back", "up again", "finalize"]);
-}
-
-/// Before the upgrade, leaders and replicas pass between the two releases.
-fn mix_and_upgrade(previous: Release) {
-    let _permit = ClusterPermit::alone();
-    let mut upgrade = Upgrade::start(previous, seed_from_environment());
+    let mut upgrade = Upgrade::start(seed_from_environment());
     upgrade.step("mixed", |run| run.hand_over_and_move("mixed"));
     upgrade.step("kills", Upgrade::kill_leaders_of_mixed_groups);
     upgrade.step("mixed, back", |run| run.go_back_from_mixed("mixed, back"));
@@ -106,24 +61,28 @@ fn mix_and_upgrade(previous: Release) {
     upgrade.judge(&["mixed", "mixed, back", "up", "back", "up again", "finalize"]);
 }
 
-fn move_and_upgrade(previous: Release) {
+#[test]
+fn a_move_that_begins_in_0_5_survives_kills_up_back_up_and_finalize() {
     let _permit = ClusterPermit::alone();
-    let mut upgrade = Upgrade::start(previous, seed_from_environment());
-    upgrade.hold_moves_through(&[Current, previous, Current]);
+    let mut upgrade = Upgrade::start(seed_from_environment());
+    upgrade.hold_moves_through(&[Current, Previous, Current]);
     upgrade.judge(&[]);
 }
 
+#[test]
+fn a_member_of_0_4_is_refused() {
+    too_old::assert_refused_both_ways("66078562");
+}
+
 impl Upgrade {
-    fn start(previous: Release, seed: u64) -> Self {
-        let binary = previous.binary();
+    fn start(seed: u64) -> Self {
+        let binary = Previous.binary();
         let folder = tempfile::TempDir::with_prefix("chronik-test-upgrade-");
         let folder = folder.expect("the temporary folder is writable").keep();
         eprintln!("seed {seed}, files in {}", folder.display());
         let mut controller_environment = mixed::short_raft_log();
-        // The balancer would undo this test's moves. 0.1 does not have the setting.
-        if previous != V0_1 {
-            controller_environment.push((ONLY_HEALING.0.to_owned(), ONLY_HEALING.1.to_owned()));
-        }
+        // The balancer would undo this test's moves.
+        controller_environment.push((ONLY_HEALING.0.to_owned(), ONLY_HEALING.1.to_owned()));
         let shape = Shape {
             binary,
             controller_environment,
@@ -132,7 +91,7 @@ impl Upgrade {
         let fleet = Fleet::start(&folder, &shape);
         create_topics(&fleet);
         mixed::fill_topic_to_copy(&fleet);
-        let history = (previous >= V0_4).then(|| UpgradeLogs::create(&fleet));
+        let history = UpgradeLogs::create(&fleet);
         let load = Load {
             seed,
             // A second one would be closed now and then, which fails its sends.
@@ -150,8 +109,7 @@ impl Upgrade {
         shuffle(&mut random, &mut roles);
         let names = fleet.names("").into_iter();
         let mut upgrade = Self {
-            previous,
-            releases: names.map(|name| (name, previous)).collect(),
+            releases: names.map(|name| (name, Previous)).collect(),
             fleet,
             workload,
             history,
@@ -166,9 +124,9 @@ impl Upgrade {
     fn go_up_and_back_until_finalized(&mut self) {
         self.step("up", |run| run.roll("up", Current));
         self.step("history, up", Self::assert_each_replica_has_history);
-        self.step("back", |run| run.roll("back", run.previous));
+        self.step("back", |run| run.roll("back", Previous));
         self.step("history, back", Self::assert_each_replica_has_history);
-        for release in [Current, self.previous] {
+        for release in [Current, Previous] {
             self.step("snapshot", |run| run.send_snapshot_to(release));
             self.step("copy", |run| run.copy_segments_to(release));
             let all = self.fleet.names("");
@@ -244,9 +202,9 @@ impl Upgrade {
 
     /// A broker that is down alone first misses a round of the history.
     fn start_as(&mut self, release: Release, names: &[String]) {
-        let returning = match (names, &mut self.history) {
-            ([name], Some(history)) if name.starts_with("broker") => {
-                history.write_round(&self.fleet);
+        let returning = match names {
+            [name] if name.starts_with("broker") => {
+                self.history.write_round(&self.fleet);
                 Some((name, self.fleet.log(name).len()))
             }
             _ => None,
@@ -317,10 +275,7 @@ impl Upgrade {
         let (crashes, folder) = (self.fleet.crashes(), self.fleet.folder().to_owned());
         drop(self.fleet);
         let verdict = judge(&history);
-        report(&format!(
-            "upgrade from {}: {verdict}",
-            self.previous.version()
-        ));
+        report(&format!("upgrade from {}: {verdict}", Previous.version()));
         let mut failures = self.failures;
         if !verdict.is_clean() || !crashes.is_empty() {
             failures.push(format!("{verdict}{crashes:#?}"));

@@ -1,26 +1,24 @@
-//! A broker's WAL moves to a folder of its own, which vanishes, and back. Release 0.1 must not start between.
+//! A broker's WAL moves to a folder of its own, which vanishes, and back.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use chronik_tests::checker::fleet::{Fleet, Shape};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::permit::ClusterPermit;
 use chronik_tests::ports::Ports;
 use chronik_tests::tools::run;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
-use super::{DEADLINE, DOWN, Release};
+use super::{DEADLINE, Release};
 
 const BROKER: &str = "broker-1";
 
-fn assert_refuses(release: Release, data_dir: &Path, why: &str) {
+fn assert_refuses(data_dir: &Path, why: &str) {
     let mut ports = Ports::default();
-    let mut command = Command::new(release.binary());
+    let mut command = Command::new(Release::Current.binary());
     command
         .args(["broker", "--broker-id", "1", "--data-dir"])
         .arg(data_dir);
@@ -33,7 +31,7 @@ fn assert_refuses(release: Release, data_dir: &Path, why: &str) {
 }
 
 #[test]
-fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
+fn the_wal_moves_out_and_back_and_the_broker_does_not_start_without_it() {
     let options =
         Options::smallest().with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 1 << 20);
     let mut cluster = Cluster::start_with("wal-folder", options);
@@ -77,13 +75,8 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
     });
     cluster.kill_9(BROKER);
     let data_dir = cluster.data_dir().join(BROKER);
-    assert_refuses(Release::Current, &data_dir, "mount its disk");
+    assert_refuses(&data_dir, "mount its disk");
     fs::rename(&away, &wal).unwrap();
-    assert_refuses(
-        Release::V0_1,
-        &data_dir,
-        "the checkpoint was written by another version",
-    );
 
     cluster.start_service(BROKER);
     cluster.wait_until_ready(BROKER, DEADLINE);
@@ -100,38 +93,4 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
         "inside\noutside\nback\n"
     );
     assert_eq!(fs::read_dir(&wal).unwrap().count(), 0);
-}
-
-/// Release 0.1 founds this cluster: from level 3 on, it would refuse the checkpoint before it looks for the WAL.
-#[test]
-fn at_level_1_release_0_1_misses_a_wal_that_has_moved() {
-    let _permit = ClusterPermit::shared();
-    let folder = tempfile::tempdir().unwrap();
-    let shape = Shape {
-        controllers: 1,
-        brokers: 1,
-        gateways: 1,
-        binary: Release::V0_1.binary(),
-        ..Shape::default()
-    };
-    let mut fleet = Fleet::start(folder.path(), &shape);
-    fleet.rest().create_topic("orders", 1, 1, json!({}));
-    let orders = Kcat::at(&fleet.bootstrap(), "orders", DEADLINE);
-    orders.write("-X enable.idempotence=true", "inside\n");
-
-    let (broker, wal) = ([BROKER.to_owned()], folder.path().join("wal"));
-    fs::create_dir(&wal).unwrap();
-    fleet.kill(DOWN, &broker);
-    fleet.install(BROKER, &Release::Current.binary());
-    fleet.set_path(BROKER, "CHRONIK_BROKER_WAL_DIR", &wal);
-    fleet.start_service(BROKER);
-    assert_eq!(fleet.wait_until_ready(BROKER, DEADLINE), Ok(()));
-    orders.write("-X enable.idempotence=true", "outside\n");
-
-    fleet.kill(DOWN, &broker);
-    assert_refuses(
-        Release::V0_1,
-        &fleet.data_dir(BROKER),
-        ".wal is corrupt at byte 0: the file is missing",
-    );
 }
