@@ -67,14 +67,14 @@ fn wait_for_line(cluster: &Cluster, parts: &[&str]) {
 }
 
 #[test]
-fn a_damaged_prewrite_is_rebuilt_and_a_folder_with_a_damaged_checkpoint_is_replaced() {
+fn a_damaged_prewrite_is_repaired_and_a_folder_with_a_damaged_checkpoint_is_replaced() {
     let (mut cluster, count) = with_prewrites("bad-prewrite", Options::one_controller(), 3);
     damage_a_prewrite(&mut cluster);
-    wait_for_line(&cluster, &["damaged segments of a log are rebuilt"]);
+    wait_for_line(&cluster, &["damaged segments of a log are repaired"]);
     // This needs all three replicas.
     write(&cluster, "large", count, 10);
     cluster.stop_service(BROKER);
-    let rebuilt = content(&cluster, BROKER);
+    let repaired = content(&cluster, BROKER);
 
     let folder = cluster.data_dir().join(BROKER);
     flip_before_end(&folder.join("storage/checkpoint"), 1);
@@ -97,8 +97,8 @@ fn a_damaged_prewrite_is_rebuilt_and_a_folder_with_a_damaged_checkpoint_is_repla
     assert_eq!(read(&cluster, "large"), (0..count + 20).collect::<Vec<_>>());
     cluster.assert_no_panic();
     cluster.stop();
-    assert!(rebuilt.len() as u64 > count * 1000);
-    assert!(content(&cluster, "broker-2").starts_with(&rebuilt));
+    assert!(repaired.len() as u64 > count * 1000);
+    assert!(content(&cluster, "broker-2").starts_with(&repaired));
 }
 
 #[test]

@@ -15,8 +15,8 @@ use serde_json::json;
 const DEADLINE: Duration = Duration::from_secs(120);
 const PRODUCE_DEADLINE: Duration = Duration::from_secs(300);
 const DAMAGED: &str = "chronik_broker_logs_damaged";
-const REBUILDS: &str = "chronik_broker_rebuilds_total";
-const REBUILDS_FAILED: &str = "chronik_broker_rebuilds_failed_total";
+const REPAIRS: &str = "chronik_broker_rebuilds_total";
+const REPAIRS_FAILED: &str = "chronik_broker_rebuilds_failed_total";
 
 /// Starts a cluster that checks its files all the time and keeps little in memory.
 fn cluster(name: &str, options: Options) -> Cluster {
@@ -44,16 +44,16 @@ fn wait_until_sealed(cluster: &Cluster, broker: &str, count: usize) {
 }
 
 /// Waits until these files are replaced by others, and the broker reports no more damage.
-fn wait_until_rebuilt(cluster: &Cluster, broker: &str, gone: &[PathBuf]) {
-    wait_for(&format!("{broker} to be rebuilt"), DEADLINE, || {
+fn wait_until_repaired(cluster: &Cluster, broker: &str, gone: &[PathBuf]) {
+    wait_for(&format!("{broker} to be repaired"), DEADLINE, || {
         let left: Vec<_> = gone.iter().filter(|path| path.exists()).collect();
         holds(left.is_empty(), format!("{left:?} are still there"))?;
-        let (damaged, rebuilds) = (
+        let (damaged, repairs) = (
             cluster.metric(broker, DAMAGED)?,
-            cluster.metric(broker, REBUILDS)?,
+            cluster.metric(broker, REPAIRS)?,
         );
-        let is_done = damaged == 0.0 && rebuilds >= 1.0;
-        holds(is_done, format!("{damaged} damaged, {rebuilds} rebuilds"))
+        let is_done = damaged == 0.0 && repairs >= 1.0;
+        holds(is_done, format!("{damaged} damaged, {repairs} repairs"))
     });
 }
 
@@ -113,7 +113,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     wait_until_sealed(&cluster, follower, 8);
     let rotten = files(&cluster, follower, "log")[2].clone();
     flip_a_bit(&rotten);
-    wait_until_rebuilt(&cluster, follower, std::slice::from_ref(&rotten));
+    wait_until_repaired(&cluster, follower, std::slice::from_ref(&rotten));
     let name = rotten.to_string_lossy().into_owned();
     let log = cluster.log(follower);
     let told = log
@@ -132,7 +132,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
         cut(&logs[4]);
         vec![logs[1].clone(), logs[4].clone()]
     };
-    wait_until_rebuilt(&cluster, &first, &damaged);
+    wait_until_repaired(&cluster, &first, &damaged);
     let log = cluster.log(&first);
     assert!(log.contains("partition hand-over starts: the log on this broker is damaged"));
 
@@ -151,8 +151,8 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
     std::fs::remove_file(&missing).expect("the file is removed");
     cut(&short);
     cluster.launch();
-    wait_until_rebuilt(&cluster, "broker-1", &[missing]);
-    wait_until_rebuilt(&cluster, "broker-2", &[short]);
+    wait_until_repaired(&cluster, "broker-1", &[missing]);
+    wait_until_repaired(&cluster, "broker-2", &[short]);
     cluster.rest().wait_until_healthy("rot", DEADLINE);
     produced.verify(&cluster);
     cluster.assert_no_panic();
@@ -174,12 +174,12 @@ fn without_another_replica_damage_stays_reported_and_the_rest_of_the_log_works()
     let short = files(&cluster, "broker-1", "log")[1].clone();
     cut(&short);
     cluster.launch();
-    wait_for("rebuilds to fail", DEADLINE, || {
-        let failed = cluster.metric("broker-1", REBUILDS_FAILED)?;
+    wait_for("repairs to fail", DEADLINE, || {
+        let failed = cluster.metric("broker-1", REPAIRS_FAILED)?;
         holds(failed >= 2.0, format!("{failed} failed"))
     });
     assert_eq!(cluster.metric("broker-1", DAMAGED), Ok(1.0));
-    assert_eq!(cluster.metric("broker-1", REBUILDS), Ok(0.0));
+    assert_eq!(cluster.metric("broker-1", REPAIRS), Ok(0.0));
     let log = cluster.log("broker-1");
     assert!(log.contains("stays damaged for now") && log.contains("no other replica in sync"));
     write(&cluster, "alone", 6 * 1024, 10);

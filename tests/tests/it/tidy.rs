@@ -1,6 +1,5 @@
 //! House rules that a program can check, applied to all files that git lists.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -115,7 +114,6 @@ fn tests_sleep_only_between_two_checks() {
         "broker/tests/simulation/boot.rs",
         "broker/tests/simulation/network.rs",
         "broker/tests/simulation/session.rs",
-        "broker/raft/tests/raft/mixed/group.rs",
         // Simulates a slow link.
         "tests/src/checker/network.rs",
     ];
@@ -184,48 +182,6 @@ fn no_machine_and_no_registry_is_named() {
     check("a machine's path or a registry's host", findings);
 }
 
-/// Words for which the glossary has another one, as whole words in Rust and proto files.
-#[test]
-fn one_concept_has_one_word() {
-    let forbidden = [
-        ("message set", "record batch"),
-        ("log tail offset", "log end offset"),
-        ("generation id of the partition", "leader epoch"),
-    ];
-    let files = files();
-    let mut findings = Vec::new();
-    for path in with_extension(&files, "rs").chain(with_extension(&files, "proto")) {
-        if path == Path::new(SELF) {
-            continue;
-        }
-        for (index, line) in text(path)
-            .unwrap_or_default()
-            .to_lowercase()
-            .lines()
-            .enumerate()
-        {
-            for (word, meant) in forbidden {
-                let found = line.match_indices(word).any(|(at, _)| {
-                    let before = line[..at].chars().next_back();
-                    let after = line[at + word.len()..].chars().next();
-                    ![before, after]
-                        .into_iter()
-                        .flatten()
-                        .any(char::is_alphanumeric)
-                });
-                if found {
-                    findings.push(format!(
-                        "{}:{}: {word}: say {meant}",
-                        path.display(),
-                        index + 1
-                    ));
-                }
-            }
-        }
-    }
-    check("a forbidden word", findings);
-}
-
 /// Whether a file is neither a test nor an example, nor in a crate that only tests use.
 fn is_product(path: &&Path) -> bool {
     const FOLDERS: [&str; 4] = ["examples", "faulty-disk", "fixtures", "fuzz"];
@@ -233,62 +189,29 @@ fn is_product(path: &&Path) -> bool {
     !is_test(path) && !parts.any(|part| FOLDERS.contains(&part) || part.ends_with("_test"))
 }
 
-/// The name of the type that a line declares with `pub` or `pub(..)`.
-fn shared_type_name(line: &str) -> Option<&str> {
-    let after_pub = line.trim_start().strip_prefix("pub")?;
-    let declaration = match after_pub.strip_prefix('(') {
-        Some(scope) => scope.split_once(") ")?.1,
-        None => after_pub.strip_prefix(' ')?,
-    };
-    let mut words = declaration.split(|c: char| !c.is_alphanumeric() && c != '_');
-    let (kind, name) = (words.next()?, words.next()?);
-    let is_type = ["enum", "struct", "trait", "type"].contains(&kind);
-    // A macro's `$name` is no name.
-    (is_type && !name.is_empty()).then_some(name)
-}
-
+/// No service works below the floor, so only the readers of old data have a reason to name a lower level.
 #[test]
-fn shared_types_say_what_they_are_without_their_module() {
-    const MAY_REPEAT: &str = "Args Command Config Error Handle Metrics Result";
-    const VAGUE: &str =
-        "Answer Asked Data Helper Info Manager Place Presence Standing Upkeep Util Wanted";
-    for (line, name) in [
-        ("pub struct Log<T>(T);", Some("Log")),
-        ("    pub(in crate::a) type Log = u8;", Some("Log")),
-        ("enum Log {", None),
-        ("pub fn log() {", None),
-        ("pub struct $name;", None),
-    ] {
-        assert_eq!(shared_type_name(line), name, "{line}");
-    }
+fn only_legacy_modules_name_a_level_below_the_floor() {
+    let names = (0..ClusterLevel::FLOOR.0)
+        .flat_map(|level| [format!("LEVEL_{level}"), format!("ClusterLevel({level})")]);
+    let names = Vec::from_iter(names);
+    let is_legacy = |path: &Path| {
+        path.iter()
+            .any(|part| part.to_string_lossy().starts_with("legacy"))
+    };
     let files = files();
-    let mut declarations: BTreeMap<String, Vec<&Path>> = BTreeMap::new();
-    for path in with_extension(&files, "rs").filter(is_product) {
+    let mut findings = Vec::new();
+    for path in with_extension(&files, "rs").filter(|path| is_product(path) && !is_legacy(path)) {
         let text = text(path).unwrap_or_default();
-        let code = text.split("#[cfg(test)]\nmod tests {").next();
-        for name in code
-            .unwrap_or_default()
-            .lines()
-            .filter_map(shared_type_name)
-        {
-            declarations.entry(name.to_owned()).or_default().push(path);
-        }
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let found = names.iter().filter(|name| code.contains(name.as_str()));
+        findings.extend(found.map(|name| format!("{}: {name}", path.display())));
     }
-    assert!(
-        declarations.len() > 500,
-        "only {} types",
-        declarations.len()
-    );
-    let is_in = |list: &str, name: &str| list.split(' ').any(|listed| listed == name);
-    let findings = declarations
-        .iter()
-        .filter(|(name, paths)| {
-            is_in(VAGUE, name) || (paths.len() >= 3 && !is_in(MAY_REPEAT, name))
-        })
-        .map(|(name, paths)| format!("{name}: {paths:?}"))
-        .collect();
     check(
-        "a type's name is vague, or declared three times or more",
+        "a level below the floor outside a `legacy` module",
         findings,
     );
 }

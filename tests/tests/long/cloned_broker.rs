@@ -68,7 +68,7 @@ fn a_clone_is_refused_but_a_broker_that_restarts_or_moves_is_not() {
         .with_setting("CHRONIK_CONTROLLER_SESSION_TIMEOUT_MS", SESSION_TIMEOUT_MS)
         .with_setting(
             "CHRONIK_BROKER_TELEMETRY__LOG_FILTER",
-            "info,chronik_broker::peers::server=debug",
+            "info,chronik_broker_replication::peers::server=debug",
         );
     let mut cluster = Cluster::start_with("cloned-broker", options);
     for (topic, replicas) in TOPICS {

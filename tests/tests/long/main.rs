@@ -1,5 +1,5 @@
 //! Tests that only `make test-all` runs: a real Jaeger, a live Apache Kafka, containers, applications through kills,
-//! crash loops and repairs of the tier, and long measurements.
+//! crash loops and rebuilds of the tier, and long measurements.
 
 mod addresses;
 mod applications;

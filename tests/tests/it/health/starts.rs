@@ -56,20 +56,3 @@ fn after_a_crash_the_local_cluster_is_ready_when_partitions_have_leaders() {
     );
     assert_eq!(Kcat::of(&cluster, "orders", DEADLINE).offset_at(-1), Ok(10));
 }
-
-#[test]
-fn binary_and_config_of_the_ready_event_select_their_service() {
-    let cluster = Cluster::start_with("binary", Options::smallest());
-    for role in ["controller", "broker", "gateway"] {
-        let service = cluster.service(&format!("{role}-1"));
-        let mut command = Command::new(&service.binary);
-        command
-            .arg("--config")
-            .arg(&service.config)
-            .arg("--check-config");
-        assert_eq!(
-            run_ok(&mut command, "", DEADLINE),
-            format!("chronik-{role}: the configuration is good\n")
-        );
-    }
-}

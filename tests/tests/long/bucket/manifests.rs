@@ -1,4 +1,4 @@
-//! A leader repairs a manifest that is old, damaged or missing, and deletes no segment that may be the last copy.
+//! A leader rebuilds a manifest that is old, damaged or missing, and deletes no segment that may be the last copy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,8 +9,8 @@ use chronik_tests::tiered::{delete_records, wait_for_upload};
 use super::*;
 
 #[test]
-fn a_manifest_is_repaired_from_the_disk_or_its_segments_stay() {
-    let tiered = TieredCluster::start("tier-repair", &[AT_ONCE]);
+fn a_manifest_is_rebuilt_from_the_disk_or_its_segments_stay() {
+    let tiered = TieredCluster::start("tier-manifests", &[AT_ONCE]);
     tiered.create("mended", json!({"local.retention.ms": "-2"}));
     let key = format!("{}manifest.json", tiered.prefix("mended"));
     let grow = |end| {

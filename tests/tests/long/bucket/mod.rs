@@ -1,5 +1,5 @@
-//! The slowest tests of the tier: crash loops, repairs and recovery. `it/tier` has the others. `make test-buckets` runs
-//! them against emulators of Google Cloud Storage and Azure Blob Storage.
+//! The slowest tests of the tier: crash loops, rebuilds and recovery. `it/tier` has the others. `make test-buckets`
+//! runs them against emulators of Google Cloud Storage and Azure Blob Storage.
 
 mod compacted;
 mod crashes;
