@@ -10,18 +10,31 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::tools::{kcat, node, python, run_franz_go, run_ok, words};
 use serde_json::json;
 
+use crate::shared_cluster::SharedCluster;
+
 const RECORDS: usize = 3000;
 const DEADLINE: Duration = Duration::from_secs(180);
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// A cluster with a topic for each codec, named as the clients expect.
-fn cluster_for(client: &str, partitions: u32) -> Cluster {
-    let cluster = Cluster::start(client);
+#[test]
+fn each_client_round_trips_every_codec() {
+    SharedCluster::new(Cluster::start("clients"))
+        .run(kcat_creates_a_topic_by_writing_to_it)
+        .run(kcat_round_trips)
+        .run(franz_go_round_trips)
+        .run(confluent_kafka_round_trips)
+        .run(kafka_python_round_trips)
+        .run(kafkajs_round_trips)
+        .run(the_java_console_tools_round_trip)
+        .finish();
+}
+
+/// Creates a topic for each codec, named as the clients expect.
+fn create_topics(cluster: &Cluster, client: &str, partitions: u32) {
     let rest = cluster.rest();
     for codec in CODECS {
         rest.create_topic(&format!("{client}-{codec}"), partitions, 3, json!({}));
     }
-    cluster
 }
 
 fn topics(client: &str) -> String {
@@ -46,49 +59,43 @@ fn all_values(writer: &str) -> String {
         .collect()
 }
 
-#[test]
-fn franz_go_round_trips_every_codec() {
-    let mut cluster = cluster_for("franz-go", 3);
+fn franz_go_round_trips(cluster: &Cluster) {
+    create_topics(cluster, "franz-go", 3);
     let records = RECORDS.to_string();
     let arguments = ["-records", &records];
     run_franz_go("roundtrip", &cluster.bootstrap(), &arguments, DEADLINE);
-    cluster.assert_sound();
-    cluster.stop();
 }
 
 /// Runs a client's own round trip, with the bootstrap addresses and the number of records as its last arguments.
-fn assert_round_trips(client: &str, mut script: Command) {
-    let mut cluster = cluster_for(client, 3);
+fn assert_round_trips(cluster: &Cluster, client: &str, mut script: Command) {
+    create_topics(cluster, client, 3);
     script.args([cluster.bootstrap(), RECORDS.to_string()]);
     run_ok(&mut script, "", DEADLINE);
-    franz_go_reads(&cluster, client);
-    cluster.assert_sound();
-    cluster.stop();
+    franz_go_reads(cluster, client);
 }
 
-#[test]
-fn confluent_kafka_round_trips_every_codec() {
-    assert_round_trips("confluent", python("roundtrip.py", &["confluent"]));
+fn confluent_kafka_round_trips(cluster: &Cluster) {
+    assert_round_trips(cluster, "confluent", python("roundtrip.py", &["confluent"]));
 }
 
-#[test]
-fn kafka_python_round_trips_every_codec() {
-    assert_round_trips("kafka-python", python("roundtrip.py", &["kafka-python"]));
+fn kafka_python_round_trips(cluster: &Cluster) {
+    assert_round_trips(
+        cluster,
+        "kafka-python",
+        python("roundtrip.py", &["kafka-python"]),
+    );
 }
 
-#[test]
-fn kafkajs_round_trips_every_codec() {
-    assert_round_trips("kafkajs", node("roundtrip.js", &[]));
+fn kafkajs_round_trips(cluster: &Cluster) {
+    assert_round_trips(cluster, "kafkajs", node("roundtrip.js", &[]));
 }
 
-#[test]
-fn kcat_creates_a_topic_and_round_trips_every_codec() {
-    let mut cluster = cluster_for("kcat", 1);
-    kcat_creates_a_topic_by_writing_to_it(&cluster);
+fn kcat_round_trips(cluster: &Cluster) {
+    create_topics(cluster, "kcat", 1);
     let input = all_values("kcat");
     for codec in CODECS {
         let topic = format!("kcat-{codec}");
-        let client = Kcat::of(&cluster, &topic, DEADLINE);
+        let client = Kcat::of(cluster, &topic, DEADLINE);
         client.write(&format!("-z {codec} -X acks=all"), &input);
         let output = client.read("-o beginning -X check.crcs=true");
         assert!(
@@ -97,9 +104,7 @@ fn kcat_creates_a_topic_and_round_trips_every_codec() {
             output.lines().count()
         );
     }
-    franz_go_reads(&cluster, "kcat");
-    cluster.assert_sound();
-    cluster.stop();
+    franz_go_reads(cluster, "kcat");
 }
 
 fn kcat_creates_a_topic_by_writing_to_it(cluster: &Cluster) {
@@ -112,10 +117,9 @@ fn kcat_creates_a_topic_by_writing_to_it(cluster: &Cluster) {
     assert_eq!(list["brokers"].as_array().map(Vec::len), Some(3), "{list}");
 }
 
-#[test]
-fn the_java_console_tools_round_trip_every_codec() {
-    let mut cluster = cluster_for("java", 1);
-    let tools = KafkaTools::start(&cluster);
+fn the_java_console_tools_round_trip(cluster: &Cluster) {
+    create_topics(cluster, "java", 1);
+    let tools = KafkaTools::start(cluster);
     let input = all_values("java");
     for codec in CODECS {
         let topic = format!("java-{codec}");
@@ -132,7 +136,5 @@ fn the_java_console_tools_round_trip_every_codec() {
             output.lines().count()
         );
     }
-    franz_go_reads(&cluster, "java");
-    cluster.assert_sound();
-    cluster.stop();
+    franz_go_reads(cluster, "java");
 }

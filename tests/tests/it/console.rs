@@ -74,7 +74,7 @@ fn iceberg_tables_show_their_lag() {
 
 #[test]
 fn the_consoles_types_match_the_api() {
-    let mut cluster = Cluster::start("console-types");
+    let mut cluster = Cluster::start_with("console-types", Options::smallest());
     let gateway = Rest::new(vec![cluster.console_url().replace("http://", "")]);
     let api = wait_for("the description", DEADLINE, || gateway.get("/openapi.json"));
     let check = tools::run(node("types.js").arg("--check"), &api.to_string(), DEADLINE);

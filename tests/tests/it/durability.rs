@@ -19,8 +19,10 @@ const AT_FULL_SPEED: [&str; 6] = ["-partitions", "6", "-records", "300000", "-ti
 
 #[test]
 fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
-    let mut cluster =
-        Cluster::start_with("kill-leader", Options::default().with_busy_maintenance());
+    let mut cluster = Cluster::start_with(
+        "kill-leader",
+        Options::one_controller().with_busy_maintenance(),
+    );
     let history = AgedLogs::begin(&cluster);
     let rest = cluster.rest();
     rest.create_topic("kill-leader", 6, 3, CleanupPolicy::Never.configs());

@@ -13,6 +13,8 @@ use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::shared_cluster::SharedCluster;
+
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// These fields of each item.
@@ -22,7 +24,8 @@ pub fn columns(list: &Value, names: &str) -> Value {
 }
 
 /// The two partitions of `work` have 10 and 20 records. With TLS, brokers check what controllers may call.
-fn start(name: &str) -> (Cluster, Operator) {
+#[test]
+fn groups_are_described_reset_and_deleted() {
     let options = Options::smallest()
         .with_service_tls()
         .with_setting(
@@ -33,13 +36,16 @@ fn start(name: &str) -> (Cluster, Operator) {
             "CHRONIK_CONTROLLER_TOPIC_DEFAULTS__CONSUMER_OFFSETS_PARTITION_COUNT",
             3,
         );
-    let cluster = Cluster::start_with(name, options);
+    let cluster = Cluster::start_with("group-commands", options);
     cluster.rest().create_topic("work", 2, 1, json!({}));
     for partition in [0, 1, 1] {
         Kcat::of(&cluster, "work", DEADLINE).write(&format!("-p {partition}"), &"a\n".repeat(10));
     }
-    let operator = Operator::of(&cluster);
-    (cluster, operator)
+    SharedCluster::new(cluster)
+        // First, because it needs a cluster without `__consumer_offsets`. It deletes its groups.
+        .run(any_text_is_a_group_id)
+        .run(groups_of_each_type_are_described_reset_and_deleted)
+        .finish();
 }
 
 /// The end of a partition is unknown while its leader is fenced or changes its epoch.
@@ -61,15 +67,14 @@ fn wait_for_group(operator: &Operator, group: &str, expected: &Value) -> Value {
     })
 }
 
-#[test]
-fn groups_of_each_type_are_described_reset_and_deleted() {
-    let (mut cluster, operator) = start("group-commands");
-    let tools = KafkaTools::start(&cluster);
-    classic_group(&cluster, &operator);
-    resets_equal_those_of_kafka(&cluster, &operator, &tools);
+fn groups_of_each_type_are_described_reset_and_deleted(cluster: &Cluster) {
+    let operator = Operator::of(cluster);
+    let tools = KafkaTools::start(cluster);
+    classic_group(cluster, &operator);
+    resets_equal_those_of_kafka(cluster, &operator, &tools);
     partitions_are_filtered(&operator);
-    consumer_group(&cluster, &operator);
-    share_group(&cluster, &operator, &tools);
+    consumer_group(cluster, &operator);
+    share_group(cluster, &operator, &tools);
 
     let listed = |flags: &str| {
         columns(
@@ -90,7 +95,6 @@ fn groups_of_each_type_are_described_reset_and_deleted() {
         operator.assert_fails(&format!("group delete {group} --yes"), "there is no group");
     }
     assert_eq!(listed("--sort name"), json!([]));
-    cluster.stop();
 }
 
 fn classic_group(cluster: &Cluster, operator: &Operator) {
@@ -256,9 +260,8 @@ fn share_group(cluster: &Cluster, operator: &Operator, tools: &KafkaTools) {
     assert_eq!(progress(operator, "g"), json!([]));
 }
 
-#[test]
-fn any_text_is_a_group_id() {
-    let (mut cluster, operator) = start("group-ids");
+fn any_text_is_a_group_id(cluster: &Cluster) {
+    let operator = Operator::of(cluster);
     let long = "g".repeat(32_767);
     let ids = [
         "",
@@ -300,7 +303,6 @@ fn any_text_is_a_group_id() {
         .ask(Method::DELETE, "/v1/groups/a?id=b", None)
         .unwrap();
     assert_eq!(ambiguous.status, 400);
-    cluster.stop();
 }
 
 #[test]

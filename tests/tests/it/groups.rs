@@ -114,7 +114,7 @@ fn counts(records: impl IntoIterator<Item = (i32, i64)>) -> BTreeMap<(i32, i64),
 fn members_at_different_gateways_share_the_partitions_and_resume_after_a_restart() {
     let options = Options {
         gateways: 2,
-        ..Options::default()
+        ..Options::one_controller()
     };
     let mut cluster = Cluster::start_with("groups", options);
     cluster.rest().create_topic("work", 6, 3, json!({}));

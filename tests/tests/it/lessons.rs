@@ -111,7 +111,7 @@ fn every_replica_holds_every_record_on_its_disk() {
 /// Metadata names a live leader, and every acknowledged record is readable.
 #[test]
 fn a_dead_leader_is_replaced_without_loss() {
-    let mut cluster = Cluster::start("dead-leader");
+    let mut cluster = Cluster::start_with("dead-leader", Options::one_controller());
     let rest = cluster.rest();
     let client = Kcat::of(&cluster, "kept", DEADLINE);
     rest.create_topic("kept", 1, 3, json!({"min.insync.replicas": "2"}));

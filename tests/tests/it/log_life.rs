@@ -53,7 +53,7 @@ fn delete_records(cluster: &Cluster, tools: &KafkaTools, topic: &str, offset: i6
 
 #[test]
 fn topics_and_records_are_deleted_by_kafkas_own_tools_on_every_replica() {
-    let mut cluster = Cluster::start("deleted");
+    let mut cluster = Cluster::start_with("deleted", Options::one_controller());
     let tools = KafkaTools::start(&cluster);
     // First, because it expects brokers without any other partition.
     a_deleted_topic_frees_its_disk_space(&cluster, &tools);

@@ -1,5 +1,7 @@
 //! The end-to-end tests of `make test`: one binary, one module per behaviour. Each test starts what it needs itself, on
-//! free ports, or joins the shared cluster. It depends on no other test.
+//! free ports, and depends on no other test. Checks that break nothing are steps of one test (`shared_cluster`).
+
+mod shared_cluster;
 
 mod features;
 mod layering;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chronik_tests::cluster::Cluster;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::process::InteractiveProcess;
 use chronik_tests::tools::python;
@@ -119,7 +119,7 @@ impl RawProducer {
 
 #[test]
 fn first_records_of_a_producer_survive_a_paused_leader() {
-    let mut cluster = Cluster::start("paused-leader");
+    let mut cluster = Cluster::start_with("paused-leader", Options::one_controller());
     let rest = cluster.rest();
     let bootstrap = cluster.bootstrap();
     for topic in ["other", "first-records", RAW] {

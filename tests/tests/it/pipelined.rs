@@ -17,7 +17,7 @@ const RECORDS: usize = 200_000;
 
 #[test]
 fn records_of_a_producer_keep_their_order_under_load() {
-    let mut cluster = Cluster::start("pipelined");
+    let mut cluster = Cluster::start_with("pipelined", Options::one_controller());
     let rest = cluster.rest();
     rest.create_topic("pipelined", 1, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("pipelined", DEADLINE);

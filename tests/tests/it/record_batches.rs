@@ -13,6 +13,8 @@ use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::wire::{RawConnection, RawResponse, crc32c, put_varint, request_header};
 use serde_json::{Value, json};
 
+use crate::shared_cluster::SharedCluster;
+
 const DEADLINE: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -130,11 +132,11 @@ fn offset_at(cluster: &Cluster, topic: &str, timestamp: i64) -> i64 {
 fn record_batches_are_treated_as_by_apache_kafka() {
     let check_interval = "CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS";
     let options = Options::smallest().with_setting(check_interval, 200);
-    let mut cluster = Cluster::start_with("record-batches", options);
-    retention_uses_the_timestamps_of_records(&cluster);
-    batches_rejected_by_apache_kafka_are_rejected_with_its_errors(&cluster);
-    cluster.assert_no_panic();
-    cluster.stop();
+    SharedCluster::new(Cluster::start_with("record-batches", options))
+        .run(retention_uses_the_timestamps_of_records)
+        .run(batches_rejected_by_apache_kafka_are_rejected_with_its_errors)
+        .run(produce_accepts_only_the_forms_of_batches_that_all_consumers_read)
+        .finish();
 }
 
 fn retention_uses_the_timestamps_of_records(cluster: &Cluster) {
@@ -207,9 +209,7 @@ fn batches_rejected_by_apache_kafka_are_rejected_with_its_errors(cluster: &Clust
     assert_eq!(offset_at(cluster, "plain", -1), 3);
 }
 
-#[test]
-fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read() {
-    let mut cluster = Cluster::start_with("batch-forms", Options::smallest());
+fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read(cluster: &Cluster) {
     cluster.rest().create_topic("forms", 1, 1, json!({}));
     cluster.rest().wait_until_healthy("forms", DEADLINE);
     let (mut stored, mut wrong) = (Vec::new(), Vec::new());
@@ -222,7 +222,7 @@ fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read() {
         let body: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
         let batch = with_header(codec, values.len() as i32, now_ms(), &body);
         let is_read_by_all = form["fails"] == "";
-        match (produce(&cluster, 8, "forms", &batch).0, is_read_by_all) {
+        match (produce(cluster, 8, "forms", &batch).0, is_read_by_all) {
             (NONE, true) => stored.extend(values),
             (INVALID_RECORD, false) => {}
             (error, _) => wrong.push(format!("{}: error {error}", form["name"])),
@@ -243,7 +243,7 @@ fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read() {
         DEADLINE,
     );
     assert!(java.lines().eq(&stored), "Java has read other values");
-    let librdkafka = Kcat::of(&cluster, "forms", DEADLINE).read("-o beginning");
+    let librdkafka = Kcat::of(cluster, "forms", DEADLINE).read("-o beginning");
     assert!(
         librdkafka.lines().eq(&stored),
         "librdkafka has read other values"
@@ -257,6 +257,4 @@ fn produce_accepts_only_the_forms_of_batches_that_all_consumers_read() {
         holds(read == count, format!("{read} of {count}"))
     });
     go.finish(DEADLINE);
-    cluster.assert_no_panic();
-    cluster.stop();
 }

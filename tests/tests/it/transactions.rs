@@ -12,13 +12,24 @@ use chronik_tests::transactions::{Producers, expect_committed, read};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
+use crate::shared_cluster::SharedCluster;
+
 const DEADLINE: Duration = Duration::from_secs(120);
 
 #[test]
-fn librdkafka_commits_aborts_and_is_fenced() {
-    let mut cluster = Cluster::start("transactions-librdkafka");
+fn librdkafka_and_kafkas_tool_end_transactions() {
+    SharedCluster::new(Cluster::start_with(
+        "transactions",
+        Options::one_controller(),
+    ))
+    .run(librdkafka_commits_aborts_and_is_fenced)
+    .run(kafka_transactions_shows_transactions_and_aborts_one)
+    .finish();
+}
+
+fn librdkafka_commits_aborts_and_is_fenced(cluster: &Cluster) {
     cluster.rest().create_topic("t", 2, 3, json!({}));
-    let mut producers = Producers::start(&cluster);
+    let mut producers = Producers::start(cluster);
     producers.run(&[
         "open a payments",
         "begin a",
@@ -37,10 +48,10 @@ fn librdkafka_commits_aborts_and_is_fenced() {
     ]);
     // Readers stop before the open transaction.
     let committed = ["kept-1", "kept-2", "kept-3"];
-    assert_eq!(read(&cluster, "t", 0, COMMITTED), committed);
-    assert_eq!(read(&cluster, "t", 1, COMMITTED), ["kept-1"]);
+    assert_eq!(read(cluster, "t", 0, COMMITTED), committed);
+    assert_eq!(read(cluster, "t", 1, COMMITTED), ["kept-1"]);
     let all = ["kept-1", "dropped", "kept-2", "kept-3", "open"];
-    assert_eq!(read(&cluster, "t", 0, UNCOMMITTED), all);
+    assert_eq!(read(cluster, "t", 0, UNCOMMITTED), all);
 
     // Another producer takes the transactional id over, and ends the open transaction.
     producers.run(&["open b payments"]);
@@ -50,17 +61,15 @@ fn librdkafka_commits_aborts_and_is_fenced() {
     assert!(why.ends_with(" fatal"), "{why}");
     producers.run(&["begin b", "send b t 0 kept-4", "commit b"]);
     let committed = ["kept-1", "kept-2", "kept-3", "kept-4"];
-    expect_committed(&cluster, "t", 0, &committed);
+    expect_committed(cluster, "t", 0, &committed);
     producers.finish();
-    cluster.assert_sound();
-    cluster.stop();
 }
 
 #[test]
 fn franz_go_commits_aborts_and_copies_with_offsets() {
     let options = Options {
         gateways: 2,
-        ..Options::default()
+        ..Options::one_controller()
     };
     let mut cluster = Cluster::start_with("transactions-franz-go", options);
     for topic in ["source", "copy"] {
@@ -104,15 +113,13 @@ fn kafka_transactions(tools: &KafkaTools, arguments: &[&str]) -> Vec<BTreeMap<St
         .collect()
 }
 
-#[test]
-fn kafka_transactions_shows_transactions_and_aborts_one() {
-    let mut cluster = Cluster::start_with("transactions-tool", Options::one_controller());
-    let tools = KafkaTools::start(&cluster);
-    cluster.rest().create_topic("t", 1, 3, json!({}));
-    let mut producers = Producers::start(&cluster);
-    producers.run(&["open a stuck", "begin a", "send a t 0 lost"]);
-    producers.run(&["open b other", "begin b", "send b t 0 kept", "commit b"]);
-    assert!(read(&cluster, "t", 0, COMMITTED).is_empty());
+fn kafka_transactions_shows_transactions_and_aborts_one(cluster: &Cluster) {
+    let tools = KafkaTools::start(cluster);
+    cluster.rest().create_topic("u", 1, 3, json!({}));
+    let mut producers = Producers::start(cluster);
+    producers.run(&["open a stuck", "begin a", "send a u 0 lost"]);
+    producers.run(&["open b other", "begin b", "send b u 0 kept", "commit b"]);
+    assert!(read(cluster, "u", 0, COMMITTED).is_empty());
 
     let listed = kafka_transactions(&tools, &["list"]);
     let state = |id: &str| {
@@ -123,9 +130,9 @@ fn kafka_transactions_shows_transactions_and_aborts_one() {
     // PrepareCommit until all markers are written.
     assert!(state("other").is_some_and(|state| state.ends_with("Commit")));
     let described = kafka_transactions(&tools, &["describe", "--transactional-id", "stuck"]);
-    assert_eq!(described[0]["TopicPartitions"], "t-0", "{described:?}");
+    assert_eq!(described[0]["TopicPartitions"], "u-0", "{described:?}");
 
-    let arguments = ["describe-producers", "--topic", "t", "--partition", "0"];
+    let arguments = ["describe-producers", "--topic", "u", "--partition", "0"];
     // The marker of the other transaction may be written after its client has the response.
     wait_for("only one transaction to be open", DEADLINE, || {
         let known = kafka_transactions(&tools, &arguments);
@@ -138,10 +145,8 @@ fn kafka_transactions_shows_transactions_and_aborts_one() {
     });
 
     // The transaction no longer holds readers back.
-    let arguments = words("abort --topic t --partition 0 --start-offset 0");
+    let arguments = words("abort --topic u --partition 0 --start-offset 0");
     kafka_transactions(&tools, &arguments);
-    expect_committed(&cluster, "t", 0, &["kept"]);
+    expect_committed(cluster, "u", 0, &["kept"]);
     producers.finish();
-    cluster.assert_sound();
-    cluster.stop();
 }

@@ -11,10 +11,17 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
 use super::{DEADLINE, create, text};
+use crate::shared_cluster::SharedCluster;
 
 #[test]
-fn the_flags_of_rpk_and_kubectl_work() {
-    let cluster = Cluster::start_with("cli-habits", Options::smallest());
+fn flags_and_lists_are_as_users_expect() {
+    SharedCluster::new(Cluster::start_with("cli-habits", Options::smallest()))
+        .run(the_flags_of_rpk_and_kubectl_work)
+        .run(lists_show_what_was_done_just_before)
+        .finish();
+}
+
+fn the_flags_of_rpk_and_kubectl_work(cluster: &Cluster) {
     let chronik = |line: &str| {
         let mut command: Command = program("chronik");
         command.args(["--rest-url", &cluster.rest_addresses()[0]]);
@@ -40,23 +47,21 @@ fn the_flags_of_rpk_and_kubectl_work() {
     assert_eq!(version("version"), version("--version"));
 }
 
-#[test]
-fn lists_show_what_was_done_just_before() {
-    let cluster = Cluster::start_with("cli-current", Options::smallest());
-    create(&cluster, &json!({"name": "orders"}));
-    Kcat::of(&cluster, "orders", DEADLINE).write("", "one\n");
-    let operator = Operator::of(&cluster);
+fn lists_show_what_was_done_just_before(cluster: &Cluster) {
+    create(cluster, &json!({"name": "notes"}));
+    Kcat::of(cluster, "notes", DEADLINE).write("", "one\n");
+    let operator = Operator::of(cluster);
     // Each list leaves a sample behind that is too young to be replaced for its age.
     for group in ["first", "second", "third"] {
         assert!(!text(&operator, "group list").contains(group));
-        assert!(text(&operator, &format!("topic consume orders -g {group}")).contains("one"));
+        assert!(text(&operator, &format!("topic consume notes -g {group}")).contains("one"));
         let listed = text(&operator, "group list");
         assert!(listed.contains(group), "{listed}");
     }
     for count in 2..5 {
-        text(&operator, "topic produce orders --value more");
+        text(&operator, "topic produce notes --value more");
         assert_eq!(
-            operator.chronik("topic stats orders")["topics"][0]["offset_count"],
+            operator.chronik("topic stats notes")["topics"][0]["offset_count"],
             count
         );
     }

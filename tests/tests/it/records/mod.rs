@@ -15,7 +15,36 @@ use chronik_tests::rest::HttpResponse;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
+use crate::shared_cluster::SharedCluster;
+
 const DEADLINE: Duration = Duration::from_secs(120);
+
+#[test]
+fn records_of_one_broker_are_written_and_read() {
+    let settings = [
+        ("BROKER_LOG__COMPACTION_CHECK_INTERVAL_MS", "200"),
+        ("BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", "200"),
+        ("GATEWAY_TRANSACTIONS_TOPIC__PARTITIONS", "1"),
+    ];
+    let options = Options::smallest().with_settings("CHRONIK_", &settings);
+    SharedCluster::new(Cluster::start_with("records", options))
+        // First, because it counts all writes of the gateway.
+        .run(writing::records_are_the_same_for_rest_and_for_kafka_clients)
+        .run(reading::only_committed_records_show_unless_asked_for)
+        .run(reading::a_search_passes_compacted_and_deleted_offsets)
+        .finish();
+}
+
+#[test]
+fn records_of_three_brokers_are_searched_and_downloaded() {
+    SharedCluster::new(Cluster::start_with(
+        "records-search",
+        Options::one_controller(),
+    ))
+    .run(reading::searches_start_anywhere_filter_and_follow)
+    .run(writing::a_large_record_is_cut_says_so_and_can_be_downloaded)
+    .finish();
+}
 
 fn values(records: &[Value]) -> Vec<&str> {
     records

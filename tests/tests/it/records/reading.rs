@@ -6,10 +6,8 @@ use chronik_tests::tools::python;
 
 use super::*;
 
-#[test]
-fn searches_start_anywhere_filter_and_follow() {
-    let mut cluster = Cluster::start("records-search");
-    let topic = Records::create(&cluster, "orders", 3, json!({"retention.ms": "-1"}));
+pub(super) fn searches_start_anywhere_filter_and_follow(cluster: &Cluster) {
+    let topic = Records::create(cluster, "orders", 3, json!({"retention.ms": "-1"}));
     let record = |n: u64| {
         json!({"partition": n % 3, "timestamp_ms": 1000 + n, "key": format!("Ä.{n}"), "value": n.to_string(),
             "headers": [{"name": format!("h{}", n / 4), "value": format!("v{}", n % 2)}]})
@@ -56,17 +54,15 @@ fn searches_start_anywhere_filter_and_follow() {
         json!({"cursor": topic.step(&mut json!({}))["follow_cursor"], "follow": true});
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| topic.take(&mut from_end, 1));
-        Kcat::of(&cluster, "orders", DEADLINE).write("-p 1", "new\n");
+        Kcat::of(cluster, "orders", DEADLINE).write("-p 1", "new\n");
         assert_eq!(values(&waiting.join().unwrap()), ["new"]);
     });
     assert_eq!(values(&topic.take(&mut after_newest.clone(), 1)), ["new"]);
     assert_eq!(values(&topic.all(bounded)), ["10", "11"]);
 
     bad_searches_are_refused(&topic);
-    let other = Records::create(&cluster, "other", 3, json!({}));
+    let other = Records::create(cluster, "other", 3, json!({}));
     assert_problem(&other.post("/search", &after_newest), 400, "another topic");
-    cluster.assert_sound();
-    cluster.stop();
 }
 
 fn bad_searches_are_refused(topic: &Records) {
@@ -88,12 +84,8 @@ fn bad_searches_are_refused(topic: &Records) {
     );
 }
 
-#[test]
-fn only_committed_records_show_unless_asked_for() {
-    let options =
-        Options::smallest().with_setting("CHRONIK_GATEWAY_TRANSACTIONS_TOPIC__PARTITIONS", 1);
-    let mut cluster = Cluster::start_with("records-transactions", options);
-    let topic = Records::create(&cluster, "t", 1, json!({}));
+pub(super) fn only_committed_records_show_unless_asked_for(cluster: &Cluster) {
+    let topic = Records::create(cluster, "bills", 1, json!({}));
     let mut script = python("transactions.py", &[&cluster.bootstrap()]);
     let mut producer =
         InteractiveProcess::spawn("producer", &mut script, &cluster.file("producer.log"));
@@ -104,7 +96,7 @@ fn only_committed_records_show_unless_asked_for() {
         ("second", "commit"),
         ("open", "drop"),
     ] {
-        producer.write_input(&format!("begin p\nsend p t 0 {value}\n{end} p\n"));
+        producer.write_input(&format!("begin p\nsend p bills 0 {value}\n{end} p\n"));
     }
     let lines = producer.finish(DEADLINE);
     assert!(
@@ -126,7 +118,7 @@ fn only_committed_records_show_unless_asked_for() {
         format!("the open transaction 'billing' holds back 1 offset from offset {open} on");
     // The gateway leaves out the name if the broker is slow to respond.
     wait_for("the name of the open transaction", DEADLINE, || {
-        let stopped = Operator::of(&cluster).run("topic consume t --values");
+        let stopped = Operator::of(cluster).run("topic consume bills --values");
         assert!(
             stopped.success
                 && stopped.stdout == "first\nsecond\n"
@@ -142,26 +134,18 @@ fn only_committed_records_show_unless_asked_for() {
         topic.download(&format!("/0/{aborted}?read_uncommitted=true")),
         "aborted"
     );
-    let internal = Records::of(&cluster, "__transaction_state", None);
+    let internal = Records::of(cluster, "__transaction_state", None);
     assert_problem(
         &internal.post("", &json!({"records": [{}]})),
         400,
         "only Chronik",
     );
-    cluster.stop();
 }
 
-#[test]
-fn a_search_passes_compacted_and_deleted_offsets() {
-    let intervals = [
-        ("COMPACTION_CHECK_INTERVAL_MS", "200"),
-        ("RETENTION_CHECK_INTERVAL_MS", "200"),
-    ];
-    let options = Options::smallest().with_settings("CHRONIK_BROKER_LOG__", &intervals);
-    let mut cluster = Cluster::start_with("records-compacted", options);
+pub(super) fn a_search_passes_compacted_and_deleted_offsets(cluster: &Cluster) {
     let configs = json!({"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0.01"});
-    let topic = Records::create(&cluster, "latest", 1, configs);
-    let kcat = Kcat::of(&cluster, "latest", DEADLINE);
+    let topic = Records::create(cluster, "latest", 1, configs);
+    let kcat = Kcat::of(cluster, "latest", DEADLINE);
     kcat.write(
         "-K :",
         &String::from_iter((0..20_000).map(|n| format!("{}:v\n", n.min(60)))),
@@ -186,7 +170,7 @@ fn a_search_passes_compacted_and_deleted_offsets() {
 
     let mut search = json!({"from": "oldest", "limit": 1});
     topic.step(&mut search);
-    Operator::of(&cluster)
+    Operator::of(cluster)
         .chronik("topic alter-config latest --set cleanup.policy=delete --set retention.ms=1");
     wait_for("retention", DEADLINE, || {
         holds(kcat.offset_at(-2)? > 1, "nothing is deleted")
@@ -197,5 +181,4 @@ fn a_search_passes_compacted_and_deleted_offsets() {
         "{problems}"
     );
     assert!(!offsets(&topic.all(search)).contains(&1));
-    cluster.stop();
 }

@@ -2,11 +2,9 @@
 
 use super::*;
 
-#[test]
-fn records_are_the_same_for_rest_and_for_kafka_clients() {
-    let mut cluster = Cluster::start_with("records-bytes", Options::smallest());
-    let topic = Records::create(&cluster, "t", 1, json!({}));
-    let kcat = Kcat::of(&cluster, "t", DEADLINE);
+pub(super) fn records_are_the_same_for_rest_and_for_kafka_clients(cluster: &Cluster) {
+    let topic = Records::create(cluster, "t", 1, json!({}));
+    let kcat = Kcat::of(cluster, "t", DEADLINE);
     let text = r#"{"id":9223372036854775807}"#.repeat(20);
     let compressions = ["none", "gzip", "snappy", "lz4", "zstd"];
     for compression in compressions {
@@ -35,13 +33,12 @@ fn records_are_the_same_for_rest_and_for_kafka_clients() {
         Ok(7.0)
     );
 
-    keys_go_where_kafka_clients_send_them(&cluster);
+    keys_go_where_kafka_clients_send_them(cluster);
     records_are_deleted_up_to_an_offset(&topic, &kcat);
     assert_eq!(
         cluster.metric("gateway-1", "chronik_gateway_record_deleted_offsets_total"),
         Ok(12.0)
     );
-    cluster.stop();
 }
 
 fn records_are_deleted_up_to_an_offset(topic: &Records, kcat: &Kcat) {
@@ -147,11 +144,9 @@ fn keys_go_where_kafka_clients_send_them(cluster: &Cluster) {
     }
 }
 
-#[test]
-fn a_large_record_is_cut_says_so_and_can_be_downloaded() {
-    let mut cluster = Cluster::start("records-large");
+pub(super) fn a_large_record_is_cut_says_so_and_can_be_downloaded(cluster: &Cluster) {
     let topic = Records::create(
-        &cluster,
+        cluster,
         "large",
         1,
         json!({"max.message.bytes": "20000000"}),
@@ -169,6 +164,4 @@ fn a_large_record_is_cut_says_so_and_can_be_downloaded() {
     assert!(topic.download("/0/0") == value);
     assert_eq!(topic.get("/0/1").content_type, "application/octet-stream");
     assert!(values(&topic.all(json!({"from": "oldest", "whole": true}))) == [&value, "small"]);
-    cluster.assert_sound();
-    cluster.stop();
 }
