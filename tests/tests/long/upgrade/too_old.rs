@@ -19,9 +19,12 @@ const MEMBERS: [&str; 2] = ["gateway-1", "broker-1"];
 
 pub(super) fn assert_refused_both_ways(commit: &str) {
     let (_permit, old) = (ClusterPermit::shared(), binary_of(commit));
-    with_fleet(Current.binary(), 1, |fleet| {
-        old_members_are_refused(fleet, &old)
-    });
+    // A controller logs a refusal only now and then, so each member gets a cluster of its own.
+    for name in MEMBERS {
+        with_fleet(Current.binary(), 1, |fleet| {
+            old_member_is_refused(fleet, &old, name)
+        });
+    }
     // A single controller can learn of the old release only from the brokers.
     with_fleet(old.clone(), 1, |fleet| {
         new_services_exit(fleet, &old, &[CONTROLLER])
@@ -47,23 +50,20 @@ fn with_fleet(binary: PathBuf, controllers: usize, check: impl FnOnce(&mut Fleet
     folder.disable_cleanup(false);
 }
 
-fn old_members_are_refused(fleet: &mut Fleet, old: &Path) {
-    for name in MEMBERS {
-        fleet.kill(DOWN, &[name.to_owned()]);
-        fleet.install(name, old);
-        let logged = fleet.log(CONTROLLER).len();
-        // The old program exits by itself when it sees the cluster's level, which may be before it registers.
-        wait_quietly_for(&format!("the refusal of {name}"), DEADLINE, || {
-            // It would not get past a folder that has the level.
-            let folder = fleet.data_dir(name);
-            if folder.exists() {
-                std::fs::remove_dir_all(folder).expect("no process uses the folder");
-            }
-            let own = fleet.run_until_exit(name)?;
-            let logs = own + &fleet.log(CONTROLLER)[logged..];
-            holds(logs.contains("release 0.5"), logs)
-        });
-    }
+fn old_member_is_refused(fleet: &mut Fleet, old: &Path, name: &str) {
+    fleet.kill(DOWN, &[name.to_owned()]);
+    fleet.install(name, old);
+    // The old program exits by itself when it sees the cluster's level, which may be before it registers.
+    wait_quietly_for(&format!("the refusal of {name}"), DEADLINE, || {
+        // It would not get past a folder that has the level.
+        let folder = fleet.data_dir(name);
+        if folder.exists() {
+            std::fs::remove_dir_all(folder).expect("no process uses the folder");
+        }
+        let own = fleet.run_until_exit(name)?;
+        let logs = own + &fleet.log(CONTROLLER);
+        holds(logs.contains("release 0.5"), logs)
+    });
     let status = fleet.operator().chronik("cluster upgrade status");
     let members = status["members"].as_array().expect("a list");
     let mut versions = members
