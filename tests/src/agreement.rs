@@ -61,19 +61,12 @@ fn are_common_fields_equal(one: &Value, other: &Value) -> bool {
             .iter()
             .filter_map(|(name, one)| Some((one, other.get(name)?)))
             .all(|(one, other)| are_common_fields_equal(one, other)),
-        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => by_topic(one)
-            .into_iter()
-            .zip(by_topic(other))
+        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => one
+            .iter()
+            .zip(other)
             .all(|(one, other)| are_common_fields_equal(one, other)),
         _ => one == other,
     }
-}
-
-/// Releases list the partitions of internal topics in different places. Other lists keep their order.
-fn by_topic(items: &[Value]) -> Vec<&Value> {
-    let mut items = Vec::from_iter(items);
-    items.sort_by(|a, b| a["topic"].as_str().cmp(&b["topic"].as_str()));
-    items
 }
 
 fn agree_by(

@@ -1,6 +1,6 @@
 //! The program `chronik` as operators use it against a cluster.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use crate::tools::{Finished, run};
 const DEADLINE: Duration = Duration::from_secs(120);
 
 pub struct Operator {
-    program: PathBuf,
     addresses: Vec<String>,
     /// Holds the profile and the password of a user.
     profile: Option<TempDir>,
@@ -35,7 +34,6 @@ impl Operator {
     /// The same for the controllers at these REST addresses.
     pub fn at(addresses: &[String], deadline: Duration) -> Self {
         Self {
-            program: bin_dir().join("chronik"),
             addresses: addresses.to_vec(),
             profile: None,
             deadline,
@@ -62,13 +60,6 @@ impl Operator {
         self
     }
 
-    /// Runs the `chronik` of another release.
-    #[must_use]
-    pub fn with_program(mut self, program: &Path) -> Self {
-        program.clone_into(&mut self.program);
-        self
-    }
-
     /// The file of the profile, if there is a login.
     pub fn profile(&self) -> Option<PathBuf> {
         Some(self.profile.as_ref()?.path().join("profile.toml"))
@@ -91,7 +82,7 @@ impl Operator {
 
     /// For a test that runs the command in its own way.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(bin_dir().join("chronik"));
         command.args(line.split(' '));
         match self.profile() {
             Some(file) => command.arg("--profile").arg(file),

@@ -1,5 +1,5 @@
-//! The topics of the workloads `dead-letters` and `holds`. Older releases refuse their configs, so only a run with
-//! these workloads has them. `checker_letters.go` and `checker_hold.go` repeat the names.
+//! The topics of the workloads `dead-letters` and `holds`. Only a run with these workloads has them.
+//! `checker_letters.go` and `checker_hold.go` repeat the names.
 
 use std::time::Duration;
 

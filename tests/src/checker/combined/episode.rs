@@ -48,8 +48,8 @@ pub struct Episode<'a> {
 
 impl<'a> Episode<'a> {
     pub fn start(options: &Options, folder: &Path, say: &'a dyn Fn(&str)) -> Result<Self, Finding> {
-        let large = Fleet::start(&folder.join("large"), &shape(options, 3, 4));
-        let small = large.start_another(&folder.join("small"), &shape(options, 1, 1), true);
+        let large = Fleet::start(&folder.join("large"), &shape(3, 4));
+        let small = large.start_another(&folder.join("small"), &shape(1, 1), true);
         let mut random = Random(!options.seed);
         let mut episode = Self {
             sites: [

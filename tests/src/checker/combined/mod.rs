@@ -23,7 +23,6 @@ use std::time::{Duration, Instant};
 use chronik_fuzz::Random;
 
 use super::judge::Kind;
-use crate::bin_dir;
 use crate::permit::ClusterPermit;
 use episode::Episode;
 
@@ -109,8 +108,6 @@ impl Step {
 pub struct Options {
     pub seed: u64,
     pub steps: Vec<Step>,
-    /// The `chronik` of all services and commands.
-    pub binary: PathBuf,
     /// How long health may be wrong. Clients and the steps of the manual get twice as long.
     pub bound: Duration,
     /// Keep all files, even of a clean episode.
@@ -122,7 +119,6 @@ impl Options {
         Self {
             seed,
             steps: plan(seed),
-            binary: bin_dir().join("chronik"),
             bound: Duration::from_secs(60),
             keep: false,
         }

@@ -35,14 +35,13 @@ pub struct Site {
 }
 
 /// The balancer is eager, but its timers leave most of a core to others.
-pub fn shape(options: &Options, controllers: usize, brokers: usize) -> Shape {
+pub fn shape(controllers: usize, brokers: usize) -> Shape {
     let shape = Shape {
         controllers,
         brokers,
         gateways: 1,
         secure: true,
         has_gateway_rest: true,
-        binary: options.binary.clone(),
         ..Shape::default()
     };
     let mut shape = balancer::prepared(&shape, true);
@@ -75,7 +74,7 @@ impl Site {
     pub fn new(name: &'static str, fleet: Fleet, options: &Options) -> Self {
         Self {
             name,
-            operator: fleet.operator().with_program(&options.binary),
+            operator: fleet.operator(),
             fleet,
             backups: Vec::new(),
             patience: options.bound * 2,

@@ -1,7 +1,5 @@
 //! The steps that switch clusters, as docs/mirrors.md describes them.
 
-use std::path::Path;
-
 use serde_json::Value;
 
 use super::Finding;
@@ -173,14 +171,10 @@ impl Episode<'_> {
         self.sites[old].until_healthy()?;
         self.sites[old].backups.clear();
         let folder = self.sites[old].new_path("saved");
-        if self.source().run("mirror failback --help").success {
-            let line = self.between_sites("failback", self.source);
-            self.jolt();
-            self.source()
-                .succeed(&format!("{line} --save-to {}", folder.display()))?;
-        } else {
-            self.fail_back_by_hand(&folder)?;
-        }
+        let line = self.between_sites("failback", self.source);
+        self.jolt();
+        self.source()
+            .succeed(&format!("{line} --save-to {}", folder.display()))?;
         let mut saved = Logs::new();
         for topic in &self.sent_records.topics {
             let file = std::fs::read_to_string(folder.join(format!("{}.jsonl", topic.name)));
@@ -201,28 +195,6 @@ impl Episode<'_> {
             }
         }
         judge_saved(tail, &saved).map_err(despite("each command of the fail back exits with 0"))
-    }
-
-    /// The manual's steps in a release without the command `failback`.
-    fn fail_back_by_hand(&mut self, folder: &Path) -> Result<(), String> {
-        let old = self.standby_index();
-        std::fs::create_dir(folder).expect("the folder is writable");
-        for name in self.sent_records.topics.iter().map(|topic| &topic.name) {
-            let records = self.sites[old]
-                .succeed(&format!("topic consume {name} --since 1d --output json"))?;
-            std::fs::write(folder.join(format!("{name}.jsonl")), records)
-                .expect("the folder is writable");
-            self.sites[old].delete_topic(name)?;
-        }
-        for site in &self.sites {
-            site.change(
-                &format!("mirror delete {MIRROR}"),
-                "",
-                &format!("/v1/mirrors/{MIRROR}"),
-                false,
-            )?;
-        }
-        self.create_mirror(old)
     }
 
     /// A command for the site `at`, after which the other site mirrors it.
