@@ -10,10 +10,9 @@ mod restore;
 mod secured;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -25,6 +24,7 @@ use crate::permit::ClusterPermit;
 use crate::ports::Ports;
 use crate::process::{InteractiveProcess, OwnChild, ProcessId};
 use crate::rest::Rest;
+use crate::service::{check_ready, keeps_files, spawn};
 use crate::wait::{holds, wait_for};
 
 const START_DEADLINE: Duration = Duration::from_secs(120);
@@ -417,22 +417,13 @@ impl Cluster {
     pub fn start_service_with(&mut self, name: &str, environment: &[(&str, &str)]) {
         let service = self.service(name).clone();
         assert!(!service.process.is_alive(), "{name} runs already");
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(&service.log)
-            .unwrap_or_else(|error| panic!("cannot write {}: {error}", service.log.display()));
-        let errors = log.try_clone().expect("a file can be shared");
         let mut command = Command::new(&service.binary);
         command
             .args(&service.arguments)
             .envs([SMALL_RESERVE, ONLY_HEALING])
             .envs(self.options.environment.iter().cloned())
-            .envs(environment.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors);
-        let child = OwnChild::spawn(&mut command);
+            .envs(environment.iter().copied());
+        let child = spawn(&mut command, &service.log);
         let process = ProcessId::of(child.0.id())
             .unwrap_or_else(|| panic!("{name} ended at once, see {}", service.log.display()));
         self.services
@@ -452,13 +443,7 @@ impl Cluster {
                 "{name} ended before it was ready: {}",
                 self.last_logged(name)
             );
-            match http.ask(reqwest::Method::GET, "/readyz", None) {
-                Some(response) => holds(
-                    response.status == 200,
-                    format!("/readyz: {}", response.status),
-                ),
-                None => Err("no answer".to_owned()),
-            }
+            check_ready(&http)
         });
     }
 
@@ -549,10 +534,6 @@ impl Drop for Cluster {
             let _ = std::fs::remove_dir_all(&self.folder);
         }
     }
-}
-
-fn keeps_files() -> bool {
-    std::thread::panicking() || std::env::var_os("CHRONIK_TEST_KEEP").is_some()
 }
 
 impl Service {

@@ -3,15 +3,15 @@
 //!
 //! Invariant: all processes end when the `KafkaCluster` is dropped. Data and logs of a failed test are kept.
 
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use tokio::net::TcpSocket;
 
 use crate::process::OwnChild;
+use crate::service::{keeps_files, read_log, spawn};
 use crate::tools::cached;
 use crate::wait::{holds, wait_for};
 use crate::wire::{RawConnection, RawResponse, request_header};
@@ -89,7 +89,7 @@ impl KafkaCluster {
             processes: Vec::new(),
         };
         cluster.format(options);
-        let start = |node| OwnChild::spawn(&mut cluster.java(node, &["kafka.Kafka"]));
+        let start = |node| cluster.spawn_java(node, &["kafka.Kafka"]);
         cluster.processes = cluster.nodes.iter().map(start).collect();
         cluster.wait_until_ready();
         cluster
@@ -125,7 +125,7 @@ impl KafkaCluster {
             std::fs::write(self.file(node, "properties"), properties)
                 .expect("the folder is writable");
             let tool = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"];
-            OwnChild::spawn(&mut self.java(node, &tool))
+            self.spawn_java(node, &tool)
         };
         let tools: Vec<OwnChild> = self.nodes.iter().map(begin).collect();
         for (node, mut tool) in self.nodes.iter().zip(tools) {
@@ -168,13 +168,8 @@ impl KafkaCluster {
         text
     }
 
-    /// A JVM that gets the node's properties as its last argument, and appends to the node's log.
-    fn java(&self, node: &Node, arguments: &[&str]) -> Command {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.file(node, "log"))
-            .expect("the folder is writable");
+    /// Starts a JVM that gets the node's properties as its last argument, and appends to the node's log.
+    fn spawn_java(&self, node: &Node, arguments: &[&str]) -> OwnChild {
         let mut command = Command::new("java");
         command
             // Tests compare behaviour: start-up counts, not peak speed.
@@ -185,11 +180,8 @@ impl KafkaCluster {
             .arg("-cp")
             .arg(cached("kafka/libs").join("*"))
             .args(arguments)
-            .arg(self.file(node, "properties"))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a file can be shared"))
-            .stderr(log);
-        command
+            .arg(self.file(node, "properties"));
+        spawn(&mut command, &self.file(node, "log"))
     }
 
     fn wait_until_ready(&mut self) {
@@ -210,15 +202,14 @@ impl KafkaCluster {
     }
 
     fn log(&self, node: &Node) -> String {
-        let bytes = std::fs::read(self.file(node, "log")).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        read_log(&self.file(node, "log"))
     }
 }
 
 impl Drop for KafkaCluster {
     fn drop(&mut self) {
         self.processes.clear();
-        if std::thread::panicking() || std::env::var_os("CHRONIK_TEST_KEEP").is_some() {
+        if keeps_files() {
             let folder = self.folder.display();
             eprintln!("{}: Kafka's data and logs are kept in {folder}", self.name);
         } else {

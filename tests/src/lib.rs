@@ -34,6 +34,7 @@ pub mod rest;
 pub mod s3;
 pub mod scale;
 pub mod serializers;
+pub mod service;
 pub mod share_group;
 pub mod sign_on;
 pub mod small_disk;

@@ -95,10 +95,14 @@ impl OwnChild {
         Self(child)
     }
 
-    pub fn terminate(&self) {
+    pub fn signal(&self, signal: i32) {
         if let Some(process) = ProcessId::of(self.0.id()) {
-            process.signal(libc::SIGTERM);
+            process.signal(signal);
         }
+    }
+
+    pub fn terminate(&self) {
+        self.signal(libc::SIGTERM);
     }
 
     pub fn wait(&mut self, what: &str, deadline: Duration) -> ExitStatus {

@@ -1,29 +1,29 @@
 //! The cluster under test: controllers, brokers and gateways as separate processes, and an S3 server. Connections
-//! between them go through the relays of `network`.
+//! between them go through the relays of `network`. That is why `chronik dev` cannot start them.
 //!
 //! After `settle`, every service runs unless a fault keeps it down. A process that exits without being stopped is
 //! recorded as a crash. All processes die with the thread that created the fleet.
 
 mod by_hand;
+mod front;
 mod layout;
 mod secured;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use super::network::Network;
 use super::stall::{LOG_THREAD, Stall};
 use crate::bin_dir;
 use crate::cluster::SMALL_RESERVE;
 use crate::ports::Ports;
-use crate::process::{OwnChild, ProcessId};
+use crate::process::OwnChild;
 use crate::rest::Rest;
 use crate::s3::{self, S3Server};
-use crate::wait::{holds, wait_for, within};
+use crate::service::{check_ready, spawn};
+use crate::wait::{holds, within};
 use layout::Layout;
 pub use secured::MIRROR_CREDENTIALS;
 use secured::Secrets;
@@ -44,7 +44,8 @@ pub struct Shape {
     pub gateways: usize,
     /// With TLS, logins and ACLs.
     pub secure: bool,
-    /// Broker N and gateway N are in the rack `site-N`, and gateways advertise only their own.
+    /// Broker N and gateway N are in the rack `site-N`, and each gateway has its own addresses. Without sites, several
+    /// gateways are behind one load balancer.
     pub has_sites: bool,
     /// Each service has the least memory budget that it accepts.
     pub has_least_memory: bool,
@@ -89,7 +90,8 @@ impl Default for Shape {
 
 struct Service {
     binary: PathBuf,
-    role: &'static str,
+    /// `None` for a program that is only this service.
+    subcommand: Option<&'static str>,
     config: PathBuf,
     log: PathBuf,
     http: String,
@@ -158,7 +160,7 @@ impl Fleet {
         &self.network
     }
 
-    /// Kafka endpoints of all gateways, comma-separated.
+    /// The Kafka address of each broker, comma-separated. With sites, those at each gateway in turn.
     pub fn bootstrap(&self) -> String {
         self.kafka.join(",")
     }
@@ -206,9 +208,7 @@ impl Fleet {
         }
         // Kill all of them before waiting for any.
         for child in &ending {
-            if let Some(process) = ProcessId::of(child.0.id()) {
-                process.signal(libc::SIGKILL);
-            }
+            child.signal(libc::SIGKILL);
         }
         for name in names {
             self.service(name).stalls.clear();
@@ -269,9 +269,7 @@ impl Fleet {
     pub fn terminate(&mut self, fault: usize, name: &str) {
         let service = self.service(name);
         service.held_down.insert(fault);
-        if let Some(child) = &service.child {
-            child.terminate();
-        }
+        signal(service, libc::SIGTERM);
     }
 
     /// SIGSTOP, until the fault is lifted.
@@ -324,16 +322,7 @@ impl Fleet {
         let Some(mut child) = self.service(name).child.take() else {
             return;
         };
-        let deadline = Instant::now() + STOP_DEADLINE;
-        let ended = wait_for(&format!("{name} to end"), STOP_DEADLINE * 2, || match child
-            .0
-            .try_wait()
-        {
-            Ok(Some(status)) => Ok(Some(status)),
-            _ if Instant::now() >= deadline => Ok(None),
-            _ => Err("still running"),
-        });
-        match ended {
+        match child.wait_at_most(STOP_DEADLINE) {
             Some(status) if status.success() => {}
             Some(status) => self
                 .crashes
@@ -363,9 +352,8 @@ impl Fleet {
         let http = self.quick_http(name);
         within(deadline, || {
             self.look_for_crashes();
-            let response = http.ask(reqwest::Method::GET, "/readyz", None);
-            let is_ready = response.is_some_and(|response| response.status == 200);
-            holds(is_ready, format!("{name} is not ready after {deadline:?}"))
+            check_ready(&http)
+                .map_err(|why| format!("{name} is not ready after {deadline:?}: {why}"))
         })
     }
 
@@ -401,24 +389,17 @@ impl Fleet {
     /// call it `alias`.
     fn spawn(&self, name: &str, alias: &str, variables: &[(&str, String)]) -> OwnChild {
         let service = &self.services[name];
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(service.log.with_file_name(format!("{alias}.log")))
-            .expect("the log file is writable");
         let mut command = Command::new(&service.binary);
         command
-            .arg0(format!("chronik-{}", service.role))
+            .args(service.subcommand)
             .arg("--config")
             .arg(&service.config)
             .envs([SMALL_RESERVE])
             .envs(self.environment.iter().cloned())
             .envs(service.environment.iter().cloned())
-            .envs(variables.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a file can be shared"))
-            .stderr(log);
-        let child = OwnChild::spawn(&mut command);
+            .envs(variables.iter().cloned());
+        let log = service.log.with_file_name(format!("{alias}.log"));
+        let child = spawn(&mut command, &log);
         let mut owners = self.network.owners().lock();
         owners.retain(|_, owner| owner != alias);
         owners.insert(child.0.id(), alias.to_owned());
@@ -446,11 +427,7 @@ fn epoch_of(rest: &Rest, broker: &str) -> Result<u64, String> {
 }
 
 fn signal(service: &Service, signal: i32) {
-    let process = service
-        .child
-        .as_ref()
-        .and_then(|child| ProcessId::of(child.0.id()));
-    if let Some(process) = process {
-        process.signal(signal);
+    if let Some(child) = &service.child {
+        child.signal(signal);
     }
 }

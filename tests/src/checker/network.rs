@@ -154,6 +154,11 @@ impl Network {
         self.runtime.spawn(relay.accept(listener));
     }
 
+    /// Runs a task beside the relays, until they stop.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
     /// New connections to the service `name` of each network reach that of the other. Open connections stay.
     pub fn swap_targets(&self, other: &Self, name: &str) {
         let [ours, theirs] = [self, other].map(|network| network.targets.borrow()[name]);

@@ -2,12 +2,8 @@
 //!
 //! Invariant: a log that cannot be read counts as one with an error.
 
-use std::path::Path;
-
 use super::Cluster;
-
-/// Begins the text that stands for a log that cannot be read.
-const UNREADABLE: &str = "ERROR cannot read";
+use crate::service::{UNREADABLE, read_log};
 
 impl Cluster {
     /// The log of one service so far.
@@ -87,12 +83,5 @@ impl Cluster {
                 eprintln!("    {line}");
             }
         }
-    }
-}
-
-fn read_log(path: &Path) -> String {
-    match std::fs::read(path) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        Err(error) => format!("{UNREADABLE} {}: {error}", path.display()),
     }
 }

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use super::{Cluster, START_DEADLINE};
-use crate::program;
-use crate::tools::run_ok;
+use super::Cluster;
+use crate::service::restore_controller;
 
 const CONTROLLER: &str = "controller-1";
 
@@ -12,13 +11,9 @@ impl Cluster {
     pub fn restore_controller(&mut self, backup: &Path) {
         self.kill_9(CONTROLLER);
         std::fs::remove_dir_all(self.data_dir().join(CONTROLLER)).expect("the folder exists");
-        let mut restore = program("chronik-controller");
-        restore
-            .args(["restore", "--from"])
-            .arg(backup)
-            .arg("--config")
-            .arg(&self.service(CONTROLLER).config);
-        run_ok(&mut restore, "", START_DEADLINE);
+        let service = self.service(CONTROLLER);
+        restore_controller(&service.binary, &service.config, backup)
+            .output_of_success("chronik controller restore");
         self.start_service(CONTROLLER);
     }
 }

@@ -3,7 +3,7 @@
 //! A stall is the time that the worker thread takes to respond to `/healthz`. The CPU time of that thread during the
 //! same request shows whether the controller or the machine was busy.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::ports::Ports;
 use chronik_tests::process::OwnChild;
+use chronik_tests::service;
 use chronik_tests::wait::{paced, within};
 use parking_lot::Mutex;
 
@@ -61,18 +62,15 @@ impl Controllers {
             folder,
             _ports: ports,
         };
-        (0..COUNT).try_for_each(|at| controllers.spawn(at))?;
+        (0..COUNT).for_each(|at| controllers.spawn(at));
         Ok(controllers)
     }
 
-    pub fn spawn(&mut self, at: usize) -> io::Result<()> {
+    pub fn spawn(&mut self, at: usize) {
         let id = (at + 1).to_string();
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.folder.path().join(format!("{id}.log")))?;
-        let child = OwnChild::spawn(
-            chronik_tests::program("chronik-controller")
+        let child = service::spawn(
+            chronik_tests::program("chronik")
+                .arg("controller")
                 .arg("--config")
                 .arg(self.folder.path().join("controller.toml"))
                 .arg("--data-dir")
@@ -84,14 +82,12 @@ impl Controllers {
                     &self.rpc[at],
                     "--rest-listen",
                     &self.rest[at],
-                ])
-                .stdout(log.try_clone()?)
-                .stderr(log),
+                ]),
+            &self.folder.path().join(format!("{id}.log")),
         );
         let (pid, address, stalls) = (child.0.id(), self.rest[at].clone(), self.stalls.clone());
         std::thread::spawn(move || probe(pid, &address, &stalls));
         self.processes[at] = Some(child);
-        Ok(())
     }
 
     pub fn kill(&mut self, at: usize) {

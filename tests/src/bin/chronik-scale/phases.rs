@@ -328,7 +328,7 @@ impl Run<'_> {
             .join_all()
             .await;
         let (began, revision) = (Instant::now(), self.world.image().revision);
-        self.controllers.spawn(self.killed_controller)?;
+        self.controllers.spawn(self.killed_controller);
         while self.metric("chronik_controller_image_revision").await < Some(revision) {
             pause(100).await;
         }

@@ -8,7 +8,8 @@ use crate::operator::Operator;
 use crate::process::OwnChild;
 use crate::rest::Rest;
 use crate::s3;
-use crate::tools::{Finished, run, run_ok};
+use crate::service::{check_ready, read_log, restore_controller};
+use crate::tools::{Finished, run_ok};
 use crate::wait::{holds, quietly_within};
 
 const BIRTH_FILE: &str = "folder-birth";
@@ -87,8 +88,7 @@ impl Fleet {
 
     /// The log of a service so far, of all its starts.
     pub fn log(&self, name: &str) -> String {
-        let log = std::fs::read(&self.services[name].log).unwrap_or_default();
-        String::from_utf8_lossy(&log).into_owned()
+        read_log(&self.services[name].log)
     }
 
     pub fn operator(&self) -> Operator {
@@ -103,15 +103,18 @@ impl Fleet {
 
     /// The page of a service's metrics.
     pub fn metrics(&self, name: &str) -> Result<String, String> {
-        let http = Rest::new(vec![self.http_address(name)]).as_user(self.admin());
-        http.text("/metrics")
-            .map_err(|why| format!("{name}: {why}"))
+        let page = self.http(name).text("/metrics");
+        page.map_err(|why| format!("{name}: {why}"))
     }
 
     /// The value of one metric of a service.
     pub fn metric(&self, name: &str, metric: &str) -> Result<f64, String> {
-        let http = Rest::new(vec![self.http_address(name)]).as_user(self.admin());
-        http.metric(metric).map_err(|why| format!("{name}: {why}"))
+        let value = self.http(name).metric(metric);
+        value.map_err(|why| format!("{name}: {why}"))
+    }
+
+    fn http(&self, name: &str) -> Rest {
+        Rest::new(vec![self.http_address(name)]).as_user(self.admin())
     }
 
     /// Sets the program for all later starts of a service.
@@ -135,9 +138,8 @@ impl Fleet {
             if self.reap(name) {
                 return Ok(Some(self.log(name).split_off(logged)));
             }
-            let response = http.ask(reqwest::Method::GET, "/readyz", None);
-            let is_ready = response.is_some_and(|response| response.status == 200);
-            holds(is_ready, format!("{name} neither got ready nor exited")).map(|()| None)
+            let ready = check_ready(&http).map(|()| None);
+            ready.map_err(|why| format!("{name} neither got ready nor exited: {why}"))
         })
     }
 
@@ -160,12 +162,8 @@ impl Fleet {
 
     /// Makes the data folder of a controller from a backup.
     pub fn restore_controller(&self, name: &str, backup: &Path) -> Finished {
-        let mut command = Command::new(&self.services[name].binary);
-        command
-            .args(["controller", "restore", "--from"])
-            .arg(backup);
-        command.arg("--config").arg(&self.services[name].config);
-        run(&mut command, "", READY_DEADLINE)
+        let service = &self.services[name];
+        restore_controller(&service.binary, &service.config, backup)
     }
 }
 

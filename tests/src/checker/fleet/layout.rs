@@ -5,11 +5,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use super::secured::Secrets;
-use super::{Service, Shape};
+use super::{Service, Shape, front};
 use crate::checker::network::Network;
+use crate::cluster::LEAST_BUDGETS_MIB;
 use crate::ports::Ports;
 
-const LEAST_BUDGETS_MIB: [(&str, u64); 3] = [("broker", 192), ("gateway", 128), ("controller", 96)];
 /// The lowest allowed value, so that new replicas copy the files of even small logs.
 const RAFT_KEEP_BYTES: u64 = 1 << 20;
 /// Groups react within a run, and faults do not use up the deliveries of a record.
@@ -81,7 +81,6 @@ impl Layout {
             .map(|(_, _, address, _)| address)
             .collect();
         let known = format!("controllers = {addresses:?}\n");
-        let endpoints = self.shape.brokers;
         for (id, rpc, _, rest) in &controllers {
             let config = format!(
                 "controller-id = {id}\nrpc-listen = \"{rpc}\"\nrest-listen = \"{rest}\"\n\
@@ -100,20 +99,44 @@ impl Layout {
             );
             self.add("broker", id, &http, &config);
         }
-        for id in 1..=self.shape.gateways {
-            let listeners: Vec<String> = (0..endpoints).map(|_| self.ports.pick()).collect();
-            let name = self.secrets.as_ref().map_or("", |_| "clients://");
-            let named: Vec<String> = listeners.iter().map(|one| format!("{name}{one}")).collect();
-            let http = self.ports.pick();
+        self.add_gateways(&known);
+    }
+
+    /// Each gateway has a block of ports, in which broker N has the port N after the first.
+    fn add_gateways(&mut self, known: &str) {
+        let count = u16::try_from(self.shape.brokers).expect("a few brokers");
+        let bases: Vec<u16> = (0..self.shape.gateways)
+            .map(|_| self.ports.pick_block(count + 1))
+            .collect();
+        let is_balanced = bases.len() > 1 && !self.shape.has_sites;
+        let shared = is_balanced.then(|| self.ports.pick_block(count + 1));
+        if let Some(shared) = shared {
+            for broker in 1..=count {
+                let targets = bases.iter().map(|base| base + broker).collect();
+                self.network.spawn(front::listen(shared + broker, targets));
+            }
+        }
+        let addresses = |prefix: &str, base: u16| -> Vec<String> {
+            let address = |broker: u16| format!("{prefix}127.0.0.1:{}", base + broker);
+            (1..=count).map(address).collect()
+        };
+        let name = self.secrets.as_ref().map_or("", |_| "clients://");
+        for (at, base) in bases.into_iter().enumerate() {
+            let (id, outside, http) = (at + 1, shared.unwrap_or(base), self.ports.pick());
+            let (listeners, advertised) = (addresses(name, base), addresses(name, outside));
             let rest = match self.shape.has_gateway_rest {
                 true => format!("rest-listen = \"{}\"\n", self.ports.pick()),
                 false => String::new(),
             };
             let config = format!(
-                "gateway-id = \"gateway-{id}\"\n{rest}listeners = {named:?}\n\
+                "gateway-id = \"gateway-{id}\"\n{rest}listeners = {listeners:?}\n\
+                 advertised-listeners = {advertised:?}\n\
+                 broker-addresses = [\"{name}127.0.0.1:{{{outside}+id}}\"]\n\
                  http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
             );
-            self.kafka.extend(listeners);
+            if at == 0 || !is_balanced {
+                self.kafka.extend(addresses("", outside));
+            }
             self.add("gateway", id, &http, &config);
         }
     }
@@ -139,10 +162,7 @@ impl Layout {
         let file = self.folder.join("config").join(format!("{name}.toml"));
         let data = self.folder.join("data").join(&name);
         let site = match role {
-            "broker" if self.shape.has_sites => format!("rack = \"site-{id}\"\n"),
-            "gateway" if self.shape.has_sites => {
-                format!("rack = \"site-{id}\"\nadvertise-own-rack = true\n")
-            }
+            "broker" | "gateway" if self.shape.has_sites => format!("rack = \"site-{id}\"\n"),
             _ => String::new(),
         };
         let least = LEAST_BUDGETS_MIB
@@ -158,8 +178,8 @@ impl Layout {
         let is_broker = role == "broker";
         let binary = self.shape.broker_binary.clone().filter(|_| is_broker);
         let service = Service {
+            subcommand: binary.is_none().then_some(role),
             binary: binary.unwrap_or_else(|| self.shape.binary.clone()),
-            role,
             config: file,
             log: self.folder.join("logs").join(format!("{name}.log")),
             http: http.to_owned(),
