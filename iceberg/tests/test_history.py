@@ -360,7 +360,7 @@ def test_a_killed_broker_and_an_open_transaction_only_delay_records(lake: Lake, 
     service = lake.service().start()
     lake.wait_for_rows(topic, 12)
 
-    three_brokers.embedded.kill_broker(producer.list_topics(topic).topics[topic].partitions[0].leader)
+    three_brokers.launcher.kill_broker(producer.list_topics(topic).topics[topic].partitions[0].leader)
     produce(during)
     assert [row for row in written(lake, topic, 22) if row[0] == 0] == numbered(before)
     producer.commit_transaction()

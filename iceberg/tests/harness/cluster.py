@@ -1,25 +1,31 @@
 """A cluster of `chronik dev`, with clients for it."""
 
-import json
-import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from confluent_kafka.schema_registry import SchemaRegistryClient
 
 import chronik
-from harness.process import CHRONIK, DEADLINE_SECONDS, Process
+from harness.process import CHRONIK, DEADLINE_SECONDS, ending_with_tests
 
 chronik.PROGRAM = CHRONIK
+
+
+class _ClusterInFolder(chronik.Cluster):
+    """Not embedded, so it stops in order and leaves its data. Start it from the main thread."""
+
+    @override
+    def _command(self, flags: Sequence[str]) -> list[str]:
+        return ending_with_tests([CHRONIK, "dev", "--json", "--controllers=1", *flags])
 
 
 class Cluster:
     """One controller, one gateway and by default one broker.
 
-    Without a `folder`, the data is temporary, and `embedded` can kill and restart brokers. With one, the cluster can
+    Without a `folder`, the data is temporary, and `launcher` can kill and restart brokers. With one, the cluster can
     be stopped and started again, and keeps its data and its ports. A `secure` one has TLS, ACLs and the user admin.
     """
 
@@ -27,7 +33,7 @@ class Cluster:
     registry_url: str
     console_url: str
     data_dir: Path
-    embedded: chronik.Cluster
+    launcher: chronik.Cluster
 
     def __init__(
         self,
@@ -43,26 +49,17 @@ class Cluster:
         self.start()
 
     def start(self) -> None:
-        if self._folder is None:
-            started = chronik.Cluster(brokers=self._brokers, arguments=self._arguments, environment=self._environment)
-            self.embedded, self.data_dir = started, started.data_dir
-            self.bootstrap, self.console_url = started.bootstrap_servers, started.console_url
-            self.registry_url = started.schema_registry_url
-            return
-        command = [CHRONIK, "dev", "--json", "--controllers=1", f"--brokers={self._brokers}", *self._arguments]
-        command += [f"--data-dir={self._folder}"]
-        if not (self._folder / "cluster.toml").exists():
-            command += ["--kafka-port=0", "--rest-port=0", "--console-port=0"]
-        self._launcher = Process(command, self._folder.with_name(f"{self._folder.name}.log"), self._environment)
-        ready = self._launcher.wait_until("the cluster is up", self._ready_event)
-        self.bootstrap, self.console_url, self.registry_url = ready["kafka"][0], ready["console"], ready["registry"]
-        self.data_dir = self._folder
+        kind, arguments = chronik.Cluster, self._arguments
+        if self._folder is not None:
+            kind, arguments = _ClusterInFolder, [*arguments, f"--data-dir={self._folder}"]
+            if not (self._folder / "cluster.toml").exists():
+                arguments += ["--kafka-port=0", "--rest-port=0", "--console-port=0"]
+        started = self.launcher = kind(brokers=self._brokers, arguments=arguments, environment=self._environment)
+        self.bootstrap, self.console_url = started.bootstrap_servers, started.console_url
+        self.registry_url, self.data_dir = started.schema_registry_url, started.data_dir
 
     def stop(self) -> None:
-        if self._folder is None:
-            self.embedded.stop()
-        else:
-            self._launcher.stop(signal.SIGTERM)
+        self.launcher.stop()
 
     def client_settings(self) -> dict[str, Any]:
         """The settings of librdkafka. In a secured cluster, they log in as admin."""
@@ -107,8 +104,3 @@ class Cluster:
             return consumer.committed([TopicPartition(topic, index) for index in range(partitions)], DEADLINE_SECONDS)
         finally:
             consumer.close()
-
-    def _ready_event(self) -> dict[str, Any] | None:
-        lines = self._launcher.log().split("\n")[:-1]
-        events = [json.loads(line) for line in lines if line.startswith("{")]
-        return next((event for event in events if event["event"] == "ready"), None)

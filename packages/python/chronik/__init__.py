@@ -54,7 +54,7 @@ class Cluster:
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 (`stop` closes it)
         # In a session of its own, the launcher can still clean up after the test's process group was killed.
         self._launcher = subprocess.Popen(
-            [PROGRAM, "dev", "--embedded", *flags],
+            self._command(flags),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
@@ -98,6 +98,9 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+
+    def _command(self, flags: Sequence[str]) -> list[str]:
+        return [os.fspath(PROGRAM), "dev", "--embedded", *flags]
 
     def _run(self, command: str) -> None:
         with self._lock:
