@@ -45,7 +45,6 @@ def rounded(value: float) -> str:
 def chronik(
     *,
     brokers: int = 3,
-    gateways: int = 1,
     secure: bool = False,
     relayed: bool = False,
     in_ram: bool = False,
@@ -60,7 +59,7 @@ def chronik(
     """A cluster with one controller. `broker` and `gateway` are settings, such as {"telemetry.log-filter": "warn"}."""
     setup = Setup(
         chronik_brokers=brokers,
-        chronik_flags=["--controllers=1", f"--gateways={gateways}", *(["--secure"] if secure else [])],
+        chronik_flags=["--controllers=1", *(["--secure"] if secure else [])],
         chronik_environment=dict([*variables("broker", broker or {}), *variables("gateway", gateway or {})]),
         broker_prefix=broker_prefix,
         parent=RAM_DISK if in_ram else parent,

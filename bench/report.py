@@ -70,14 +70,13 @@ class Result:
 
     @classmethod
     def from_json(cls, saved: Mapping[str, Any], measures: list[Measure]) -> Result:
-        """The results of 0.3 lack the last two keys."""
         rounds = saved["rounds"]
         return cls(
             measures,
             runs={side: [one[at] for one in rounds if one[at]] for at, side in enumerate(saved["sides"])},
             failures={"": saved["failure"]} if saved["failure"] else {},
-            is_paired=saved.get("is_paired", True),
-            is_trial=saved.get("is_trial", len(rounds) < ROUNDS_MIN),
+            is_paired=saved["is_paired"],
+            is_trial=saved["is_trial"],
             omission=saved["omission"],
         )
 

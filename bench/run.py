@@ -45,7 +45,6 @@ GRACE = 0.25
 # What Chronik's WALs add to the replicas of a sustained load.
 WAL_FACTOR = 1.3
 OUTPUT = ROOT / "target" / "bench"
-FORMER_NAMES = {"throughput": "bulk", "latency": "single"}
 # The volumes are in memory.
 CLOUD_GIB = 20
 CLOUD_ROWS = ["32-producers", "transactions", "single", "latency-100", "beside-bulk", "sustained", "java-batches"]
@@ -71,7 +70,7 @@ def some_of(known: Collection[str]) -> Callable[[str], list[str]]:
     """A parser for a comma-separated list of these names."""
 
     def parse(text: str) -> list[str]:
-        names = [FORMER_NAMES.get(name, name) for name in text.split(",")]
+        names = text.split(",")
         if not set(names) <= set(known):
             raise argparse.ArgumentTypeError(f"choose from {','.join(known)}")
         return names
@@ -85,7 +84,7 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     others = [name for name in known if name not in usual]
     listed = f"default: {', '.join(usual)}" + (f"; also: {', '.join(others)}" if others else "")
     add = parser.add_argument
-    add("--rows", "--scenarios", "--parts", type=some_of(known), default=usual, help=listed)
+    add("--rows", type=some_of(known), default=usual, help=listed)
     add("--merge", action="store_true", help="keep the other rows of the earlier results")
     add("--rounds", type=int, default=3, help="of each row, and a third as many of a long one; default: 3")
     add("--scale", type=float, default=1, help="multiplies the time and the size of each run")

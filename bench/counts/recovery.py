@@ -21,7 +21,7 @@ SIZES_BYTES = (1e9, 10e9)
 SEGMENT_BYTES = 64_000_000
 # Whatever the scale, a move must last long enough to be interrupted twice.
 SIZE_MIN_BYTES = 0.3e9
-# What is produced while a broker is stopped. A leader of 0.4 keeps at most 128 MiB for it.
+# What is produced while a broker is stopped.
 ABSENT_BYTES = 200e6
 LARGE, SMALL = Pace(size=250_000, rate=80), Pace(size=10_000, rate=1_000)
 WARM_UP_SECONDS, CALM_SECONDS = 3, 10
