@@ -5,9 +5,8 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
-.PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
-.PHONY: test-buckets test-registry test-keycloak test-release
-.PHONY: soak test-container test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
+.PHONY: test-kubernetes check audit bench packages dashboards console fix
+.PHONY: test-buckets test-release soak test-container bench-scale
 .PHONY: test-portable test-crate cross site test-raft test-full-disks test-seeds test-planted-faults
 .PHONY: iceberg test-iceberg test-iceberg-long bench-iceberg test-e2e test-long
 
@@ -57,13 +56,13 @@ test-iceberg: ## the part of test that is about chronik-iceberg: lints, unit tes
 test-all: ## test, and what takes longer: Jaeger, images, Kafka, broken brokers, Streams and Connect, rolling restart, 10,000 partitions; ARGS="long|checker" runs the parts that match
 	scripts/test-all.sh '$(ARGS)'
 
-test-long: ## the long end-to-end tests whose names contain TEST: TEST=monitoring
-	scripts/test-e2e.sh long $(TEST)
+test-long: ## the long end-to-end tests whose names contain TEST, with their tools: TEST=mirror::; OPTIMISED=1 tests a release build
+	scripts/test-e2e.sh $(if $(OPTIMISED),--optimised) long $(TEST)
 
 test-iceberg-long: ## the end-to-end tests of chronik-iceberg that take longer, with Spark; ARGS go to pytest
 	scripts/test-iceberg.sh --long $(ARGS)
 
-test-raft: ## the partitions' Raft: planted faults, then the model check and the groups with openraft with larger bounds
+test-raft: ## the partitions' Raft: planted faults, then the model check with larger bounds
 	python3 scripts/plant-raft-faults.py
 	CHRONIK_RAFT_LONG=1 scripts/test-crate.sh chronik-broker-raft -- --test-threads 2
 
@@ -89,20 +88,8 @@ test-container: ## the image in a real Docker engine: health check, mapped ports
 	scripts/install-test-tools.sh containers
 	tests/container/run.sh $(ARGS)
 
-test-addresses: ## nine clients with default settings behind HAProxy, in each form of broker addresses, through restarts and kills
-	scripts/test-addresses.sh
-
 test-buckets: ## the tier's tests, with restores, against MinIO and emulators of Google and Azure; ARGS=minio, gs or az runs one
 	scripts/test-buckets.sh $(ARGS)
-
-test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites
-	scripts/test-mirror.sh
-
-test-registry: ## the built-in schema registry with five clients, and through kills, restores and failovers
-	scripts/test-registry.sh
-
-test-keycloak: ## the manual's settings for single sign-on and OAUTHBEARER against a real Keycloak, with a browser and Kafka clients
-	scripts/test-keycloak.sh
 
 test-full-disks: ## a rolling restart, an upgrade and the way back under load, on disks that are 80% full and capped; needs root
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
@@ -130,23 +117,10 @@ soak: ## an hour of churn with the least memory budgets; memory, open files and 
 
 ## Benchmarks
 
-bench: ## Chronik beside Apache Kafka, as a table and a plot; planned for 35 minutes after the build, or 18 with ARGS=--brief
+bench: ## Chronik beside Apache Kafka, as a table and a plot; planned for 35 minutes after the build, or 18 with ARGS=--brief; ARGS=security, mirror or counts measures those instead
 	scripts/install-test-tools.sh
+	$(if $(filter mirror,$(firstword $(ARGS))),scripts/install-test-tools.sh apps)
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py $(ARGS)
-
-bench-goals: bench ## the same as bench
-
-bench-counts: ## figures that hardly depend on the machine: round trips, fsyncs, disk reads, threads; ARGS="--help" lists them
-	scripts/install-test-tools.sh
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py counts $(ARGS)
-
-bench-lists: ## REST lists and idle load with 10,000 partitions and 1,000 groups
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py counts lists $(ARGS)
-
-bench-mirror: ## a mirror beside MirrorMaker 2: MB/s, CPU per MB and lag
-	scripts/install-test-tools.sh
-	scripts/install-test-tools.sh apps
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py mirror $(ARGS)
 
 bench-iceberg: ## chronik-iceberg with Avro records of 1 KiB: MB/s for each core, and peak memory
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
@@ -156,10 +130,6 @@ bench-iceberg: ## chronik-iceberg with Avro records of 1 KiB: MB/s for each core
 bench-scale: ## three controllers with 100 simulated brokers and 200,000 partitions: stalls, memory, cost of a change
 	cargo build --release --locked --workspace --bin chronik --bin chronik-scale
 	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-scale $(ARGS)
-
-bench-security: ## the cost of TLS beside Apache Kafka's, and of 10,000 ACLs; ARGS=--quick halves the loads and leaves the JVMs cold
-	scripts/install-test-tools.sh
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py security $(ARGS)
 
 figures: ## the times that test and test-all only report, held to their goals: 10,000 partitions, catch-up, compaction, replication lag, the S3 tier; wants a quiet machine
 	scripts/figures.sh

@@ -1,4 +1,4 @@
-"""The row of `make bench-mirror`: topics are copied from Apache Kafka to Chronik, by a mirror and by MirrorMaker 2.
+"""`make bench ARGS=mirror`: topics are copied from Apache Kafka to Chronik, by a mirror and by MirrorMaker 2.
 
 Both use the same two clusters, in turns, and every copy is read back. The peak is the rate at which a backlog is
 copied. The lag is the time from when a record was due at its producer until a consumer of the copy has it.

@@ -1,4 +1,4 @@
-"""The rows of `make bench-security`. Each compares two clusters.
+"""The rows of `make bench ARGS=security`. Each compares two clusters.
 
 Kafka's differ only in TLS. Chronik's differ in `--secure`, which adds SCRAM logins and authorization to TLS. In the row
 for ACLs both are secure: one has the ACLs, and the other has none and allows everyone.

@@ -524,7 +524,7 @@ install_go() {
     "$cache/bin/$name-client" version >/dev/null || fail "the $name client does not run"
 }
 
-# The clients that only `make test-addresses` needs.
+# The clients that only the long tests of addresses need.
 install_addresses() {
     install_go kafka-go
     install_npm platformatic

@@ -2,9 +2,9 @@
 # `make test-all`: runs `make test`, then tests that take longer or need more of the machine: traces read back from a
 # real Jaeger, the container images with the compose file, answers compared with those of a live Apache Kafka,
 # deliberately broken brokers that the consistency checker has to find, Kafka's own applications through kills, a
-# rolling restart, nine clients behind HAProxy, upgrades from earlier releases and back, the catch-up of a replica,
-# compaction, replication lag, the tier against emulators of Google and Azure, and 10,000 partitions. Needs root for the
-# container engine, and the git history for those releases.
+# rolling restart, nine clients behind HAProxy, the upgrade from the previous release and back, the catch-up of a
+# replica, compaction, replication lag, the tier against emulators of Google and Azure, and 10,000 partitions. Needs
+# root for the container engine, and the git history for earlier releases.
 #
 #   scripts/test-all.sh [PATTERN]
 #
@@ -43,40 +43,19 @@ part "buckets at Google and Azure" test_script scripts/test-buckets.sh
 # Without `it`, cargo would compile the broker again, because it shares fewer crates with build scripts then.
 CHRONIK_SIMULATION_SEEDS=24..300 part "more seeds of the simulation" cargo_tests \
     linted 3600 test --test it --test simulation seeds_keep
-if is_chosen "$long" "$checker"; then
+if is_chosen "$checker"; then
     stage "test tools" check scripts/install-test-tools.sh
-    stage "build of the test programs" check linted 3600 build --bins --test long
+    stage "build of the checker" check linted 3600 build --bins --test long
 fi
-if is_chosen "$long"; then
-    stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
-    stage "signer for MSK" check scripts/install-test-tools.sh msk
-    stage "further clients" check scripts/install-test-tools.sh addresses
-    stage "CoreDNS" check scripts/install-test-tools.sh coredns
-    stage "Jaeger" check scripts/install-test-tools.sh jaeger
-    stage "Keycloak" check scripts/install-test-tools.sh keycloak
-    stage "schema registry" check scripts/install-test-tools.sh schemas
-    stage "clients of the registry" check scripts/install-test-tools.sh registry
-    stage "release 0.1" check scripts/build-release.sh 23a93f5
-    stage "release 0.2" check scripts/build-release.sh 2a4ab0a
-    stage "release 0.3" check scripts/build-release.sh 66bfa4e3
-    stage "release 0.4" check scripts/build-release.sh 66078562
-    stage "release 0.5" check scripts/build-release.sh d8ded916
-fi
-if is_chosen "$container" "$long"; then
+if is_chosen "$container"; then
     stage "container engine" check scripts/install-test-tools.sh containers
 fi
 if is_chosen "$container" "$long" "$checker"; then
     stage "optimised build" check use_optimised_build
 fi
 part "$container" check tests/container/run.sh
-if is_chosen "$long"; then
-    [ -n "${CHRONIK_PROGRAM:-}" ] || stage "build for packages" check scripts/build.sh
-    [ -n "${CHRONIK_PROGRAM:-}" ] || stage "build of chronik-iceberg for packages" check scripts/build.sh iceberg
-    # The broken broker is a separate binary; nothing of it is in the product.
-    stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker \
-        --features chronik-broker/sabotage --bin chronik-broker-sabotaged
-fi
-part "$long" cargo_tests linted 9000 test --no-fail-fast --test long -- --test-threads=1
+# The name of every test contains `::`.
+part "$long" test_script scripts/test-e2e.sh long ::
 part "$checker" check timeout -k 30 3600 "$target/debug/chronik-checker" --secure --minutes 2
 if [ $((passed + failed)) -eq 0 ]; then
     printf '!!! no part matches "%s"; docs/contributing/tests.md lists them\n' "$pattern"

@@ -1,1 +1,1 @@
-"""The subjects of `make bench-counts`. Each has a function `measure` that yields its counts."""
+"""The subjects of `make bench ARGS=counts`. Each has a function `measure` that yields its counts."""

@@ -75,7 +75,7 @@ struct Arguments {
     #[arg(long, default_value_t = 60)]
     bound_seconds: u64,
     /// Run brokers with a deliberate bug: ack-before-commit, forget-sequences, read-uncommitted, read-open-transactions
-    /// or forget-acknowledgements. Needs chronik-broker-sabotaged, which scripts/test-all.sh builds.
+    /// or forget-acknowledgements. Needs chronik-broker-sabotaged, which scripts/test-e2e.sh builds.
     #[arg(long)]
     sabotage: Option<String>,
     /// Continue with the next seed after an anomaly.

@@ -1,5 +1,5 @@
 //! Every form of broker addresses, behind HAProxy: what clients are told, what each broker lists, and a few clients
-//! through a gateway's restart and a broker's crash. `make test-addresses` runs all clients through all faults.
+//! through a gateway's restart and a broker's crash. `long/addresses.rs` runs all clients through all faults.
 
 use std::collections::BTreeMap;
 use std::process::Command;

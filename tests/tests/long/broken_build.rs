@@ -1,5 +1,5 @@
 //! Tests the consistency checker itself: in a few runs, it must catch brokers that each break a guarantee. They are
-//! built with the feature `sabotage` (`scripts/test-all.sh`).
+//! built with the feature `sabotage` (`scripts/test-e2e.sh`).
 
 use std::time::{Duration, Instant};
 

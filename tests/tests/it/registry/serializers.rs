@@ -1,5 +1,5 @@
 //! Confluent's serializers for Python with the built-in registry, and topics that validate what Produce brings.
-//! `make test-registry` has the other clients.
+//! `long/registry` has the other clients.
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;

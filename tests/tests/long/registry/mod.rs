@@ -1,4 +1,4 @@
-//! The built-in schema registry with five clients, and through kills, restores and failovers: `make test-registry`.
+//! The built-in schema registry with five clients, and through kills, restores and failovers.
 
 mod clients;
 mod ledger;
