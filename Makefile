@@ -30,7 +30,6 @@ test-e2e: ## the end-to-end tests whose names contain TEST: TEST=guides::
 
 fix: ## format the code, and write the generated pages of the manual
 	cargo fmt --all
-	cd iceberg && cargo fmt
 	UPDATE_DOCS=1 scripts/test-crate.sh chronik-tests --test manual are_listed
 
 check: ## check the format, the lints and the licences, and change nothing
@@ -46,9 +45,9 @@ console: ## format the web console and rebuild console/dist, which the program e
 
 iceberg: ## build chronik-iceberg, which writes topics into Iceberg tables, so that `chronik iceberg` finds it
 	@scripts/system-packages.sh run
-	scripts/build-iceberg.sh
+	scripts/build-dev.sh chronik-iceberg
 
-test-iceberg: ## the part of test that is about chronik-iceberg: lints, unit tests, and tables in a real catalog; ARGS go to pytest
+test-iceberg: ## the end-to-end tests of chronik-iceberg, with a real catalog; ARGS go to pytest
 	scripts/test-iceberg.sh $(ARGS)
 
 ## Longer tests

@@ -110,6 +110,14 @@ linted() {
     return "$status"
 }
 
+# The stages that need no build of the product.
+check_text() {
+    scripts/compiled-crates.sh restore
+    stage "format" check cargo fmt --all --check
+    stage "text of the manual" check cargo test --locked --quiet -p chronik-text-tests
+    stage "lints of other languages" check scripts/lint.sh
+}
+
 # run_tests JOBS MESSAGES [FILTER...]: runs the test programs in a file of cargo's JSON messages, so many tests at once.
 run_tests() { python3 scripts/run_tests.py --jobs "$1" "${@:3}" <"$2"; }
 

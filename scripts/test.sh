@@ -3,10 +3,11 @@
 # clusters, and unit and property tests. No test is skipped: missing tools are installed first, and a tool that cannot
 # be installed is a failure.
 #
-# Lints and tests always cover a whole workspace, the main one or that in iceberg/: for a selection of packages, cargo
-# enables other features and builds their dependencies again.
+# Lints and tests always cover the whole workspace: for a selection of packages, cargo enables other features and builds
+# their dependencies again.
 #
-# A stage that hangs is stopped, and the next ones still run.
+# A failure in the stages that need no build ends the run. A later stage that hangs is stopped, and the next ones still
+# run.
 #
 # The last line of output is `N passed, N failed`, for all stages together; a stage that cannot run counts as one
 # failure.
@@ -16,6 +17,7 @@ set -uo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/iceberg-stages.sh"
 
 stage "system packages" check scripts/system-packages.sh test
+[ "$failed" -ne 0 ] || check_text
 [ "$failed" -eq 0 ] || summary || exit
 
 results=$(mktemp -d)
@@ -33,13 +35,14 @@ outcome() {
 
 # Without --tests, rustdoc would read every crate for tests in its documentation. There are none
 # (tests/tests/it/tidy.rs).
-build_other_tests() { linted 3600 build --tests --examples && linted 3600 build --test long; }
+build_other_tests() {
+    linted 5400 build --bins --tests --examples && linted 3600 build --test long && scripts/compiled-crates.sh save
+}
 
 # Alone, these would leave a core idle most of the time.
 beside_build() {
     ahead tools scripts/install-test-tools.sh
     ahead iceberg-tools iceberg_end_to_end --install
-    ahead lints scripts/lint.sh
     ahead lint-test scripts/lint-test.sh
     ahead audit scripts/audit.sh licenses bans sources
 }
@@ -48,7 +51,6 @@ beside_build() {
 beside_end_to_end_tests() {
     renice -n 19 -p "$BASHPID" >/dev/null
     ahead other-tests build_other_tests
-    ahead iceberg build_iceberg
     ahead chart "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
         tests/kubernetes/test_chart.py
     ahead release "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
@@ -80,20 +82,18 @@ test_packages() {
 
 threads=${CHRONIK_TEST_THREADS:-3}
 beside_build &
-stage "format" check cargo fmt --all --check
-stage "Iceberg: format" check check_iceberg_format
-stage "lints, and build of the program and the end-to-end tests" check linted 3600 build --bins --test it
+stage "lints, and build of the program and the end-to-end tests" check linted 3600 build --bin chronik --test it
 stage "test tools" check outcome tools
 stage "Iceberg: test tools" check outcome iceberg-tools
-stage "lints of other languages" check outcome lints
-stage "test of those lints" check outcome lint-test
+stage "test of the other languages' lints" check outcome lint-test
 stage "licences and sources of dependencies" check outcome audit
-stage "end-to-end tests, and the next four stages" cargo_tests end_to_end_tests
+stage "end-to-end tests, and the next three stages" cargo_tests end_to_end_tests
 stage "lints, and build of the other tests" check outcome other-tests
-stage "Iceberg: lints, and build" check outcome iceberg
 stage "Helm chart" check outcome chart
 stage "workflows and scripts of a release" check outcome release
 stage "packages for pip and npm" check test_packages
 stage "unit and property tests" cargo_tests unit_tests
-iceberg_tests
+stage "Iceberg: sample configurations" check check_iceberg_samples
+stage "Iceberg: licence notices" check check_iceberg_notices
+stage "Iceberg: end-to-end tests" test_script iceberg_end_to_end
 summary

@@ -55,8 +55,7 @@ jobs:
           path: |
             ~/.cargo/registry
             target/debug
-            target/iceberg/debug
-          key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.*', 'iceberg/Cargo.*', 'rust-toolchain.toml') }}
+          key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.*', 'rust-toolchain.toml') }}
       # The tests of full disks mount a tmpfs in a user namespace.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

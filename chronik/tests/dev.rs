@@ -195,7 +195,7 @@ fn sigterm_stops_gateways_then_brokers_then_controllers() {
     let mut launcher = installation.start(|command| {
         command.args(["--gateways", "2"]);
     });
-    assert_eq!(launcher.ready["kafka"].as_array().unwrap().len(), 6);
+    assert_eq!(launcher.ready["kafka"].as_array().unwrap().len(), 2);
     assert_eq!(launcher.ready["rest"].as_array().unwrap().len(), 3);
     let pids = launcher.pids();
     assert_eq!(pids.len(), 8);

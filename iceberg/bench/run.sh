@@ -5,14 +5,14 @@
 #   iceberg/bench/run.sh [OPTION...]     --help lists the options
 #
 # CHRONIK_BIN_DIR: the folder of the program `chronik`; default: target/release.
-# CHRONIK_ICEBERG_BIN: the program `chronik-iceberg`; default: target/iceberg/release/chronik-iceberg.
+# CHRONIK_ICEBERG_BIN: the program `chronik-iceberg`; default: target/release/chronik-iceberg.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}
 CHRONIK_TEST_CACHE=$(realpath -m "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}")
 CHRONIK_BIN_DIR=$(realpath -m "${CHRONIK_BIN_DIR:-$target/release}")
-CHRONIK_ICEBERG_BIN=$(realpath -m "${CHRONIK_ICEBERG_BIN:-$target/iceberg/release/chronik-iceberg}")
+CHRONIK_ICEBERG_BIN=$(realpath -m "${CHRONIK_ICEBERG_BIN:-$target/release/chronik-iceberg}")
 export CHRONIK_TEST_CACHE CHRONIK_BIN_DIR CHRONIK_ICEBERG_BIN
 
 # fetch_jars POM FOLDER

@@ -6,14 +6,14 @@
 #   iceberg/tests/run.sh [--long] --install     only installs the tools
 #
 # CHRONIK_BIN_DIR: the folder of the program `chronik`; default: target/debug.
-# CHRONIK_ICEBERG_BIN: the program `chronik-iceberg`; default: target/iceberg/debug/chronik-iceberg.
+# CHRONIK_ICEBERG_BIN: the program `chronik-iceberg`; default: target/debug/chronik-iceberg.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}
 CHRONIK_TEST_CACHE=$(realpath -m "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}")
 CHRONIK_BIN_DIR=$(realpath -m "${CHRONIK_BIN_DIR:-$target/debug}")
-CHRONIK_ICEBERG_BIN=$(realpath -m "${CHRONIK_ICEBERG_BIN:-$target/iceberg/debug/chronik-iceberg}")
+CHRONIK_ICEBERG_BIN=$(realpath -m "${CHRONIK_ICEBERG_BIN:-$target/debug/chronik-iceberg}")
 export CHRONIK_TEST_CACHE CHRONIK_BIN_DIR CHRONIK_ICEBERG_BIN
 
 parts=(iceberg)

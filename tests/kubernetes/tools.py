@@ -14,7 +14,7 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 WORK = TARGET / "kubernetes"
 PROGRAM = Path(os.environ.get("CHRONIK_BIN_DIR") or TARGET / "release").resolve() / "chronik"
 # As `make iceberg` builds it.
-ICEBERG_PROGRAM = TARGET / "iceberg/debug/chronik-iceberg"
+ICEBERG_PROGRAM = TARGET / "debug/chronik-iceberg"
 # The last release, and where run.py puts its chart and its image.
 PREVIOUS_COMMIT = "d8ded916"
 PREVIOUS = WORK / f"previous-{PREVIOUS_COMMIT}"

@@ -16,7 +16,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[3]
 CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache/chronik-tests"))
 CHRONIK = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target/debug")) / "chronik"
-CHRONIK_ICEBERG = Path(os.environ.get("CHRONIK_ICEBERG_BIN", ROOT / "target/iceberg/debug/chronik-iceberg"))
+CHRONIK_ICEBERG = Path(os.environ.get("CHRONIK_ICEBERG_BIN", ROOT / "target/debug/chronik-iceberg"))
 # Long enough for a busy machine. A test that passes never waits that long.
 DEADLINE_SECONDS = 120
 

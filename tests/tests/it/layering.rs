@@ -401,7 +401,7 @@ const FEATURES: &[&str] = &[
     "gateway-registry",
 ];
 
-const MAY_USE_ANYTHING: &[&str] = &["tests"];
+const MAY_USE_ANYTHING: &[&str] = &["tests", "text-tests"];
 
 /// Dependencies that only some crates may use.
 const RESERVED: &[(&str, &[&str])] = &[
