@@ -88,7 +88,7 @@ pub enum BucketFault {
 pub enum FaultSequence {
     /// A busy leader is isolated until its successor has committed entries past its tail.
     DivergentTail,
-    /// Likewise, and until the other replicas have purged those entries.
+    /// A deposed leader returns with a divergent tail, after the other replicas have purged their entries there.
     PurgedDivergentTail,
     /// A busy leader is replaced, returns while its log is the longest, and crashes after the truncation.
     ShortenedLog,

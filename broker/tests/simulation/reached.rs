@@ -6,7 +6,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// All that they can meet.
-pub const EVENTS: [&str; 24] = [
+pub const EVENTS: [&str; 25] = [
+    "divergent tail purged",
     "copy overtaken",
     "crash after a truncation",
     "writes routed to a replaced leader",

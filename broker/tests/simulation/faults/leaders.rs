@@ -9,7 +9,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
 use rand::RngExt;
 
-use super::sequences::{STEP_MAX_MS, broker_of, hand_over, has_busy_leader, leads};
+use super::sequences::{STEP_MAX_MS, broker_of, hand_over, has_busy_leader, leads, purge_past};
 use super::{BegunFaults, Faults};
 use crate::controller::partition_of;
 use crate::plan::pick;
@@ -23,6 +23,8 @@ const RETRY_MS: u64 = 150;
 const SETTLE_MS: u64 = 700;
 /// A leader proposes no further entry once one has waited this long.
 const TAIL_GROWS_MS: u64 = 1_000;
+/// Long enough to see an entry that has left its leader and reached no follower.
+const TRAVEL_MS: u64 = 10;
 /// How long a fault waits for the preferred leader, and for its successor to be in sync.
 const SUCCESSOR_WAIT_MAX_MS: u64 = 3_000;
 
@@ -50,6 +52,65 @@ impl Faults {
                 world.write_routes.remove(&group);
                 faults.repair_early(refusals);
                 faults.crash_after_truncation(id, group, term, world);
+            });
+        });
+    }
+
+    /// The deposed leader returns with entries that contradict its successor's, which has purged its own. So it
+    /// learns of the conflict from the successor's files, and not from Raft.
+    pub(super) fn purge_past_divergent_tail(&mut self, group: RaftGroupId, world: &World) {
+        // A replica that has just served a copy does not purge, so it has to be the one that is cut off.
+        let is_settled = move |world: &World| {
+            let image = world.image();
+            let partition = partition_of(&image, group).filter(|it| it.reassignment.is_none());
+            partition.is_some_and(|it| leads(world, it.planned_brokers()[0], group))
+                && has_busy_leader(world, group)
+        };
+        self.when(world, is_settled, move |faults, world| {
+            let id = broker_of(&world.leader(group).unwrap());
+            let mut followers = Vec::from_iter(world.replicas(group).map(|it| broker_of(&it)));
+            followers.retain(|other| *other != id);
+            // The refusal drops the entries that are still on their way.
+            let delays = faults.begin(|faults| {
+                for &to in &followers {
+                    faults.delay(id, to, TRAVEL_MS, world.now_ms + STEP_MAX_MS, world);
+                }
+            });
+            let has_own_tail = move |world: &World| {
+                let is_behind =
+                    |it: &BrokerId| last_index(world, *it, group) < last_index(world, id, group);
+                followers.iter().all(is_behind)
+            };
+            faults.when(world, has_own_tail, move |faults, world| {
+                let refusals = faults.refuse_peers(id, world);
+                faults.repair_early(delays);
+                faults.return_after_purge(id, group, refusals, world);
+            });
+        });
+    }
+
+    fn return_after_purge(
+        &mut self,
+        id: BrokerId,
+        group: RaftGroupId,
+        refusals: BegunFaults,
+        world: &World,
+    ) {
+        let is_purged = move |world: &World| {
+            let after_tail = last_index(world, id, group).map(|index| index + 1);
+            let others = world.replicas(group).filter(|it| broker_of(it) != id);
+            after_tail.is_some()
+                && others
+                    .filter(|it| !purge_past(world, it, after_tail))
+                    .count()
+                    == 0
+        };
+        self.when(world, is_purged, move |faults, world| {
+            reached::note("divergent tail purged");
+            faults.repair_early(refusals);
+            let tail_end = last_index(world, id, group);
+            faults.hold_until(move |world| {
+                (world.replica(id, group)).is_some_and(|it| it.log().committed_index() > tail_end)
             });
         });
     }
@@ -179,6 +240,10 @@ impl Faults {
 /// The group's leader, if its term is later than this one.
 fn successor(world: &World, group: RaftGroupId, term: u64) -> Option<Arc<Replica>> {
     world.leader(group).filter(|it| it.vote().term > term)
+}
+
+fn last_index(world: &World, id: BrokerId, group: RaftGroupId) -> Option<u64> {
+    Some(world.replica(id, group)?.log().last_entry_id()?.0)
 }
 
 fn route_writes(group: RaftGroupId, broker: BrokerId, span_ms: u64, world: &mut World) {

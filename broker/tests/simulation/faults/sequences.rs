@@ -50,8 +50,8 @@ impl Faults {
     ) {
         event!("the sequence {sequence:?} begins in group {group}");
         match sequence {
-            FaultSequence::DivergentTail => self.isolate_busy_leader(group, false, world),
-            FaultSequence::PurgedDivergentTail => self.isolate_busy_leader(group, true, world),
+            FaultSequence::DivergentTail => self.isolate_busy_leader(group, world),
+            FaultSequence::PurgedDivergentTail => self.purge_past_divergent_tail(group, world),
             FaultSequence::ShortenedLog => self.shorten_log(group, world),
             FaultSequence::UnnoticedSuccessor => self.replace_idle_leader(group, world),
             FaultSequence::MoveWithLateReplica => self.move_with_late_replica(group, world),
@@ -73,6 +73,16 @@ impl Faults {
             until_ms: world.now_ms + STEP_MAX_MS,
             is_due: Box::new(is_due),
             step: Box::new(step),
+        });
+    }
+
+    /// Keeps the sequence from ending until this holds. During an opening, no other fault can then help a replica that
+    /// is stuck.
+    pub(super) fn hold_until(&mut self, holds: impl FnMut(&World) -> bool + 'static) {
+        self.triggers.push(Trigger {
+            until_ms: u64::MAX,
+            is_due: Box::new(holds),
+            step: Box::new(|_, _| {}),
         });
     }
 
@@ -113,7 +123,7 @@ impl Faults {
     }
 
     /// The leader goes on taking records for a moment, which no other replica gets.
-    fn isolate_busy_leader(&mut self, group: RaftGroupId, waits_for_purge: bool, world: &World) {
+    fn isolate_busy_leader(&mut self, group: RaftGroupId, world: &World) {
         self.when(
             world,
             move |world| has_busy_leader(world, group),
@@ -128,10 +138,6 @@ impl Faults {
                     };
                     let tail_end = old.log().last_entry_id().map(|(index, _)| index);
                     new.log().committed_index() > tail_end
-                        && (!waits_for_purge || {
-                            let others = world.replicas(group).filter(|it| broker_of(it) != id);
-                            others.filter(|it| !purge_past(world, it, tail_end)).count() == 0
-                        })
                 };
                 faults.when(world, is_passed, move |faults, _| {
                     faults.repair_early(isolation)
@@ -204,7 +210,7 @@ impl Faults {
                     (world.replica(leader, group)).and_then(|it| it.log().committed_index());
                 target.rotate_left(1);
                 hand_over(world, group, target[0]);
-                reassign(world, group, target);
+                reassign(world, group, target.clone());
                 let is_overtaken = move |world: &World| {
                     (world.replica(spare, group))
                         .is_some_and(|it| it.log().committed_index() > copy_end)
@@ -212,6 +218,9 @@ impl Faults {
                 faults.when(world, is_overtaken, move |_, world| {
                     reached::note("copy overtaken");
                     resume_copies(spare, world);
+                    target.rotate_right(1);
+                    hand_over(world, group, leader);
+                    reassign(world, group, target);
                 });
             });
         });
@@ -414,7 +423,7 @@ fn resume_copies(id: BrokerId, world: &World) {
 
 /// Returns whether the replica has purged this entry. Until then, it is asked now and then to purge all that it may. It
 /// keeps the files, like a replica that got its log as a copy.
-fn purge_past(world: &World, replica: &Arc<Replica>, index: Option<u64>) -> bool {
+pub(super) fn purge_past(world: &World, replica: &Arc<Replica>, index: Option<u64>) -> bool {
     let is_purged =
         replica.log().last_purged().is_some() && Some(replica.log().first_index()) > index;
     if !is_purged && world.now_ms.is_multiple_of(100) {
