@@ -48,12 +48,11 @@ settings! {
         advertised_listeners: Vec<String> = Vec::new();
         /// Where clients find the brokers, with `NAME://` for a named listener: `host:{9100+id}` for a port for each
         /// broker, `broker-{id}.example.com:9093` for a name for each, or `one-node`. A listener without an entry
-        /// shows one node too, and the listeners of other gateways stand by for it.
+        /// has `one-node`.
         broker_addresses: Vec<String> = Vec::new();
         /// Rack of this gateway. Fetches read from replicas there.
         rack: Option<String> = None, name;
-        /// A listener without an entry in `broker-addresses` names only the gateways in `rack`, so that clients stay in
-        /// their site.
+        /// Has no effect. A gateway names no other gateway's address, so clients stay in their site.
         advertise_own_rack: bool = false;
         /// `host:port` of the controllers' gRPC services, or `srv:NAME`. One is enough: the others are learned.
         controllers: Vec<String> = Vec::new(), required;

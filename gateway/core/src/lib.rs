@@ -56,7 +56,6 @@ use chronik_rest::console::ConsoleAssets;
 use chronik_security::audit::AuditLog;
 use chronik_service::http::{ServiceReadiness, serve, serve_http};
 use chronik_service::shards::{ShardRuntimes, ShardThreads};
-use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{Gateway, TRANSACTION_VERSION};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -67,8 +66,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
+use uuid::Uuid;
 
-use addresses::gateway_nodes::new_incarnation_id;
 use client_metrics::exporter::ClientMetricsExporter;
 use config::Config;
 use config::policy::ListenerPolicies;
@@ -144,13 +143,12 @@ async fn start_components(
     tls.register_metrics(&mut registry, policies.tls_contexts().cloned().collect());
     let own = Gateway {
         gateway_id: config.gateway_id.clone(),
-        incarnation_id: new_incarnation_id(now_ms()),
+        incarnation_id: Uuid::new_v4(),
         rack: config.rack.clone(),
         endpoints: listeners.iter().map(|l| l.endpoint.clone()).collect(),
         transaction_version: TRANSACTION_VERSION,
     };
-    let rack = config.rack.clone().filter(|_| config.advertise_own_rack);
-    let cache = Arc::new(MetadataCache::new(rack));
+    let cache = Arc::new(MetadataCache::default());
     let (drain, stop) = (CancellationToken::new(), CancellationToken::new());
     let controllers = ControllerClient::open(ControllerClientOptions {
         controllers: config.controllers.clone(),

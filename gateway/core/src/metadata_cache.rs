@@ -13,14 +13,12 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::resource_configs::ResourceKind;
 use tokio::sync::watch;
 
-use crate::addresses::gateway_nodes::GatewayNodes;
 use crate::client_metrics::subscriptions::MetricsSubscriptions;
 
 /// A cluster image, and what is computed from it.
 #[derive(Debug, Default)]
 pub struct CachedMetadata {
     pub image: Arc<ClusterImage>,
-    pub gateway_nodes: GatewayNodes,
     pub subscriptions: Arc<MetricsSubscriptions>,
     pub access: AclAuthorizer,
     /// `None` if no quota is set.
@@ -44,25 +42,14 @@ impl CachedMetadata {
 }
 
 /// Holds the latest snapshot. Only the controller client writes it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MetadataCache {
     current: ArcSwap<CachedMetadata>,
     changed: watch::Sender<u64>,
     users_changed: watch::Sender<()>,
-    advertised_rack: Option<String>,
 }
 
 impl MetadataCache {
-    /// With a rack, clients get only the addresses of its gateways.
-    pub fn new(advertised_rack: Option<String>) -> Self {
-        Self {
-            current: ArcSwap::default(),
-            changed: watch::Sender::new(0),
-            users_changed: watch::Sender::default(),
-            advertised_rack,
-        }
-    }
-
     pub fn load(&self) -> Arc<CachedMetadata> {
         self.current.load_full()
     }
@@ -84,8 +71,6 @@ impl MetadataCache {
     pub fn store(&self, image: impl Into<Arc<ClusterImage>>) {
         let image = image.into();
         let before = self.current.load();
-        let rack = self.advertised_rack.as_deref();
-        let gateway_nodes = before.gateway_nodes.updated(&image, rack);
         let subscribed = image.resource_configs.of_kind(ResourceKind::ClientMetrics);
         let subscriptions = match before
             .image
@@ -114,7 +99,6 @@ impl MetadataCache {
             quotas: before.updated_quotas(&image),
             access: before.access.with_resources(&image.resource_configs),
             image,
-            gateway_nodes,
             subscriptions,
         }));
         if !has_same_users {
@@ -149,7 +133,7 @@ mod tests {
 
     #[tokio::test]
     async fn waiters_see_the_image_they_wait_for() {
-        let cache = MetadataCache::new(None);
+        let cache = MetadataCache::default();
         let image = |revision| ClusterImage {
             cluster_id: "c".to_owned(),
             revision,

@@ -214,13 +214,7 @@ impl ClientConnection {
     }
 
     pub fn address_view<'a>(&'a self, snapshot: &'a CachedMetadata) -> AddressView<'a> {
-        AddressView::new(
-            &snapshot.image,
-            &self.form,
-            &self.endpoint,
-            &self.broker_id,
-            &snapshot.gateway_nodes,
-        )
+        AddressView::new(&snapshot.image, &self.form, &self.endpoint, &self.broker_id)
     }
 
     /// Whether the client is librdkafka 2.10 or later.

@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// Waits until the gateway has the controller's present image.
-    pub(super) async fn until_image_arrives(&self) {
+    async fn until_image_arrives(&self) {
         let revision = self.controller.image.borrow().revision;
         self.gateway
             .until_metric("image_revision", |value| value >= revision as f64)
@@ -115,35 +115,31 @@ async fn is_served(client: &mut KafkaClient) -> bool {
 }
 
 #[tokio::test]
-async fn clients_get_only_endpoints_with_the_name_and_protocol_of_their_listener() {
+async fn without_an_entry_a_gateway_names_only_the_own_address_of_the_listener() {
     let cluster = Cluster::with_outside(with_protocol(SecurityProtocol::Plaintext), |config| {
         config.advertised_listeners = vec!["inner:1".to_owned(), "outside://outer:2".to_owned()];
         config.broker_addresses.clear();
     })
     .await;
     cluster.controller.change_image(|image| {
-        for (host, protocol) in [
-            ("second", SecurityProtocol::Plaintext),
-            ("wrong", SecurityProtocol::Ssl),
-        ] {
-            let mut other = image.gateways["gateway-1"].clone();
-            other.gateway_id = host.to_owned();
-            other.endpoints[OUTSIDE].host = host.to_owned();
-            other.endpoints[OUTSIDE].listener.as_mut().unwrap().protocol = protocol;
-            image.gateways.insert(host.to_owned(), other);
+        let mut other = image.gateways["gateway-1"].clone();
+        other.gateway_id = "another".to_owned();
+        for endpoint in &mut other.endpoints {
+            endpoint.host = "another".to_owned();
         }
+        image.gateways.insert("another".to_owned(), other);
     });
     cluster.until_image_arrives().await;
-    for (listener, expected) in [(0, "inner"), (OUTSIDE, "outer second")] {
+    for (listener, host, port) in [(0, "inner", 1), (OUTSIDE, "outer", 2)] {
         let mut client = cluster.client(listener).await;
         let brokers = client.call(&all_topics(), 1).await.brokers;
-        let mut hosts: Vec<_> = brokers.iter().map(|broker| broker.host.as_str()).collect();
+        let nodes = brokers
+            .iter()
+            .map(|node| (node.node_id, node.host.as_str(), node.port));
+        assert_eq!(Vec::from_iter(nodes), [(1, host, port)]);
         let group = message!(k::FindCoordinatorRequest { key: "g".into() });
         let coordinator = client.call(&group, 1).await;
-        hosts.push(&coordinator.host);
-        hosts.sort_unstable();
-        hosts.dedup();
-        assert_eq!(hosts.join(" "), expected);
+        assert_eq!((coordinator.host.as_str(), coordinator.port), (host, port));
     }
 }
 

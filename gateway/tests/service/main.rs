@@ -30,7 +30,6 @@ mod rest_port_test;
 mod rest_records_test;
 mod security_changes_test;
 mod shards_test;
-mod standbys_test;
 mod throttling_test;
 mod topic_names_test;
 mod transactions_test;

@@ -1,8 +1,8 @@
 //! The addresses under which clients see brokers (docs/design/requests.md).
 //!
-//! Invariant: no two nodes share an address, and the address of a node does not change when a gateway starts or stops.
+//! Invariant: an address follows from the gateway's own settings and the broker's id alone. So no two nodes share an
+//! address, and none moves when a gateway starts or stops.
 
-pub mod gateway_nodes;
 mod template;
 pub mod unbound_ports;
 mod view;
@@ -25,11 +25,10 @@ pub enum AddressForm {
     Ports(Arc<AddressTemplate>),
     /// Each broker has a host name, and all have one port.
     Names(Arc<AddressTemplate>),
-    /// One node stands for all brokers. It has the advertised address of the gateway that responds.
+    /// One node stands for all brokers. It has the advertised address of the gateway that responds. A listener
+    /// without an entry has this form.
     #[default]
     OneNode,
-    /// Without an entry: like `OneNode`, but gateways with different addresses agree on one (`gateway_nodes`).
-    OneNodeWithStandbys,
 }
 
 /// The host and port that a value of `broker-addresses` gives a broker. Returns `None` if brokers have no addresses of
@@ -61,14 +60,14 @@ impl AddressForm {
         match self {
             Self::Ports(_) => "ports",
             Self::Names(_) => "names",
-            Self::OneNode | Self::OneNodeWithStandbys => ONE_NODE,
+            Self::OneNode => ONE_NODE,
         }
     }
 
     pub fn template(&self) -> Option<&AddressTemplate> {
         match self {
             Self::Ports(template) | Self::Names(template) => Some(template),
-            Self::OneNode | Self::OneNodeWithStandbys => None,
+            Self::OneNode => None,
         }
     }
 }
@@ -78,7 +77,6 @@ impl fmt::Display for AddressForm {
         match self {
             Self::Ports(template) | Self::Names(template) => template.fmt(f),
             Self::OneNode => f.write_str(ONE_NODE),
-            Self::OneNodeWithStandbys => Ok(()),
         }
     }
 }

@@ -10,7 +10,6 @@ use chronik_types::cluster_image::{ClusterImage, GatewayEndpoint};
 use chronik_types::id::BrokerId;
 
 use super::AddressForm;
-use super::gateway_nodes::{GatewayNode, GatewayNodes};
 use crate::protocol::fetch::NodeEndpoint;
 
 pub struct AddressView<'a> {
@@ -20,8 +19,6 @@ pub struct AddressView<'a> {
     endpoint: &'a GatewayEndpoint,
     /// The id in the port or the host name that the client connected to.
     broker_id: &'a OnceLock<BrokerId>,
-    /// The leading node and the standbys, if the listener has any.
-    gateways: &'a [GatewayNode],
 }
 
 impl<'a> AddressView<'a> {
@@ -30,18 +27,12 @@ impl<'a> AddressView<'a> {
         form: &'a AddressForm,
         endpoint: &'a GatewayEndpoint,
         broker_id: &'a OnceLock<BrokerId>,
-        gateways: &'a GatewayNodes,
     ) -> Self {
-        let gateways: &[GatewayNode] = match form {
-            AddressForm::OneNodeWithStandbys => gateways.of_listener(endpoint),
-            _ => &[],
-        };
         Self {
             image,
             form,
             endpoint,
             broker_id,
-            gateways,
         }
     }
 
@@ -52,12 +43,7 @@ impl<'a> AddressView<'a> {
     }
 
     /// The brokers that the connection's address represents, including fenced ones. A bootstrap address represents all.
-    /// A standby represents none, so a client that asks every node gets each group and transaction once.
     pub fn represented_brokers(&self) -> Vec<BrokerId> {
-        let mut standbys = self.gateways.iter().skip(1);
-        if standbys.any(|node| node.endpoint == *self.endpoint) {
-            return Vec::new();
-        }
         match self.connected_broker() {
             Some(broker_id) => vec![broker_id],
             None => self.image.brokers.keys().copied().collect(),
@@ -71,25 +57,14 @@ impl<'a> AddressView<'a> {
 
     /// The node that stands for a broker.
     pub fn node_id(&self, broker_id: BrokerId) -> BrokerId {
-        match self.gateways.first() {
-            Some(leading) => leading.id,
-            None if self.is_one_node() => self.lowest_broker_id().unwrap_or(broker_id),
-            None => broker_id,
+        match self.image.brokers.keys().next() {
+            Some(&lowest) if self.is_one_node() => lowest,
+            _ => broker_id,
         }
-    }
-
-    /// The broker whose configs a node shows.
-    pub fn broker_of_node(&self, node_id: BrokerId) -> BrokerId {
-        let is_gateway = self.gateways.iter().any(|node| node.id == node_id);
-        let lowest = self.lowest_broker_id().filter(|_| is_gateway);
-        lowest.unwrap_or(node_id)
     }
 
     /// Like `node_id`, with the address. `None` if the broker is not registered, or has no address.
     pub fn node(&self, broker_id: BrokerId) -> Option<NodeEndpoint> {
-        if let Some(leading) = self.gateways.first() {
-            return Some(gateway_endpoint(leading));
-        }
         let node_id = self.node_id(broker_id);
         let rack = self.image.brokers.get(&node_id)?.rack.clone();
         let (host, port) = match self.form.template() {
@@ -102,11 +77,6 @@ impl<'a> AddressView<'a> {
             port,
             rack,
         })
-    }
-
-    /// The nodes that stand for no broker. Only Metadata lists them.
-    pub fn standby_nodes(&self) -> Vec<NodeEndpoint> {
-        self.gateways.iter().skip(1).map(gateway_endpoint).collect()
     }
 
     /// The nodes that stand for these brokers, each once.
@@ -123,18 +93,5 @@ impl<'a> AddressView<'a> {
         let live = self.image.brokers.values().filter(|broker| !broker.fenced);
         let mut nodes = live.filter_map(|broker| self.node(broker.broker_id));
         nodes.next().map_or(-1, |node| node.broker_id)
-    }
-
-    fn lowest_broker_id(&self) -> Option<BrokerId> {
-        self.image.brokers.keys().next().copied()
-    }
-}
-
-fn gateway_endpoint(node: &GatewayNode) -> NodeEndpoint {
-    NodeEndpoint {
-        broker_id: node.id.0,
-        host: node.endpoint.host.clone(),
-        port: node.endpoint.port,
-        rack: None,
     }
 }

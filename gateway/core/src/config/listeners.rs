@@ -2,7 +2,7 @@
 //!
 //! Invariant: a setting that the listener's protocol would ignore is an error, so no port is open by mistake.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -222,8 +222,9 @@ impl Config {
             .iter()
             .map(|entry| split_listener_name(entry).0);
         let mut forms: BTreeMap<_, _> = names
-            .map(|name| (name_of(name), AddressForm::OneNodeWithStandbys))
+            .map(|name| (name_of(name), AddressForm::OneNode))
             .collect();
+        let mut with_entry = BTreeSet::new();
         for entry in &self.broker_addresses {
             let (name, text) = split_listener_name(entry);
             let name = name_of(name);
@@ -235,11 +236,11 @@ impl Config {
             let is_blind = matches!(form, AddressForm::Names(_)) && !learns_names;
             let why = match forms.insert(name.clone(), form) {
                 None => "does not exist; begin the entry with NAME:// as in listeners",
-                Some(AddressForm::OneNodeWithStandbys) if is_blind => {
+                Some(_) if !with_entry.insert(name.clone()) => "has another entry",
+                Some(_) if is_blind => {
                     "needs TLS or proxy-protocol-from to learn which name a client has connected to"
                 }
-                Some(AddressForm::OneNodeWithStandbys) => continue,
-                Some(_) => "has another entry",
+                Some(_) => continue,
             };
             return Err(format!(
                 "broker-addresses: '{entry}' is for the listener '{name}', which {why}"

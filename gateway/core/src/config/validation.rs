@@ -56,9 +56,6 @@ impl Config {
     }
 
     fn validate_names(&self) -> Result<(), String> {
-        if self.advertise_own_rack && self.rack.is_none() {
-            return Err("advertise-own-rack is set, but rack is not".to_owned());
-        }
         if self.gateway_id.is_empty() {
             return Err("gateway-id is empty; give the gateway a name".to_owned());
         }

@@ -269,8 +269,7 @@ fn broker_nodes(
     let listed = snapshot.image.brokers.keys().copied();
     let listed = listed.filter(|id| alive.is_empty() || alive.contains(id));
     let view = context.origin.address_view(snapshot);
-    let nodes = view.nodes(listed).into_iter().chain(view.standby_nodes());
-    let nodes = nodes.map(|node| {
+    let nodes = view.nodes(listed).into_iter().map(|node| {
         message!(MetadataResponseBroker {
             node_id: node.broker_id,
             host: node.host.into(),

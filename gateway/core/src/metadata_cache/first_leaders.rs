@@ -105,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn requests_wait_until_all_partitions_of_a_new_topic_have_leaders() {
         let (cache, first_leaders) = (
-            MetadataCache::new(None),
+            MetadataCache::default(),
             FirstLeaderWaiter::new(Duration::from_secs(20)),
         );
         cache.store(image([1, 0]));
@@ -123,7 +123,7 @@ mod tests {
     #[tokio::test]
     async fn requests_wait_only_once_for_a_topic_that_gets_no_leaders() {
         let (cache, first_leaders) = (
-            MetadataCache::new(None),
+            MetadataCache::default(),
             FirstLeaderWaiter::new(Duration::from_millis(1)),
         );
         cache.store(image([0, 0]));

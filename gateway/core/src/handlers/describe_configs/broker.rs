@@ -108,19 +108,18 @@ pub async fn describe_broker(
             .filter(|config| config.source == ALL_BROKERS_SOURCE)
             .collect());
     }
-    let node_id = name
+    let broker_id = name
         .parse()
         .map_err(|_| invalid_request_error("a broker id must be a number"))?;
-    let view = context.origin.address_view(snapshot);
-    let broker_id = view.broker_of_node(BrokerId(node_id));
-    let broker = snapshot.image.brokers.get(&broker_id);
+    let broker = snapshot.image.brokers.get(&BrokerId(broker_id));
     let broker = broker.ok_or_else(|| invalid_request_error("this broker does not exist"))?;
     let cluster = services.router.cluster(&snapshot.image);
     // If the client sees several brokers as this one node, any of them can supply its settings.
+    let view = context.origin.address_view(snapshot);
     let others = snapshot.image.brokers.values().filter(|one| {
         one.broker_id != broker.broker_id
             && !one.fenced
-            && view.node_id(one.broker_id) == BrokerId(node_id)
+            && view.node_id(one.broker_id) == broker.broker_id
     });
     let addresses = std::iter::once(broker)
         .chain(others)
