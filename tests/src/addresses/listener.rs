@@ -18,7 +18,7 @@ pub enum Listener {
     /// No entry in `broker-addresses`. All gateways advertise HAProxy's address.
     NoEntry,
     /// No entry either. Each gateway advertises its own IP address. Only the bootstrap address is HAProxy's.
-    StandbysTls,
+    OwnAddressTls,
 }
 
 impl Listener {
@@ -30,7 +30,7 @@ impl Listener {
         Self::OneNode,
         Self::OneNodeTls,
         Self::NoEntry,
-        Self::StandbysTls,
+        Self::OwnAddressTls,
     ];
 
     pub fn name(self) -> &'static str {
@@ -42,7 +42,7 @@ impl Listener {
             Self::OneNode => "one-node",
             Self::OneNodeTls => "one-node-tls",
             Self::NoEntry => "no-entry",
-            Self::StandbysTls => "standbys-tls",
+            Self::OwnAddressTls => "own-address-tls",
         }
     }
 
@@ -70,7 +70,7 @@ impl Listener {
             Self::Ports | Self::PortsTls => Some(format!("127.0.0.1:{{{port}+id}}")),
             Self::Names | Self::NamesByProxy => Some(format!("broker-{{id}}.{DOMAIN}:{port}")),
             Self::OneNode | Self::OneNodeTls => Some("one-node".to_owned()),
-            Self::NoEntry | Self::StandbysTls => None,
+            Self::NoEntry | Self::OwnAddressTls => None,
         }
     }
 

@@ -78,9 +78,10 @@ impl BalancedCluster {
             cluster.stop_service(gateway);
             cluster.edit_config(gateway, |text| text + &tables);
         }
-        // One after the other, so that the first one leads at `Listener::StandbysTls`.
         for gateway in &gateways {
             balanced.start_service(gateway);
+        }
+        for gateway in &gateways {
             balanced.cluster.wait_until_ready(gateway, DEADLINE);
         }
         balanced.cluster.wait_until_spread();
@@ -125,7 +126,7 @@ impl BalancedCluster {
             let (label, port) = (listener.name(), self.port(listener));
             listeners.push(format!("{label}://{host}:{port}"));
             advertised.push(match listener {
-                Listener::StandbysTls => format!("{label}://{host}:{port}"),
+                Listener::OwnAddressTls => format!("{label}://{host}:{port}"),
                 _ => format!("{label}://{}", self.bootstrap(listener)),
             });
             forms.extend(listener.form(port).map(|form| format!("{label}://{form}")));

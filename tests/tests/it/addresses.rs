@@ -67,7 +67,7 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
     }
 
     let clients = [
-        (Client::Kafkajs, Listener::StandbysTls),
+        (Client::Kafkajs, Listener::OwnAddressTls),
         (Client::Kafkajs, Listener::Ports),
         (Client::Librdkafka, Listener::Names),
         (Client::FranzGo, Listener::OneNodeTls),
@@ -232,25 +232,23 @@ fn assert_partitions_are_true(balanced: &BalancedCluster) {
 fn assert_addresses(
     balanced: &BalancedCluster,
     listener: Listener,
-    brokers: &BTreeMap<u32, Address>,
+    brokers: &BTreeMap<u16, Address>,
 ) {
     let port = balanced.port(listener);
     let local = |port: u16| ("127.0.0.1".to_owned(), port);
-    let expected: BTreeMap<u32, Address> = match listener {
-        Listener::Ports | Listener::PortsTls => [1_u16, 2, 3]
-            .map(|id| (u32::from(id), local(port + id)))
-            .into(),
+    let expected: BTreeMap<u16, Address> = match listener {
+        Listener::Ports | Listener::PortsTls => [1, 2, 3].map(|id| (id, local(port + id))).into(),
         Listener::Names | Listener::NamesByProxy => [1, 2, 3]
             .map(|id| (id, (format!("broker-{id}.{DOMAIN}"), port)))
             .into(),
         Listener::OneNode | Listener::OneNodeTls | Listener::NoEntry => {
             BTreeMap::from([(1, local(port))])
         }
-        // Each gateway is a node, whose id follows from its address.
-        Listener::StandbysTls => {
-            let mut hosts: Vec<&str> = brokers.values().map(|(host, _)| host.as_str()).collect();
-            hosts.sort_unstable();
-            assert_eq!(hosts, ["127.0.0.2", "127.0.0.3"], "{brokers:?}");
+        // HAProxy chooses the gateway that responds.
+        Listener::OwnAddressTls => {
+            let own = ["127.0.0.2", "127.0.0.3"]
+                .map(|host| BTreeMap::from([(1, (host.to_owned(), port))]));
+            assert!(own.contains(brokers), "{brokers:?}");
             return;
         }
     };
@@ -261,7 +259,7 @@ fn assert_addresses(
 fn assert_listed_once(
     balanced: &BalancedCluster,
     listener: Listener,
-    brokers: &BTreeMap<u32, Address>,
+    brokers: &BTreeMap<u16, Address>,
 ) {
     let list_groups = request_header(16, 0, 1, false);
     // Two empty filters, and no tagged fields.
@@ -283,7 +281,7 @@ fn assert_listed_once(
 }
 
 /// The brokers in Metadata, by id.
-fn brokers_at(balanced: &BalancedCluster, listener: Listener) -> BTreeMap<u32, Address> {
+fn brokers_at(balanced: &BalancedCluster, listener: Listener) -> BTreeMap<u16, Address> {
     let bootstrap = balanced.bootstrap(listener);
     let (host, _) = bootstrap.split_once(':').expect("a host and a port");
     let address = (host.to_owned(), balanced.port(listener));
@@ -303,7 +301,7 @@ fn brokers_at(balanced: &BalancedCluster, listener: Listener) -> BTreeMap<u32, A
     let small = |bytes: &[u8]| u16::from_be_bytes([bytes[bytes.len() - 2], bytes[bytes.len() - 1]]);
     let mut brokers = BTreeMap::new();
     for _ in 0..small(take(4)) {
-        let id = u32::from_be_bytes(take(4).try_into().expect("four bytes"));
+        let id = small(take(4));
         let length = usize::from(small(take(2)));
         let host = String::from_utf8_lossy(take(length)).into_owned();
         brokers.insert(id, (host, small(take(4))));

@@ -33,13 +33,10 @@ pub fn cluster(name: &str) -> Cluster {
 impl Kills<'_> {
     /// Kills each broker and each gateway, the leading controller, and then all services at once.
     pub fn kill_services(&mut self) {
-        for name in BROKERS.into_iter().chain(["gateway-1"]) {
+        // The clients of a lost gateway bootstrap again, and find the other one.
+        for name in BROKERS.into_iter().chain(["gateway-1", "gateway-2"]) {
             self.kill_service(name);
         }
-        // Clients may not know yet that the first gateway is back, so none can take the place of this one.
-        self.work("before gateway-2 is killed");
-        self.cluster.kill_9("gateway-2");
-        self.restart("gateway-2");
         let leader = self.cluster.rest().controller_leader(DEADLINE);
         self.kill_service(&format!("controller-{leader}"));
 
@@ -73,10 +70,6 @@ impl Kills<'_> {
         self.work(&format!("before {name} is killed"));
         self.cluster.kill_9(name);
         self.work(&format!("without {name}"));
-        self.restart(name);
-    }
-
-    fn restart(&mut self, name: &str) {
         self.cluster.start_service(name);
         self.cluster.wait_until_ready(name, DEADLINE);
         self.wait_until_healthy();
