@@ -47,6 +47,8 @@ pub struct Shape {
     /// Broker N and gateway N are in the rack `site-N`, and each gateway has its own addresses. Without sites, several
     /// gateways are behind one load balancer.
     pub has_sites: bool,
+    /// Without `broker-addresses` there is no load balancer, and each gateway advertises its own addresses.
+    pub has_broker_addresses: bool,
     /// Each service has the least memory budget that it accepts.
     pub has_least_memory: bool,
     /// Gateways have their REST port, which commands need for records.
@@ -78,6 +80,7 @@ impl Default for Shape {
             gateways: 2,
             secure: false,
             has_sites: false,
+            has_broker_addresses: true,
             has_least_memory: false,
             has_gateway_rest: false,
             binary: bin_dir().join("chronik"),
@@ -160,7 +163,7 @@ impl Fleet {
         &self.network
     }
 
-    /// The Kafka address of each broker, comma-separated. With sites, those at each gateway in turn.
+    /// The Kafka address of each broker, comma-separated. Without a load balancer, those at each gateway in turn.
     pub fn bootstrap(&self) -> String {
         self.kafka.join(",")
     }

@@ -108,7 +108,8 @@ impl Layout {
         let bases: Vec<u16> = (0..self.shape.gateways)
             .map(|_| self.ports.pick_block(count + 1))
             .collect();
-        let is_balanced = bases.len() > 1 && !self.shape.has_sites;
+        let is_balanced =
+            bases.len() > 1 && self.shape.has_broker_addresses && !self.shape.has_sites;
         let shared = is_balanced.then(|| self.ports.pick_block(count + 1));
         if let Some(shared) = shared {
             for broker in 1..=count {
@@ -128,10 +129,13 @@ impl Layout {
                 true => format!("rest-listen = \"{}\"\n", self.ports.pick()),
                 false => String::new(),
             };
+            let form = match self.shape.has_broker_addresses {
+                true => format!("broker-addresses = [\"{name}127.0.0.1:{{{outside}+id}}\"]\n"),
+                false => String::new(),
+            };
             let config = format!(
                 "gateway-id = \"gateway-{id}\"\n{rest}listeners = {listeners:?}\n\
-                 advertised-listeners = {advertised:?}\n\
-                 broker-addresses = [\"{name}127.0.0.1:{{{outside}+id}}\"]\n\
+                 advertised-listeners = {advertised:?}\n{form}\
                  http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
             );
             if at == 0 || !is_balanced {

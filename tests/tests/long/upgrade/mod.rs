@@ -49,11 +49,16 @@ struct Upgrade {
     failures: Vec<String>,
 }
 
-/// Before the upgrade, leaders and replicas pass between the two releases.
+/// Before the upgrade, leaders and replicas pass between the two releases. The gateways have no
+/// `broker-addresses`, so clients pass between the form `pooled` of 0.5 and one node.
 #[test]
 fn a_cluster_of_0_5_with_history_goes_up_and_back_under_load_until_it_is_finalized() {
     let _permit = ClusterPermit::alone();
-    let mut upgrade = Upgrade::start(seed_from_environment());
+    let shape = Shape {
+        has_broker_addresses: false,
+        ..Shape::default()
+    };
+    let mut upgrade = Upgrade::start(seed_from_environment(), shape);
     upgrade.step("mixed", |run| run.hand_over_and_move("mixed"));
     upgrade.step("kills", Upgrade::kill_leaders_of_mixed_groups);
     upgrade.step("mixed, back", |run| run.go_back_from_mixed("mixed, back"));
@@ -64,7 +69,7 @@ fn a_cluster_of_0_5_with_history_goes_up_and_back_under_load_until_it_is_finaliz
 #[test]
 fn a_move_that_begins_in_0_5_survives_kills_up_back_up_and_finalize() {
     let _permit = ClusterPermit::alone();
-    let mut upgrade = Upgrade::start(seed_from_environment());
+    let mut upgrade = Upgrade::start(seed_from_environment(), Shape::default());
     upgrade.hold_moves_through(&[Current, Previous, Current]);
     upgrade.judge(&[]);
 }
@@ -75,7 +80,7 @@ fn a_member_of_0_4_is_refused() {
 }
 
 impl Upgrade {
-    fn start(seed: u64) -> Self {
+    fn start(seed: u64, shape: Shape) -> Self {
         let binary = Previous.binary();
         let folder = tempfile::TempDir::with_prefix("chronik-test-upgrade-");
         let folder = folder.expect("the temporary folder is writable").keep();
@@ -86,7 +91,7 @@ impl Upgrade {
         let shape = Shape {
             binary,
             controller_environment,
-            ..Shape::default()
+            ..shape
         };
         let fleet = Fleet::start(&folder, &shape);
         create_topics(&fleet);
