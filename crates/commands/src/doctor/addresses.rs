@@ -10,6 +10,8 @@ use super::{Finding, FindingStatus};
 use crate::rest::{RestClient, RestError};
 
 const CHECK: &str = "addresses";
+const POOLED_ADVICE: &str =
+    "Choose a form in `broker-addresses` before you upgrade this gateway (docs/addresses.md).";
 const DIFFERENT_ADVICE: &str = "Give these gateways the same entry in `broker-addresses`, with the address of their \
     load balancer. Only gateways in different racks should differ (docs/addresses.md).";
 const UNKNOWN_ADVICE: &str = "Try again. This needs a leading controller.";
@@ -37,7 +39,9 @@ fn list_address_forms(gateways: &[Gateway]) -> Vec<Finding> {
         }
         for one in &gateway.broker_addresses {
             let detail = format!("listener {} has the form {}", one.listener, one.form);
-            findings.push(Finding::new(CHECK, &name, FindingStatus::Ok, detail, ""));
+            // Only a gateway of release 0.5 reports this form.
+            let status = FindingStatus::from_conditions(one.form == "pooled", false);
+            findings.push(Finding::new(CHECK, &name, status, detail, POOLED_ADVICE));
         }
     }
     findings
@@ -97,9 +101,12 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_reports_no_form_is_unknown() {
+    fn a_pooled_listener_is_a_warning_and_no_report_is_unknown() {
         let status = |gateway| list_address_forms(&[gateway])[0].status;
         assert_eq!(status(gateway("g", "a", None)), FindingStatus::Ok);
+        let mut pooled = gateway("g", "a", None);
+        pooled.broker_addresses[0].form = "pooled".to_owned();
+        assert_eq!(status(pooled), FindingStatus::Warning);
         let mut silent = gateway("g", "a", None);
         silent.broker_addresses.clear();
         assert_eq!(status(silent), FindingStatus::Unknown);
