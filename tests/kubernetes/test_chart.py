@@ -151,6 +151,7 @@ class Chart(unittest.TestCase):
             del older[key]
             (reused / "values.yaml").write_text(json.dumps(older))
             self.assertIn("--reset-then-reuse-values", refusal(lambda: render({}, chart=reused, upgrade=True)))
+        render({"iceberg": {"podTemplate": None}}, upgrade=True)
 
     def test_a_restore_gives_each_controller_a_container_that_reads_the_backup(self) -> None:
         objects = render(EVERYTHING | {"controller": {"restore": True}})

@@ -1,8 +1,11 @@
 {{/* Names and labels. Templates that take a role get `list $ ROLE`. */}}
 
-{{/* The check is here because every file begins with a name, and checks.yaml is not rendered first. */}}
+{{/*
+The check is here because every file begins with a name, and checks.yaml is not rendered first. It looks for a key that
+is new in 0.5, that users seldom set, and that they have no reason to remove with null.
+*/}}
 {{- define "chronik.name" -}}
-{{- if not (hasKey (.Values.iceberg | default dict) "podTemplate") }}
+{{- if not (hasKey (.Values.iceberg | default dict) "image") }}
   {{- fail "the reused values are from a chart before 0.5: use --reset-then-reuse-values instead of --reuse-values" }}
 {{- end }}
 {{- $name := contains "chronik" .Release.Name | ternary .Release.Name (print .Release.Name "-chronik") -}}
