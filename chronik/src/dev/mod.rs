@@ -65,7 +65,7 @@ pub struct DevArgs {
     /// Number of brokers. Can be raised later, but not lowered. [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: Option<u16>,
-    /// Number of gateways. With several, clients see one node, and the other gateways stand by. [default: 1]
+    /// Number of gateways. With several, a client sees one node: the gateway that it bootstraps with. [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=20))]
     gateways: Option<u16>,
     /// Folder for the data, configs and logs of all services.

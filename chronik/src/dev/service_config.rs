@@ -286,7 +286,7 @@ fn add_kafka_listeners(
 ) {
     let listened = &ports[..1];
     let (advertised, form) = match layout.broker_port_base() {
-        // Without an entry, each gateway stands by for the others.
+        // Without an entry, each gateway shows one node at its own address.
         None => (listened, None),
         Some(base) if addresses.is_default() => (ports, Some(format!("{LOOPBACK}:{{{base}+id}}"))),
         // A container or a tunnel may map only one port.
