@@ -338,5 +338,10 @@ pub async fn authorize_request(
 
 pub fn sign_on_flow(controller: &ControllerHandle) -> Result<&SignOnFlow, ApiError> {
     let flow = controller.security().sign_on.as_ref();
-    flow.ok_or_else(|| Status::failed_precondition(SSO_NOT_CONFIGURED).into())
+    let flow = flow.ok_or_else(|| Status::failed_precondition(SSO_NOT_CONFIGURED))?;
+    // Cookies are bound to the cluster.
+    match controller.image().cluster_id.is_empty() {
+        true => Err(Status::unavailable("this controller has no metadata yet").into()),
+        false => Ok(flow),
+    }
 }

@@ -66,7 +66,6 @@ async fn run_as_leader(
     let Some(term) = term else {
         return std::future::pending().await;
     };
-    upgrade::raise_to_floor(controller).await;
     let config = controller.config();
     let cluster_id = match config.cluster_id.as_str() {
         "" => Uuid::new_v4().simple().to_string(),
@@ -77,8 +76,8 @@ async fn run_as_leader(
         cluster_id,
         controllers: members::addresses_for_new_leader(controller),
         founding: upgrade::plan_founding(controller).await,
-        // A founding and a restore begin a new history by themselves.
-        leadership: (!controller.image().cluster_id.is_empty()).then(Uuid::new_v4),
+        // A founding begins a new history by itself.
+        leadership: (!controller.feed().applied_image().cluster_id.is_empty()).then(Uuid::new_v4),
     });
     let step = ControlPlaneSpan::for_event("controller.take_over");
     step.set_number_attribute("controller_id", config.controller_id)
@@ -87,6 +86,8 @@ async fn run_as_leader(
         tracing::debug!(%error, term, "cannot take over as leader yet");
         tokio::time::sleep(TAKE_OVER_RETRY).await;
     }
+    // Only now, so that the raise's revision belongs to this leadership, and a broker can notice a lost one.
+    upgrade::raise_to_floor(controller).await;
     if controller.feed().is_hidden() {
         begin_after_restore(controller).await;
     }

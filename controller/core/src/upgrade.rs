@@ -60,29 +60,24 @@ pub fn upgrade_blockers(members: &[v1::MemberLevel], level: ClusterLevel) -> Vec
     members.iter().filter_map(blocker).collect()
 }
 
-/// For a new leader, before any other command. Returns once the cluster has the floor, or is known not to exist yet.
-/// The controller has checked that no older program runs before it started Raft.
+/// For a leader that has taken over, before it serves or resumes from a backup. The controller has checked that no older
+/// program runs before it started Raft.
 pub(crate) async fn raise_to_floor(controller: &ControllerHandle) {
-    let floor = ClusterLevel::FLOOR;
-    while controller.feed().applied_image().level() < floor {
-        // Entries of earlier leaders that are not applied yet may found the cluster, or raise its level.
-        if controller.node().confirm_leadership().await {
-            let image = controller.feed().applied_image();
-            if image.cluster_id.is_empty() || image.level() >= floor {
-                return;
-            }
-            let decision = OperatorDecision::RaiseLevel(floor);
-            match controller.propose(Command::Decide { decision }).await {
-                Ok(_) => {
-                    let (from, to) = (image.level().0, floor.0);
-                    tracing::info!(from, to, "raised the cluster level to the floor");
-                    return;
-                }
-                Err(error) => tracing::debug!(%error, "cannot raise the cluster level yet"),
-            }
-        }
+    let (level, floor) = (
+        controller.feed().applied_image().level(),
+        ClusterLevel::FLOOR,
+    );
+    if level >= floor {
+        return;
+    }
+    let decision = OperatorDecision::RaiseLevel(floor);
+    let command = Command::Decide { decision };
+    while let Err(error) = controller.propose(command.clone()).await {
+        tracing::debug!(%error, "cannot raise the cluster level yet");
         tokio::time::sleep(RAISE_RETRY).await;
     }
+    let (from, to) = (level.0, floor.0);
+    tracing::info!(from, to, "raised the cluster level to the floor");
 }
 
 /// A new cluster starts at the highest level that all controllers support, or at the floor if one does not respond.

@@ -3,13 +3,9 @@
 //! Invariant: none of them ever changes. A controller replays entries of any release at the level that they had, and
 //! all controllers must get the same revisions, because epochs and incarnations are revisions.
 
-use std::net::IpAddr;
-
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::ClusterFact;
 use chronik_types::legacy::{LEVEL_1, LEVEL_2, LEVEL_3};
-use chronik_types::members::MemberId;
 
 /// The level of a database that stores none: an empty one, or one of release 0.1 or the preview.
 pub const UNSTORED_LEVEL: ClusterLevel = LEVEL_1;
@@ -28,8 +24,7 @@ pub fn uses_level_one_rules(image: &ClusterImage) -> bool {
     brokers.chain(gateways).any(|version| version > 0)
 }
 
-/// Whether commands record facts: deletions, former folders, exclusions from balancing, decided groups and IP
-/// addresses.
+/// Whether commands record facts: deletions, former folders, exclusions from balancing and decided groups.
 pub fn records_facts(image: &ClusterImage) -> bool {
     image.level() >= LEVEL_2
 }
@@ -43,15 +38,4 @@ pub fn restores_to_clock(image: &ClusterImage) -> bool {
 /// recovery replace a partition that has a leader.
 pub fn guards_restores(image: &ClusterImage) -> bool {
     image.level() >= LEVEL_3
-}
-
-/// The fact that records a member's IP address, if that is new and the cluster records facts.
-pub fn announced_ip_fact(
-    image: &ClusterImage,
-    member: MemberId,
-    ip: Option<IpAddr>,
-) -> Option<ClusterFact> {
-    image
-        .announced_ip_fact(member, ip)
-        .filter(|_| records_facts(image))
 }

@@ -14,6 +14,9 @@ pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 const COMPACTION_LAGS: [&str; 2] = [config::MIN_COMPACTION_LAG_MS, config::MAX_COMPACTION_LAG_MS];
 
+const RETENTION_HOLD_CONFIGS: [&str; 2] =
+    [config::RETENTION_HOLD_BYTES, config::RETENTION_HOLD_GROUPS];
+
 /// The source's configs without those of the registry that have their defaults, which Confluent's brokers report for
 /// every topic.
 pub fn copyable_configs(source: &ConfigValues) -> ConfigValues {

@@ -196,6 +196,17 @@ async fn an_only_controller_ends_while_an_older_broker_runs() {
 }
 
 #[tokio::test]
+async fn a_controller_with_an_empty_disk_does_not_pass_the_check_for_the_others() {
+    let (mut group, _broker) = old_cluster(3, "0.5.0").await;
+    group.lose_disk(2);
+    group.restart(0).await;
+    group.restart(2).await;
+    until_readiness_says(&group, 0, "no response from controllers [2, 3]").await;
+    group.restart(1).await;
+    assert_names(&group.failure(1).await, "broker 1");
+}
+
+#[tokio::test]
 async fn an_old_backup_is_raised_before_the_controllers_resume_from_it() {
     let (mut group, _broker) = old_cluster(1, "0.5.0").await;
     let folder = group.config(0).data_dir;

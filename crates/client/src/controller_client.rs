@@ -83,7 +83,7 @@ pub enum ControllerClientError {
         folder: PathBuf,
         level: ClusterLevel,
     },
-    #[error("cannot record the cluster level in {}", .folder.display())]
+    #[error("cannot record the cluster level in {}; if the disk is full, free a little space", .folder.display())]
     RecordLevel {
         folder: PathBuf,
         source: std::io::Error,

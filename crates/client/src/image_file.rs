@@ -37,19 +37,7 @@ pub enum ImageFileError {
 
 /// Loads the last saved image; `None` if none was ever saved.
 pub fn load(folder: &Path) -> Result<Option<ClusterImage>, ImageFileError> {
-    match load_file(folder.join(IMAGE_FILE), decode)? {
-        None => load_file(folder.join(legacy::PREVIEW_IMAGE_FILE), |bytes| {
-            let (expected_crc, body) = legacy::split_preview_image(bytes)?;
-            verify_crc_and_decode(expected_crc, body)
-        }),
-        image => Ok(image),
-    }
-}
-
-fn load_file(
-    path: PathBuf,
-    decode: impl Fn(&[u8]) -> Result<ClusterImage, String>,
-) -> Result<Option<ClusterImage>, ImageFileError> {
+    let path = folder.join(IMAGE_FILE);
     match fs::read(&path) {
         Ok(bytes) => match decode(&bytes) {
             Ok(image) => Ok(Some(image)),
@@ -179,10 +167,6 @@ fn decode(bytes: &[u8]) -> Result<ClusterImage, String> {
             body.len()
         ));
     }
-    verify_crc_and_decode(expected_crc, body)
-}
-
-fn verify_crc_and_decode(expected_crc: u32, body: &[u8]) -> Result<ClusterImage, String> {
     if crc32c(body) != expected_crc {
         return Err("its checksum does not match".to_owned());
     }
@@ -251,25 +235,6 @@ mod tests {
             load_cluster_id(folder.path()).unwrap(),
             Some("c".to_owned())
         );
-    }
-
-    #[test]
-    fn an_image_in_the_old_format_is_loaded_until_it_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let body = encode_image(&image());
-        let mut old = crc32c(&body).to_be_bytes().to_vec();
-        old.extend_from_slice(&body);
-        let path = folder.path().join(legacy::PREVIEW_IMAGE_FILE);
-        fs::write(&path, &old[..old.len() - 1]).unwrap();
-        assert!(load(folder.path()).is_err());
-        fs::write(&path, &old).unwrap();
-        assert_eq!(load(folder.path()).unwrap(), Some(image()));
-        let newer = ClusterImage {
-            revision: 10,
-            ..image()
-        };
-        save(folder.path(), &newer).unwrap();
-        assert_eq!(load(folder.path()).unwrap(), Some(newer));
     }
 
     #[test]

@@ -22,11 +22,8 @@ pub fn upgrade_checkpoint_file(
     if StorageCheckpoint::read_version(disk, dir)? == VERSION {
         return Ok(());
     }
-    match checkpoint.write(disk, dir, level) {
-        // A full disk must not prevent the start. The next checkpoint has the new version.
-        Err(error) if !error.is_out_of_space() => Err(error.into()),
-        _ => Ok(()),
-    }
+    checkpoint.write(disk, dir, level)?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -40,18 +37,19 @@ mod tests {
     use crate::recovery::open_checkpoint;
 
     #[test]
-    fn an_old_checkpoint_gets_the_new_version_unless_the_disk_is_full() {
+    fn an_old_checkpoint_gets_the_new_version_before_the_storage_opens() {
         for name in ["checkpoint", "checkpoint with markers"] {
             let [old, new] = [1, 3].map(|level| unhex(&samples(level, name)[0]));
             let (disk, dir) = (FaultyDisk::new(), Path::new("/data"));
             disk.create_dir_all(dir).unwrap();
             replace_file(&disk, dir, FILE_NAME, &old).unwrap();
-            for (capacity, expected) in [(Some(disk.used_bytes()), &old), (None, &new)] {
-                disk.set_capacity(capacity);
-                let found = open_checkpoint(&disk, dir, dir, dir, ClusterLevel::FLOOR).unwrap();
-                assert_eq!(StorageCheckpoint::decode(&new), Ok(found));
-                assert_eq!(disk.content(&dir.join(FILE_NAME)).as_ref(), Some(expected));
-            }
+            let open = || open_checkpoint(&disk, dir, dir, dir, ClusterLevel::FLOOR);
+            disk.set_capacity(Some(disk.used_bytes()));
+            assert!(open().is_err());
+            assert_eq!(disk.content(&dir.join(FILE_NAME)), Some(old));
+            disk.set_capacity(None);
+            assert_eq!(StorageCheckpoint::decode(&new), Ok(open().unwrap()));
+            assert_eq!(disk.content(&dir.join(FILE_NAME)), Some(new));
         }
     }
 }

@@ -75,9 +75,12 @@ async fn stream_watch_events(
 ) -> Option<()> {
     let feed = controller.feed();
     let mut images = feed.subscribe();
-    // A controller that belongs to no cluster yet has nothing to show.
+    // A controller that belongs to no cluster yet has nothing to show, but another may have.
     let has_cluster = images.wait_for(|image| !image.cluster_id.is_empty());
-    has_cluster.await.ok()?;
+    tokio::time::timeout(CATCH_UP_TIMEOUT, has_cluster)
+        .await
+        .ok()?
+        .ok()?;
     let mut revision = await_start_revision(&mut images, &request).await;
     if revision == 0 {
         // The watcher may have nothing to compare the image with, and ours may have users that were deleted since.

@@ -104,11 +104,11 @@ pub fn register_broker(
     };
     revoke_leadership_and_isr(&state.partition_counter, &replaced, incarnation, change);
     change.facts.extend(records);
-    change.facts.extend(legacy::announced_ip_fact(
-        &state.image,
-        MemberId::Broker(broker_id),
-        command.rpc_ip,
-    ));
+    change.facts.extend(
+        state
+            .image
+            .announced_ip_fact(MemberId::Broker(broker_id), command.rpc_ip),
+    );
     let broker_epoch = BrokerEpoch(change.revision);
     change.brokers.push(Broker {
         broker_id,
@@ -256,11 +256,11 @@ pub fn unregister_broker(
     }
     state.storage_ids.remove(&broker_id);
     change.removed_brokers.push(broker_id);
-    change.facts.extend(legacy::announced_ip_fact(
-        &state.image,
-        MemberId::Broker(broker_id),
-        None,
-    ));
+    change.facts.extend(
+        state
+            .image
+            .announced_ip_fact(MemberId::Broker(broker_id), None),
+    );
     CommandOutcome::Broker(Ok(()))
 }
 

@@ -11,7 +11,6 @@ use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;
 
 use crate::command::CommandOutcome;
-use crate::legacy;
 
 /// Large enough to replace members of a group of five.
 const MEMBERS_MAX: usize = 7;
@@ -59,11 +58,9 @@ pub fn remove_controller(image: &ClusterImage, id: ControllerId, change: &mut Im
     if image.controllers.contains_key(&id) {
         change.removed_controllers.push(id);
         change.facts.push(image.controller_change_fact(id));
-        change.facts.extend(legacy::announced_ip_fact(
-            image,
-            MemberId::Controller(id),
-            None,
-        ));
+        change
+            .facts
+            .extend(image.announced_ip_fact(MemberId::Controller(id), None));
     }
 }
 
@@ -76,11 +73,9 @@ pub fn update_addresses(
     let id = controller.controller_id;
     let present = image.controllers.get(&id);
     if present.is_some() || !image.was_controller_added_or_removed(id) {
-        change.facts.extend(legacy::announced_ip_fact(
-            image,
-            MemberId::Controller(id),
-            ip,
-        ));
+        change
+            .facts
+            .extend(image.announced_ip_fact(MemberId::Controller(id), ip));
         if present != Some(&controller) {
             change.controllers.push(controller);
         }

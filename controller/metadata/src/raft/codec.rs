@@ -139,12 +139,12 @@ pub fn restored_raft_state(
     })
 }
 
-/// The controllers that vote by the applied state. After `restored_raft_state`, they are the founders.
-pub fn applied_voter_ids(applied: &AppliedRow) -> Result<BTreeSet<u64>, DbError> {
+/// The nodes that vote by the applied state. After `restored_raft_state`, they are the founders.
+pub fn applied_voters(applied: &AppliedRow) -> Result<Vec<ControllerNodeId>, DbError> {
     let membership = membership_from_json(&applied.membership)?;
-    let voters = membership.voter_ids();
-    Ok(voters
-        .map(|id| ControllerNodeId::from_raft(id).controller_id())
+    Ok(membership
+        .voter_ids()
+        .map(ControllerNodeId::from_raft)
         .collect())
 }
 

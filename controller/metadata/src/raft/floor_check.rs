@@ -15,8 +15,10 @@ use futures::future::join_all;
 use tonic::Code;
 
 use super::node::RaftNode;
-use super::peer_rpc::{DESCRIBE_TIMEOUT, PeerDescription, with_timeout};
+use super::peer_rpc::{PeerDescription, with_timeout};
 
+/// A busy broker must not be taken for a stopped one. A refused connection ends the call at once.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The leader first asks all controllers for their levels.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -36,8 +38,9 @@ pub(super) async fn check_floor(
         return match fetch_cluster_level(node, peers).await {
             // Only this controller is behind.
             Some(level) if level >= ClusterLevel::FLOOR => Ok(None),
-            None if can_have_floor && image.cluster_id.is_empty() => Ok(Some(format!(
-                "controller {id} runs the previous release, and no leader has reported the cluster's level"
+            None if can_have_floor => Ok(Some(format!(
+                "controller {id} runs the previous release, and no leader has reported the cluster's level; \
+                 if none can be elected, upgrade that controller too"
             ))),
             _ => bail!(
                 "controller {id} runs an older program, and the cluster must have level {}: {BELOW_FLOOR_ADVICE}",
@@ -45,13 +48,18 @@ pub(super) async fn check_floor(
             ),
         };
     }
-    // Such a peer has reached the floor, or has passed this check.
-    let is_ahead =
-        |peer: &PeerDescription| peer.runs_raft && peer.supported_level > ClusterLevel::FLOOR;
+    // Such a peer has reached the floor, or has passed this check. One with an empty disk had no brokers to check.
+    let is_ahead = |peer: &PeerDescription| {
+        peer.runs_raft && peer.supported_level > ClusterLevel::FLOOR && peer.revision > 0
+    };
     if image.level() >= ClusterLevel::FLOOR || peers.values().any(is_ahead) {
         return Ok(None);
     }
-    let is_silent = |id: &u64| *id != node.controller_id() && !peers.contains_key(id);
+    // A controller that has lost its disk cannot vote, unless the group is founded now.
+    let is_founded_now =
+        image.cluster_id.is_empty() || !node.bootstrap_state().restored_backup.is_empty();
+    let can_vote = |peer: &PeerDescription| is_founded_now || peer.revision > 0;
+    let is_silent = |id: &u64| *id != node.controller_id() && !peers.get(id).is_some_and(can_vote);
     let silent = Vec::from_iter(voters.iter().copied().filter(is_silent));
     if 2 * silent.len() >= voters.len() {
         return Ok(Some(format!(
@@ -118,13 +126,13 @@ async fn responds_below_level(cluster: &OwnCluster, broker: &Broker, level: Clus
     };
     let mut health = rpc::broker_health(channel.clone());
     let call = health.describe_health(v1::DescribeHealthRequest { version_only: true });
-    match with_timeout(DESCRIBE_TIMEOUT, call).await {
+    match with_timeout(BROKER_TIMEOUT, call).await {
         Ok(response) => is_release_below(&response.version, level),
         // The oldest brokers lack that call, but so does any other service that has the address by now.
         Err(status) if status.code() == Code::Unimplemented => {
             let mut data = rpc::data(channel);
             let call = data.list_offsets(v1::ListOffsetsRequest::default());
-            with_timeout(DESCRIBE_TIMEOUT, call).await.is_ok()
+            with_timeout(BROKER_TIMEOUT, call).await.is_ok()
         }
         Err(_) => false,
     }

@@ -25,7 +25,7 @@ use crate::peers::ControllerPeers;
 use crate::raft::floor_check::check_floor;
 use crate::raft::founding::{BootstrapBlocker, BootstrapDecision, decide_bootstrap};
 use crate::raft::probe::ProbeResults;
-use crate::raft::{RaftNode, UnstartedNode, codec};
+use crate::raft::{RaftNode, UnstartedNode};
 use crate::state::PendingRestore;
 
 /// First pause between two rounds of probes; it doubles each time. A peer that starts sends a request itself, which
@@ -70,8 +70,6 @@ pub struct BootstrappingNode {
     db: MetadataDb,
     node: RaftNode,
     feed: ImageFeed,
-    /// The controllers that vote by the stored state, or else the founders.
-    voters: BTreeSet<u64>,
     /// `None` once Raft is started.
     unstarted: Option<UnstartedNode>,
     blocker: watch::Sender<Option<String>>,
@@ -101,9 +99,6 @@ impl BootstrappingNode {
                 db.save_identity(contents.identity.clone()).await?;
             }
             let identity = contents.identity.clone();
-            let applied = contents.applied.as_ref();
-            let voters = applied.map(codec::applied_voter_ids).transpose()?;
-            let voters = voters.filter(|voters| !voters.is_empty());
             let (unstarted, feed) =
                 RaftNode::prepare(config, peers.clone(), db.clone(), contents, restored_backup)?;
             peers.attach_feed(&feed);
@@ -121,7 +116,6 @@ impl BootstrappingNode {
                 db,
                 node: unstarted.node().clone(),
                 feed: feed.clone(),
-                voters: voters.unwrap_or_else(|| config.founder_ids()),
                 unstarted: Some(unstarted),
                 blocker: watch::Sender::new(None),
             };
@@ -208,7 +202,11 @@ impl BootstrappingNode {
         probes: &ProbeResults,
     ) -> anyhow::Result<Option<BootstrapBlocker>> {
         let image = self.feed.applied_image();
-        let why = check_floor(&self.node, &image, &self.voters, &probes.responses).await?;
+        let voters = match self.node.stored_voters() {
+            [] => self.config.founder_ids(),
+            stored => stored.iter().map(|node| node.controller_id()).collect(),
+        };
+        let why = check_floor(&self.node, &image, &voters, &probes.responses).await?;
         Ok(why.map(BootstrapBlocker::BelowFloor))
     }
 

@@ -93,6 +93,8 @@ struct RaftNodeShared {
     leadership: watch::Receiver<RaftLeadership>,
     /// Set once Raft is started.
     member: OnceLock<(ControllerNodeId, ControllersRaft)>,
+    /// The voters by the applied state at the start.
+    stored_voters: Vec<ControllerNodeId>,
     bootstrap_state: Mutex<BootstrapState>,
     membership_state: MembershipState,
     /// Peers that have to respond before this controller's node id can be decided.
@@ -183,9 +185,14 @@ impl RaftNode {
         mut contents: DbContents,
         restored_backup: String,
     ) -> Result<(UnstartedNode, ImageFeed), RaftStartError> {
-        let group = match &contents.applied {
-            Some(applied) if !restored_backup.is_empty() && !config.discovery.is_empty() => {
-                super::codec::applied_voter_ids(applied)?
+        let stored_voters = contents
+            .applied
+            .as_ref()
+            .map(super::codec::applied_voters)
+            .transpose()?;
+        let group = match &stored_voters {
+            Some(voters) if !restored_backup.is_empty() && !config.discovery.is_empty() => {
+                voters.iter().map(|node| node.controller_id()).collect()
             }
             _ => config.founder_ids(),
         };
@@ -209,6 +216,7 @@ impl RaftNode {
             peers,
             leadership: watched,
             member: OnceLock::new(),
+            stored_voters: stored_voters.unwrap_or_default(),
             bootstrap_state: Mutex::new(bootstrap_state),
             membership_state: MembershipState::default(),
             awaited_peers: Mutex::default(),
@@ -223,7 +231,7 @@ impl RaftNode {
             node: RaftNode {
                 inner: OpaqueArc::new(inner),
             },
-            config: raft_config(config, feed.image().controllers.len())
+            config: raft_config(config, feed.applied_image().controllers.len())
                 .map_err(RaftStartError::Config)?,
             log_store,
             log_bytes_max: config.raft.snapshot_log_bytes,
@@ -240,6 +248,10 @@ impl RaftNode {
     /// This controller's node id and its Raft; `None` until Raft is started.
     pub(super) fn running_raft(&self) -> Option<(ControllerNodeId, &ControllersRaft)> {
         self.inner.member.get().map(|(id, raft)| (*id, raft))
+    }
+
+    pub(super) fn stored_voters(&self) -> &[ControllerNodeId] {
+        &self.inner.stored_voters
     }
 
     pub(super) fn peers(&self) -> &ControllerPeers {

@@ -276,9 +276,12 @@ impl RaftNode {
             .cluster()
             .name_resolver()
             .record_announced_ip(&addresses.rpc_address, rpc_ip.parse().ok());
-        self.peers().record_addresses(
-            addresses,
-            node.is_some_and(|node| self.voters().contains(&node)),
-        );
+        // A controller that waits to start Raft has to find voters that have moved while all were stopped.
+        let is_voter = |node| match self.running_raft() {
+            Some(_) => self.voters().contains(&node),
+            None => self.stored_voters().contains(&node),
+        };
+        self.peers()
+            .record_addresses(addresses, node.is_some_and(is_voter));
     }
 }

@@ -11,11 +11,11 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use tokio::time::sleep;
 use tonic::Status;
-use tracing::info;
+use tracing::{error, info};
 
-use super::image_watch::fetch_image_at_least;
+use super::image_watch::{ImageWatchError, fetch_image_at_least};
 use super::{ControllerClient, ControllerClientError, UnsupportedLevel};
-use crate::{RETRY_MAX, RETRY_MIN};
+use crate::{RETRY_MAX, RETRY_MIN, rpc};
 
 /// Long enough for a large image. A connection that has died fails sooner.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl ControllerClient {
     /// broker's registration, which needs the storage.
     async fn wait_for_image_of_own_cluster(&self) -> ClusterImage {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
-        let reminder = LogLimit::<5>::default();
+        let (reminder, other_cluster) = (LogLimit::<5>::default(), &LogLimit::<5>::default());
         loop {
             let mut address = String::new();
             let outcome = self.controllers().call_once(IMAGE_TIMEOUT, |channel| {
@@ -56,7 +56,12 @@ impl ControllerClient {
                 async move {
                     let image = fetch_image_at_least(channel, ClusterImage::default(), 1).await;
                     let own = image.and_then(|image| self.check_cluster(&image).map(|()| image));
-                    own.map_err(|error| Status::unavailable(error.to_string()))
+                    own.map_err(|error| {
+                        if is_other_cluster(&error) && other_cluster.admit_now() {
+                            error!(%error, "the controllers belong to another cluster; check controllers and data-dir");
+                        }
+                        Status::unavailable(error.to_string())
+                    })
                 }
             });
             let status = match outcome.await {
@@ -72,5 +77,12 @@ impl ControllerClient {
             }
             sleep(backoff.next_delay_with_jitter()).await;
         }
+    }
+}
+
+fn is_other_cluster(error: &ImageWatchError) -> bool {
+    match error {
+        ImageWatchError::Status(status) => rpc::is_wrong_cluster_error(status),
+        error => matches!(error, ImageWatchError::OtherCluster(_)),
     }
 }

@@ -2,7 +2,7 @@
 //! appends can fail as real ones do. Transactions are checked by the producer state of real partitions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use chronik_storage::producer_state::{
@@ -48,7 +48,6 @@ pub struct MemoryLog {
     end: Arc<watch::Sender<Offset>>,
     leadership: Arc<watch::Sender<PartitionLeadership>>,
     is_writable: Arc<AtomicBool>,
-    batch_max_bytes: Arc<AtomicUsize>,
     /// Whether a majority confirms the leader.
     is_confirmed: Arc<AtomicBool>,
     /// Each call needs a permit. There are plenty, unless a test removes them.
@@ -71,7 +70,6 @@ impl MemoryLog {
             records: Arc::default(),
             end: Arc::new(watch::channel(Offset::ZERO).0),
             is_writable: Arc::new(true.into()),
-            batch_max_bytes: Arc::new(BATCH_MAX_BYTES.into()),
             is_confirmed: Arc::new(true.into()),
             leadership: Arc::new(watch::channel(PartitionLeadership::default()).0),
             appends: Arc::new(Semaphore::new(MANY)),
@@ -107,10 +105,6 @@ impl MemoryLog {
 
     pub fn set_writable(&self, is_writable: bool) {
         self.is_writable.store(is_writable, Ordering::SeqCst);
-    }
-
-    pub fn set_batch_max_bytes(&self, max_bytes: usize) {
-        self.batch_max_bytes.store(max_bytes, Ordering::SeqCst);
     }
 
     /// Without a majority, the leader does not notice that another one was elected.
@@ -233,7 +227,7 @@ impl CoordinatorLog for MemoryLog {
     }
 
     fn batch_max_bytes(&self) -> usize {
-        self.batch_max_bytes.load(Ordering::SeqCst)
+        BATCH_MAX_BYTES
     }
 
     async fn read_committed(

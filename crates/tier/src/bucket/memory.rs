@@ -150,17 +150,6 @@ impl MemoryBucket {
             .collect()
     }
 
-    /// The intact batches of all segment objects, also of those that no manifest names. An offset may come twice.
-    pub fn stored_batches(&self, location: PartitionLocation) -> Vec<Bytes> {
-        let (contents, prefix) = (self.current_contents(), location.prefix());
-        let segments = contents
-            .objects_under(&prefix)
-            .filter(|(key, _)| key.ends_with(SEGMENT_SUFFIX));
-        segments
-            .flat_map(|(_, stored)| intact_batches(&stored.object.bytes))
-            .collect()
-    }
-
     fn intact_chunks(
         &self,
         location: PartitionLocation,
