@@ -70,7 +70,7 @@ end_to_end_tests() {
 }
 
 # Many of these tests wait for timers or the disk.
-unit_tests() { built --tests && run_tests $((2 * threads)) "$results/built.json"; }
+unit_tests() { built --tests && run_tests $((threads + 2)) "$results/built.json"; }
 
 # The packages for pip and npm, around the program of these tests.
 test_packages() {
@@ -78,6 +78,11 @@ test_packages() {
         strip -o "$results/chronik" "$CHRONIK_BIN_DIR/chronik" &&
         timeout 600 packages/build.sh "$results/chronik" "$results/notices" "$results/packages" &&
         timeout 900 packages/test.sh "$results/packages"
+}
+
+beside_unit_tests() {
+    ahead iceberg iceberg_end_to_end
+    ahead packages test_packages
 }
 
 threads=${CHRONIK_TEST_THREADS:-3}
@@ -91,9 +96,10 @@ stage "end-to-end tests, and the next three stages" cargo_tests end_to_end_tests
 stage "lints, and build of the other tests" check outcome other-tests
 stage "Helm chart" check outcome chart
 stage "workflows and scripts of a release" check outcome release
-stage "packages for pip and npm" check test_packages
+beside_unit_tests &
 stage "unit and property tests" cargo_tests unit_tests
+stage "packages for pip and npm" check outcome packages
+stage "Iceberg: end-to-end tests" test_script outcome iceberg
 stage "Iceberg: sample configurations" check check_iceberg_samples
 stage "Iceberg: licence notices" check check_iceberg_notices
-stage "Iceberg: end-to-end tests" test_script iceberg_end_to_end
 summary

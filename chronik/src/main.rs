@@ -29,6 +29,7 @@ use chronik_commands::{
 };
 use chronik_rest::console::ConsoleAssets;
 use chronik_telemetry::build;
+use chronik_workspace_features as _;
 use clap::Parser as _;
 use serde_json::json;
 

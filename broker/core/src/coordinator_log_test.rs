@@ -286,7 +286,12 @@ async fn coordinators_follow_the_image() {
 
     // The offsets of a deleted topic are removed.
     let mut without_orders = image();
-    without_orders.remove_topic(TopicId(Uuid::from_u128(2)));
+    let orders = TopicId(Uuid::from_u128(2));
+    let group = without_orders.topic(orders).unwrap().partitions[0].raft_group_id;
+    for fact in without_orders.raft_group_deletion_facts([group]) {
+        without_orders.set_fact(fact);
+    }
+    without_orders.remove_topic(orders);
     broker.groups.refresh(
         &Arc::new(without_orders),
         &CoordinatorReplicas(&broker.replicas),

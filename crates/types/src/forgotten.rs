@@ -44,7 +44,7 @@ impl ClusterImage {
     pub fn can_raise_restore_revision(&self) -> bool {
         let mut brokers = self.brokers.values();
         !self.restores.is_empty()
-            && legacy::allows_raising_restore_revision(self)
+            && legacy::allows_raising_restore_revision(self.level())
             && brokers.all(|broker| self.registration_predates_restore(broker))
     }
 
@@ -59,7 +59,7 @@ impl ClusterImage {
         let is_earlier = |one: &ReplicaId| one.incarnation <= revision;
         let is_alone = now.established_replica_count() == 1 && now.replicas.iter().any(is_earlier);
         now.leader.is_none()
-            || (legacy::allows_stranded_leaders(self)
+            || (legacy::allows_stranded_leaders(self.level())
                 && (now.is_under_replicated() || is_alone)
                 && staying.count() <= then.replicas.len() / 2)
     }

@@ -1,6 +1,5 @@
 //! The cluster levels below the floor. They occur only in stored data, which `legacy` modules read and replay.
 
-use crate::cluster_image::{ClusterImage, TRANSACTION_VERSION};
 use crate::cluster_level::ClusterLevel;
 
 /// A member without transactions is registered, as those of the preview are. No level is stored.
@@ -13,8 +12,8 @@ pub const LEVEL_2: ClusterLevel = ClusterLevel(2);
 pub const LEVEL_3: ClusterLevel = ClusterLevel(3);
 
 /// The level of an image that stores none.
-pub(crate) fn implied_level(image: &ClusterImage) -> ClusterLevel {
-    match image.transaction_version() >= TRANSACTION_VERSION {
+pub(crate) fn implied_level(all_have_transactions: bool) -> ClusterLevel {
+    match all_have_transactions {
         true => LEVEL_1,
         false => LEVEL_0,
     }
@@ -23,18 +22,18 @@ pub(crate) fn implied_level(image: &ClusterImage) -> ClusterLevel {
 // The controllers replay old logs with these predicates, so their results must never change.
 
 /// Whether commands record the IP addresses that members announce.
-pub(crate) fn records_announced_ips(image: &ClusterImage) -> bool {
-    image.level() >= LEVEL_2
+pub(crate) fn records_announced_ips(level: ClusterLevel) -> bool {
+    level >= LEVEL_2
 }
 
 /// Whether a restore may be repeated with a higher revision.
-pub(crate) fn allows_raising_restore_revision(image: &ClusterImage) -> bool {
-    image.level() >= LEVEL_3
+pub(crate) fn allows_raising_restore_revision(level: ClusterLevel) -> bool {
+    level >= LEVEL_3
 }
 
 /// Whether a partition that reports a leader may count as stranded.
-pub(crate) fn allows_stranded_leaders(image: &ClusterImage) -> bool {
-    image.level() >= LEVEL_3
+pub(crate) fn allows_stranded_leaders(level: ClusterLevel) -> bool {
+    level >= LEVEL_3
 }
 
 #[cfg(test)]
@@ -42,7 +41,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::cluster_image::{ControllerRestore, Partition};
+    use crate::cluster_image::{ClusterImage, ControllerRestore, Partition};
     use crate::facts::ClusterFact;
     use crate::id::{BrokerId, ReplicaId};
     use crate::members::MemberId;

@@ -1,4 +1,5 @@
-//! Cargo chooses features by the selected packages, so `cargo test -p CRATE` builds dependencies again with fewer.
-//! `make test-crate` also selects this package, whose dev-dependencies ask for all features of the workspace.
+//! Cargo chooses features by the selected packages, so a build of only some packages compiles dependencies again with
+//! fewer. This package asks for all features of the workspace. The program depends on it, and `make test-crate` selects
+//! it too.
 //!
-//! Invariant: it has no code and no test, so selecting it builds nothing. tests/tests/it/features.rs checks its list.
+//! Invariant: it has no code and no test. tests/tests/it/features.rs checks its list.

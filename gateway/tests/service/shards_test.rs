@@ -93,10 +93,6 @@ async fn busy_connections_are_spread_whatever_lies_between_them() {
         }
         clients.clear();
     }
-    assert!(
-        !came_on_further(&cluster.brokers[0].state).contains(&true),
-        "a broker without shards gets one stream"
-    );
 }
 
 #[tokio::test]

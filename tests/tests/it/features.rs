@@ -32,27 +32,24 @@ fn features(selection: &[&str]) -> BTreeSet<(String, String)> {
 }
 
 #[track_caller]
-fn assert_same_features_as_the_tests(selection: &[&str], remedy: &str) {
+fn assert_same_features_as_the_tests(selection: &[&str]) {
     let (selected, tests) = (features(selection), features(TESTS));
     assert!(!selected.is_empty());
     let different = Vec::from_iter(selected.difference(&tests));
     assert!(
         different.is_empty(),
-        "the tests have more features than {different:?}; {remedy}"
+        "the tests have more features than {different:?}; ask for them in crates/workspace-features/Cargo.toml"
     );
 }
 
 #[test]
 fn the_product_and_the_tests_share_their_dependencies() {
-    assert_same_features_as_the_tests(PRODUCT, "ask for them in chronik/Cargo.toml");
+    assert_same_features_as_the_tests(PRODUCT);
 }
 
 #[test]
 fn the_tests_of_one_crate_share_their_dependencies_with_all_tests() {
-    assert_same_features_as_the_tests(
-        ONE_CRATE,
-        "ask for them in crates/workspace-features/Cargo.toml",
-    );
+    assert_same_features_as_the_tests(ONE_CRATE);
 }
 
 /// Cargo compiles what only build scripts need without the profile's `lto`. So with that key, it would depend on the

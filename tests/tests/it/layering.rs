@@ -87,6 +87,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "service",
             "telemetry",
             "tls",
+            "workspace-features",
         ],
     ),
     (
@@ -405,7 +406,7 @@ const MAY_USE_ANYTHING: &[&str] = &["tests", "text-tests"];
 
 /// Dependencies that only some crates may use.
 const RESERVED: &[(&str, &[&str])] = &[
-    ("rustix", &["os"]),
+    ("rustix", &["os", "workspace-features"]),
     ("sqlx", &["controller-metadata"]),
     ("openraft", &["controller-metadata"]),
     ("aws-sdk-s3", &["tier"]),

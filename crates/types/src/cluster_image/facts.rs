@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::cluster_image::ClusterImage;
+use crate::cluster_image::{ClusterImage, TRANSACTION_VERSION};
 use crate::cluster_level::{ClusterLevel, LevelTooLow};
 use crate::facts::ClusterFact;
 use crate::id::{ControllerId, RaftGroupId, TopicId};
@@ -24,7 +24,9 @@ impl ClusterImage {
     /// It is below the floor only in old data, until the controllers have raised it.
     pub fn level(&self) -> ClusterLevel {
         let stored = self.facts.level;
-        stored.unwrap_or_else(|| legacy::implied_level(self))
+        stored.unwrap_or_else(|| {
+            legacy::implied_level(self.transaction_version() >= TRANSACTION_VERSION)
+        })
     }
 
     pub fn require_level(
@@ -53,7 +55,7 @@ impl ClusterImage {
 
     /// The fact that records `ip`; `None` if it is recorded already, or while a log of release 0.1 is replayed.
     pub fn announced_ip_fact(&self, member: MemberId, ip: Option<IpAddr>) -> Option<ClusterFact> {
-        let is_new = legacy::records_announced_ips(self) && self.announced_ip(member) != ip;
+        let is_new = legacy::records_announced_ips(self.level()) && self.announced_ip(member) != ip;
         is_new.then_some(ClusterFact::AnnouncedIp(member, ip))
     }
 

@@ -32,7 +32,7 @@ const FEATURES_FROM: i16 = 3;
 /// Longest name and version of a client's software that a connection keeps.
 const SOFTWARE_BYTES_MAX: usize = 256;
 /// First version whose clients can read a feature with the lowest level 0 (KAFKA-17492).
-const LEVEL_0_FROM: i16 = 4;
+const DISABLED_FEATURES_FROM: i16 = 4;
 
 pub async fn handle(
     context: RequestContext,
@@ -107,7 +107,7 @@ fn with_features(
         response.finalized_features_epoch = i64::try_from(epoch).unwrap_or(i64::MAX);
     }
     for feature in feature_levels(&snapshot.image) {
-        if feature.min_level > 0 || context.version >= LEVEL_0_FROM {
+        if feature.min_level > 0 || context.version >= DISABLED_FEATURES_FROM {
             response
                 .supported_features
                 .push(message!(SupportedFeatureKey {
