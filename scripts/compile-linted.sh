@@ -8,6 +8,8 @@
 # Without -Clto=off, rustc would optimise across the codegen units of each optimised crate, which takes longer.
 set -- "$@" -Clto=off
 if [[ " $* " == *" --test "* ]]; then
+    # The simulation then runs in half the time, which saves more than its build costs.
+    [ "${CARGO_CRATE_NAME:-}" != simulation ] || exec clippy-driver "$@" -Copt-level=1
     exec clippy-driver "$@" -Copt-level=0
 fi
 is_product=

@@ -183,8 +183,10 @@ async fn no_cluster_is_founded_beside_an_older_controller() {
     let mut group = Group::start(3).await;
     group.kill_all().await;
     group.lose_disk(0);
-    group.lose_disk(2);
-    let _old = serve_old_controller(&group, 1).await;
+    let _old = tokio::join!(
+        serve_old_controller(&group, 1),
+        serve_old_controller(&group, 2)
+    );
     group.restart(0).await;
     assert_names(&group.failure(0).await, "controller 2");
 }
