@@ -96,6 +96,7 @@ test_script() {
 # warning. Cargo repeats the warnings of crates that `make run` has compiled.
 linted() {
     local log status
+    scripts/compiled-crates.sh restore
     log=$(mktemp)
     {
         RUSTC_WORKSPACE_WRAPPER=$root/scripts/compile-linted.sh CARGO_TERM_QUIET=false \

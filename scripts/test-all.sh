@@ -45,7 +45,7 @@ CHRONIK_SIMULATION_SEEDS=24..300 part "more seeds of the simulation" cargo_tests
     linted 3600 test --test it --test simulation seeds_keep
 if is_chosen "$checker"; then
     stage "test tools" check scripts/install-test-tools.sh
-    stage "build of the checker" check linted 3600 build --bins --test long
+    stage "build of the checker" check linted 3600 build --bin chronik --bin chronik-checker --test long
 fi
 if is_chosen "$container"; then
     stage "container engine" check scripts/install-test-tools.sh containers

@@ -15,7 +15,7 @@ set -uo pipefail
 stage "test tools" check scripts/install-test-tools.sh
 case " $* " in *" minio "*) stage "MinIO" check scripts/install-test-tools.sh minio ;; esac
 case " $* " in *" gs "* | *" az "*) stage "emulators" check scripts/install-test-tools.sh buckets ;; esac
-stage "build" check linted 3600 build --bins --test it --test long
+stage "build" check linted 3600 build --bin chronik --test it --test long
 for platform in "$@"; do
     export CHRONIK_TEST_BUCKET=$platform
     skipped=(--skip tier::the_tier_is_measured)

@@ -10,6 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
     exit 64
 }
 
+scripts/compiled-crates.sh restore
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 # The wrapper is that of `linted` in stages.sh. The second package only turns on the features of the whole workspace.

@@ -32,7 +32,7 @@ fi
 
 messages=$(mktemp)
 trap 'rm -f "$messages"' EXIT
-build() { linted 3600 build --bins --test "$suite" --message-format=json-render-diagnostics >"$messages"; }
+build() { linted 3600 build --bin chronik --test "$suite" --message-format=json-render-diagnostics >"$messages"; }
 
 # is_selected MODULE...: whether a test in one of these modules is to run.
 is_selected() {

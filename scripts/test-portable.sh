@@ -30,7 +30,7 @@ for one in map(json.loads, sys.stdin):
 
 export CHRONIK_TEST_PORTABLE=1
 stage "Python clients" check scripts/install-test-tools.sh python
-stage "build" check linted 3600 build --bins --test it
+stage "build" check linted 3600 build --bin chronik --test it
 stage "tests of the system's calls, the storage and the launcher" cargo_tests tests_of_packages
 stage "main job" check "$python" tests/platforms/main_job.py "$CHRONIK_BIN_DIR/chronik"
 summary

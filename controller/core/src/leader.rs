@@ -1,7 +1,6 @@
 //! Follows Raft leadership: takes over when this controller is elected, and ends expired sessions while it leads.
 //!
-//! Invariant: `ControllerRole::Leader` is announced only after this leader's first command is applied here. Only
-//! a raise to the floor precedes that command.
+//! Invariant: `ControllerRole::Leader` is announced only after this leader's first command is applied here.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

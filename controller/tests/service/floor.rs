@@ -161,11 +161,23 @@ fn assert_names(error: &str, member: &str) {
 async fn an_old_cluster_is_raised_once_a_majority_runs_this_program() {
     let (mut group, _broker) = old_cluster(3, env!("CARGO_PKG_VERSION")).await;
     group.restart(0).await;
-    until_readiness_says(&group, 0, "no response from controllers [2, 3]").await;
+    until_readiness_says(&group, 0, "controllers [2, 3] do not respond").await;
     assert_eq!(group.controller(0).image().revision, 0);
     assert!(group.controller(0).node().voter_ids().is_empty());
+    let old = group.controller(0).feed().applied_image();
     group.restart(1).await;
     assert_raised(&group, 0).await;
+    // A broker with a revision that these folders lack has to notice that it was given out again.
+    let (next, leadership) = (
+        old.revision + 1,
+        old.leadership_id_at_revision(old.revision),
+    );
+    assert!(
+        group
+            .controller(0)
+            .image()
+            .has_diverged_from(next, leadership)
+    );
     group.restart(2).await;
     assert_raised(&group, 2).await;
 }
@@ -204,7 +216,7 @@ async fn a_controller_with_an_empty_disk_does_not_pass_the_check_for_the_others(
     group.lose_disk(2);
     group.restart(0).await;
     group.restart(2).await;
-    until_readiness_says(&group, 0, "no response from controllers [2, 3]").await;
+    until_readiness_says(&group, 0, "controllers [2, 3] do not respond").await;
     group.restart(1).await;
     assert_names(&group.failure(1).await, "broker 1");
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a login goes only to the server of the configured URL, and without TLS only over loopback. No error
 //! contains a secret.
+#![deny(unsafe_code)]
 
 mod config;
 mod connection;

@@ -2,6 +2,7 @@
 //! I/O: the caller looks up schemas and changes the table when `RowBuilder::append` asks for it.
 //!
 //! Invariant: every record becomes exactly one row. What the columns cannot hold stays in that row as bytes.
+#![deny(unsafe_code)]
 
 mod arrays;
 mod buffers;

@@ -6,6 +6,7 @@
 //!
 //! `checkpoint`, `contact`, `history`, `partition` and `schedule` decide without I/O. `cluster`, `fetcher` and
 //! `resumption` send the requests.
+#![deny(unsafe_code)]
 
 mod batch;
 mod checkpoint;

@@ -1,6 +1,7 @@
 //! `chronik-iceberg`: an ordinary consumer that writes topics into Iceberg tables (docs/design/iceberg.md).
 //!
 //! Invariant: the table alone records how far its topic has been written. The service keeps nothing that must survive.
+#![deny(unsafe_code)]
 
 mod args;
 mod batch_limit;

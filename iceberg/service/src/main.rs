@@ -1,4 +1,5 @@
 //! The program `chronik-iceberg`.
+#![deny(unsafe_code)]
 
 use std::process::ExitCode;
 

@@ -73,8 +73,11 @@ fn every_form_of_addresses_serves_clients_behind_haproxy() {
         (Client::FranzGo, Listener::OneNodeTls),
     ];
     let mut load = Load::start(&balanced, &clients);
-    load.interrupt(&mut balanced, "gateway-1", Fault::Sigterm);
-    load.resume(&mut balanced, "gateway-1");
+    // A client that sees one node may be at either of them.
+    for gateway in ["gateway-1", "gateway-2"] {
+        load.interrupt(&mut balanced, gateway, Fault::Sigterm);
+        load.resume(&mut balanced, gateway);
+    }
     let coordinator = format!("broker-{}", rest.wait_for_leader("__consumer_offsets", 0));
     load.interrupt(&mut balanced, &coordinator, Fault::Kill9);
     copiers.copy();

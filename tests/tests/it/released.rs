@@ -90,6 +90,11 @@ fn the_data_of_0_5_continues_and_its_interfaces_still_exist() {
 }
 
 #[test]
+fn old_logs_schemas_queues_and_holds_of_0_4_continue_before_finalize() {
+    assert_maintenance_continues(Release(4), ClusterLevel::FLOOR);
+}
+
+#[test]
 fn old_logs_schemas_queues_and_holds_of_0_4_continue_after_finalize() {
     assert_maintenance_continues(Release(4), ClusterLevel::TOP);
 }
@@ -127,8 +132,10 @@ fn assert_data_continues(release: Release) {
         level_2::assert_enforced(&mut cluster);
     }
 
+    let written = content::describe(&cluster);
     finalize(&cluster);
     crash(&mut cluster);
+    assert_eq!(logs(&content::describe(&cluster)), logs(&written));
     assert_features_are_served(&cluster, release, tools.as_ref());
     if let Some(tools) = tools {
         if release >= Release(3) {

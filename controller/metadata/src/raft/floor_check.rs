@@ -63,7 +63,8 @@ pub(super) async fn check_floor(
     let silent = Vec::from_iter(voters.iter().copied().filter(is_silent));
     if 2 * silent.len() >= voters.len() {
         return Ok(Some(format!(
-            "a majority of the controllers must run this program first: no response from controllers {silent:?}"
+            "a majority of the controllers must run this program first: \
+             controllers {silent:?} do not respond, or have an empty disk"
         )));
     }
     check_brokers(node, image).await?;
