@@ -109,4 +109,15 @@ if [ $# -eq 0 ]; then
 fi
 PATH=$cache/python-tools/bin:$cache/conda-forge/bin:$cache/node-tools/node_modules/.bin:$PATH
 listed=$(git -c core.quotePath=false ls-files --cached --others --exclude-standard) || exit
-each lint "$@"
+# All run at once, so that the findings of the quick ones do not wait for the slow ones. Each prints its output whole.
+pids=()
+for linter in "$@"; do
+    (
+        output=$(lint "$linter" 2>&1)
+        status=$?
+        [ -z "$output" ] || printf '%s\n' "$output"
+        exit "$status"
+    ) &
+    pids+=($!)
+done
+each wait "${pids[@]}"

@@ -11,8 +11,8 @@ use crate::testing::fakes::broker::HIGH_WATERMARK;
 use chronik_gateway_core::protocol::rights::{READ_TOPIC, WRITE_TOPIC};
 
 /// Rounds are short, so that one passes without the work of timers even on a busy machine.
-const REQUESTS: u64 = 20;
-const ROUNDS: usize = 25;
+const REQUESTS: u64 = 10;
+const ROUNDS: usize = 50;
 const PRODUCE_BUDGET: f64 = 39.0;
 const FETCH_BUDGET: f64 = 39.0;
 

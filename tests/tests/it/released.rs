@@ -130,6 +130,8 @@ fn assert_data_continues(release: Release) {
     commit_offset(address, "outside", ("compressed", 0), 9, "later").expect("it is taken");
     if release >= Release(2) {
         level_2::assert_enforced(&mut cluster);
+        // Its file is that of an open gateway again.
+        cluster.restart_with_config("gateway-1", |text| text);
     }
 
     let written = content::describe(&cluster);

@@ -136,8 +136,10 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
 
     // Local retention would keep everything, but the disks are full.
     tiered.relay.heal();
-    tiered.wait_until(TOPIC, "uploaded records to leave the disk", |state| {
-        state["local_start_offset"].as_i64() > Some(0)
+    // They share one file system, so the brokers that delete first make room for the others, even the leader.
+    wait_for("uploaded records to leave the disk", DEADLINE, || {
+        let available = available(disk.path());
+        holds(available > free - room, available)
     });
     produced.verify(&tiered.cluster);
     tiered.create("next", json!({}));
