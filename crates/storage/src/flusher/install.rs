@@ -38,6 +38,7 @@ impl LogFlusher {
             let new = content.into_state(state.segment_bytes);
             let was_damaged = state.damage().is_some();
             state.replace_content(new);
+            state.is_install_pending = true;
             if was_damaged {
                 self.core.damage_signal.notify();
             }
@@ -49,8 +50,11 @@ impl LogFlusher {
             )
         };
         let written = self.writer.wait_until_durable(write)?;
+        let mut state = log.lock();
+        state.is_install_pending = false;
         // A later checkpoint contains at least this content, so the record need not be replayed on top.
-        log.lock().replay_from_record = written.record_number + 1;
+        state.replay_from_record = written.record_number + 1;
+        drop(state);
         log.queue_segment_removal(old);
         Ok(())
     }

@@ -256,11 +256,12 @@ impl PartitionLog {
         Some((last, state.term_at(last)?))
     }
 
-    /// The last entry that is fsynced on this broker.
+    /// The last entry that is fsynced on this broker. `None` also while a copy takes the place of the log.
     pub fn durable_index(&self) -> Option<u64> {
         let state = self.log.lock();
         let has_any = state.durable_next > state.first_index || state.purged.is_some();
-        state.durable_next.checked_sub(1).filter(|_| has_any)
+        let last = state.durable_next.checked_sub(1);
+        last.filter(|_| has_any && !state.is_install_pending)
     }
 
     /// Durably marks the log as one that may have lost entries or votes. Waits for the disk.

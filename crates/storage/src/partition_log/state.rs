@@ -87,6 +87,8 @@ pub struct LogState {
     pub vote: Option<Bytes>,
     /// Votes that are queued for the WAL.
     pub pending_votes: usize,
+    /// A copy has replaced the content, and its WAL record is not durable. That stays so if the write fails.
+    pub is_install_pending: bool,
     pub replica_state: Option<SavedReplicaState>,
     /// The newest replica state that is known not to be ahead of the durable log.
     pub durable_replica_state: Option<SavedReplicaState>,

@@ -413,12 +413,13 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether all appends, truncations and votes so far are durable.
+    /// Whether all appends, truncations, votes and installed copies so far are durable.
     pub fn is_durable(&self) -> bool {
         let state = self.log.lock();
         state.durable_next >= state.next_index()
             && state.pending_truncations.is_empty()
             && state.pending_votes == 0
+            && !state.is_install_pending
     }
 
     /// Lets the following writes of all logs share an fsync.

@@ -509,3 +509,20 @@ fn a_copy_without_records_costs_one_fsync() {
     let (_storage, copy) = open_with_log(&disk.crash_copy());
     assert_eq!(copy.last_entry_id(), log.last_entry_id());
 }
+
+#[test]
+fn a_copy_whose_wal_record_cannot_be_synced_is_not_reported_as_durable() {
+    let (_from, source, _) = exported();
+    let empty = source.build_manifest(source.log_end_offset(), 59, &[]);
+    let (empty, disk) = (empty.unwrap(), FaultyDisk::new());
+    let storage = open_without_recycling(&disk);
+    let install = |id| {
+        let log = storage.open_log(group(id)).unwrap();
+        let installer = log.begin_install(empty.clone()).unwrap();
+        let is_installed = installer.commit(Bytes::new()).is_ok();
+        (is_installed, log.is_durable(), log.durable_index())
+    };
+    assert_eq!(install(1), (true, true, Some(59)));
+    disk.fail_one_sync("001.wal", 0);
+    assert_eq!(install(2), (false, false, None));
+}
