@@ -16,7 +16,7 @@ use crate::fault_kinds::Focus;
 use crate::faults::Faults;
 use crate::invariants::known_damage_stays::KnownDamageStays;
 use crate::invariants::last_copies_stay::{
-    LastCopiesStay, has_damaged_last_copy, keeps_lost_records,
+    LastCopiesStay, has_damaged_last_copy, has_lost_records, keeps_lost_records,
 };
 use crate::invariants::life_despite_faults::LifeDespiteFaults;
 use crate::invariants::moves_keep_racks::MovesKeepRacks;
@@ -294,11 +294,20 @@ impl Run {
         if problem.kind == ProblemKind::LogsKept.into() {
             return (world.hosts.values()).any(|host| keeps_lost_records(world, host));
         }
-        let replicas = self.groups.iter().flat_map(|group| world.replicas(*group));
-        let mut damaged = replicas.filter(|it| it.log().is_damaged()).peekable();
+        let mut damaged = Vec::new();
+        for host in world.hosts.values() {
+            let logs = host.logs().into_iter().filter(|log| log.is_damaged());
+            damaged.extend(logs.map(|log| (host.id, log)));
+        }
         problem.kind == ProblemKind::LogsDamaged.into()
-            && damaged.peek().is_some()
-            && damaged.all(|replica| has_damaged_last_copy(world, &replica))
+            && !damaged.is_empty()
+            && damaged.iter().all(
+                |(broker, log)| match world.replica(*broker, log.group_id()) {
+                    Some(replica) => has_damaged_last_copy(world, &replica),
+                    // A kept log is not repaired, and counts until an operator deletes it.
+                    None => has_lost_records(world, log),
+                },
+            )
     }
 
     fn pass(&mut self, time_ms: u64) -> Result<(), String> {
