@@ -131,7 +131,9 @@ fn assert_data_continues(release: Release) {
     if release >= Release(2) {
         level_2::assert_enforced(&mut cluster);
         // Its file is that of an open gateway again.
-        cluster.restart_with_config("gateway-1", |text| text);
+        cluster.stop_service("gateway-1");
+        cluster.start_service("gateway-1");
+        cluster.wait_until_ready("gateway-1", DEADLINE);
     }
 
     let written = content::describe(&cluster);
