@@ -54,3 +54,32 @@ fn an_incomplete_replica_names_the_empty_log_that_it_waits_for() {
         "{warning}"
     );
 }
+
+/// The new replica has not heard that it votes, nor recorded a commit, so it reports no last entry to a survey.
+#[test]
+fn a_new_voter_that_still_takes_itself_for_a_learner_has_no_empty_log() {
+    let mut rig = Rig::start(1, |plan| Plan {
+        brokers: BROKERS.to_vec(),
+        groups: vec![GroupPlan::new(GROUP.0, BROKERS[..3].to_vec(), 2, 8 << 10)],
+        image_save_ms: 0,
+        ..plan
+    });
+    let (leader, new, cluster) = (BROKERS[0], BROKERS[3], rig.world.cluster.clone());
+    rig.step_until(|rig| {
+        rig.leads(leader, GROUP) && rig.world.image().partitions().all(|it| it.leader.is_some())
+    });
+    (cluster.controller.lock()).reassign(GROUP, Some(BROKERS.to_vec()));
+    let log = |rig: &Rig| rig.world.replica(new, GROUP).map(|it| it.log().clone());
+    rig.step_until(|rig| log(rig).is_some_and(|log| log.durable_index().is_some()));
+    cluster.network.cut(leader, new);
+    rig.step_until(|rig| (rig.world.image().partitions()).all(|it| it.reassignment.is_none()));
+    for id in BROKERS {
+        rig.world.host(id).kill(&cluster.network);
+        rig.world.host(id).is_incomplete = true;
+    }
+    cluster.network.heal(leader, new);
+    rig.world.start_all().unwrap();
+    rig.step_until(|rig| log(rig).is_some());
+    assert_eq!(log(&rig).unwrap().committed_index(), None);
+    rig.step_until(|rig| BROKERS.iter().any(|id| rig.leads(*id, GROUP)));
+}

@@ -199,9 +199,11 @@ impl ReplicaSurveyor {
         Some(survey)
     }
 
-    /// While replicas are being added, an empty log is no sign of a lost disk.
+    /// While replicas are being added, an empty log is no sign of a lost disk. A learner reports only committed
+    /// entries, and a crash can make it forget all commits. But every log with entries has a membership.
     fn may_have_lost_log(&self, response: &SurveyResponse) -> bool {
         response.last_log_id.is_none()
+            && response.memberships.is_empty()
             && self.assignment.reassignment_epoch.is_none()
             && self.replica.log().last_entry_id().is_some()
     }
