@@ -22,8 +22,8 @@ use super::campaign::request_take_over;
 use super::newer_members::NewerMemberLinks;
 use super::witnesses::SurveyWitnesses;
 use crate::peers::{PeerRoute, PeerTransport};
-use crate::replica::Replica;
 use crate::replica::raft::survey::SurveyResponse;
+use crate::replica::{RaftMembers, Replica};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between two surveys; doubles each time.
@@ -88,7 +88,7 @@ impl ReplicaSurveyor {
         for witness in self.witness_reachability().keys() {
             match responses.get(witness) {
                 None => silent.push(witness.broker_id.0),
-                Some(response) if self.may_have_lost_log(response) => {
+                Some(response) if self.may_have_lost_log(witness, response) => {
                     empty.push(witness.broker_id.0)
                 }
                 Some(_) => {}
@@ -190,7 +190,7 @@ impl ReplicaSurveyor {
         let mut survey = SurveyResult::default();
         for witness in self.witness_reachability().keys() {
             let response = responses.get(witness)?;
-            if self.may_have_lost_log(response) {
+            if self.may_have_lost_log(witness, response) {
                 return None;
             }
             survey.term = survey.term.max(response.vote.term);
@@ -199,13 +199,21 @@ impl ReplicaSurveyor {
         Some(survey)
     }
 
-    /// While replicas are being added, an empty log is no sign of a lost disk. A learner reports only committed
-    /// entries, and a crash can make it forget all commits. But every log with entries has a membership.
-    fn may_have_lost_log(&self, response: &SurveyResponse) -> bool {
+    /// While replicas are being added, an empty log is no sign of a lost disk.
+    ///
+    /// A learner reports only committed entries, and a crash can make it forget all commits. Its memberships still show
+    /// that it has entries. If this log has made it a voter, it had caught up. Otherwise it may be the half-filled
+    /// replacement of a lost disk.
+    fn may_have_lost_log(&self, witness: &ReplicaId, response: &SurveyResponse) -> bool {
+        let has_caught_up = || {
+            let members = RaftMembers::from_replica(&self.replica);
+            !response.memberships.is_empty()
+                && members.is_some_and(|it| it.all_voters().contains(witness))
+        };
         response.last_log_id.is_none()
-            && response.memberships.is_empty()
             && self.assignment.reassignment_epoch.is_none()
             && self.replica.log().last_entry_id().is_some()
+            && !has_caught_up()
     }
 
     /// This may take days, so it waits without a timer.
