@@ -57,7 +57,7 @@ fn an_incomplete_replica_names_the_empty_log_that_it_waits_for() {
 
 /// The new replica has not heard that it votes, nor recorded a commit, so it reports no last entry to a survey.
 #[test]
-fn a_new_voter_that_still_takes_itself_for_a_learner_has_no_empty_log() {
+fn a_new_voter_that_has_missed_its_promotion_does_not_block_the_election() {
     let mut rig = Rig::start(1, |plan| Plan {
         brokers: BROKERS.to_vec(),
         groups: vec![GroupPlan::new(GROUP.0, BROKERS[..3].to_vec(), 2, 8 << 10)],

@@ -130,7 +130,7 @@ fn assert_data_continues(release: Release) {
     commit_offset(address, "outside", ("compressed", 0), 9, "later").expect("it is taken");
     if release >= Release(2) {
         level_2::assert_enforced(&mut cluster);
-        // Its file is that of an open gateway again.
+        // The gateway enforces ACLs until it restarts.
         cluster.stop_service("gateway-1");
         cluster.start_service("gateway-1");
         cluster.wait_until_ready("gateway-1", DEADLINE);
