@@ -149,7 +149,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             access,
             consent,
         } => {
-            consent.confirm_if_interactive("Remove these ACLs?")?;
+            consent.require_confirmation("Remove these ACLs?")?;
             let response = send_acl_changes(&rest_client(&access)?, "/v1/acls/delete", &rules)
                 .await
                 .context("cannot remove the ACLs")?;

@@ -125,7 +125,7 @@ pub async fn run(command: BrokerCommand) -> anyhow::Result<()> {
             consent,
         } => {
             consent
-                .confirm_if_interactive(&format!("Remove broker {broker_id} from the cluster?"))?;
+                .require_confirmation(&format!("Remove broker {broker_id} from the cluster?"))?;
             let response = rest_client(&access)?
                 .send_without_body(Method::DELETE, &format!("/v1/brokers/{broker_id}"))
                 .await

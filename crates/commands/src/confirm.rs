@@ -1,10 +1,10 @@
-//! Asks the operator before a command does something that can lose records or replicas.
+//! Asks the operator before a command does something that destroys data or cannot be undone.
 //!
 //! Invariant: only `--yes`, or "y" or "yes" typed on a terminal, counts as a yes. Piped input is never read.
 
 use std::io::{BufRead, IsTerminal as _, Write as _};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 
 /// The longest reply that is read.
@@ -24,25 +24,18 @@ impl ConfirmFlag {
         if self.yes {
             return Ok(());
         }
-        ensure!(
-            is_interactive_terminal(),
-            "nothing was changed: there is no terminal to ask on; confirm with --yes"
-        );
+        if !is_interactive_terminal() {
+            // The question says what is at stake, which the author of the script must know.
+            crate::output::note(question);
+            bail!("nothing was changed: there is no terminal to ask on; confirm with --yes");
+        }
         write!(std::io::stderr(), "{question} [y/N] ").context("cannot ask for confirmation")?;
         let agreed = read_yes_or_no(std::io::stdin().lock()).context("cannot read the answer")?;
         ensure!(agreed, "nothing was changed");
         Ok(())
     }
 
-    /// Like `require_confirmation`, but scripts continue without `--yes`.
-    pub(crate) fn confirm_if_interactive(self, question: &str) -> anyhow::Result<()> {
-        if self.will_prompt() {
-            self.require_confirmation(question)?;
-        }
-        Ok(())
-    }
-
-    /// Whether the question is shown, so that it is worth looking up what would be lost.
+    /// Whether a person is there to answer. Only a question that guards no loss may depend on this.
     pub(crate) fn will_prompt(self) -> bool {
         !self.yes && is_interactive_terminal()
     }

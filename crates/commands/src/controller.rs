@@ -90,7 +90,7 @@ pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
             controller_id: id,
             consent,
         } => {
-            consent.confirm_if_interactive(&format!("Remove controller {id} from the cluster?"))?;
+            consent.require_confirmation(&format!("Remove controller {id} from the cluster?"))?;
             let response = rest_client(&access)?
                 .send_without_body(Method::DELETE, &format!("/v1/controllers/{id}"))
                 .await;

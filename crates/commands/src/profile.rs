@@ -103,7 +103,7 @@ pub async fn run(command: ProfileCommand) -> anyhow::Result<()> {
             "no profile is in use".to_owned()
         }
         ProfileCommand::Delete { name, consent } => {
-            consent.confirm_if_interactive(&format!(
+            consent.require_confirmation(&format!(
                 "Delete profile '{name}', and its saved password?"
             ))?;
             profiles.delete(&name)?;

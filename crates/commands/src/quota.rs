@@ -144,7 +144,7 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
             access,
             consent,
         } => {
-            consent.confirm_if_interactive("Delete these quotas?")?;
+            consent.require_confirmation("Delete these quotas?")?;
             let deleted = QuotaKey::ALL
                 .into_iter()
                 .filter(|key| keys.is_empty() || keys.contains(key));

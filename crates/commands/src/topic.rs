@@ -292,7 +292,6 @@ fn render_topic(topic: &Topic) -> String {
     )
 }
 
-/// A script gets a warning instead of a prompt.
 async fn confirm_record_deletion(
     access: &AccessFlags,
     name: &str,
@@ -316,16 +315,11 @@ async fn confirm_record_deletion(
     if deleting.is_empty() {
         return Ok(());
     }
-    let risk = format!(
-        "of {} can delete records of topic '{}'",
+    consent.require_confirmation(&format!(
+        "The change of {} can delete records of topic '{}'. Continue?",
         deleting.join(" and "),
         cell(&name)
-    );
-    if consent.will_prompt() {
-        return consent.require_confirmation(&format!("The change {risk}. Continue?"));
-    }
-    output::note(&format!("warning: the change {risk}"));
-    Ok(())
+    ))
 }
 
 async fn alter_config(
@@ -395,7 +389,7 @@ async fn delete_topic(
         let nothing = RestResponse::<IgnoredAny>::from_document(serde_json::Value::Null)?;
         return print_done(access, &nothing, &format!("there is no topic '{name}'"));
     }
-    if consent.will_prompt() {
+    if !consent.yes {
         let topic = client.get::<Topic>(&path).await.with_context(failed)?;
         consent.require_confirmation(&format!(
             "Delete topic '{}' with all records in its {}?",

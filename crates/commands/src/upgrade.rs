@@ -33,7 +33,7 @@ pub async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
             get_and_print(&reading, "/v1/cluster/upgrade", render).await
         }
         UpgradeCommand::Finalize { access, consent } => {
-            consent.confirm_if_interactive(
+            consent.require_confirmation(
                 "There is no way back to an earlier release afterwards. Finalize?",
             )?;
             let status = rest_client(&access)?

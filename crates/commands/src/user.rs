@@ -195,7 +195,7 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
             name,
             consent,
         } => {
-            consent.confirm_if_interactive(&format!(
+            consent.require_confirmation(&format!(
                 "Delete user '{}', and end its connections?",
                 cell(&name)
             ))?;

@@ -136,8 +136,9 @@ impl ApplyArgs {
             if !deletions.is_empty() {
                 self.consent
                     .require_confirmation("This plan can delete records or rules. Continue?")?;
-            } else {
-                self.consent.confirm_if_interactive("Continue?")?;
+            } else if self.consent.will_prompt() {
+                // Nothing is lost, but a person gets the time to read the plan.
+                self.consent.require_confirmation("Continue?")?;
             }
             cluster.execute_steps(&steps).await?;
             if !file.acls.is_empty() {

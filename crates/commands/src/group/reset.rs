@@ -92,7 +92,7 @@ impl ResetOffsetsArgs {
             let target = self.to_time.map_or(String::new(), |time| {
                 format!(" with those of {}", units::format_exact_time(time))
             });
-            self.consent.confirm_if_interactive(&format!(
+            self.consent.require_confirmation(&format!(
                 "Replace the offsets of group '{}'{target}?",
                 output::escaped(&self.group)
             ))?;

@@ -114,7 +114,7 @@ pub async fn run(command: MirrorCommand, copied_configs: &[&str]) -> anyhow::Res
             access,
             consent,
         } => {
-            consent.confirm_if_interactive(&format!(
+            consent.require_confirmation(&format!(
                 "Delete mirror {}? Its topics stay.",
                 cell(&name)
             ))?;

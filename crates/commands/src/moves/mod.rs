@@ -85,7 +85,7 @@ impl MoveFlags {
     }
 }
 
-/// Requests moves of replicas. Warns first, and asks on a terminal, if a partition would have fewer replicas.
+/// Requests moves of replicas. Needs a yes if a partition would have fewer replicas.
 pub async fn reassign(
     access: &AccessFlags,
     source: MoveSource<'_>,
@@ -127,14 +127,11 @@ pub async fn reassign(
             return flags.save_plans(moves, &undo);
         }
     }
-    let prompt = format!(
-        "Remove replicas of {}?",
-        count_with_noun(losses.len(), "partition")
-    );
-    if !losses.is_empty() && is_plan {
-        consent.require_confirmation(&prompt)?;
-    } else if !losses.is_empty() {
-        consent.confirm_if_interactive(&prompt)?;
+    if !losses.is_empty() {
+        consent.require_confirmation(&format!(
+            "Remove replicas of {}?",
+            count_with_noun(losses.len(), "partition")
+        ))?;
     }
     flags.save_plans(moves, &undo)?;
     if is_plan && flags.save_undo.is_none() {

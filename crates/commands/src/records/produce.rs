@@ -277,7 +277,7 @@ impl ProduceArgs {
                     "records are written as they are, because the topic's schemas cannot be looked up: {cause}"
                 )]);
                 if may_ask {
-                    consent.confirm_if_interactive("Write plain text?")?;
+                    consent.require_confirmation("Write plain text?")?;
                 }
                 Vec::new()
             }

@@ -1,7 +1,5 @@
 //! The `chronik tier` commands that change something. Each shows its dry run before it asks for consent.
 
-use std::io::IsTerminal as _;
-
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
     BucketRepair, MountedTopic, NewBucketRepair, NewMount, NewRestore, Restored,
@@ -100,9 +98,7 @@ impl MountArgs {
                 + &prefixed_lines(topic.warnings.as_deref().unwrap_or_default(), "")
         };
         if self.take_over {
-            self.change
-                .confirm_takeover_if_interactive("mounts", body, render)
-                .await?;
+            self.change.confirm_takeover("mounts", body, render).await?;
         }
         self.change
             .execute_and_print("mounts", body, render)
@@ -124,9 +120,7 @@ impl TierRestoreArgs {
         let restored = async {
             if !self.read_only {
                 self.change
-                    .confirm_takeover_if_interactive("restore", body, |plan| {
-                        render_restored(plan, true)
-                    })
+                    .confirm_takeover("restore", body, |plan| render_restored(plan, true))
                     .await?;
             }
             let is_plan = self.change.dry_run;
@@ -173,20 +167,19 @@ impl BucketChangeFlags {
 
 /// `body` makes the request for a value of `dry_run`.
 impl TierChangeFlags {
-    /// Scripts continue without `--yes`.
-    async fn confirm_takeover_if_interactive<B: Serialize, T: DeserializeOwned>(
+    async fn confirm_takeover<B: Serialize, T: DeserializeOwned>(
         &self,
         route: &str,
         body: impl Fn(bool) -> B,
         render: impl Fn(&T) -> String,
     ) -> anyhow::Result<()> {
-        if self.dry_run || self.consent.yes || !std::io::stdin().is_terminal() {
+        if self.dry_run || self.consent.yes {
             return Ok(());
         }
         render(&self.post(route, &body(true)).await?.body)
             .lines()
             .for_each(output::note);
-        self.consent.confirm_if_interactive(
+        self.consent.require_confirmation(
             "The other cluster can then no longer upload to these topics. Continue?",
         )
     }
