@@ -57,7 +57,8 @@ class FullCluster:
         # A little more, since the size of the WAL varies.
         while self.full_percent() < FULL_PERCENT + 1:
             self.partition.write(PACE.size, SEGMENT_BYTES)
-        administer(self.cluster, "topic", "alter-config", TOPIC, "--set", f"retention.bytes={self.partition.bytes}")
+        limit = f"retention.bytes={self.partition.bytes}"
+        administer(self.cluster, "topic", "alter-config", TOPIC, "--set", limit, "--yes")
         # Retention also counts the headers of batches and records.
         self.retained_records = int(0.99 * self.partition.records)
 

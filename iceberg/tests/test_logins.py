@@ -81,7 +81,7 @@ def test_it_needs_only_to_read_the_topic_and_its_group_and_names_a_missing_acl(l
 
     for operation in ["describe", "read"]:
         acl = ["--user", lake.namespace, "--operation", operation, "--topic", orders.topic]
-        administer(secured, "acl", "remove", *acl)
+        administer(secured, "acl", "remove", "--yes", *acl)
     # Once the service has found another topic, its list of topics lacks the first.
     later = Orders(lake, "later")
     allow(lake, "read", "--topic", later.topic)

@@ -243,7 +243,7 @@ def upgrade_from_previous() -> None:
                 step()
                 assert (old.images(), old.advertised_ports()) == ({f"chronik:{tag}"}, {9092})
         with clients("finalize, and change to a port for each broker", old.bootstrap, PLANNED):
-            old.chronik("cluster upgrade finalize")
+            old.chronik("cluster upgrade finalize --yes")
             old.upgrade("gateway.addresses.form=ports")
             before = old.pod_ids()
             old.upgrade_with_file()

@@ -93,7 +93,7 @@ impl TieredCluster {
 
     /// Runs `chronik topic alter-config` with these flags.
     pub fn alter(&self, topic: &str, flags: &str) {
-        let line = format!("topic alter-config {topic} {flags}");
+        let line = format!("topic alter-config {topic} {flags} --yes");
         self.operator().chronik(&line);
     }
 

@@ -48,7 +48,7 @@ const CONTROLLER_SETTINGS: [(&str, &str); 5] = [
 ];
 /// By default, the records of deleted groups stay until their segment has 100 MiB or is a week old.
 const COMPACT_OFFSETS: &str =
-    "topic alter-config __consumer_offsets --set max.compaction.lag.ms=60000";
+    "topic alter-config __consumer_offsets --set max.compaction.lag.ms=60000 --yes";
 /// Exists for a moment during each save. Seen by chance, it would double the size of a gateway's folder.
 const NEXT_IMAGE: &str = "cluster-image.new";
 
@@ -115,7 +115,7 @@ fn churn(cluster: &Cluster, name: &str) {
     let mut member = kcat(&["-b", &bootstrap, "-q", "-c", &count, "-f", "x"]);
     member.args(["-X", "auto.offset.reset=earliest", "-G", name, name]);
     assert_eq!(run_ok(&mut member, "", DEADLINE).len(), RECORDS);
-    Operator::of(cluster).chronik(&format!("topic delete {name}"));
+    Operator::of(cluster).chronik(&format!("topic delete {name} --yes"));
 }
 
 fn measure(cluster: &Cluster, quarter: usize, peaks: &mut Peaks) {

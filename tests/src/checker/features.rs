@@ -54,7 +54,7 @@ pub fn without_hold(
         within(DEADLINE, || {
             let output = fleet
                 .operator()
-                .run(&format!("topic alter-config {HELD_TOPIC} {changes}"));
+                .run(&format!("topic alter-config {HELD_TOPIC} {changes} --yes"));
             holds(
                 output.success,
                 format!("{changes} has failed: {}", output.stderr),

@@ -58,7 +58,7 @@ pub fn fill(cluster: &mut Cluster, outside: &ExternalFolders, source: &Cluster) 
     ] {
         cluster.create_user(user, role);
     }
-    operator.chronik("user delete former");
+    operator.chronik("user delete former --yes");
     for line in RULES {
         operator.chronik(line);
     }

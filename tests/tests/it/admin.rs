@@ -227,7 +227,7 @@ fn chronik_administers_topics_over_rest(cluster: &mut Cluster) {
     let operator = Operator::with_deadline(cluster, DEADLINE);
     for line in [
         "topic create books --partitions 4 --replication-factor 3",
-        "topic alter-config books --set retention.ms=1000000",
+        "topic alter-config books --set retention.ms=1000000 --yes",
         "topic add-partitions books --total 5",
     ] {
         operator.run(line).output_of_success(line);
@@ -263,7 +263,7 @@ fn chronik_administers_topics_over_rest(cluster: &mut Cluster) {
         )
     });
     wait_for("a deletion with one controller down", DEADLINE, || {
-        let finished = operator.run("topic delete books");
+        let finished = operator.run("topic delete books --yes");
         holds(
             finished.success || finished.stderr.contains("no topic"),
             finished.stderr,

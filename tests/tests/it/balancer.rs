@@ -64,7 +64,7 @@ fn three_brokers() -> Cluster {
         "balancer status",
         &["full", "chronik broker unregister 4"],
     );
-    operator.chronik("broker unregister 4");
+    operator.chronik("broker unregister 4 --yes");
     for name in TOPICS {
         rest.create_topic_in_the_end(
             &json!({"name": name, "partition_count": 4, "replication_factor": 3}),

@@ -227,7 +227,7 @@ fn protected_topics_cannot_be_deleted(cluster: &Cluster) {
             [2, 3].map(in_version),
             [Err(INVALID_REQUEST), Err(TOPIC_DELETION_DISABLED)]
         );
-        operator.assert_fails("topic delete kept", cause);
+        operator.assert_fails("topic delete kept --yes", cause);
         let response = cluster
             .rest()
             .ask(Method::DELETE, "/v1/topics/kept", None)

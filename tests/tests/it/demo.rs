@@ -83,7 +83,7 @@ fn the_demo_logs_in_to_a_secured_cluster_and_keeps_the_changes_of_its_user() {
     };
     let mut cluster = Cluster::start_with("demo-secured", options);
     let operator = Operator::of(&cluster);
-    operator.chronik("topic alter-config demo.orders --set retention.ms=7d");
+    operator.chronik("topic alter-config demo.orders --set retention.ms=7d --yes");
     operator.chronik("topic delete demo.customers -y");
     wait_for_progress(&cluster);
     cluster.kill_9_everything();

@@ -136,7 +136,7 @@ fn classic_group(cluster: &Cluster, operator: &Operator) {
         let list = operator.chronik("group list");
         holds(list["groups"][0]["lag"] == 26, list)
     });
-    operator.chronik("group reset copy --all-topics --from-group old --create --execute");
+    operator.chronik("group reset copy --all-topics --from-group old --create --execute --yes");
     assert_eq!(progress(operator, "copy"), json!([[4, 10, 6]]));
     operator.chronik("group delete copy --yes");
     member.finish(DEADLINE);
@@ -163,7 +163,7 @@ fn partitions_are_filtered(operator: &Operator) {
 
 fn assert_protected(operator: &Operator, group: &str) {
     for command in [
-        "reset --topic work --to-latest --execute",
+        "reset --topic work --to-latest --execute --yes",
         "delete --yes",
         "delete-offsets --topic work --yes",
     ] {
@@ -207,7 +207,7 @@ fn resets_equal_those_of_kafka(cluster: &Cluster, operator: &Operator, tools: &K
     }
     let saved = "\u{feff}work,0,7\r\nwork,1,18\r\n";
     operator
-        .run_with("group reset old --from-file - --execute", saved)
+        .run_with("group reset old --from-file - --execute --yes", saved)
         .output_of_success("the import");
     assert_eq!(kafka("--all-topics --to-current"), "work,0,7\nwork,1,18\n");
     operator.chronik("group delete-offsets old --topic work:1 --yes");
@@ -215,7 +215,7 @@ fn resets_equal_those_of_kafka(cluster: &Cluster, operator: &Operator, tools: &K
 }
 
 fn consumer_group(cluster: &Cluster, operator: &Operator) {
-    operator.chronik("group reset new --topic work --to-offset 19 --create --execute");
+    operator.chronik("group reset new --topic work --to-offset 19 --create --execute --yes");
     let flags =
         words("--topic work --group-id new --group-protocol consumer --verbose --bootstrap-server");
     let mut command = kafka_tool("org.apache.kafka.tools.VerifiableConsumer", &flags);
@@ -236,7 +236,7 @@ fn consumer_group(cluster: &Cluster, operator: &Operator) {
     assert_protected(operator, "new");
     member.child().terminate();
     wait_for_group(operator, "new", &json!(["consumer", "Empty", 0]));
-    operator.chronik("group reset new --all-topics --shift-by -1 --execute");
+    operator.chronik("group reset new --all-topics --shift-by -1 --execute --yes");
     assert_eq!(progress(operator, "new"), json!([[9, 10, 1], [19, 20, 1]]));
 }
 
@@ -244,13 +244,13 @@ fn share_group(cluster: &Cluster, operator: &Operator, tools: &KafkaTools) {
     cluster.rest().create_topic("jobs", 1, 1, json!({}));
     Kcat::of(cluster, "jobs", DEADLINE).write("", "a\nb\nc\n");
     operator.assert_fails(
-        "group reset old --topic jobs --to-offset 1 --create=share --execute",
+        "group reset old --topic jobs --to-offset 1 --create=share --execute --yes",
         "another type",
     );
-    operator.chronik("group reset g --topic jobs --to-offset 1 --create=share --execute");
+    operator.chronik("group reset g --topic jobs --to-offset 1 --create=share --execute --yes");
     assert_eq!(consume(tools, 1, &[]), ["1:b"]);
     wait_for_group(operator, "g", &json!(["share", "Empty", 1]));
-    operator.chronik("group reset g --all-topics --shift-by -2 --execute");
+    operator.chronik("group reset g --all-topics --shift-by -2 --execute --yes");
     check_progress(tools, "0", "3");
     operator.assert_fails(
         "group delete-offsets g --topic jobs:0 --yes",
@@ -274,13 +274,13 @@ fn any_text_is_a_group_id(cluster: &Cluster) {
         &long,
     ];
     operator.assert_fails(
-        "group reset typo --topic work --to-latest --execute",
+        "group reset typo --topic work --to-latest --execute --yes",
         "there is no group 'typo'",
     );
     // No client has made a gateway create `__consumer_offsets` yet.
     for (offset, id) in ids.iter().enumerate() {
         operator.chronik(&format!(
-            "group reset {id} --topic work:0 --to-offset {offset} --create --execute"
+            "group reset {id} --topic work:0 --to-offset {offset} --create --execute --yes"
         ));
     }
     assert!(
@@ -312,7 +312,8 @@ fn the_first_group_gets_the_offsets_topic_of_the_gateways() {
     let rest = cluster.rest();
     rest.create_topic("work", 1, 1, json!({}));
     rest.wait_for_leader("work", 0);
-    Operator::of(&cluster).chronik("group reset new --topic work --to-offset 0 --create --execute");
+    Operator::of(&cluster)
+        .chronik("group reset new --topic work --to-offset 0 --create --execute --yes");
     assert_eq!(rest.partitions("__consumer_offsets").unwrap().len(), 3);
     cluster.stop();
 }

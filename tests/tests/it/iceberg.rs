@@ -125,7 +125,7 @@ fn each_table_is_listed_with_its_topic_and_lag() {
         ("copy-of-chronik-iceberg.chronik.orders", "orders", 2),
     ] {
         operator.chronik(&format!(
-            "group reset {group} --topic {topic} --to-offset {offset} --create --execute"
+            "group reset {group} --topic {topic} --to-offset {offset} --create --execute --yes"
         ));
     }
     let expected = json!([

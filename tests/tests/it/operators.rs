@@ -114,7 +114,7 @@ fn a_result_that_cannot_be_written_fails_the_command(cluster: &Cluster) {
         "topic list --output json",
         "topic create written --replication-factor 1",
         "topic describe written",
-        "topic delete written --output json",
+        "topic delete written --output json --yes",
         "cluster describe",
         "cluster health --output json",
         "cluster settings",

@@ -237,7 +237,7 @@ fn finalize(cluster: &Cluster) {
         holds(status["blockers"][0].is_null(), &status)
     });
     assert_eq!(
-        operator.chronik("cluster upgrade finalize")["level"],
+        operator.chronik("cluster upgrade finalize --yes")["level"],
         ClusterLevel::TOP.0
     );
 }

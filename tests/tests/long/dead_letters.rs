@@ -117,7 +117,7 @@ fn a_reset_does_not_wait_for_the_pauses_of_the_old_state() {
     work();
     wait_for("the reset", DEADLINE, || {
         let reset =
-            Operator::of(&cluster).run("group reset g --topic jobs --to-earliest --execute");
+            Operator::of(&cluster).run("group reset g --topic jobs --to-earliest --execute --yes");
         holds(reset.success, reset.stderr)
     });
     work();

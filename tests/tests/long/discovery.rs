@@ -278,7 +278,7 @@ fn brokers_take_over_addresses_and_all_controllers_are_replaced_without_a_restar
     );
     let fourth = format!("{}:{}", ip(14), site.http_port);
     for id in 1..=3 {
-        site.chronik_at(fourth.clone(), &format!("controller remove {id}"));
+        site.chronik_at(fourth.clone(), &format!("controller remove {id} --yes"));
         site.assert_works();
     }
     site.assert_all_follow(14);

@@ -136,7 +136,7 @@ fn wait_for_replicas(cluster: &Cluster, count: usize) {
 fn logs_from_before_a_forgotten_recovery_outlast_a_move_away_and_back() {
     let mut cluster = restored_to_before_a_recovery("kept-log-and-moves", &["orders"]);
     let operator = Operator::of(&cluster);
-    operator.chronik("partition reassign orders:0=1");
+    operator.chronik("partition reassign orders:0=1 --yes");
     wait_for_replicas(&cluster, 1);
     wait_for_kept_logs(&cluster, 2);
     operator.chronik("partition reassign orders:0=1,2,3");

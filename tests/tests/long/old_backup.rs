@@ -224,8 +224,8 @@ fn a_broker_that_was_down_brings_back_no_outdated_retention() {
     create(&cluster, "set-again", json!({"retention.ms": "-1"}));
     let backup = back_up(&cluster);
     create(&cluster, "deleted", json!({}));
-    operator.chronik("topic alter-config raised-before --set retention.ms=1");
-    operator.chronik("topic alter-config set-again --set retention.ms=1");
+    operator.chronik("topic alter-config raised-before --set retention.ms=1 --yes");
+    operator.chronik("topic alter-config set-again --set retention.ms=1 --yes");
     wait_for_plan(&cluster, Deletions::Running, &[]);
     cluster.stop_service("broker-3");
     operator.chronik("topic alter-config raised-before --set retention.ms=-1");
@@ -288,7 +288,9 @@ fn a_second_restore_keeps_what_was_set_after_the_first() {
     let operator = Operator::of(&cluster);
     create(&cluster, "orders", json!({"retention.ms": "-1"}));
     let backup = back_up(&cluster);
-    operator.chronik("topic alter-config orders --set retention.ms=1 --set max.message.bytes=5000");
+    operator.chronik(
+        "topic alter-config orders --set retention.ms=1 --set max.message.bytes=5000 --yes",
+    );
     wait_for_plan(&cluster, Deletions::Running, &[]);
     cluster.restore_controller(&backup);
     wait_for_plan(&cluster, Deletions::Paused, &[]);
@@ -315,7 +317,7 @@ fn a_second_restore_before_the_decision_hides_nothing_that_the_first_has_forgott
         ("retention.ms=-1", Deletions::Running),
         ("max.message.bytes=5000", Deletions::Paused),
     ] {
-        operator.chronik(&format!("topic alter-config orders --set {config}"));
+        operator.chronik(&format!("topic alter-config orders --set {config} --yes"));
         wait_for_plan(&cluster, deletions, &[]);
         cluster.restore_controller(&backup);
         wait_for_plan(&cluster, Deletions::Paused, &[]);

@@ -134,7 +134,8 @@ impl Bench {
             assert_eq!(run_ok(&mut consume, "", DEADLINE).len() as u64, RECORDS);
         };
         let hot = self.rate("from the disks", consume);
-        Operator::of(&self.cluster).chronik("topic alter-config read --set local.retention.ms=1");
+        Operator::of(&self.cluster)
+            .chronik("topic alter-config read --set local.retention.ms=1 --yes");
         self.wait_until("read", |state| state["local_start_offset"] == RECORDS);
         // The cache holds a sixth of the topic, so no round finds anything in it.
         let cold = self.rate("from the bucket", consume);
@@ -236,7 +237,7 @@ impl Bench {
 
     /// Returns when the deletion no longer loads the machine.
     fn delete(&self, topic: &str) {
-        Operator::of(&self.cluster).chronik(&format!("topic delete {topic}"));
+        Operator::of(&self.cluster).chronik(&format!("topic delete {topic} --yes"));
         wait_for("the objects to be deleted", DEADLINE, || {
             holds(self.s3.keys("topics/").is_empty(), "some are left")
         });

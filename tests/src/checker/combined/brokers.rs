@@ -240,7 +240,7 @@ fn delete_failed_copies(standby: &Site) -> Result<(), String> {
     for copy in copies["topics"].as_array().into_iter().flatten() {
         if copy["progress"]["failed_count"].as_u64() > Some(0) {
             let name = copy["name"].as_str().unwrap_or_default();
-            standby.run(&format!("topic delete {name}"));
+            standby.run(&format!("topic delete {name} --yes"));
         }
     }
     Ok(())

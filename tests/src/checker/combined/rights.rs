@@ -131,7 +131,7 @@ impl Episode<'_> {
         let behind = site.choose("controller", 1, &mut self.random);
         site.kill(&behind);
         site.change(
-            &format!("user delete {user}"),
+            &format!("user delete {user} --yes"),
             "",
             &format!("/v1/users/{user}"),
             false,

@@ -155,7 +155,7 @@ impl Site {
 
     /// `configs` is `NAME=VALUE`, with `--set` before each further one. Returns when all brokers have the change.
     pub fn alter_config(&self, topic: &str, configs: &str) -> Result<(), String> {
-        self.succeed(&format!("topic alter-config {topic} --set {configs}"))?;
+        self.succeed(&format!("topic alter-config {topic} --set {configs} --yes"))?;
         self.until_brokers_have_image()
     }
 
@@ -176,7 +176,7 @@ impl Site {
     pub fn delete_topic(&mut self, name: &str) -> Result<(), String> {
         self.backups.clear();
         self.change(
-            &format!("topic delete {name}"),
+            &format!("topic delete {name} --yes"),
             "",
             &format!("/v1/topics/{name}"),
             false,

@@ -132,7 +132,7 @@ impl Episode<'_> {
             replicas[0] = spare.expect("a fourth broker");
             (self.say)(&format!("  {topic} moves to {replicas:?}"));
             let ids = Vec::from_iter(replicas.iter().map(i64::to_string)).join(",");
-            site.succeed(&format!("partition reassign {topic}:0={ids} --wait"))?;
+            site.succeed(&format!("partition reassign {topic}:0={ids} --wait --yes"))?;
         }
         site.insist(|| {
             site.run("partition elect-leaders --all");
@@ -161,7 +161,7 @@ impl Episode<'_> {
     fn copy_reset_source_again(&mut self) -> Result<(), String> {
         for topic in &self.sent_records.topics {
             if topic.keeps == RetentionRule::LastOfKey {
-                let line = format!("topic delete {}", topic.name);
+                let line = format!("topic delete {} --yes", topic.name);
                 self.standby().succeed(&line)?;
             }
         }

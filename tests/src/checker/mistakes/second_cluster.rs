@@ -78,7 +78,7 @@ impl Incident<'_> {
         self.note(&format!("a second cluster runs chronik {restore}"));
         succeed(&second, &restore)?;
         if is_drill {
-            succeed(&second, &format!("topic delete {}", TIERED[0]))?;
+            succeed(&second, &format!("topic delete {} --yes", TIERED[0]))?;
         }
         self.go_unnoticed();
         has_not_crashed(second)?;

@@ -116,7 +116,7 @@ impl AgedCluster {
     }
 
     fn alter(&self, flags: &str) {
-        Operator::of(&self.cluster).chronik(&format!("topic alter-config {TOPIC} {flags}"));
+        Operator::of(&self.cluster).chronik(&format!("topic alter-config {TOPIC} {flags} --yes"));
     }
 
     /// Limits all transfers, and waits until the brokers apply that. 0 is no limit.

@@ -81,7 +81,7 @@ pub fn a_user_without_a_role_sees_what_it_may_describe(cluster: &Cluster) {
         create(cluster, &json!({"name": name, "assignments": [[1]]}));
     }
     for group in ["store", "other"] {
-        let flags = "--topic stock --topic stock-secret --to-earliest --create --execute";
+        let flags = "--topic stock --topic stock-secret --to-earliest --create --execute --yes";
         admin.chronik(&format!("group reset {group} {flags}"));
     }
     let login = cluster.create_user("store", None);

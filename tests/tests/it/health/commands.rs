@@ -34,15 +34,16 @@ fn commands_warn_ask_and_show_what_an_operator_needs() {
     a_config_without_effect_is_named(&cluster);
     an_acl_that_nothing_enforces_is_named(&cluster);
     what_retention_will_delete_is_named_first(&cluster);
-    dropping_replicas_needs_a_yes_only_on_a_terminal(&cluster);
+    dropping_replicas_needs_a_yes(&cluster);
     raft_group_ids_and_versions_are_shown(&cluster);
     a_backup_goes_to_standard_output(&cluster);
-    what_destroys_asks_on_a_terminal(&cluster);
+    what_destroys_needs_a_yes(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }
 
-fn what_destroys_asks_on_a_terminal(cluster: &Cluster) {
+fn what_destroys_needs_a_yes(cluster: &Cluster) {
+    let operator = Operator::of(cluster);
     for line in [
         "topic delete orders",
         "topic alter-config orders --set retention.ms=1",
@@ -53,14 +54,16 @@ fn what_destroys_asks_on_a_terminal(cluster: &Cluster) {
         "mirror delete m",
         "broker unregister 9",
         "controller remove 9",
+        "cluster upgrade finalize",
+        "profile delete p",
     ] {
         let (is_done, shown) = on_terminal(chronik(cluster, line), "\n");
         assert!(
             !is_done && shown.contains("[y/N]") && shown.contains("nothing was changed"),
             "{line}: {shown}"
         );
+        operator.assert_fails(line, "confirm with --yes");
     }
-    let operator = Operator::of(cluster);
     operator.chronik("topic describe orders");
     let (is_done, shown) = on_terminal(chronik(cluster, "topic delete orders"), "y\n");
     assert!(
@@ -103,7 +106,7 @@ fn what_retention_will_delete_is_named_first(cluster: &Cluster) {
     );
     let lowered = operator.run("topic alter-config old --set retention.ms=1h");
     assert!(
-        lowered.success && lowered.stderr.contains("from 7 days to 1 hour"),
+        !lowered.success && lowered.stderr.contains("from 7 days to 1 hour"),
         "{lowered:?}"
     );
     operator.assert_fails(
@@ -118,14 +121,14 @@ fn what_retention_will_delete_is_named_first(cluster: &Cluster) {
     );
     let lowered = operator.run("topic alter-config new --set delete.retention.ms=1m");
     assert!(
-        lowered.stderr.contains("from 1 day to 1 minute can delete"),
+        !lowered.success && lowered.stderr.contains("from 1 day to 1 minute can delete"),
         "{lowered:?}"
     );
     for done in [
         "deleted topic 'old'\ndeleted topic 'new'\n",
         "there is no topic 'old'\nthere is no topic 'new'\n",
     ] {
-        let line = "topic delete old new --if-exists";
+        let line = "topic delete old new --if-exists --yes";
         assert_eq!(operator.run(line).output_of_success(line), done);
     }
     operator.assert_fails("topic delete old", "404");
@@ -149,7 +152,7 @@ fn a_config_without_effect_is_named(cluster: &Cluster) {
     );
 }
 
-fn dropping_replicas_needs_a_yes_only_on_a_terminal(cluster: &Cluster) {
+fn dropping_replicas_needs_a_yes(cluster: &Cluster) {
     let (operator, rest) = (Operator::of(cluster), cluster.rest());
     let wait_for_replicas = |expected: &[i64]| {
         wait_for("the replicas", DEADLINE, || {
@@ -173,7 +176,8 @@ fn dropping_replicas_needs_a_yes_only_on_a_terminal(cluster: &Cluster) {
     assert!(moved, "{shown}");
     wait_for_replicas(&[1, 2]);
 
-    let script = operator.run("partition reassign orders:0=1");
+    operator.assert_fails("partition reassign orders:0=1", "confirm with --yes");
+    let script = operator.run("partition reassign orders:0=1 --yes");
     assert!(
         script.success && script.stderr.contains("from 2 replicas to 1"),
         "{script:?}"

@@ -182,8 +182,8 @@ fn the_busiest_topics_have_series_until_they_are_deleted() {
         ),
     );
     let operator = Operator::of(&cluster);
-    operator.chronik("topic alter-config orders --set retention.ms=1");
-    operator.chronik("topic delete payments");
+    operator.chronik("topic alter-config orders --set retention.ms=1 --yes");
+    operator.chronik("topic delete payments --yes");
     cluster.expect_metrics(
         "broker",
         "topic_produced_records_total{topic=payments} absent; topic_produced_records_total{topic=jobs} = 1;
@@ -191,7 +191,7 @@ fn the_busiest_topics_have_series_until_they_are_deleted() {
     );
     cluster.expect_metrics("broker", "produced_records_total = 151");
 
-    operator.chronik("topic delete orders");
+    operator.chronik("topic delete orders --yes");
     let tools = KafkaTools::start(&cluster);
     start_at_earliest(&tools);
     consume(&tools, 2, &["--release"]);

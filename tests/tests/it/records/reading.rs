@@ -170,8 +170,9 @@ pub(super) fn a_search_passes_compacted_and_deleted_offsets(cluster: &Cluster) {
 
     let mut search = json!({"from": "oldest", "limit": 1});
     topic.step(&mut search);
-    Operator::of(cluster)
-        .chronik("topic alter-config latest --set cleanup.policy=delete --set retention.ms=1");
+    Operator::of(cluster).chronik(
+        "topic alter-config latest --set cleanup.policy=delete --set retention.ms=1 --yes",
+    );
     wait_for("retention", DEADLINE, || {
         holds(kcat.offset_at(-2)? > 1, "nothing is deleted")
     });

@@ -43,7 +43,7 @@ fn serializers_need_only_the_url_and_topics_refuse_invalid_records() {
     a_refusal_names_the_record_and_the_field(&cluster, id);
     a_producer_goes_on_in_order_after_refusals(&cluster, id, foreign_id);
     a_transaction_with_a_refused_record_can_be_aborted(&cluster, id);
-    Operator::of(&cluster).assert_fails("topic delete _schemas", "schema.registry.store");
+    Operator::of(&cluster).assert_fails("topic delete _schemas --yes", "schema.registry.store");
     let deleted = requests::delete_topic(&cluster.kafka()[0], "_schemas", 3);
     assert_eq!(
         deleted,

@@ -86,7 +86,7 @@ fn an_administrator_manages_access_and_gets_back_in_after_a_lock_out() {
     );
     let create = "user create reader --role read --no-password --if-missing";
     shell.assert_prints(create, "reader operate -");
-    shell.assert_prints("user delete reader", "deleted");
+    shell.assert_prints("user delete reader --yes", "deleted");
     shell.assert_prints(create, "reader read -");
     shell.assert_prints(
         "user set reader --logs-in-with token",
@@ -99,10 +99,10 @@ fn an_administrator_manages_access_and_gets_back_in_after_a_lock_out() {
         "group: ops (role administer)",
     );
     shell.assert_prints("user set-group-role ops none", "has no role");
-    shell.assert_prints("user delete reader", "deleted");
-    shell.assert_fails("user delete reader", "there is no user 'reader'");
+    shell.assert_prints("user delete reader --yes", "deleted");
+    shell.assert_fails("user delete reader --yes", "there is no user 'reader'");
     for line in [
-        "user delete admin",
+        "user delete admin --yes",
         "user set admin --role read",
         "user set admin --no-password",
     ] {
@@ -219,7 +219,7 @@ fn keep_profiles(shell: &Shell, address: &str) {
         &format!("user whoami --rest-url {other} --ca-file certs/ca.crt"),
         "password are required",
     );
-    shell.assert_prints("profile delete test", "deleted");
+    shell.assert_prints("profile delete test --yes", "deleted");
     assert_eq!(folder.read_dir().expect("the folder stays").count(), 0);
     shell.assert_fails("user whoami --profile test", "there is no profile 'test'");
 }
@@ -238,14 +238,14 @@ fn manage_acls(shell: &Shell) {
         "acl list --user reader --group g1",
         "NAME ALLOW User:reader * READ GROUP PREFIXED g",
     );
-    shell.assert_prints(&format!("acl remove {deny}"), "removed 1 ACL");
-    shell.assert_fails(&format!("acl remove {deny}"), "no such ACL");
+    shell.assert_prints(&format!("acl remove {deny} --yes"), "removed 1 ACL");
+    shell.assert_fails(&format!("acl remove {deny} --yes"), "no such ACL");
     shell.assert_prints(explain, "allowed: ALLOW User:reader");
     let network = format!("{deny} --host 10.1.0.0/16");
     shell.assert_prints(&format!("acl add {network}"), "added 1 ACL");
     shell.assert_prints(&format!("{explain} --host 10.1.2.3"), "denied: DENY User:*");
     shell.assert_prints(&format!("{explain} --host 10.2.2.3"), "allowed: ALLOW");
-    shell.assert_prints(&format!("acl remove {network}"), "removed 1 ACL");
+    shell.assert_prints(&format!("acl remove {network} --yes"), "removed 1 ACL");
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn a_producer_reports_the_delay_of_its_user() {
         set["quota"],
         json!({"entity": {"user": "billing"}, "values": values})
     );
-    operator.chronik("quota delete --user billing producer_byte_rate");
+    operator.chronik("quota delete --user billing producer_byte_rate --yes");
     cluster.wait_until_spread();
     let described = run(CONFIGS, &admin, "--describe --user billing");
     assert!(
@@ -65,7 +65,7 @@ fn a_producer_reports_the_delay_of_its_user() {
     );
 
     operator.chronik("quota set --default-ip connection_creation_rate=500");
-    operator.chronik("quota delete --user billing");
+    operator.chronik("quota delete --user billing --yes");
     let listed = operator.run("quota list").output_of_success("quota list");
     let rows = Vec::from_iter(listed.lines().skip(1).map(words));
     assert_eq!(
@@ -77,7 +77,7 @@ fn a_producer_reports_the_delay_of_its_user() {
 }
 
 fn mistakes_are_refused(cluster: &Cluster, operator: &Operator) {
-    operator.assert_fails("quota delete --user billing", "no such quota");
+    operator.assert_fails("quota delete --user billing --yes", "no such quota");
     operator.assert_fails(
         "quota set --user billing producer_byte_rate=1M",
         "such as 500MB",

@@ -12,7 +12,7 @@ const TOPICS: [&str; 2] = ["jobs", "archive"];
 
 fn alter_both(tiered: &TieredCluster, flags: &str) {
     for topic in TOPICS {
-        tiered.alter(topic, &format!("{flags} --yes"));
+        tiered.alter(topic, flags);
     }
 }
 
@@ -117,7 +117,7 @@ fn retention_waits_for_groups_up_to_the_limit() {
     });
     assert_eq!(read(cluster, "archive"), Vec::from_iter(2_000..4_000));
 
-    tiered.alter("archive", "--delete retention.hold.groups --yes");
+    tiered.alter("archive", "--delete retention.hold.groups");
     wait_for_start(&tiered, "archive", 4_000);
     wait_for_health(&tiered, true, &[]);
     wait_for("the objects to be deleted", DEADLINE, || {

@@ -60,7 +60,7 @@ fn restored_controllers_delete_nothing_and_only_consent_empties_the_bucket() {
     });
     assert_eq!(read(&tiered.cluster, "late"), Vec::from_iter(100..200));
     tiered.alter("late", "--delete remote.log.delete.on.disable");
-    tiered.operator().chronik("topic delete late");
+    tiered.operator().chronik("topic delete late --yes");
     wait_for_no_objects(&tiered, &prefix);
     tiered.stop();
 }

@@ -34,7 +34,7 @@ fn metrics_show_what_is_uploaded_and_what_fails() {
         "broker",
         "tier_local_bytes > 1e4; tier_waiting_bytes > 1e4; tier_waiting_seconds > 0; tier_failing_partitions = 1",
     );
-    tiered.operator().chronik("topic delete orders");
+    tiered.operator().chronik("topic delete orders --yes");
     cluster.expect_metrics("broker", "tier_bucket_bytes{topic=orders} absent");
     cluster.expect_metrics("controller", "tier_unaccounted_topics > 0");
     cluster.assert_no_panic();

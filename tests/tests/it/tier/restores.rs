@@ -70,7 +70,7 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
     wait_for_backup(&tiered, "new9");
     assert_oldest_backups_are_deleted(&tiered, "new9");
     wait_until_seen_as_lost(&operator, "tier restore");
-    let restored = operator.run("tier restore");
+    let restored = operator.run("tier restore --yes");
     assert!(!restored.success, "{restored:?}");
     for text in [
         "cut is left out: cut-0",
@@ -85,7 +85,7 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
     operator.chronik("tier rebuild gone --yes");
     operator.chronik("tier rebuild cut --yes");
     assert_eq!(
-        outcomes(operator.chronik("tier restore")),
+        outcomes(operator.chronik("tier restore --yes")),
         ["cut taken-over", "gone taken-over", "good present"]
     );
     tiered.assert_whole("gone", 200);
@@ -127,16 +127,16 @@ fn a_topic_moves_with_its_offsets_and_its_old_cluster_follows_it() {
         }
     });
     operator.assert_fails(
-        &format!("tier mount {id} --take-over"),
+        &format!("tier mount {id} --take-over --yes"),
         "was not taken over in 8 attempts",
     );
     tiered.relay.heal();
-    operator.chronik(&format!("tier mount {id} --take-over"));
+    operator.chronik(&format!("tier mount {id} --take-over --yes"));
     other.rest().create_topic("output", 1, 1, json!({}));
     copy(&other, "30");
     assert_eq!(read(&other, "output"), Vec::from_iter(70..100));
 
-    tiered.operator().chronik("topic delete input");
+    tiered.operator().chronik("topic delete input --yes");
     tiered
         .operator()
         .chronik(&format!("tier mount {id} --read-only"));

@@ -65,7 +65,7 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
     (0..4).for_each(|round| tiered.fill("kept", round * 100, round * 100 + 100));
 
     // A little less than 300 records. As in Kafka, at least so much stays.
-    operator.chronik("topic alter-config kept --set retention.bytes=304000");
+    operator.chronik("topic alter-config kept --set retention.bytes=304000 --yes");
     begins_at(100, 400);
     has_objects_from(100);
 
@@ -80,15 +80,16 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
     begins_at(200, 400);
     has_objects_from(200);
 
-    operator.chronik("topic alter-config kept --set retention.ms=1");
+    operator.chronik("topic alter-config kept --set retention.ms=1 --yes");
     begins_at(400, 400);
     has_no_objects();
 
-    operator.chronik("topic alter-config kept --delete retention.ms --delete retention.bytes");
+    operator
+        .chronik("topic alter-config kept --delete retention.ms --delete retention.bytes --yes");
     tiered.fill("kept", 400, 500);
     // Records that a follower still has would stay.
     tiered.wait_for_empty_disks("kept");
-    let off = "topic alter-config kept --set remote.storage.enable=false";
+    let off = "topic alter-config kept --set remote.storage.enable=false --yes";
     operator.assert_fails(off, "remote.log.delete.on.disable=true");
     operator.assert_fails(off, "disks lack offsets 400 to 499 of partition 0");
     // Kafka's admin client asks with IncrementalAlterConfigs.
@@ -116,7 +117,7 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
     begins_at(500, 600);
     operator.chronik("tier check");
 
-    operator.chronik("topic delete kept");
+    operator.chronik("topic delete kept --yes");
     wait_for("the topic's objects to be deleted", DEADLINE, || {
         let keys = tiered.s3.keys("topics/");
         holds(keys.is_empty(), keys.join(", "))

@@ -21,7 +21,7 @@ fn records_stay_that_a_new_replica_has_never_copied() {
         state["local_start_offset"].as_i64() > Some(0)
     });
     let turn_off = |tiered: &TieredCluster, more: &str| {
-        let line = format!("topic alter-config kept {OFF}{more}");
+        let line = format!("topic alter-config kept {OFF}{more} --yes");
         let done = tiered.operator().run(&line);
         assert!(
             done.success && done.stderr.contains("kept-0: offsets 0 to "),

@@ -71,7 +71,9 @@ fn a_compacted_topic_comes_back_in_a_drill_and_after_the_loss_of_its_cluster() {
     );
     tiered.wait_until_only_in_bucket(TOPIC, 8);
     assert_eq!(records(&tiered.cluster), "4:a=2,5:c=1,7:b=2,");
-    tiered.operator().chronik(&format!("topic delete {TOPIC}"));
+    tiered
+        .operator()
+        .chronik(&format!("topic delete {TOPIC} --yes"));
     wait_for_no_objects(&tiered, &prefix);
     tiered.stop();
 }
@@ -158,7 +160,7 @@ fn a_drill_follows_the_backup(tiered: &TieredCluster, restore: &str) {
         .write(&format!("{KEYED} -X transactional.id=job"), "c=1\n");
     wait_for_upload(tiered, TOPIC, 7);
     wait_for_records(&drill, "1:b=1,4:a=2,5:c=1,");
-    Operator::of(&drill).chronik(&format!("topic delete {TOPIC}"));
+    Operator::of(&drill).chronik(&format!("topic delete {TOPIC} --yes"));
     drill.assert_no_panic();
     drill.stop();
 }

@@ -74,20 +74,20 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
     tiered.cluster.launch();
     let (operator, tools) = (tiered.operator(), KafkaTools::start(&tiered.cluster));
     let defaults = || tools.ok(CONFIGS, &[&of_brokers[..], &["--describe"]].concat());
-    operator.assert_fails("tier restore --replication-factor 9", "replication");
+    operator.assert_fails("tier restore --replication-factor 9 --yes", "replication");
     wait_until_seen_as_lost(&operator, "tier restore");
-    operator.assert_fails("tier restore", "AccessDenied");
+    operator.assert_fails("tier restore --yes", "AccessDenied");
     assert!(
         !defaults().contains(DEFAULT),
         "a failed restore has left it"
     );
     tiered.relay.heal();
     assert_eq!(
-        outcomes(operator.chronik("tier restore --latest-offsets")),
+        outcomes(operator.chronik("tier restore --latest-offsets --yes")),
         ["cut taken-over", "orders taken-over", "plain taken-over"]
     );
     assert_eq!(
-        outcomes(operator.chronik("tier restore")),
+        outcomes(operator.chronik("tier restore --yes")),
         ["cut present", "orders present", "plain present"]
     );
 
@@ -143,9 +143,9 @@ fn another_cluster_mounts_a_topic(tiered: &TieredCluster) {
         holds(numbers == Vec::from_iter(0..300), numbers.len())
     });
     // This deletes no object.
-    operator.chronik("topic delete seen");
+    operator.chronik("topic delete seen --yes");
 
-    operator.chronik(&format!("{mount} --take-over"));
+    operator.chronik(&format!("{mount} --take-over --yes"));
     write(&tiered.cluster, "cut", 9_000, 1);
     tiered.wait_for_failure("cut", "belongs to cluster");
     write(&other, "cut", 300, 100);
@@ -173,7 +173,7 @@ fn a_restore_leaves_a_topic_to_its_new_owner(tiered: &TieredCluster) {
     };
     let mut third = tiered.cluster.start_another("tier-third", options);
     let restore = format!(
-        "tier restore --force --replication-factor 1 --cluster {}",
+        "tier restore --force --replication-factor 1 --cluster {} --yes",
         id.as_str().expect("a text")
     );
     assert_eq!(

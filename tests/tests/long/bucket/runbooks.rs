@@ -20,12 +20,12 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
         .start_another("tier-drill-2", small(&tiered.relay, &[PRODUCTION]));
     found_as_production(&mut drill);
     let operator = Operator::of(&drill);
-    operator.assert_fails("tier restore", "is still running");
+    operator.assert_fails("tier restore --yes", "is still running");
     operator.assert_fails(
         &format!("tier purge {} --yes --force", tiered.topic_id("spare")),
         "is still running",
     );
-    let restore = |flags: &str| outcomes(operator.chronik(&format!("tier restore {flags}")));
+    let restore = |flags: &str| outcomes(operator.chronik(&format!("tier restore {flags} --yes")));
     let taken = ["orders taken-over", "plain empty", "spare taken-over"];
     assert_eq!(restore("--force --dry-run"), taken);
     assert_eq!(
@@ -42,14 +42,14 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
         tiered.topic_id("plain")
     );
     for topic in ["orders", "plain", "spare"] {
-        operator.chronik(&format!("topic delete {topic}"));
+        operator.chronik(&format!("topic delete {topic} --yes"));
     }
     tiered.fill("orders", 100, 200);
 
     // The mistake: the drill takes the topics, writes to one, and deletes the other.
     assert_eq!(restore("--force"), taken);
     write(&drill, "orders", 9_000, 10);
-    operator.chronik("topic delete spare");
+    operator.chronik("topic delete spare --yes");
     wait_for_health(&drill, "spare with id");
     write(&tiered.cluster, "orders", 200, 100);
     wait_for_health(&tiered.cluster, "orders-0: ");
@@ -63,7 +63,7 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
     owner.assert_fails("tier take-back --yes", "--force");
     owner.assert_fails("tier take-back --force", "--yes");
     owner.chronik("tier take-back --force --yes");
-    operator.chronik("topic delete orders");
+    operator.chronik("topic delete orders --yes");
     tiered.assert_whole("orders", 300);
     tiered.assert_whole("spare", 100);
     wait_for_health(&tiered.cluster, r#""healthy":true"#);
@@ -71,7 +71,8 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
     // Without its controllers, production shows life by its uploads.
     tiered.cluster.kill_9("controller-1");
     std::thread::scope(|scope| {
-        let refused = scope.spawn(|| operator.assert_fails("tier restore", "is still running"));
+        let refused =
+            scope.spawn(|| operator.assert_fails("tier restore --yes", "is still running"));
         wait_for("the refusal", DEADLINE, || {
             // To two manifests: one upload that stalls for some seconds would leave no sign of life.
             for topic in ["orders", "spare"] {
@@ -117,10 +118,10 @@ fn a_job_skips_no_input_and_compacted_topics_come_back() {
         .cluster
         .start_another("tier-job-2", small(&tiered.relay, &[]));
     wait_until_seen_as_lost(&Operator::of(&first), "tier restore");
-    Operator::of(&first).assert_fails("tier restore", "AccessDenied");
+    Operator::of(&first).assert_fails("tier restore --yes", "AccessDenied");
     first.stop();
     tiered.relay.heal();
-    let restored = start_empty(&mut tiered.cluster).chronik("tier restore");
+    let restored = start_empty(&mut tiered.cluster).chronik("tier restore --yes");
     let warnings = restored["warnings"].to_string();
     assert!(
         warnings.contains("output-0: at least offsets")

@@ -30,7 +30,7 @@ fn topics_partitions_configs_and_the_log_start_follow() {
     run(&east, "topic add-partitions orders-late --total 3");
     run(
         &east,
-        "topic alter-config orders --set retention.ms=987654321",
+        "topic alter-config orders --set retention.ms=987654321 --yes",
     );
     wait_until_shown(&west, "mirror topics standby", "orders-late copying 3");
     wait_until_shown(&west, "topic configs orders", "987654321");

@@ -157,7 +157,7 @@ fn a_source_with_tls_sasl_and_acls_moves_with_its_acls() {
     viewer.assert_fails(&check, "403");
 
     run(&cluster, "mirror promote kafka --yes");
-    run(&cluster, "mirror delete kafka");
+    run(&cluster, "mirror delete kafka --yes");
     cluster.wait_until_spread();
     copy.write("", "d\n");
     assert_eq!(copy.read("-o stored -X group.id=billing"), "c\nd\n");

@@ -48,7 +48,7 @@ fn wrong_commands_change_nothing() {
         ("mirror failover standby", "--yes"),
         ("mirror failover standby --yes --topics odrers", "odrers"),
         ("mirror failover standby --yes --topics=", "topics"),
-        ("mirror delete standby", "promote"),
+        ("mirror delete standby --yes", "promote"),
         ("mirror alter standby", "required"),
         (
             "topic alter-config orders --set cleanup.policy=compact",
@@ -118,8 +118,8 @@ fn a_deleted_or_recreated_original_leaves_its_copy_readable() {
     }
     create_mirror(&east, &west, "--topics *");
     run(&west, "mirror wait standby");
-    run(&east, "topic delete deleted");
-    run(&east, "topic delete recreated");
+    run(&east, "topic delete deleted --yes");
+    run(&east, "topic delete recreated --yes");
     create_topic(&east, "recreated", 1);
     numbered::write(&east, "recreated", 100, 5);
     for topic in ["deleted", "recreated"] {
@@ -137,7 +137,7 @@ fn a_deleted_or_recreated_original_leaves_its_copy_readable() {
     run(&west, "mirror failover standby --topics deleted --yes");
     numbered::write(&west, "deleted", 3, 1);
     assert_eq!(numbered::read(&west, "deleted"), [0, 1, 2, 3]);
-    run(&west, "topic delete recreated");
+    run(&west, "topic delete recreated --yes");
     wait_until_shown(
         &west,
         "mirror topics standby --partitions",

@@ -388,7 +388,7 @@ fn producers_keep_their_rights_and_a_failed_listing_removes_none() {
     let listed = Operator::of(&here).chronik("acl list --user former");
     assert_eq!(listed["acls"][0]["mirror"], "east");
     Operator::of(&here).assert_fails(
-        "acl remove --user former --operation read --topic t",
+        "acl remove --user former --operation read --topic t --yes",
         "remove it at the source",
     );
 

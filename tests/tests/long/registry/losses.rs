@@ -127,7 +127,10 @@ fn delete_and_compact(cluster: &mut Cluster, ledger: &mut Ledger) {
 
     let eager =
         "--set segment.ms=100 --set min.cleanable.dirty.ratio=0.01 --set delete.retention.ms=1";
-    run(cluster, &format!("topic alter-config {SCHEMAS} {eager}"));
+    run(
+        cluster,
+        &format!("topic alter-config {SCHEMAS} {eager} --yes"),
+    );
     let mut levels = ["FULL", "BACKWARD"].into_iter().cycle();
     wait_quietly_for(
         "the deleted schemas and their tombstones to go",

@@ -132,7 +132,7 @@ fn an_open_cluster_is_secured_under_load() {
         }
     }
     roll(&mut cluster, &["gateway"], &secured);
-    Operator::of(&cluster).chronik(&format!("acl remove {ANONYMOUS}"));
+    Operator::of(&cluster).chronik(&format!("acl remove {ANONYMOUS} --yes"));
     cluster.wait_until_spread();
     secured.finish(&cluster);
     let after = Operator::of(&cluster).chronik("cluster security");

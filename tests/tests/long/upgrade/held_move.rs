@@ -35,7 +35,7 @@ impl Upgrade {
             self.assert_move_is_under_way();
         }
         wait_quietly_for("the upgrade to be finalized", DEADLINE, || {
-            let finalized = self.fleet.operator().run("cluster upgrade finalize");
+            let finalized = self.fleet.operator().run("cluster upgrade finalize --yes");
             holds(finalized.success, format!("{finalized:?}"))
         });
         self.assert_move_is_under_way();

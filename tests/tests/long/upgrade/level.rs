@@ -34,7 +34,7 @@ impl Upgrade {
             status["blockers"][0],
             format!("{role} {id} {too_old}: upgrade it")
         );
-        operator.assert_fails("cluster upgrade finalize", &too_old);
+        operator.assert_fails("cluster upgrade finalize --yes", &too_old);
         assert_eq!(
             operator.chronik("cluster upgrade status")["level"],
             Previous.level()
@@ -51,7 +51,7 @@ impl Upgrade {
         });
         self.workload.note("finalize");
         assert_eq!(
-            operator.chronik("cluster upgrade finalize")["level"],
+            operator.chronik("cluster upgrade finalize --yes")["level"],
             Current.level()
         );
         self.wait_until_served();
