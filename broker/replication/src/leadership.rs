@@ -47,12 +47,17 @@ pub struct ReplicaAssignment {
     pub replicas: Vec<ReplicaId>,
     /// The voters once any move has completed.
     pub voters: Vec<ReplicaId>,
+    /// The replicas on brokers that did not have the partition before its move.
+    pub adding: Vec<ReplicaId>,
     /// The partition epoch, while replicas are being moved.
     pub reassignment_epoch: Option<PartitionEpoch>,
 }
 
 impl ReplicaAssignment {
     pub fn new(topic_id: TopicId, partition: &Partition) -> ReplicaAssignment {
+        let moving = partition.active_reassignment();
+        let is_added =
+            |id: &ReplicaId| moving.is_some_and(|it| !it.original.contains(&id.broker_id));
         ReplicaAssignment {
             group: partition.raft_group_id,
             topic_partition: TopicIdPartition {
@@ -61,8 +66,13 @@ impl ReplicaAssignment {
             },
             replicas: partition.replicas.clone(),
             voters: partition.target_replicas(),
-            reassignment_epoch: (partition.active_reassignment())
-                .map(|_| partition.partition_epoch),
+            adding: partition
+                .replicas
+                .iter()
+                .copied()
+                .filter(is_added)
+                .collect(),
+            reassignment_epoch: moving.map(|_| partition.partition_epoch),
         }
     }
 }

@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 use super::ReplicaAssignment;
 use super::campaign::request_take_over;
 use super::newer_members::NewerMemberLinks;
-use super::witnesses::SurveyWitnesses;
+use super::witnesses::{SurveyWitnesses, are_older_than};
 use crate::peers::{PeerRoute, PeerTransport};
 use crate::replica::raft::survey::SurveyResponse;
 use crate::replica::{RaftMembers, Replica};
@@ -44,6 +44,7 @@ pub struct ReplicaSurveyor {
 
 /// The other replicas that have to respond, and whether their brokers respond.
 type WitnessReachability = BTreeMap<ReplicaId, bool>;
+type SurveyResponses = BTreeMap<ReplicaId, SurveyResponse>;
 
 impl ReplicaSurveyor {
     /// Returns when the replica's log is complete.
@@ -81,15 +82,15 @@ impl ReplicaSurveyor {
         }
     }
 
-    /// Names the brokers whose replicas do not respond, and those whose logs are empty.
+    /// Names the brokers whose replicas do not respond, and those whose logs are not filled yet.
     async fn warn_of_obstacles(&mut self) {
         let responses = self.query_witnesses(&self.witness_reachability()).await;
-        let (mut silent, mut empty) = (Vec::new(), Vec::new());
+        let (mut silent, mut unfilled) = (Vec::new(), Vec::new());
         for witness in self.witness_reachability().keys() {
             match responses.get(witness) {
                 None => silent.push(witness.broker_id.0),
-                Some(response) if self.may_have_lost_log(witness, response) => {
-                    empty.push(witness.broker_id.0)
+                Some(_) if self.may_have_lost_log(witness, &responses) => {
+                    unfilled.push(witness.broker_id.0)
                 }
                 Some(_) => {}
             }
@@ -102,11 +103,11 @@ impl ReplicaSurveyor {
                 "incomplete replica does not vote until all other replicas answer"
             );
         }
-        if !empty.is_empty() {
+        if !unfilled.is_empty() {
             warn!(
                 %partition,
-                brokers = ?empty,
-                "incomplete replica does not vote while another replica's log is empty"
+                brokers = ?unfilled,
+                "incomplete replica does not vote while another replica's log is empty or half filled"
             );
         }
     }
@@ -158,10 +159,7 @@ impl ReplicaSurveyor {
     }
 
     /// Asks those that are reachable, even if others are not: their responses may show that the others were removed.
-    async fn query_witnesses(
-        &mut self,
-        reachability: &WitnessReachability,
-    ) -> BTreeMap<ReplicaId, SurveyResponse> {
+    async fn query_witnesses(&mut self, reachability: &WitnessReachability) -> SurveyResponses {
         let (group, from, peers) = (
             self.assignment.group,
             self.replica.replica_id(),
@@ -182,15 +180,12 @@ impl ReplicaSurveyor {
         responses
     }
 
-    /// `None` if a witness has not responded, or has lost its whole log.
-    fn combine_responses(
-        &self,
-        responses: &BTreeMap<ReplicaId, SurveyResponse>,
-    ) -> Option<SurveyResult> {
+    /// `None` if a witness has not responded, or may have lost its log.
+    fn combine_responses(&self, responses: &SurveyResponses) -> Option<SurveyResult> {
         let mut survey = SurveyResult::default();
         for witness in self.witness_reachability().keys() {
             let response = responses.get(witness)?;
-            if self.may_have_lost_log(witness, response) {
+            if self.may_have_lost_log(witness, responses) {
                 return None;
             }
             survey.term = survey.term.max(response.vote.term);
@@ -199,21 +194,30 @@ impl ReplicaSurveyor {
         Some(survey)
     }
 
-    /// While replicas are being added, an empty log is no sign of a lost disk.
-    ///
-    /// A learner reports only committed entries, and a crash can make it forget all commits. Its memberships still show
-    /// that it has entries. If this log has made it a voter, it had caught up. Otherwise it may be the half-filled
-    /// replacement of a lost disk.
-    fn may_have_lost_log(&self, witness: &ReplicaId, response: &SurveyResponse) -> bool {
-        let has_caught_up = || {
-            let members = RaftMembers::from_replica(&self.replica);
-            !response.memberships.is_empty()
-                && members.is_some_and(|it| it.all_voters().contains(witness))
-        };
-        response.last_log_id.is_none()
+    /// Whether the report of this witness may lack entries that its broker has helped to commit.
+    fn may_have_lost_log(&self, witness: &ReplicaId, responses: &SurveyResponses) -> bool {
+        // A learner reports only committed entries, and a crash can make it forget all commits. Its memberships still
+        // show that it has entries.
+        let response = &responses[witness];
+        let is_empty = response.last_log_id.is_none() && response.memberships.is_empty();
+        // While replicas are being added, an empty log is no sign of a lost disk.
+        let is_emptied = is_empty
             && self.assignment.reassignment_epoch.is_none()
-            && self.replica.log().last_entry_id().is_some()
-            && !has_caught_up()
+            && self.replica.log().last_entry_id().is_some();
+        is_emptied || self.is_unfilled_replacement(witness, responses)
+    }
+
+    /// Whether the witness replaces a lost replica, and no log of the survey is known to have that replica's entries.
+    fn is_unfilled_replacement(&self, witness: &ReplicaId, responses: &SurveyResponses) -> bool {
+        let has_moved_in = self.assignment.adding.contains(witness)
+            && !self.witnesses.has_earlier_replica_on_broker(witness);
+        let own = RaftMembers::from_replica(&self.replica).map(|it| it.nodes);
+        let others = responses
+            .values()
+            .flat_map(SurveyResponse::reported_members);
+        self.assignment.replicas.contains(witness)
+            && !has_moved_in
+            && are_older_than(own.iter().flatten().chain(others), witness)
     }
 
     /// This may take days, so it waits without a timer.

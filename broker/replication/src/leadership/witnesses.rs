@@ -42,6 +42,24 @@ impl SurveyWitnesses {
         let assigned = assigned.iter().filter(|_| !is_image_older);
         members.chain(assigned).copied().collect()
     }
+
+    pub fn has_earlier_replica_on_broker(&self, replica: &ReplicaId) -> bool {
+        let mut members = self.0.iter().flat_map(|logged| &logged.members);
+        members.any(|id| id.broker_id == replica.broker_id && id.incarnation < replica.incarnation)
+    }
+}
+
+/// Whether the logs that name these members all end before `replica` was assigned.
+///
+/// Suppose that A and B have committed a record, and A' replaces A after the loss of its disk. The leader that then adds
+/// A' has the record, like every log that has this membership or a later one. If B loses writes and no such log is left,
+/// the record may be only in A's lost folder, or among the entries that A' cannot report.
+pub fn are_older_than<'a>(
+    members: impl Iterator<Item = &'a ReplicaId>,
+    replica: &ReplicaId,
+) -> bool {
+    let newest = members.map(|id| id.incarnation).max();
+    newest.is_some_and(|newest| newest < replica.incarnation)
 }
 
 #[cfg(test)]

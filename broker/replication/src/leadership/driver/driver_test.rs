@@ -149,6 +149,7 @@ fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
         },
         replicas: in_order.to_vec(),
         voters: in_order.to_vec(),
+        adding: Vec::new(),
         reassignment_epoch: None,
     };
     GroupEvent::Opened(assigned, replica.clone())

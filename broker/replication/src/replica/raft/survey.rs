@@ -16,6 +16,15 @@ pub struct SurveyResponse {
     pub memberships: Vec<LoggedMembership>,
 }
 
+impl SurveyResponse {
+    /// The members that the log names up to `last_log_id`. A learner does not report its later entries.
+    pub fn reported_members(&self) -> impl Iterator<Item = &ReplicaId> {
+        let end = self.last_log_id.map(|id| id.index);
+        let reported = (self.memberships.iter()).filter(move |logged| Some(logged.index) <= end);
+        reported.flat_map(|logged| &logged.members)
+    }
+}
+
 /// The voters and learners that a log has at one entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoggedMembership {
