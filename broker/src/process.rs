@@ -26,6 +26,7 @@ use chronik_coordinator::consumer_group::GroupCoordinators;
 use chronik_coordinator::runtime::CoordinatorResources;
 use chronik_coordinator::transactions::TransactionCoordinators;
 use chronik_service::http::{ServedMetrics, ServiceReadiness, serve_http};
+use chronik_service::http_guard::HttpGuard;
 use chronik_service::shards::{ShardRuntimes, ShardThreads};
 use chronik_storage::{Disk, RealDisk, Storage};
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -127,15 +128,18 @@ async fn start_parts(
     health.set_ready(false, RECOVERING);
     let stop_rpc = CancellationToken::new();
     let mut tasks = JoinSet::new();
+    let guard = HttpGuard::new(&config.telemetry, http_address)?
+        .with_advertised_hosts(&config.rpc_advertised)
+        .closing_metrics_if(tls.is_required());
     let http = serve_http(
         http_listener,
         metrics.clone(),
         health.clone(),
-        config.telemetry.clone(),
+        guard,
         tls.http.clone(),
         stop_rpc.clone(),
     );
-    tasks.spawn(async move { http.await.context("http server").map(|()| "http server") });
+    tasks.spawn(named_task("http server", Box::pin(http)));
     let reloads = tls.clone().run_certificate_reloader(stop_rpc.clone());
     tasks.spawn(named_task("TLS reload", Box::pin(reloads)));
     // 3. If the folder is of an older release, wait until the controllers have reached the floor.

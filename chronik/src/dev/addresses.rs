@@ -176,18 +176,6 @@ impl GatewayAddresses {
             .collect()
     }
 
-    /// The hosts of extra listeners that the console must be configured with. It accepts IP addresses and `localhost`
-    /// by itself.
-    pub fn extra_host_names(&self) -> Vec<String> {
-        let hosts = self
-            .extra_listeners
-            .iter()
-            .map(|address| address.host.clone());
-        hosts
-            .filter(|host| !is_loopback(host) && parse_ip(host).is_none())
-            .collect()
-    }
-
     /// The advertised address of the Kafka listener on `port`.
     pub fn kafka_address(&self, port: u16) -> String {
         let mapped = self.advertised.as_ref().and_then(|address| address.port);

@@ -35,8 +35,6 @@ pub struct LocalClusterSecrets {
     /// The advertised hosts, and that on which the listeners are. The certificates name them besides `HOSTS`.
     hosts: Vec<String>,
     listener_count: usize,
-    /// For `security.rest-hosts`, without which a browser cannot log in under these names.
-    rest_hosts: Vec<String>,
     /// The password is new, but the cluster is not and may have another one.
     resets_admin: bool,
 }
@@ -76,7 +74,6 @@ impl LocalClusterSecrets {
                 .map(|host| host.trim_matches(['[', ']']).to_owned())
                 .collect(),
             listener_count: addresses.advertised_hosts().len(),
-            rest_hosts: addresses.extra_host_names(),
             resets_admin,
         })
     }
@@ -106,9 +103,6 @@ impl LocalClusterSecrets {
             ProcessRole::Broker => ServiceRole::Broker,
             ProcessRole::Gateway => {
                 tables["security"] = json!({"acls": "enforce", "audit-log": audit_log});
-                if !self.rest_hosts.is_empty() {
-                    tables["security"]["rest-hosts"] = json!(self.rest_hosts);
-                }
                 let mut listener =
                     json!(self.ensure_certificate(LISTENER, CertificateUsage::Server)?);
                 listener["protocol"] = json!("SASL_SSL");

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use chronik_service::http_guard::LOCAL_NAMES;
 use chronik_service::shards::thread_count;
 use serde::Serialize;
 
@@ -150,7 +149,6 @@ struct GatewayConfig<'a> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     listener: BTreeMap<String, UnsecuredListener>,
     schema_registry: Option<SchemaRegistry>,
-    security: Option<GatewaySecurity>,
     telemetry: Option<&'a TelemetrySection>,
 }
 
@@ -164,13 +162,6 @@ struct SchemaRegistry {
 #[derive(Serialize)]
 struct UnsecuredListener {
     protocol: &'static str,
-}
-
-/// Only for an open cluster. A secured one asks for a login, and gets this table from `Secrets`.
-#[derive(Serialize)]
-#[serde(rename_all = "kebab-case")]
-struct GatewaySecurity {
-    rest_hosts: Vec<String>,
 }
 
 /// All services of the cluster, controllers first. `data_dir` must be absolute.
@@ -359,14 +350,6 @@ fn add_console(
             .console
             .as_ref()
             .map(|url| format!("{url}/registry"));
-    }
-    let mut rest_hosts = addresses.extra_host_names();
-    if addresses.listens_beyond_loopback() {
-        // Other containers call the console by any name of its service. With an empty list, a web page could too.
-        rest_hosts.push(LOCAL_NAMES.to_owned());
-    }
-    if !rest_hosts.is_empty() && !layout.secure {
-        config.security = Some(GatewaySecurity { rest_hosts });
     }
 }
 

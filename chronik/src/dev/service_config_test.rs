@@ -81,12 +81,11 @@ fn one_mapped_port_serves_all_brokers() {
         service.registry.as_deref(),
         Some("http://host:8090/registry")
     );
-    assert_eq!(config.security.rest_hosts, [LOCAL_NAMES]);
     assert_eq!(config.http_listen, "127.0.0.1:5");
 }
 
 #[test]
-fn each_further_address_has_a_listener_and_reaches_the_console() {
+fn each_further_address_has_a_listener() {
     let advertise = ["127.0.0.1", "kafka:19092", "localhost:29092"];
     let (service, config) = gateway(&[&[9092, 9093, 9094]], Some("0.0.0.0"), &advertise);
     assert_eq!(
@@ -109,8 +108,6 @@ fn each_further_address_has_a_listener_and_reaches_the_console() {
         config.broker_addresses,
         ["one-node", "clients-2://one-node", "clients-3://one-node"]
     );
-    // A listed `localhost` would let the pages of every other local port write.
-    assert_eq!(config.security.rest_hosts, ["kafka", LOCAL_NAMES]);
     assert_eq!(service.bootstrap_addresses, ["127.0.0.1:9092"]);
     assert_eq!(service.extra_listener_addresses, advertise[1..]);
 }

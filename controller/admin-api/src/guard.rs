@@ -30,6 +30,9 @@ use tonic::Status;
 use crate::access_table::RouteAccessTable;
 
 const SSO_NOT_CONFIGURED: &str = "single sign-on needs the table [sso] on all controllers";
+/// The variable also works for `chronik dev`, which writes the configuration files itself.
+const HOSTS_SETTING: &str =
+    "security.rest-hosts (the variable CHRONIK_CONTROLLER_SECURITY__REST_HOSTS)";
 const BACKUP_PATH: &str = "/v1/cluster/backup";
 
 /// An extension of a request for a new session, once its password or code is checked.
@@ -73,11 +76,9 @@ impl AdminApiGuard {
             .iter()
             .filter(|seed| chronik_client::names::srv_name(seed).is_none());
         let advertised = Vec::from_iter(listed.map(|one| one.rest_address).chain(seeds.cloned()));
-        let port = HttpGuard::new(&config.telemetry, config.rest_listen)?.with_hosts(
-            "security.rest-hosts",
-            &config.security.rest_hosts,
-            &advertised,
-        );
+        let port = HttpGuard::new(&config.telemetry, config.rest_listen)?
+            .with_listed_hosts(HOSTS_SETTING, &config.security.rest_hosts)
+            .with_advertised_hosts(&advertised);
         if !config.security.rest_login {
             warn_if_exposed("rest-listen", config.rest_listen, "set security.rest-login");
         }

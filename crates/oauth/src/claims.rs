@@ -15,19 +15,18 @@ const ID_TYPES: &[&str] = &["id_token+jwt", "id"];
 /// In `required-type`, it stands for each token that is accepted without that setting.
 const ANY_ACCESS_TYPE: &str = "*";
 const OTHER_TYPES: &[&str] = &["logout+jwt", "secevent+jwt", "logout", "refresh", "offline"];
-/// OpenID Connect defines these for ID tokens, but the access tokens of Dex and others have them too.
-const ID_TOKEN_HINT_CLAIMS: [&str; 2] = ["nonce", "at_hash"];
+/// OpenID Connect defines these for ID tokens. An access token that has one must state its type or a scope.
+const ID_TOKEN_CLAIMS: [&str; 3] = ["nonce", "at_hash", "c_hash"];
 const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 const CLIENT_CLAIMS: [&str; 2] = ["azp", "appid"];
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
-/// Refuses a token that was issued for something other than access to this cluster. Returns whether it may still be
-/// an ID token.
+/// Refuses a token that was issued for something other than access to this cluster.
 pub(crate) fn check_token_purpose(
     config: &OauthConfig,
     header_type: Option<&str>,
     claims: &Value,
-) -> Result<bool, String> {
+) -> Result<(), String> {
     let stated = [
         header_type,
         claims["typ"].as_str(),
@@ -43,12 +42,16 @@ pub(crate) fn check_token_purpose(
     }
     let is_for_access = is_any(ACCESS_TYPES) || SCOPE_CLAIMS.iter().any(has);
     let nonce = claims["nonce"].as_str().unwrap_or_default();
-    let is_id_token = is_any(ID_TYPES) || !is_for_access && has(&"c_hash");
+    let is_id_token = is_any(ID_TYPES) || !is_for_access && ID_TOKEN_CLAIMS.iter().any(has);
     let listed = config.required_type.iter().flat_map(|list| list.split(','));
     let accepted = Vec::from_iter(listed.map(|one| normalize_token_type(one.trim())));
     let wants_id_tokens = accepted.iter().any(|one| ID_TYPES.contains(&one.as_str()));
-    if is_id_token && !wants_id_tokens || nonce.starts_with(SESSION_NONCE) {
+    if nonce.starts_with(SESSION_NONCE) {
         return Err("the token is an ID token; send an access token".to_owned());
+    }
+    if is_id_token && !wants_id_tokens {
+        let why = "the token is an ID token; send an access token, or add 'id' to the provider's required-type";
+        return Err(why.to_owned());
     }
     types.push(if is_id_token { "id" } else { ANY_ACCESS_TYPE }.to_owned());
     if let Some(required) = &config.required_type
@@ -65,8 +68,7 @@ pub(crate) fn check_token_purpose(
             return Err(format!("the token lacks the scope '{required}'"));
         }
     }
-    let takes_any = accepted.is_empty() || accepted == [ANY_ACCESS_TYPE];
-    Ok(!is_for_access && takes_any && ID_TOKEN_HINT_CLAIMS.iter().any(has))
+    Ok(())
 }
 
 pub(crate) fn principal_from_claims(

@@ -13,7 +13,6 @@ mod signature;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, ensure};
 use chronik_security::principal::Principal;
@@ -49,7 +48,6 @@ pub struct OauthVerifier {
     /// The first is that of `[oauth]`, which also serves single sign-on.
     issuers: Arc<[TrustedIssuer]>,
     signature_permits: Arc<Semaphore>,
-    has_accepted_possible_id_token: Arc<AtomicBool>,
 }
 
 /// An access token that logs in.
@@ -89,7 +87,6 @@ impl OauthVerifier {
                 .map_err(ConfigError::Invalid)?
                 .into(),
             signature_permits: Arc::new(Semaphore::new(SIGNATURE_CHECKS_MAX)),
-            has_accepted_possible_id_token: Arc::default(),
         }))
     }
 
@@ -115,16 +112,11 @@ impl OauthVerifier {
         rules.set_required_spec_claims(&["exp", "iss", "aud"]);
         let (token, key) = self.decode_and_verify(issuer, token, rules).await?;
         let header_type = token.header.typ.as_deref();
-        let may_be_id_token =
-            claims::check_token_purpose(&issuer.config, header_type, &token.claims)
-                .map_err(TokenError::Invalid)?;
+        claims::check_token_purpose(&issuer.config, header_type, &token.claims)
+            .map_err(TokenError::Invalid)?;
         let identity = issuer
             .principal_from_claims(&token.claims)
             .map_err(TokenError::Invalid)?;
-        if may_be_id_token {
-            self.has_accepted_possible_id_token
-                .store(true, Ordering::Relaxed);
-        }
         Ok(VerifiedAccessToken {
             principal: identity,
             expires_ms: (token.claims["exp"].as_f64().unwrap_or_default() * 1000.0) as i64,
@@ -132,11 +124,6 @@ impl OauthVerifier {
                 .filter(|seconds| *seconds <= get_current_timestamp() + CLOCK_SKEW_SECONDS),
             key,
         })
-    }
-
-    /// Whether `verify_access_token` has accepted a token that may be an ID token.
-    pub fn has_accepted_possible_id_token(&self) -> bool {
-        self.has_accepted_possible_id_token.load(Ordering::Relaxed)
     }
 
     /// The user and groups of claims from `[oauth]`'s provider, which the caller has verified.

@@ -128,7 +128,8 @@ async fn only_access_tokens_log_in() {
         ("at+jwt", json!({"nonce": "n"}), USER),
         ("JWT", json!({"typ": "Bearer", "nonce": "n"}), USER),
         ("JWT", json!({"scp": "read", "nonce": "n"}), USER),
-        ("JWT", json!({"nonce": "n", "at_hash": "h"}), USER),
+        ("JWT", json!({"nonce": "n"}), "is an ID token"),
+        ("JWT", json!({"at_hash": "h"}), "is an ID token"),
         ("JWT", json!({"c_hash": "h"}), "is an ID token"),
         ("JWT", json!({"nonce": SESSION_NONCE}), "is an ID token"),
         (
@@ -161,6 +162,7 @@ async fn only_access_tokens_log_in() {
         ("JWT", json!({"token_use": "id"}), USER),
         ("JWT", Value::Null, USER),
         ("at+jwt", Value::Null, USER),
+        ("JWT", json!({"nonce": "n", "at_hash": "h"}), USER),
         ("JWT", json!({"nonce": SESSION_NONCE}), "is an ID token"),
         ("JWT", json!({"typ": "Refresh"}), "a refresh"),
     ];
@@ -184,20 +186,6 @@ async fn a_person_never_gets_the_name_of_the_application() {
         ),
     ];
     expect_all(entra, &cases).await;
-}
-
-#[tokio::test]
-async fn a_token_that_may_be_an_id_token_is_reported() {
-    let (signer, file) = (Signer::new("one", 1), NamedTempFile::new().unwrap());
-    let provider = with_file(file.path(), key_set(&[&signer]), config()).unwrap();
-    for (changes, is_reported) in [
-        (Value::Null, false),
-        (json!({"nonce": "n", "scope": "kafka"}), false),
-        (json!({"at_hash": "h"}), true),
-    ] {
-        expect(&provider, &signer.token(changes), USER).await;
-        assert_eq!(provider.has_accepted_possible_id_token(), is_reported);
-    }
 }
 
 #[tokio::test]

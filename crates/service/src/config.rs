@@ -141,12 +141,12 @@ crate::settings! {
         /// and uploads of each second are traced, too.
         trace_sample_ratio: f64 = 0.01;
         /// File with the password that `/metrics` asks for, as a bearer token or with any user name. Not set: it is
-        /// open, except on a controller with `security.rest-login`.
+        /// open, unless the service is secured.
         metrics_password_file: Option<PathBuf> = None;
         /// Most series of a metric that is labelled by topic or group. The largest stay, and a gauge counts the others.
         metrics_series_max: usize = 2_000;
-        /// Host names that the HTTP port accepts, besides IP addresses and `localhost`. Empty: no other name on
-        /// loopback, and any name on another address.
+        /// Host names that the HTTP port accepts, besides IP addresses, `localhost` and advertised names. A port beyond
+        /// loopback also accepts names without a dot, and those in `.internal` and `.local`.
         http_hosts: Vec<String> = Vec::new();
     }
 }

@@ -8,7 +8,6 @@ mod server;
 #[cfg(test)]
 mod server_test;
 
-use std::io;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
@@ -23,7 +22,6 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::TelemetryConfig;
 use crate::exposition::{self, ExpositionFormat};
 use crate::http_guard::HttpGuard;
 use crate::tls::TlsPort;
@@ -113,13 +111,11 @@ pub async fn serve_http(
     listener: TcpListener,
     registry: impl Into<ServedMetrics>,
     health: ServiceReadiness,
-    config: TelemetryConfig,
+    guard: HttpGuard,
     tls: Option<TlsPort>,
     stop: CancellationToken,
-) -> io::Result<()> {
-    let guard = HttpGuard::new(&config, listener.local_addr()?)?;
+) {
     serve(listener, guard.protect(router(registry, health)), tls, stop).await;
-    Ok(())
 }
 
 /// Serves one scrape at a time, on a thread of its own. A scrape reads thousands of replicas, which must not delay

@@ -24,9 +24,10 @@ use crate::tls::warn_if_exposed;
 pub const BASIC_AUTH_CHALLENGE: &str = r#"Basic realm="Chronik", charset="UTF-8""#;
 /// The only paths that never need a password.
 pub const PROBE_PATHS: [&str; 2] = ["/healthz", "/readyz"];
-/// In a list of hosts, this stands for every name without a dot, such as that of a container. Public DNS has no such
-/// names, so no web page can take one.
-pub const LOCAL_NAMES: &str = "localnames.invalid";
+/// In a list of hosts, this makes a port on loopback accept local names too.
+const LOCAL_NAMES: &str = "localnames.invalid";
+/// These top-level domains are reserved for private networks.
+const LOCAL_DOMAINS: [&str; 2] = ["internal", "local"];
 const AUTHORIZATION_SIZE_MAX: usize = 4096;
 
 /// Why a request may come from a foreign web page. `setting` lists the accepted host names.
@@ -47,6 +48,8 @@ pub struct HttpGuard {
     listed_hosts: Vec<String>,
     advertised_hosts: Vec<String>,
     metrics_password: Option<Secret>,
+    /// Without the password, no one gets the metrics.
+    closes_metrics: bool,
 }
 
 impl HttpGuard {
@@ -57,19 +60,38 @@ impl HttpGuard {
             listed_hosts: host_names(&config.http_hosts).collect(),
             advertised_hosts: Vec::new(),
             metrics_password: config.metrics_password().map_err(io::Error::other)?,
+            closes_metrics: false,
         })
     }
 
-    /// Adds the names that another setting lists, and those of the port's advertised addresses.
-    pub fn with_hosts(
-        mut self,
-        setting: &'static str,
-        listed: &[String],
-        advertised: &[String],
-    ) -> Self {
+    /// Adds the names that another setting lists. Refusals then point to `setting`.
+    #[must_use]
+    pub fn with_listed_hosts(mut self, setting: &'static str, listed: &[String]) -> Self {
         self.hosts_setting = setting;
         self.listed_hosts.extend(host_names(listed));
-        self.advertised_hosts.extend(host_names(advertised));
+        self
+    }
+
+    /// Adds the names of the service's advertised addresses, which may be URLs or listeners.
+    #[must_use]
+    pub fn with_advertised_hosts<'a>(
+        mut self,
+        addresses: impl IntoIterator<Item = &'a String>,
+    ) -> Self {
+        let hosts = addresses.into_iter().filter_map(|address| {
+            let rest = address
+                .split_once("://")
+                .map_or(address.as_str(), |it| it.1);
+            host_name(rest.split('/').next()?)
+        });
+        self.advertised_hosts.extend(hosts);
+        self
+    }
+
+    /// Metrics name topics and groups. So a secured service gives them to other machines only for a password.
+    #[must_use]
+    pub fn closing_metrics_if(mut self, is_secured: bool) -> Self {
+        self.closes_metrics = is_secured && !self.is_on_loopback();
         self
     }
 
@@ -78,11 +100,8 @@ impl HttpGuard {
         let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = text(header::HOST).unwrap_or_default();
         let is_own = host_name(host).is_some_and(|name| self.is_own_host(&name));
-        // Load balancers and container networks give a port names that its service cannot know.
-        let takes_any_name =
-            !self.address.ip().to_canonical().is_loopback() && self.listed_hosts.is_empty();
         let setting = self.hosts_setting;
-        if !(is_own || takes_any_name || host.is_empty()) {
+        if !(is_own || host.is_empty()) {
             return Err(CrossSiteError::UnknownHost { setting });
         }
         let Some(origin) = text(header::ORIGIN) else {
@@ -115,7 +134,7 @@ impl HttpGuard {
 
     /// Guards a port that has only metrics and probes.
     pub fn protect(self, router: Router) -> Router {
-        if !self.requires_metrics_password() {
+        if !self.requires_metrics_password() && !self.closes_metrics {
             warn_if_exposed(
                 "http-listen",
                 self.address,
@@ -134,7 +153,16 @@ impl HttpGuard {
             || name.rsplit('.').next() == Some("localhost")
             || self.listed_hosts.contains(name)
             || self.advertised_hosts.contains(name)
-            || (!name.contains('.') && self.listed_hosts.iter().any(|host| host == LOCAL_NAMES))
+            || (is_local_name(name) && self.accepts_local_names())
+    }
+
+    /// Container networks give a port names that its service cannot know.
+    fn accepts_local_names(&self) -> bool {
+        !self.is_on_loopback() || self.listed_hosts.iter().any(|host| host == LOCAL_NAMES)
+    }
+
+    fn is_on_loopback(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
     }
 }
 
@@ -157,6 +185,12 @@ fn authorization_credentials<'a>(headers: &'a HeaderMap, scheme: &str) -> Option
         .then_some(value.trim())
 }
 
+/// Public DNS has no such name, so no page on the internet can take one.
+fn is_local_name(name: &str) -> bool {
+    name.rsplit_once('.')
+        .is_none_or(|(_, domain)| LOCAL_DOMAINS.contains(&domain))
+}
+
 fn host_names(addresses: &[String]) -> impl Iterator<Item = String> {
     addresses.iter().filter_map(|address| host_name(address))
 }
@@ -166,12 +200,20 @@ async fn guard_request(
     request: Request,
     next: Next,
 ) -> Response {
+    // No web page has the password, so Prometheus may use any name with it.
+    if guard.is_authorized_scraper(request.headers()) {
+        return next.run(request).await;
+    }
     if let Err(why) = guard.check_host_and_origin(request.headers()) {
         return (StatusCode::FORBIDDEN, format!("{why}\n")).into_response();
     }
-    let is_open = !guard.requires_metrics_password() || PROBE_PATHS.contains(&request.uri().path());
-    if is_open || guard.is_authorized_scraper(request.headers()) {
+    let is_open = !guard.requires_metrics_password() && !guard.closes_metrics;
+    if is_open || PROBE_PATHS.contains(&request.uri().path()) {
         return next.run(request).await;
+    }
+    if !guard.requires_metrics_password() {
+        let why = "the metrics of a secured service need a password; set telemetry.metrics-password-file\n";
+        return (StatusCode::FORBIDDEN, why).into_response();
     }
     let why = "send the password of telemetry.metrics-password-file\n";
     (

@@ -18,6 +18,10 @@ async fn status(
     headers: &[(&str, &str)],
 ) -> u16 {
     let guard = HttpGuard::new(config, address.parse().unwrap()).unwrap();
+    status_behind(guard, path, headers).await
+}
+
+async fn status_behind(guard: HttpGuard, path: &str, headers: &[(&str, &str)]) -> u16 {
     let router = guard.protect(router(ServedMetrics::default(), ServiceReadiness::new()));
     let mut request = Request::get(path);
     for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
@@ -47,13 +51,17 @@ async fn web_pages_are_kept_out_and_an_open_port_warns() {
         (LOOPBACK, "", "localhost:80", "http://page.test", 403),
         (LOOPBACK, "", "localhost:80", "null", 403),
         (LOOPBACK, "Own.test", "own.test:80", "", 200),
-        (EVERYWHERE, "own.test", "events:80", "", 403),
-        (EVERYWHERE, LOCAL_NAMES, "my_events:80", "", 200),
-        (EVERYWHERE, LOCAL_NAMES, "events", "http://events", 200),
-        (EVERYWHERE, LOCAL_NAMES, "events", "http://other", 403),
-        (EVERYWHERE, LOCAL_NAMES, "page.test", "", 403),
+        (LOOPBACK, "", "events:80", "", 403),
+        (LOOPBACK, LOCAL_NAMES, "events:80", "", 200),
+        (EVERYWHERE, "own.test", "events:80", "", 200),
+        (EVERYWHERE, "", "my_events:80", "", 200),
+        (EVERYWHERE, "", "host.docker.internal:80", "", 200),
+        (EVERYWHERE, "", "rest.data.svc.cluster.local.", "", 200),
+        (EVERYWHERE, "", "events", "http://events", 200),
+        (EVERYWHERE, "", "events", "http://other", 403),
+        (EVERYWHERE, "", "internal.page.test", "", 403),
         (LOOPBACK, "own.test", "localhost", "https://own.test", 200),
-        (EVERYWHERE, "", "any.test", "", 200),
+        (EVERYWHERE, "", "page.test", "", 403),
         (EVERYWHERE, "", "page.test", "http://page.test", 403),
         (EVERYWHERE, "own.test", "page.test", "", 403),
     ] {
@@ -106,6 +114,65 @@ async fn metrics_need_their_password_and_probes_do_not() {
     ] {
         let found = status(&config, LOOPBACK, path, &[("authorization", sent)]).await;
         assert_eq!(found, expected, "{path} {sent}");
+    }
+}
+
+#[tokio::test]
+async fn advertised_names_are_accepted() {
+    let advertised = [
+        "rpc.test:1",
+        "inside://kafka.test:2",
+        "https://proxy.test/kafka",
+    ]
+    .map(String::from);
+    for (host, expected) in [
+        ("rpc.test", 200),
+        ("kafka.test:80", 200),
+        ("proxy.test", 200),
+        ("page.test", 403),
+    ] {
+        let guard = HttpGuard::new(&TelemetryConfig::default(), EVERYWHERE.parse().unwrap());
+        let guard = guard.unwrap().with_advertised_hosts(&advertised);
+        let found = status_behind(guard, "/metrics", &[("host", host)]).await;
+        assert_eq!(found, expected, "{host}");
+    }
+}
+
+#[tokio::test]
+async fn a_secured_service_gives_other_machines_no_metrics_without_a_password() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "right").unwrap();
+    for (address, has_password, path, host, sent, expected) in [
+        (EVERYWHERE, false, "/metrics", "", "", 403),
+        (EVERYWHERE, false, "/metrics", "", "Bearer right", 403),
+        (EVERYWHERE, false, "/healthz", "", "", 200),
+        (LOOPBACK, false, "/metrics", "", "", 200),
+        (EVERYWHERE, true, "/metrics", "", "", 401),
+        (
+            EVERYWHERE,
+            true,
+            "/metrics",
+            "any.test",
+            "Bearer right",
+            200,
+        ),
+        (
+            EVERYWHERE,
+            true,
+            "/metrics",
+            "any.test",
+            "Bearer wrong",
+            403,
+        ),
+    ] {
+        let config = TelemetryConfig {
+            metrics_password_file: has_password.then(|| file.path().to_owned()),
+            ..Default::default()
+        };
+        let guard = HttpGuard::new(&config, address.parse().unwrap()).unwrap();
+        let headers = [("host", host), ("authorization", sent)];
+        let found = status_behind(guard.closing_metrics_if(true), path, &headers).await;
+        assert_eq!(found, expected, "{address} {has_password} {path} {sent}");
     }
 }
 

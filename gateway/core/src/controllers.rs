@@ -49,10 +49,6 @@ impl GatewayMember {
     fn security_report(&self) -> v1::SecurityReport {
         v1::SecurityReport {
             oauth_keys: self.provider.as_ref().map(bearer::provider_key_status),
-            took_possible_id_token: self
-                .provider
-                .as_ref()
-                .is_some_and(OauthVerifier::has_accepted_possible_id_token),
             ..self.security.report(self.cache.load().image.revision)
         }
     }

@@ -55,6 +55,7 @@ use chronik_client::{ControllerClientOptions, JoinPolicy, SessionHandle};
 use chronik_rest::console::ConsoleAssets;
 use chronik_security::audit::AuditLog;
 use chronik_service::http::{ServiceReadiness, serve, serve_http};
+use chronik_service::http_guard::HttpGuard;
 use chronik_service::shards::{ShardRuntimes, ShardThreads};
 use chronik_types::cluster_image::{Gateway, TRANSACTION_VERSION};
 use futures::FutureExt;
@@ -265,14 +266,17 @@ async fn start_components(
         tasks.spawn(stop.clone().run_until_cancelled_owned(task).map(drop));
     }
     tasks.spawn(tls.clone().run_certificate_reloader(stop.clone()));
-    let telemetry = services.config.telemetry.clone();
-    let (registry, http_stop) = (Arc::new(registry), stop.clone());
-    tasks.spawn(async move {
-        if let Err(error) = serve_http(http, registry, health, telemetry, tls.http, http_stop).await
-        {
-            warn!(%error, "the HTTP endpoint failed");
-        }
-    });
+    let guard = HttpGuard::new(&services.config.telemetry, http_address)?
+        .with_advertised_hosts(&services.config.advertised_listeners)
+        .closing_metrics_if(tls.is_required() || services.config.requires_rest_login());
+    tasks.spawn(serve_http(
+        http,
+        Arc::new(registry),
+        health,
+        guard,
+        tls.http,
+        stop.clone(),
+    ));
     let connections = Arc::new(ConnectionAcceptor::new(
         services.clone(),
         tracker.clone(),

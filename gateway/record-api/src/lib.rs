@@ -102,6 +102,7 @@ impl GatewayFeature for RecordApi {
         Ok(RestRoutes {
             router,
             audited_bodies: vec![deletion::DELETION_ROUTE, dead_letters::RESEND_ROUTE],
+            ..RestRoutes::default()
         })
     }
 }

@@ -65,6 +65,26 @@ async fn only_pages_of_the_port_itself_get_through() {
 }
 
 #[tokio::test]
+async fn a_refusal_has_the_form_of_the_api_that_was_called() {
+    let cluster = start(|config| {
+        config.schema_registry.built_in = true;
+        config.security.rest_login = true;
+    })
+    .await;
+    let get = |path| request(&cluster.gateway, Method::GET, path);
+    for (path, part) in [
+        ("/registry/subjects", r#""error_code":403"#),
+        ("/registry", "CHRONIK_GATEWAY_SECURITY__REST_HOSTS"),
+        ("/registry-of-others", "/problems/"),
+    ] {
+        check(get(path).header("host", "page.test"), 403, part).await;
+    }
+    check(get("/registry/subjects"), 401, r#""error_code":401"#).await;
+    let response = get("/registry/subjects").send().await.unwrap();
+    assert!(response.headers().contains_key("www-authenticate"));
+}
+
+#[tokio::test]
 async fn a_login_is_required_even_without_users_and_a_denied_user_stays_out() {
     let cluster = start(|config| {
         config.security.rest_login = true;

@@ -74,8 +74,6 @@ kinds! {
         "run `chronik user set NAME --logs-in-with password`, adding token or certificate";
     TwoPasswords "two-passwords" "these users may have a different password for each SCRAM mechanism, and both log in"
         "run `chronik user set NAME`, which sets one for both; the same password will do";
-    IdTokens "possible-id-tokens" "since their start, these accepted tokens that may be ID tokens"
-        "set oauth.required-type or oauth.required-scope, if the provider's access tokens have one";
     Lag "gateway-lag" "the last change of users, ACLs or quotas had not arrived at the last heartbeat"
         "if this lasts, check the connections to the controllers, and between them";
     BroadAcl "broad-acl" "broad rights for every user"
@@ -84,7 +82,8 @@ kinds! {
         "name a network or an address; an IPv6 address needs all eight groups, in lower case without leading zeros";
     AuditLog "audit-log" "there is no audit log"
         "set security.audit-log";
-    Metrics "open-metrics" "metrics, which name topics, need no password"
+    Metrics "open-metrics"
+        "metrics, which name topics, have no password: they are open, or closed to Prometheus too"
         "set telemetry.metrics-password-file";
     Collector "plaintext-collector" "telemetry goes to the collector without TLS"
         "use https in telemetry.otlp-endpoint, unless the collector is on the same machine";
@@ -137,7 +136,6 @@ impl SecurityFindings {
         self.add_if(report.service_tls != "require", Kind::ServiceTls, &member);
         self.add_if(report.http_tls != "required", Kind::HttpTls, &member);
         self.add_if(report.reset_admin, Kind::ResetAdmin, &member);
-        self.add_if(report.took_possible_id_token, Kind::IdTokens, &member);
         self.add_if(report.audit_log == Some(false), Kind::AuditLog, &member);
         self.add_if(
             report.sends_telemetry_in_plaintext,

@@ -130,10 +130,6 @@ fn each_weak_setting_is_found() {
         "/certificate-expiry"
     );
     assert_eq!(with(|r| r.reset_admin = true), "/reset-admin");
-    assert_eq!(
-        with(|r| r.took_possible_id_token = true),
-        "/possible-id-tokens"
-    );
     assert_eq!(with(|r| r.revision = 6), "/gateway-lag");
     assert_eq!(with(|r| r.audit_log = Some(false)), "/audit-log");
     assert_eq!(

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use chronik_client::{SecurityReporter, rpc};
-use chronik_oauth::OauthVerifier;
 use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_rest::bearer;
@@ -59,9 +58,6 @@ pub fn own_report(controller: &ControllerHandle) -> v1::SecurityReport {
         audit_log: Some(controller.audit().is_enabled()),
         reset_admin: config.security.reset_admin,
         oauth_keys: controller.oauth_verifier().map(bearer::provider_key_status),
-        took_possible_id_token: controller
-            .oauth_verifier()
-            .is_some_and(OauthVerifier::has_accepted_possible_id_token),
         ..reporter.report(image.revision)
     };
     for feature in controller.features().as_deref().into_iter().flatten() {

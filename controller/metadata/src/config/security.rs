@@ -13,8 +13,8 @@ settings! {
     pub struct SecuritySettings {
         /// Demand a user with a role for every REST request except the probes.
         rest_login: bool = false;
-        /// Further host names under which the REST API may be called, such as that of a load balancer. Empty: any
-        /// name, unless the port is on loopback.
+        /// Further host names under which the REST API may be called, such as that of a load balancer. IP addresses,
+        /// `localhost` and advertised names need no entry, nor do local names if the port is not on loopback.
         rest_hosts: Vec<String> = Vec::new();
         /// Name of the first administrator.
         admin_user: String = "admin".to_owned(), name;

@@ -30,9 +30,8 @@ settings! {
         rest_login: bool = false;
         /// Accept the tokens of `[oauth]` on `rest-listen` too, not only at listeners that offer OAUTHBEARER.
         rest_tokens: bool = false;
-        /// Further host names under which `rest-listen` may be called, such as that of a proxy. Empty: any name, unless
-        /// the port is on loopback. A browser can log in only under a listed or advertised name, or an IP address.
-        /// The entry `localnames.invalid` stands for every name without a dot.
+        /// Further host names under which `rest-listen` may be called, such as that of a proxy. IP addresses,
+        /// `localhost` and advertised names need no entry, nor do local names if the port is not on loopback.
         rest_hosts: Vec<String> = Vec::new();
         /// File for the audit log, in JSON lines; `-`: standard output. Not set: no audit log.
         audit_log: Option<PathBuf> = None;

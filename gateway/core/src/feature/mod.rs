@@ -13,6 +13,8 @@ mod validation;
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
+use axum::response::Response;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use utoipa_axum::router::OpenApiRouter;
@@ -60,6 +62,22 @@ pub struct RestRoutes {
     pub router: OpenApiRouter,
     /// The routes whose request bodies go into the audit log. Other bodies may hold records.
     pub audited_bodies: Vec<&'static str>,
+    pub refusal_formats: Vec<RefusalFormat>,
+}
+
+/// How the port refuses requests to an API whose errors are not problem documents.
+pub struct RefusalFormat {
+    /// The API's base path, without a final slash.
+    pub base_path: &'static str,
+    /// Takes the status and the cause.
+    pub respond: fn(StatusCode, &str) -> Response,
+}
+
+impl RefusalFormat {
+    pub(crate) fn covers(&self, path: &str) -> bool {
+        path.strip_prefix(self.base_path)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
 }
 
 /// Checks the settings of the core and of all features, and reports their errors together.
@@ -82,6 +100,7 @@ pub(crate) fn rest_routes(
         let routes = feature.rest_routes(gateway)?;
         all.router = all.router.merge(routes.router);
         all.audited_bodies.extend(routes.audited_bodies);
+        all.refusal_formats.extend(routes.refusal_formats);
     }
     Ok(all)
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::{HeaderMap, Method, Uri};
+use axum::http::{HeaderMap, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use chronik_rest::audit::AuditLine;
@@ -24,8 +24,12 @@ use chronik_service::tls::warn_if_exposed;
 use chronik_types::resource_configs::ResourceKind;
 
 use super::RestPort;
+use crate::feature::RefusalFormat;
 use crate::services::GatewayServices;
 
+/// The variable also works for `chronik dev`, which writes the configuration files itself.
+const HOSTS_SETTING: &str =
+    "security.rest-hosts (the variable CHRONIK_GATEWAY_SECURITY__REST_HOSTS)";
 const NO_USERS: &str =
     "no user has a password yet: set security.admin-password-file on the controllers";
 
@@ -36,6 +40,7 @@ pub struct GatewayRestGuard {
     sign_on: Option<SignOnVerifier>,
     /// The routes whose request bodies go into the audit log.
     audited_bodies: Vec<&'static str>,
+    refusal_formats: Vec<RefusalFormat>,
 }
 
 impl GatewayRestGuard {
@@ -43,17 +48,15 @@ impl GatewayRestGuard {
         services: Arc<GatewayServices>,
         port: &RestPort,
         audited_bodies: Vec<&'static str>,
+        refusal_formats: Vec<RefusalFormat>,
     ) -> anyhow::Result<Self> {
         let config = &services.config;
         if !config.requires_rest_login() {
             warn_if_exposed("rest-listen", port.address, "set security.rest-login");
         }
-        let advertised = Vec::from_iter(port.url.parse::<Uri>()?.host().map(str::to_owned));
-        let port = HttpGuard::new(&config.telemetry, port.address)?.with_hosts(
-            "security.rest-hosts",
-            &config.security.rest_hosts,
-            &advertised,
-        );
+        let port = HttpGuard::new(&config.telemetry, port.address)?
+            .with_listed_hosts(HOSTS_SETTING, &config.security.rest_hosts)
+            .with_advertised_hosts(config.advertised_listeners.iter().chain([&port.url]));
         let (provider, client_id) = (
             services.authenticator.provider(),
             config.sso.client_id.as_deref(),
@@ -66,7 +69,23 @@ impl GatewayRestGuard {
             logins,
             sign_on,
             audited_bodies,
+            refusal_formats,
         })
+    }
+
+    /// A refusal has the form of the API that was called, or its clients would show no cause.
+    fn refusal_response(&self, path: &str, error: ApiError) -> Response {
+        let Some(format) = self.refusal_formats.iter().find(|one| one.covers(path)) else {
+            return error.into_response();
+        };
+        let detail = error.0.detail.clone();
+        let problem = error.into_response();
+        let mut response = (format.respond)(problem.status(), &detail);
+        if let Some(challenge) = problem.headers().get(header::WWW_AUTHENTICATE) {
+            let headers = response.headers_mut();
+            headers.insert(header::WWW_AUTHENTICATE, challenge.clone());
+        }
+        response
     }
 
     async fn check_and_authenticate(
@@ -168,7 +187,7 @@ pub async fn admit_request(
         .await
     {
         line.record_refusal(&error);
-        return error.into_response();
+        return guard.refusal_response(request.uri().path(), error);
     }
     if let Some(visit) = request.extensions().get::<RequestAdmission>()
         && !is_open

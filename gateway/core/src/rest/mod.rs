@@ -1,7 +1,7 @@
 //! The gateway's REST port. It serves the console and the routes of features, and forwards the rest of the API to the
 //! controllers.
 //!
-//! Invariant: every request passes the guard, and every error is a problem document.
+//! Invariant: every request passes the guard. Every error is a problem document, unless a feature's API has its own form.
 
 mod forward;
 mod guard;
@@ -80,6 +80,7 @@ impl RestPort {
             services.clone(),
             self,
             feature_routes.audited_bodies,
+            feature_routes.refusal_formats,
         )?);
         Ok(own
             .layer(from_fn(move |request, next| {

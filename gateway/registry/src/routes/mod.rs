@@ -10,7 +10,7 @@ mod subjects;
 use std::sync::Arc;
 
 use axum::routing::{MethodRouter, any, get, post};
-use chronik_gateway_core::feature::RestRoutes;
+use chronik_gateway_core::feature::{RefusalFormat, RestRoutes};
 use serde_json::json;
 
 use crate::error::RegistryError;
@@ -37,6 +37,10 @@ pub fn registry_routes(store: Arc<RegistryStore>) -> RestRoutes {
     }
     let unknown = any(async || RegistryError::NoRoute);
     routes.router = routes.router.route("/registry/{*path}", unknown);
+    routes.refusal_formats.push(RefusalFormat {
+        base_path: "/registry",
+        respond: responses::refusal_response,
+    });
     routes
 }
 

@@ -17,6 +17,12 @@ pub fn json_response(value: &Value) -> Response {
     text_response(value.to_string())
 }
 
+/// For a request that the port's guard refuses. An error without a code of its own has its status as the code.
+pub fn refusal_response(status: StatusCode, message: &str) -> Response {
+    let body = json!({"error_code": status.as_u16(), "message": message});
+    (status, json_response(&body)).into_response()
+}
+
 /// For JSON that is written already, and for the bare text of a schema.
 pub fn text_response(text: String) -> Response {
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
