@@ -69,7 +69,13 @@ pub fn partition_to_dto(partition: &image::Partition) -> dto::Partition {
         isr: partition.isr.iter().map(|id| id.0).collect(),
         adding: partition.adding_brokers().iter().map(|id| id.0).collect(),
         removing: partition.removing_brokers().iter().map(|id| id.0).collect(),
+        target: move_target(partition),
     }
+}
+
+pub fn move_target(partition: &image::Partition) -> Option<Vec<i32>> {
+    let moving = partition.reassignment.as_ref()?;
+    Some(moving.target.iter().map(|id| id.0).collect())
 }
 
 pub fn gateway_to_dto(gateway: &image::Gateway, urls: &v1::RestUrls) -> dto::Gateway {

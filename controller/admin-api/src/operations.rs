@@ -18,7 +18,7 @@ use crate::api::AdminApiState;
 use crate::recovery::kept_logs;
 use crate::{catch_up, convert};
 
-/// Starts to move leadership off a broker, and for a decommission all replicas.
+/// Starts to move leadership off a broker, and for a decommission all replicas. Never ends a decommission.
 #[utoipa::path(post, path = "/v1/brokers/{broker_id}/drain", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
     request_body = dto::NewDrain,

@@ -2,10 +2,12 @@
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use chronik_controller_core::admin::TOPIC_REPLACED;
 use chronik_proto::v1::AdminError;
 use chronik_rest::error::{ApiError, ApiPath, ApiQuery};
 use chronik_rest_types::{ID_IN_QUERY, IdQuery};
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::id::TopicId;
 
 /// The limit of Kafka's record formats.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
@@ -58,6 +60,23 @@ pub fn require_topic<'a>(image: &'a ClusterImage, name: &str) -> Result<&'a Topi
     Ok(image
         .topic_by_name(name)
         .ok_or_else(|| ApiError::unknown_topic(name))?)
+}
+
+/// Refuses a change that was planned on an earlier topic of this name.
+pub fn check_same_topic(
+    name: &str,
+    present: TopicId,
+    planned: Option<TopicId>,
+) -> Result<(), ApiError> {
+    if planned.is_some_and(|planned| planned != present) {
+        return Err(changed_error(format!("{name}: {TOPIC_REPLACED}")));
+    }
+    Ok(())
+}
+
+/// The state on which a change was planned no longer holds.
+pub fn changed_error(detail: String) -> ApiError {
+    ApiError::from_admin_error(AdminError::Changed, detail).expect("this is an error")
 }
 
 pub fn require_partition(topic: &Topic, index: i32) -> Result<&Partition, ApiError> {

@@ -7,8 +7,8 @@ use axum::extract::State;
 use chronik_controller_core::page::paginate;
 use chronik_controller_core::placement::plan::{PlanConditions, plan_balance};
 use chronik_controller_core::scheduler::run::operator_plan_conditions;
-use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
+use chronik_proto::{uuid_bytes, v1};
 use chronik_rest::error::{ApiError, ApiQuery, JsonBody};
 use chronik_rest_types as dto;
 use chronik_rest_types::{CancelReassignmentsQuery, PageQuery, PartitionQuery};
@@ -22,6 +22,8 @@ use crate::catch_up::{self, PartitionCatchUps};
 use crate::convert;
 
 const TIMEOUT_MS: u32 = 10_000;
+/// Most refusals that one problem spells out.
+const NAMED_REFUSALS_MAX: usize = 5;
 
 /// Partitions of all topics, or only those of one topic, on one broker or in one state that needs attention.
 #[utoipa::path(get, path = "/v1/partitions", tag = "placement",
@@ -71,6 +73,7 @@ pub async fn list_partitions(
     let shown = page.items.into_iter();
     let shown = shown.map(|(topic, partition)| dto::PartitionOfTopic {
         topic: topic.name.to_string(),
+        topic_id: Some(topic.topic_id.0),
         min_insync_replicas: partition
             .min_insync_replicas(&image.configs_with_defaults(topic, partition.leader)),
         partition: convert::partition_to_dto(partition),
@@ -121,16 +124,8 @@ pub async fn alter_reassignments(
 
     JsonBody(body): JsonBody<dto::NewReassignments>,
 ) -> Result<Json<dto::PartitionResults>, ApiError> {
-    let change = |one: dto::NewReassignment| v1::ReassignmentChange {
-        topic: one.topic,
-        partition: one.partition,
-        target: Some(v1::BrokerList {
-            broker_ids: one.replicas,
-        }),
-        planned_from: None,
-    };
     let request = v1::AlterReassignmentsRequest {
-        changes: body.partitions.into_iter().map(change).collect(),
+        changes: body.partitions.iter().map(to_change).collect(),
         validate_only: body.validate_only,
         ..Default::default()
     };
@@ -138,6 +133,8 @@ pub async fn alter_reassignments(
 }
 
 /// Cancels moves of replicas: all, those of a topic, or one. The partitions return to their original replicas.
+///
+/// A move that a drain or healing would start again is refused.
 #[utoipa::path(delete, path = "/v1/reassignments", tag = "placement", params(CancelReassignmentsQuery),
     responses((status = 200, body = dto::PartitionResults)))]
 pub async fn cancel_reassignments(
@@ -148,6 +145,10 @@ pub async fn cancel_reassignments(
     if query.partition.is_some() && query.topic.is_none() {
         return Err(ApiError::invalid_request("'partition' needs 'topic'"));
     }
+    if query.target.is_some() && query.partition.is_none() {
+        return Err(ApiError::invalid_request("'target' needs 'partition'"));
+    }
+    let planned_from = query.target.as_deref().map(parse_broker_list).transpose()?;
     let listed = list_moves(&api).await?;
     let moving = listed.get_ref().reassignments.iter().filter(|one| {
         query.topic.as_ref().is_none_or(|topic| *topic == one.topic)
@@ -159,7 +160,8 @@ pub async fn cancel_reassignments(
                 topic: one.topic.clone(),
                 partition: one.partition,
                 target: None,
-                planned_from: None,
+                planned_from: planned_from.clone(),
+                ..Default::default()
             })
             .collect(),
         ..Default::default()
@@ -209,7 +211,8 @@ pub async fn elect_leaders(
 
 /// Balances replicas and preferred leaders over the brokers.
 ///
-/// Plans as the balancer does, but all at once and also for excluded topics. Requests the moves unless it is a dry run.
+/// Plans as the balancer does, but all at once. Requests the moves unless it is a dry run. With `moves`, it requests
+/// those and no others.
 #[utoipa::path(post, path = "/v1/rebalance", tag = "placement", request_body = dto::NewRebalance,
     responses((status = 200, body = dto::Rebalance)))]
 pub async fn rebalance(
@@ -217,29 +220,28 @@ pub async fn rebalance(
 
     JsonBody(body): JsonBody<dto::NewRebalance>,
 ) -> Result<Json<dto::Rebalance>, ApiError> {
-    let conditions = operator_plan_conditions(
-        &api.controller,
-        api.controller.samples().recent_usage().await,
-    );
-    let image = fetch_latest_image(&api).await?;
-    let mut moves = api
-        .run_slow_work(move || plan_rebalance(&image, &conditions))
-        .await?;
+    let (mut moves, excluded_topic_count) = match body.moves {
+        Some(moves) => {
+            let moves = moves.into_iter().map(previewed_move);
+            (moves.collect::<Result<Vec<_>, _>>()?, 0)
+        }
+        None => plan_moves(&api, body.include_excluded).await?,
+    };
     if !body.dry_run && !moves.is_empty() {
-        let brokers = |ids: &[i32]| {
-            let broker_ids = ids.to_vec();
-            Some(v1::BrokerList { broker_ids })
-        };
-        let change = |one: &dto::RebalanceMove| v1::ReassignmentChange {
-            topic: one.topic.clone(),
-            partition: one.partition,
-            target: brokers(&one.to),
-            planned_from: brokers(&one.from),
+        let change = |one: &dto::RebalanceMove| {
+            to_change(&dto::NewReassignment {
+                topic: one.topic.clone(),
+                partition: one.partition,
+                replicas: one.to.clone(),
+                topic_id: one.topic_id,
+                planned_from: Some(one.from.clone()),
+            })
         };
         let request = v1::AlterReassignmentsRequest {
             changes: moves.iter().map(change).collect(),
             cause: v1::reassignment::Cause::Balance.into(),
-            ..Default::default()
+            keep_replication_factor: true,
+            validate_only: false,
         };
         let Json(outcomes) = submit_reassignments(&api, request).await?;
         moves = accepted_moves(moves, outcomes);
@@ -247,7 +249,60 @@ pub async fn rebalance(
     Ok(Json(dto::Rebalance {
         executed: !body.dry_run,
         moves,
+        excluded_topic_count,
     }))
+}
+
+/// The moves of a rebalance, and the number of topics that it leaves alone.
+async fn plan_moves(
+    api: &AdminApiState,
+    includes_excluded: bool,
+) -> Result<(Vec<dto::RebalanceMove>, usize), ApiError> {
+    let usage = api.controller.samples().recent_usage().await;
+    let conditions = PlanConditions {
+        spares_excluded_topics: !includes_excluded,
+        ..operator_plan_conditions(&api.controller, usage)
+    };
+    let image = fetch_latest_image(api).await?;
+    let excluded = image.facts.excluded_topics.iter();
+    let spared_count = excluded
+        .filter(|id| !includes_excluded && image.topic(**id).is_some())
+        .count();
+    let moves = api.run_slow_work(move || plan_rebalance(&image, &conditions));
+    Ok((moves.await?, spared_count))
+}
+
+fn previewed_move(one: dto::NewReassignment) -> Result<dto::RebalanceMove, ApiError> {
+    let from = one.planned_from;
+    Ok(dto::RebalanceMove {
+        topic: one.topic,
+        topic_id: one.topic_id,
+        partition: one.partition,
+        from: from
+            .ok_or_else(|| ApiError::invalid_request("each of 'moves' needs 'planned_from'"))?,
+        to: one.replicas,
+    })
+}
+
+fn to_change(one: &dto::NewReassignment) -> v1::ReassignmentChange {
+    let list = |broker_ids| v1::BrokerList { broker_ids };
+    v1::ReassignmentChange {
+        topic: one.topic.clone(),
+        partition: one.partition,
+        target: Some(list(one.replicas.clone())),
+        planned_from: one.planned_from.clone().map(list),
+        topic_id: one.topic_id.map(uuid_bytes).unwrap_or_default(),
+    }
+}
+
+fn parse_broker_list(text: &str) -> Result<v1::BrokerList, ApiError> {
+    let ids = text
+        .split(',')
+        .map(str::parse)
+        .collect::<Result<Vec<i32>, _>>();
+    let broker_ids =
+        ids.map_err(|_| ApiError::invalid_request("'target' must be broker ids, such as 4,2,3"))?;
+    Ok(v1::BrokerList { broker_ids })
 }
 
 /// The moves without those that were refused because their partition or a broker has changed since they were planned.
@@ -267,6 +322,7 @@ fn plan_rebalance(image: &ClusterImage, conditions: &PlanConditions) -> Vec<dto:
         .filter_map(|one| {
             Some(dto::RebalanceMove {
                 topic: image.topic(one.at.topic_id)?.name.to_string(),
+                topic_id: Some(one.at.topic_id.0),
                 partition: one.at.partition.0,
                 from: raw_broker_ids(&one.from),
                 to: raw_broker_ids(&one.to),
@@ -320,7 +376,7 @@ async fn submit_reassignments(
     to_partition_results(response.into_inner())
 }
 
-/// The results of all partitions. If all were refused, the problem of the first one.
+/// The results of all partitions. If all were refused, one problem of the first one's type that counts them.
 fn to_partition_results(
     results: v1::PartitionResults,
 ) -> Result<Json<dto::PartitionResults>, ApiError> {
@@ -336,8 +392,19 @@ fn to_partition_results(
         });
     }
     if partitions.iter().all(|one| one.problem.is_some())
-        && let Some(problem) = partitions.iter_mut().find_map(|one| one.problem.take())
+        && let Some(mut problem) = partitions.iter_mut().find_map(|one| one.problem.take())
     {
+        let others = partitions.iter().filter_map(|one| one.problem.as_ref());
+        for other in others.take(NAMED_REFUSALS_MAX - 1) {
+            problem.detail = format!("{}; {}", problem.detail, other.detail);
+        }
+        if partitions.len() > 1 {
+            problem.detail = format!(
+                "all {} partitions were refused: {}",
+                partitions.len(),
+                problem.detail
+            );
+        }
         return Err(ApiError(problem));
     }
     Ok(Json(dto::PartitionResults { partitions }))
@@ -351,6 +418,7 @@ mod tests {
     fn a_rebalance_shows_only_the_moves_that_were_accepted() {
         let one = |partition| dto::RebalanceMove {
             topic: "t".to_owned(),
+            topic_id: None,
             partition,
             from: vec![1],
             to: vec![2],
@@ -369,9 +437,10 @@ mod tests {
         let left = accepted_moves(vec![one(0), one(1)], outcomes);
         let left: Vec<i32> = left.iter().map(|one| one.partition).collect();
         assert_eq!(left, [0]);
-        assert!(
-            to_partition_results(response(refused)).is_err(),
-            "none was accepted"
-        );
+        let detail = to_partition_results(response(refused))
+            .unwrap_err()
+            .0
+            .detail;
+        assert_eq!(detail, "all 2 partitions were refused: t-0: ; t-1: ");
     }
 }

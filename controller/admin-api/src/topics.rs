@@ -127,7 +127,10 @@ pub async fn describe_configs(
         }
     }));
     configs.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(Json(dto::TopicConfigList { configs }))
+    Ok(Json(dto::TopicConfigList {
+        topic_id: Some(topic.topic_id.0),
+        configs,
+    }))
 }
 
 /// Deletes a topic and its records.
@@ -167,13 +170,14 @@ pub async fn delete_topic(
 
 /// Changes configs of a topic.
 #[utoipa::path(patch, path = "/v1/topics/{name}/configs", tag = "topics",
-    params(("name" = String, Path, description = "Topic name")),
+    params(("name" = String, Path, description = "Topic name"), TopicIdQuery),
     request_body = dto::ConfigChanges,
     responses((status = 200, body = dto::Topic)))]
 pub async fn alter_configs(
     State(api): State<AdminApiState>,
 
     ApiPath(name): ApiPath<String>,
+    ApiQuery(query): ApiQuery<TopicIdQuery>,
     JsonBody(changes): JsonBody<dto::ConfigChanges>,
 ) -> Result<Json<dto::Topic>, ApiError> {
     let request = v1::AlterTopicConfigsRequest {
@@ -181,6 +185,7 @@ pub async fn alter_configs(
         topics: vec![v1::TopicConfigChanges {
             name: name.clone(),
             changes: config_changes(changes),
+            topic_id: query.topic_id.map(uuid_bytes).unwrap_or_default(),
         }],
     };
     let response = api.admin.alter_topic_configs(Request::new(request)).await?;
@@ -191,13 +196,14 @@ pub async fn alter_configs(
 
 /// Adds partitions to a topic.
 #[utoipa::path(post, path = "/v1/topics/{name}/partitions", tag = "topics",
-    params(("name" = String, Path, description = "Topic name")),
+    params(("name" = String, Path, description = "Topic name"), TopicIdQuery),
     request_body = dto::NewPartitions,
     responses((status = 200, body = dto::Topic)))]
 pub async fn add_partitions(
     State(api): State<AdminApiState>,
 
     ApiPath(name): ApiPath<String>,
+    ApiQuery(query): ApiQuery<TopicIdQuery>,
     JsonBody(partitions): JsonBody<dto::NewPartitions>,
 ) -> Result<Json<dto::Topic>, ApiError> {
     let request = v1::CreatePartitionsRequest {
@@ -207,6 +213,7 @@ pub async fn add_partitions(
             name: name.clone(),
             total_count: partitions.total_count,
             assignments: broker_lists(partitions.assignments),
+            topic_id: query.topic_id.map(uuid_bytes).unwrap_or_default(),
         }],
     };
     let response = api.admin.create_partitions(Request::new(request)).await?;

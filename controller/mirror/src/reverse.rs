@@ -133,6 +133,7 @@ pub async fn reverse(
         outcome: "done".to_owned(),
         findings: Vec::new(),
         topics,
+        plan_id: None,
     })
 }
 

@@ -3,7 +3,8 @@
 //! Invariant: one command decides, and needs neither the source nor a broker. From then on the leaders of the
 //! partitions and any leading controller complete the switch, also without the request.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use chronik_controller_core::controller::ControllerRole;
@@ -17,6 +18,7 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{MirrorDefinition, MirrorState};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
+use uuid::Uuid;
 
 use crate::configs::deletes_nothing;
 use crate::controller::MirrorController;
@@ -70,8 +72,18 @@ pub fn dry_run_response(
     dto::MirrorSwitch {
         outcome: outcome.to_owned(),
         findings: findings.to_list(),
+        plan_id: Some(plan_id(
+            topics.iter().map(|one| (&*one.name, one.source_topic_id)),
+        )),
         topics,
     }
+}
+
+/// A digest of the names and source ids of the topics, in any order.
+fn plan_id<'a>(topics: impl Iterator<Item = (&'a str, Uuid)>) -> String {
+    let mut hasher = DefaultHasher::new();
+    BTreeSet::from_iter(topics).hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
 }
 
 impl<'a> SwitchOperation<'a> {
@@ -102,14 +114,25 @@ impl<'a> SwitchOperation<'a> {
                 )));
             }
         }
-        Ok(Self {
+        let switch = Self {
             controller,
             name,
             chosen: NamePatterns::new(&request.topics.unwrap_or_else(patterns::match_all_patterns)),
             copied_back: request.copied_back.into_iter().collect(),
             dry_run: request.dry_run,
             timeout: switch_timeout(request.timeout_ms)?,
-        })
+        };
+        if let Some(planned) = request.plan_id {
+            let chosen = switch.chosen_topics(&image);
+            let ids =
+                (chosen.iter()).map(|(topic, record)| (&*topic.name, record.source_topic_id.0));
+            if plan_id(ids) != planned {
+                return Err(Status::failed_precondition(
+                    "nothing was switched, because the mirror's topics have changed since the preview: preview again",
+                ));
+            }
+        }
+        Ok(switch)
     }
 
     pub fn chosen_topics<'i>(&self, image: &'i ClusterImage) -> Vec<MirroredTopic<'i>> {
@@ -315,6 +338,7 @@ pub fn switch_response(
         outcome: if is_done { "done" } else { "pending" }.to_owned(),
         findings: findings.to_list(),
         topics,
+        plan_id: None,
     }
 }
 

@@ -153,6 +153,7 @@ async fn any_controller_accepts_writes_and_the_group_survives_its_leader() {
                     operation: v1::config_change::Operation::Set.into(),
                     value: number.to_string(),
                 }],
+                ..Default::default()
             }],
             validate_only: false,
         };

@@ -255,7 +255,7 @@ async fn add_missing_partitions(
     let topics = vec![v1::NewPartitions {
         name: topic.name.to_string(),
         total_count,
-        assignments: Vec::new(),
+        ..Default::default()
     }];
     let request = v1::CreatePartitionsRequest {
         topics,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 /// In a path, this stands for the query parameter `id`, if that is given.
 pub const ID_IN_QUERY: &str = "-";
@@ -11,6 +12,13 @@ pub const ID_IN_QUERY: &str = "-";
 pub struct IdQuery {
     /// Replaces `-` in the path. A path cannot hold the empty id, `.` or `..`, and some proxies change `%2F`.
     pub id: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct GroupDeletionQuery {
+    /// Only if the group has an offset in this many partitions.
+    pub offset_count: Option<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -62,6 +70,9 @@ pub struct GroupMember {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct GroupPartition {
     pub topic: String,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     pub partition: i32,
     /// The committed offset, or a share group's start offset. Null if there is none.
     pub offset: Option<i64>,
@@ -83,7 +94,8 @@ pub struct GroupPartition {
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewOffsetReset {
-    /// Without it: every partition for which the group has an offset.
+    /// Without it: all partitions of the topics in which the group has an offset. For `current`, `shift_by` and
+    /// `from_group`, only the partitions that have one.
     #[serde(default, deserialize_with = "crate::request::optional_objects")]
     pub topics: Option<Vec<TopicSelection>>,
     /// earliest, latest or current.
@@ -110,16 +122,25 @@ pub struct NewOffsetReset {
 #[serde(deny_unknown_fields)]
 pub struct TopicSelection {
     pub topic: String,
+    /// The request is refused if the topic of this name has another id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     /// Without it: all partitions.
     pub partitions: Option<Vec<i32>>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewGroupOffset {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
+    /// The request is refused if the topic of this name has another id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
+    /// The request is refused if the group has moved away from this offset. -1 stands for none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_offset: Option<i64>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -134,6 +155,9 @@ pub struct OffsetReset {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ResetPartition {
     pub topic: String,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     pub partition: i32,
     /// Null if the group had none.
     pub old_offset: Option<i64>,

@@ -191,6 +191,9 @@ pub struct NewMirrorSwitch {
     /// Names of the topics that the source now copies from this cluster. A promotion does not report their growth.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copied_back: Vec<String>,
+    /// From a dry run. The request is refused if it would switch other topics than that has listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan_id: Option<String>,
     #[serde(default)]
     pub dry_run: bool,
     /// Longest wait for the copy to catch up, and then for the partitions to stop. Default 30,000, at most 600,000.
@@ -226,6 +229,9 @@ pub struct MirrorSwitch {
     pub outcome: String,
     pub findings: Vec<MirrorFinding>,
     pub topics: Vec<MirrorTopic>,
+    /// Only of a dry run. It stands for the list of topics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan_id: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]

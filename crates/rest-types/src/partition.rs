@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 use crate::{CatchUp, Problem};
 
@@ -20,6 +21,9 @@ pub struct Partition {
     pub adding: Vec<i32>,
     /// Brokers that lose their replica by a move. They are still in `replicas`.
     pub removing: Vec<i32>,
+    /// The assignment after the move. Absent if there is no move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<Vec<i32>>,
 }
 
 /// A state of a partition that needs attention.
@@ -64,6 +68,9 @@ pub struct Partitions {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PartitionOfTopic {
     pub topic: String,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     pub min_insync_replicas: usize,
     #[serde(flatten)]
     pub partition: Partition,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 use crate::{CatchUp, CatchUpSummary};
 
@@ -15,13 +16,19 @@ pub struct NewReassignments {
     pub validate_only: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewReassignment {
     pub topic: String,
     pub partition: i32,
     /// Brokers that should hold the partition, preferred leader first.
     pub replicas: Vec<i32>,
+    /// The request is refused if the topic of this name has another id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
+    /// The move is refused unless these are the partition's `replicas`, or its `target` during another move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planned_from: Option<Vec<i32>>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
@@ -31,6 +38,8 @@ pub struct CancelReassignmentsQuery {
     pub topic: Option<String>,
     /// Only this partition of the topic.
     pub partition: Option<i32>,
+    /// Only if the partition is moving to these brokers, such as `4,2,3`.
+    pub target: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -95,18 +104,35 @@ pub struct CopyProgress {
 pub struct NewRebalance {
     /// Only return the moves, without requesting them.
     pub dry_run: bool,
+    /// Also move the replicas of topics that are excluded from balancing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub include_excluded: bool,
+    /// Request these moves of a dry run, instead of planning again. Each needs `planned_from`.
+    #[serde(
+        default,
+        deserialize_with = "crate::request::optional_objects",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub moves: Option<Vec<NewReassignment>>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Rebalance {
     /// False for a dry run: the moves were not requested.
     pub executed: bool,
+    /// Without those that were refused because their partition or a broker has changed since they were planned.
     pub moves: Vec<RebalanceMove>,
+    /// The number of topics that the plan has left alone, because they are excluded from balancing.
+    #[serde(default)]
+    pub excluded_topic_count: usize,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RebalanceMove {
     pub topic: String,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     pub partition: i32,
     pub from: Vec<i32>,
     pub to: Vec<i32>,

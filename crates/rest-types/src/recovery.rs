@@ -23,6 +23,9 @@ pub struct PartitionRecoveries {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PlannedRecovery {
     pub topic: String,
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     pub partition: i32,
     /// `replica`: the log of the first of `replicas`. `bucket`: what was uploaded. `empty`: no copy was found.
     pub source: String,
@@ -74,6 +77,9 @@ pub struct NewPartitionRecoveries {
 #[serde(deny_unknown_fields)]
 pub struct AcceptedLoss {
     pub topic: String,
+    /// The request is refused if the topic of this name has another id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     pub partition: i32,
     /// From the plan. The request is refused if the partition would now end earlier.
     pub end_offset: i64,

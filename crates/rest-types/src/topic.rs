@@ -84,6 +84,9 @@ pub struct Topic {
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct TopicConfigList {
+    /// For a change that is planned on this response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<Uuid>,
     /// By name.
     pub configs: Vec<TopicConfig>,
 }

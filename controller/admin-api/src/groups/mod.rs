@@ -14,12 +14,12 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use chronik_controller_core::broker_calls::conflict_error;
 use chronik_rest::RestCaller;
-use chronik_rest::error::{ApiError, JsonBody};
+use chronik_rest::error::{ApiError, ApiQuery, JsonBody};
 use chronik_rest_types as dto;
-use chronik_rest_types::IdQuery;
+use chronik_rest_types::{GroupDeletionQuery, IdQuery};
 
 use crate::api::AdminApiState;
-use crate::parameters::ClientChosenId;
+use crate::parameters::{ClientChosenId, changed_error};
 use crate::visible::hidden_resource_error;
 use crate::visible::resources_visible_to;
 use coordinator::GroupAlteration;
@@ -91,13 +91,29 @@ pub async fn describe_group(
 
 /// Deletes a group that has no members, and its offsets.
 #[utoipa::path(delete, path = "/v1/groups/{group_id}", tag = "groups",
-    params(("group_id" = String, Path, description = "Group id"), IdQuery),
+    params(("group_id" = String, Path, description = "Group id"), IdQuery, GroupDeletionQuery),
     responses((status = 204)))]
 pub async fn delete_group(
     State(api): State<AdminApiState>,
     ClientChosenId(id): ClientChosenId,
+    ApiQuery(query): ApiQuery<GroupDeletionQuery>,
 ) -> Result<StatusCode, ApiError> {
-    require_group(&api, &id).await?;
+    let group = require_group(&api, &id).await?;
+    if let Some(planned) = query.offset_count {
+        // As in the group's description, which leaves out partitions that no longer exist.
+        let image = api.controller.image();
+        let present = group.positions.iter().filter(|((topic, index), position)| {
+            let topic = image.topic_by_name(topic);
+            position.offset.is_some()
+                && topic.is_some_and(|topic| topic.partition((*index).into()).is_some())
+        });
+        let present = present.count();
+        if present != planned {
+            return Err(changed_error(format!(
+                "the group's number of offsets has changed from {planned} to {present} since the deletion was planned"
+            )));
+        }
+    }
     coordinator::alter_group(&api.controller, &id, GroupAlteration::Delete).await?;
     Ok(StatusCode::NO_CONTENT)
 }

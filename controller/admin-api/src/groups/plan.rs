@@ -1,6 +1,7 @@
 //! Works out which partitions a reset changes, and their new offsets. No I/O.
 //!
-//! Invariant: the new offsets are those that `kafka-consumer-groups.sh --reset-offsets` gives.
+//! Invariant: the new offsets are those that `kafka-consumer-groups.sh --reset-offsets` gives. Unlike there, a reset
+//! of all topics also covers their partitions that have no offset yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::TopicId;
 
 use super::{GroupPosition, NamedPartitionKey};
-use crate::parameters::{self, parse_choice};
+use crate::parameters::{self, changed_error, check_same_topic, parse_choice};
 
 pub type ResetSelection<'a> = BTreeMap<NamedPartitionKey, SelectedPartition<'a>>;
 
@@ -104,6 +105,7 @@ impl OffsetResetTarget {
             topic,
             partition,
             offset,
+            ..
         } in offsets
         {
             if each.insert((topic.clone(), *partition), *offset).is_some() {
@@ -137,8 +139,24 @@ impl OffsetResetTarget {
                 })
             }
             (_, Some(topics)) => select_topics(image, topics),
-            (_, None) => require_non_empty(positions.keys().flat_map(find).collect())
-                .map_err(|_| conflict_error("the group has no offsets: name the topics")),
+            (_, None) => {
+                let mut selection: ResetSelection<'a> = positions.keys().flat_map(find).collect();
+                // These two start from the group's offset, so they mean nothing for a partition without one.
+                if !matches!(self, Self::Current | Self::Shift(_)) {
+                    let names = BTreeSet::from_iter(positions.keys().map(|(topic, _)| topic));
+                    for topic in names
+                        .into_iter()
+                        .filter_map(|name| image.topic_by_name(name))
+                    {
+                        let all = topic.partitions.iter();
+                        selection.extend(
+                            all.flat_map(|one| find_partition(image, &topic.name, one.partition.0)),
+                        );
+                    }
+                }
+                require_non_empty(selection)
+                    .map_err(|_| conflict_error("the group has no offsets: name the topics"))
+            }
         }
     }
 
@@ -175,6 +193,7 @@ impl OffsetResetTarget {
         };
         Ok(ResetPartition {
             topic,
+            topic_id: None,
             partition,
             old_offset,
             new_offset,
@@ -185,13 +204,44 @@ impl OffsetResetTarget {
     }
 }
 
+/// Refuses offsets from a preview if their topic has been replaced since, or the group has moved. A group that is at
+/// the new offset already passes, so that a request with an unknown outcome can be repeated.
+pub fn check_unchanged_since_preview(
+    offsets: &[NewGroupOffset],
+    plan: &[(TopicId, ResetPartition)],
+) -> Result<(), ApiError> {
+    let requested =
+        BTreeMap::from_iter(offsets.iter().map(|one| ((&one.topic, one.partition), one)));
+    for (topic_id, now) in plan {
+        let Some(previewed) = requested.get(&(&now.topic, now.partition)) else {
+            continue;
+        };
+        check_same_topic(&now.topic, *topic_id, previewed.topic_id.map(TopicId))?;
+        let present = now.old_offset.unwrap_or(-1);
+        if previewed.old_offset.is_some_and(|old| old != present) && present != now.new_offset {
+            return Err(changed_error(format!(
+                "the group's offset in {}-{} has changed since the preview",
+                now.topic, now.partition
+            )));
+        }
+    }
+    Ok(())
+}
+
 pub fn select_topics<'a>(
     image: &'a ClusterImage,
     topics: &[TopicSelection],
 ) -> Result<ResetSelection<'a>, ApiError> {
     let (mut selection, mut whole) = (ResetSelection::new(), BTreeSet::new());
-    for TopicSelection { topic, partitions } in topics {
-        let all = parameters::require_topic(image, topic)?.partitions.iter();
+    for TopicSelection {
+        topic,
+        topic_id,
+        partitions,
+    } in topics
+    {
+        let present = parameters::require_topic(image, topic)?;
+        check_same_topic(topic, present.topic_id, topic_id.map(TopicId))?;
+        let all = present.partitions.iter();
         let indexes = match partitions {
             Some(indexes) => indexes.clone(),
             None if whole.insert(topic) => all.map(|one| one.partition.0).collect(),
@@ -265,15 +315,67 @@ mod tests {
     #[test]
     fn new_offsets_stay_in_the_log() {
         for (fields, expected) in [
-            (r#""to_offset":3"#, (10, true)),
+            (r#""to":"current""#, (15, false)),
             (r#""shift_by":-2"#, (13, false)),
             (r#""shift_by":9223372036854775807"#, (20, true)),
             (r#""shift_by":-9223372036854775808"#, (10, true)),
-            (r#""to_time_ms":0"#, (20, false)),
             (r#""from_group":"g""#, (12, false)),
             (r#""from_group":"g","topics":[{"topic":"t"}]"#, (12, false)),
         ] {
             assert_eq!(plan(fields).unwrap(), [expected], "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_reset_of_all_topics_covers_partitions_without_an_offset() {
+        for (fields, expected) in [
+            (r#""to":"earliest""#, (10, false)),
+            (r#""to":"latest""#, (20, false)),
+            (r#""to_offset":3"#, (10, true)),
+            (r#""to_time_ms":0"#, (20, false)),
+        ] {
+            assert_eq!(plan(fields).unwrap(), [expected; 2], "{fields}");
+        }
+    }
+
+    #[test]
+    fn offsets_of_a_preview_need_its_topic_and_its_old_offsets() {
+        let topic_id = image(1, &[&[1]]).topic_by_name("t").unwrap().topic_id;
+        let is_accepted = |present, fields: &str| {
+            let body =
+                format!(r#"{{"offsets":[{{"topic":"t","partition":0,"offset":12{fields}}}]}}"#);
+            let body = NewOffsetReset::from_json(&body).unwrap();
+            let log = ResetLogOffsets {
+                start: 10,
+                end: 20,
+                at_time: None,
+            };
+            let target = OffsetResetTarget::from_request(&body, None).unwrap();
+            let now = target
+                .compute_reset(&("t".to_owned(), 0), present, log)
+                .unwrap();
+            check_unchanged_since_preview(&body.offsets.unwrap(), &[(topic_id, now)]).is_ok()
+        };
+        let same_topic = format!(r#","topic_id":"{}""#, topic_id.0);
+        for (present, fields, expected) in [
+            (Some(15), "", true),
+            (Some(15), same_topic.as_str(), true),
+            (
+                Some(15),
+                r#","topic_id":"ffffffff-0000-0000-0000-000000000000""#,
+                false,
+            ),
+            (Some(15), r#","old_offset":15"#, true),
+            (Some(16), r#","old_offset":15"#, false),
+            (Some(12), r#","old_offset":15"#, true),
+            (None, r#","old_offset":-1"#, true),
+            (Some(15), r#","old_offset":-1"#, false),
+        ] {
+            assert_eq!(
+                is_accepted(present, fields),
+                expected,
+                "{present:?} {fields}"
+            );
         }
     }
 
@@ -300,6 +402,10 @@ mod tests {
             (
                 r#""shift_by":1,"topics":[{"topic":"t"}]"#,
                 "no offset in t-1",
+            ),
+            (
+                r#""to":"latest","topics":[{"topic":"t","topic_id":"ffffffff-0000-0000-0000-000000000000"}]"#,
+                "created again",
             ),
             (r#""offsets":[],"topics":[]"#, "leave out topics"),
             (&format!(r#""offsets":[{offset},{offset}]"#), "t-0 has two"),

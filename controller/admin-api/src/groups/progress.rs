@@ -45,6 +45,7 @@ pub async fn describe_group_progress(
         let beyond_end = end_offset.is_some() && position.offset > end_offset;
         details.lag_incomplete |= beyond_end || lag.is_none();
         details.partitions.push(GroupPartition {
+            topic_id: image.topic_by_name(&key.0).map(|topic| topic.topic_id.0),
             topic: key.0,
             partition: key.1,
             offset: position.offset,

@@ -19,7 +19,7 @@ use chronik_rest_types::IdQuery;
 use chronik_types::id::TopicId;
 
 use super::coordinator::{self, GroupAlteration};
-use super::plan::{OffsetResetTarget, ResetLogOffsets};
+use super::plan::{OffsetResetTarget, ResetLogOffsets, check_unchanged_since_preview};
 use super::{CONSUMER, GroupPosition, NamedPartitionKey, SHARE, has_members_error, require_group};
 use crate::api::AdminApiState;
 use crate::parameters::{ClientChosenId, parse_choice};
@@ -67,15 +67,20 @@ pub async fn reset_group(
         plan_reset(&api.controller, &target, body.topics.as_deref(), &positions)
     })
     .await?;
+    check_unchanged_since_preview(body.offsets.as_deref().unwrap_or_default(), &plan)?;
     if !body.dry_run {
         ensure_offsets_topic(&api.controller).await?;
         coordinator::alter_group(&api.controller, &id, to_alteration(&plan, is_share_group))
             .await?;
     }
+    let with_id = |(topic_id, partition): (TopicId, dto::ResetPartition)| dto::ResetPartition {
+        topic_id: Some(topic_id.0),
+        ..partition
+    };
     Ok(Json(dto::OffsetReset {
         executed: !body.dry_run,
         member_count,
-        partitions: plan.into_iter().map(|(_, partition)| partition).collect(),
+        partitions: plan.into_iter().map(with_id).collect(),
     }))
 }
 

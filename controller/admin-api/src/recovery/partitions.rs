@@ -18,7 +18,7 @@ use chronik_rest_types::{
     PlannedRecovery, Problem,
 };
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::id::PartitionIndex;
+use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::future::OptionFuture;
 use futures::{StreamExt, stream};
@@ -26,6 +26,7 @@ use futures::{StreamExt, stream};
 use super::{PLAN_TIMEOUT, conflict_error, offsets, raw_broker_ids};
 use crate::api::AdminApiState;
 use crate::broker_reports::BrokerReports;
+use crate::parameters::check_same_topic;
 
 /// Reads from the remote storage at the same time.
 const PARALLEL_READS_MAX: usize = 16;
@@ -67,6 +68,7 @@ pub async fn recover_partitions(
                 "{name} is not an offline partition, or is named twice"
             )));
         };
+        check_same_topic(&name, recovery.at.topic_id, requested.topic_id.map(TopicId))?;
         if let Some(obstacle) = plan.obstacle {
             return Err(conflict_error(format!("{name}: {obstacle}")));
         }
@@ -201,6 +203,7 @@ async fn build_recovery_plan(
         })?;
         let shown = PlannedRecovery {
             topic: topic.name.to_string(),
+            topic_id: Some(topic.topic_id.0),
             partition: partition.partition.0,
             source: plan.recovery.source.name().to_owned(),
             end_offset: plan.end_offset,

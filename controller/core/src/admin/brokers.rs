@@ -21,7 +21,7 @@ type E = v1::AdminError;
 /// Upper limit of `reassignment_parallel_max`.
 const PARALLEL_MAX: u32 = 100_000;
 
-/// Starts, changes or ends a drain. Ending it also cancels the moves that it requested.
+/// Starts, widens or ends a drain. Ending it also cancels the moves that it requested.
 pub async fn set_broker_drain(
     controller: &ControllerHandle,
     request: v1::SetBrokerDrainRequest,
@@ -42,6 +42,19 @@ pub async fn set_broker_drain(
         && let Some(refused) = capacity_refusal(controller, broker_id).await?
     {
         return Ok(broker_result(Err(refused)));
+    }
+    let _no_other_change = controller.lock_settings().await;
+    let present = controller
+        .image()
+        .brokers
+        .get(&broker_id)
+        .map(|broker| broker.drain);
+    if drain == DrainMode::Leaders && present == Some(DrainMode::Replicas) {
+        let why = format!(
+            "broker {broker_id} is being decommissioned, and a drain of only its leaders would cancel that: first run \
+             `chronik broker undrain {broker_id}`"
+        );
+        return Ok(broker_result(Err(AdminRefusal::new(E::Changed, why))));
     }
     let command = Command::SetBrokerDrain { broker_id, drain };
     let result = propose_broker_command(controller, command).await?;

@@ -68,8 +68,9 @@ async fn alter_one_topic(
 ) -> Result<Result<TopicId, AdminRefusal>, Status> {
     for _ in 0..ATTEMPTS {
         let image = controller.image();
-        let Some(topic) = image.topic_by_name(&request.name) else {
-            return Ok(Err(TopicRefusal::Unknown.into()));
+        let topic = match super::find_planned_topic(&image, &request.name, &request.topic_id) {
+            Ok(topic) => topic,
+            Err(refused) => return Ok(Err(refused)),
         };
         let changes = match check_and_strip_expectations(
             &TOPIC_SCHEMA,

@@ -349,10 +349,7 @@ impl<'a> TopicPlanner<'a> {
         &mut self,
         topic: &v1::NewPartitions,
     ) -> Result<PartitionsPlan, AdminRefusal> {
-        let present = self
-            .image
-            .topic_by_name(&topic.name)
-            .ok_or_else(|| AdminRefusal::from(TopicRefusal::Unknown))?;
+        let present = super::find_planned_topic(self.image, &topic.name, &topic.topic_id)?;
         super::internal_topics::check_can_add_partitions(present)?;
         super::registry_configs::check_can_add_partitions(present)?;
         let present_count = present.partitions.len();
@@ -483,6 +480,7 @@ impl<'a> TopicPlanner<'a> {
             {
                 return Err(invalid(format!("broker {unknown} is not registered")));
             }
+            super::reassignments::check_none_decommissioned(self.image, brokers.iter().copied())?;
             given.push(brokers);
         }
         Ok(given)

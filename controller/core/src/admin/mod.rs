@@ -42,6 +42,10 @@ pub use resource_configs::alter_resource_configs;
 
 use crate::controller::ControllerHandle;
 
+/// Why a change that was planned on an earlier topic of the same name is refused.
+pub const TOPIC_REPLACED: &str =
+    "the topic has been deleted and created again since the change was planned";
+
 /// Longest wait for partition leaders, whatever timeout a request has.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
@@ -126,6 +130,19 @@ fn find_topic<'a>(
         image.topic(TopicId(topic_id))
     };
     topic.map(|topic| &**topic).ok_or_else(unknown)
+}
+
+/// The topic of this name. With a `topic_id`, it must be the one on which the change was planned, and not a later one.
+fn find_planned_topic<'a>(
+    image: &'a ClusterImage,
+    name: &str,
+    topic_id: &[u8],
+) -> Result<&'a Topic, AdminRefusal> {
+    let topic = image.topic_by_name(name).ok_or(TopicRefusal::Unknown)?;
+    if !topic_id.is_empty() && topic_id != topic.topic_id.0.as_bytes() {
+        return Err(AdminRefusal::new(v1::AdminError::Changed, TOPIC_REPLACED));
+    }
+    Ok(topic)
 }
 
 fn resolve_topic_name(image: &ClusterImage, requested: &v1::TopicRef) -> String {

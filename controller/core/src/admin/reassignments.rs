@@ -1,4 +1,6 @@
 //! AlterReassignments and ListReassignments: requests, cancels and lists moves of replicas.
+//!
+//! Invariant: a request that a drain or the balancer would undo at once is refused.
 
 use std::collections::HashSet;
 
@@ -9,8 +11,12 @@ use chronik_controller_metadata::command::{
 };
 use chronik_controller_metadata::error;
 use chronik_controller_metadata::limits::{PARTITIONS_MAX, check_count};
+use chronik_controller_metadata::placement_policy::effective_balancer_mode;
 use chronik_proto::v1;
-use chronik_types::cluster_image::{ClusterImage, Partition, Reassignment, Topic};
+use chronik_rest_types::BalancerMode;
+use chronik_types::cluster_image::{
+    ClusterImage, DrainMode, Partition, Reassignment, ReassignmentCause, Topic,
+};
 use chronik_types::id::{BrokerId, PartitionIndex};
 use tonic::Status;
 
@@ -27,12 +33,14 @@ pub async fn alter_reassignments(
 ) -> Result<v1::PartitionResults, Status> {
     check_count("partitions", request.changes.len(), PARTITIONS_MAX)?;
     let image = controller.image();
+    let mode = effective_balancer_mode(&image, controller.config().balancer.default_mode);
+    let is_healing_on = BalancerMode::from(mode) != BalancerMode::Off;
     let mut seen = HashSet::new();
     let mut planned: Vec<Result<ReassignmentChange, AdminRefusal>> = Vec::new();
     for requested in &request.changes {
         let is_first = seen.insert((requested.topic.as_str(), requested.partition));
         planned.push(match is_first {
-            true => validate_reassignment(&image, requested, &request),
+            true => validate_reassignment(&image, requested, &request, is_healing_on),
             false => Err(AdminRefusal::new(
                 E::DuplicateInRequest,
                 "the request names the partition twice",
@@ -113,13 +121,64 @@ pub fn partition_result(
     }
 }
 
+/// Refuses new replicas on a broker that is being emptied, whose drain would move them again.
+pub(super) fn check_none_decommissioned(
+    image: &ClusterImage,
+    mut brokers: impl Iterator<Item = BrokerId>,
+) -> Result<(), AdminRefusal> {
+    let Some(id) = brokers.find(|id| is_decommissioned(image, *id)) else {
+        return Ok(());
+    };
+    let why = format!(
+        "broker {id} is being decommissioned, and takes no replicas until `chronik broker undrain {id}`"
+    );
+    Err(AdminRefusal::new(E::InvalidReplicaAssignment, why))
+}
+
+fn is_decommissioned(image: &ClusterImage, id: BrokerId) -> bool {
+    let broker = image.brokers.get(&id);
+    broker.is_some_and(|broker| broker.drain == DrainMode::Replicas)
+}
+
+/// Refuses to cancel a move that would be requested again, and would then copy everything anew. A move to a broker that
+/// is down may be cancelled, since the next one gets another target.
+fn check_cancellation_lasts(
+    image: &ClusterImage,
+    partition: &Partition,
+    is_healing_on: bool,
+) -> Result<(), AdminRefusal> {
+    let Some(moving) = partition.reassignment.as_deref() else {
+        return Ok(());
+    };
+    if !(partition.adding_brokers().iter()).all(|id| image.is_broker_live(*id)) {
+        return Ok(());
+    }
+    let mut leaving = moving
+        .original
+        .iter()
+        .filter(|id| !moving.target.contains(id));
+    let why = leaving.find_map(|id| match moving.cause {
+        ReassignmentCause::Drain if is_decommissioned(image, *id) => Some(format!(
+            "the drain of broker {id} would start the move again: end it with `chronik broker undrain {id}`"
+        )),
+        ReassignmentCause::Heal if is_healing_on && !image.is_broker_live(*id) => Some(format!(
+            "the balancer would start the move again while broker {id} is down: first run \
+             `chronik balancer set --mode off`"
+        )),
+        _ => None,
+    });
+    why.map_or(Ok(()), |why| Err(AdminRefusal::new(E::InvalidRequest, why)))
+}
+
 fn validate_reassignment(
     image: &ClusterImage,
     requested: &v1::ReassignmentChange,
     request: &v1::AlterReassignmentsRequest,
+    is_healing_on: bool,
 ) -> Result<ReassignmentChange, AdminRefusal> {
     let (topic, partition) = find_partition(image, &requested.topic, requested.partition)
         .ok_or_else(|| AdminRefusal::from(ReassignmentRefusal::UnknownPartition))?;
+    super::find_planned_topic(image, &requested.topic, &requested.topic_id)?;
     let brokers = |list: &v1::BrokerList| list.broker_ids.iter().copied().map(BrokerId).collect();
     let cause = v1::Reassignment {
         cause: request.cause,
@@ -134,6 +193,13 @@ fn validate_reassignment(
         keeps_replica_count: request.keep_replication_factor,
     };
     check_reassignment(image, partition, &change)?;
+    if let Some(target) = &change.target {
+        let planned = partition.planned_brokers();
+        let added = target.iter().copied().filter(|id| !planned.contains(id));
+        check_none_decommissioned(image, added)?;
+    } else {
+        check_cancellation_lasts(image, partition, is_healing_on)?;
+    }
     Ok(change)
 }
 

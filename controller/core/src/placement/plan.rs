@@ -39,7 +39,7 @@ pub enum BalanceScope {
     Heal,
     Disks,
     Everything,
-    /// An operator's rebalance, which covers excluded topics, and tolerates no imbalance.
+    /// An operator's rebalance, which can cover excluded topics, and tolerates no imbalance.
     OperatorRebalance,
 }
 
@@ -48,6 +48,8 @@ pub enum BalanceScope {
 pub struct PlanConditions {
     pub settings: BalancerSettings,
     pub scope: BalanceScope,
+    /// Whether an operator's rebalance leaves excluded topics alone, as the smaller scopes always do.
+    pub spares_excluded_topics: bool,
     /// Brokers that have been down for so long that their replicas are due for replacement.
     pub lost_brokers: BTreeSet<BrokerId>,
     pub faults: BrokerFaults,

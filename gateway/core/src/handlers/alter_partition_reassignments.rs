@@ -23,7 +23,7 @@ pub async fn handle(
                 topic: topic.name.to_string(),
                 partition: partition.partition_index,
                 target: target.map(|broker_ids| v1::BrokerList { broker_ids }),
-                planned_from: None,
+                ..Default::default()
             });
         }
     }

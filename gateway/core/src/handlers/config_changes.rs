@@ -264,6 +264,7 @@ fn validate_changes(resource: &ResourceAlteration) -> Result<ResourceChanges, Ad
         TOPIC => Ok(ResourceChanges::Topic(v1::TopicConfigChanges {
             name,
             changes,
+            ..Default::default()
         })),
         CLIENT_METRICS => Ok(ResourceChanges::NonTopic(
             ResourceKind::ClientMetrics,

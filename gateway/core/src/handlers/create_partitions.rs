@@ -125,6 +125,7 @@ fn to_new_partitions(
         name: topic.name.to_string(),
         total_count: topic.count,
         assignments: assignments.collect(),
+        ..Default::default()
     }
 }
 

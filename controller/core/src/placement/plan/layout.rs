@@ -121,7 +121,8 @@ impl<'a> PlannedLayout<'a> {
         topics.sort_by_cached_key(|topic| (topic.is_internal(), topic.topic_id));
         for topic in topics {
             let first = layout.slots.len();
-            let is_excluded = conditions.scope != BalanceScope::OperatorRebalance
+            let is_excluded = (conditions.scope != BalanceScope::OperatorRebalance
+                || conditions.spares_excluded_topics)
                 && excluded.contains(&topic.topic_id);
             for partition in &topic.partitions {
                 layout.add_partition(partition, is_excluded);
