@@ -9,6 +9,8 @@ FROM rust:1.100.1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
+# The images contain the C library of this stage.
+ENV CHRONIK_SYSTEM_GLIBC=1
 # dist or release; see scripts/build.sh.
 ARG CHRONIK_PROFILE=dist
 ARG CHRONIK_COMMIT

@@ -6,6 +6,9 @@
 #   release   as `cargo install` does; builds soonest
 #
 # `scripts/build.sh iceberg` does the same for chronik-iceberg, which is always built with `release`.
+#
+# Both run with glibc 2.28 or newer. With CHRONIK_SYSTEM_GLIBC=1, they are built with this machine's C compiler, and need
+# its glibc.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -13,6 +16,14 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 profile=${CHRONIK_PROFILE:-pgo}
 # Cargo compiles the C code again if one of these changes, and then all that depends on it. Tests inherit most of them.
 unset SOURCE_DATE_EPOCH CARGO_MANIFEST_DIR "${!CARGO_PKG_@}"
+
+host=$(rustc --print host-tuple)
+if [ -z "${CHRONIK_SYSTEM_GLIBC:-}" ]; then
+    scripts/install-test-tools.sh glibc
+    machine=$(uname -m)
+    export CC=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/glibc-$machine/bin/$machine-conda-linux-gnu-gcc
+    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$host")_LINKER=$CC"
+fi
 
 if [ "${1:-}" = iceberg ]; then
     cargo build --release --locked -p chronik-iceberg
@@ -30,7 +41,6 @@ scripts/check-toolchains.sh go python3 || {
     echo "only the training load needs this: set CHRONIK_PROFILE=dist to build without it" >&2
     exit 1
 }
-host=$(rustc --print host-tuple)
 profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 [ -x "$profdata" ] || rustup component add llvm-tools >&2
 out=$target/pgo

@@ -12,6 +12,7 @@
 #   scripts/install-test-tools.sh containers  Docker engine, docker-compose and Testcontainers (needs root)
 #   scripts/install-test-tools.sh coredns     only CoreDNS
 #   scripts/install-test-tools.sh cross       compilers for macOS and for Linux on arm64, and QEMU (needs Debian)
+#   scripts/install-test-tools.sh glibc       the C compiler of the packages, with an old glibc (750 MB)
 #   scripts/install-test-tools.sh helm        only what the tests of the Helm chart need
 #   scripts/install-test-tools.sh iceberg     what the tests of chronik-iceberg need: a catalog, S3, pyiceberg, DuckDB
 #   scripts/install-test-tools.sh jaeger      Jaeger, built from its Go module (minutes, once)
@@ -160,6 +161,14 @@ install_conda_forge() {
             "$list" "$folder" || fail "the programs from conda-forge could not be fetched"
         stamp "$name" "$hash"
     fi
+}
+
+install_glibc() {
+    local name
+    name=glibc-$(uname -m)
+    install_conda_forge "$name"
+    # This compiler would make each program look for libraries in the compiler's own folder.
+    sed -i 's/%{!static:-rpath [^}]*}//' "$cache/$name"/lib/gcc/*/*/specs
 }
 
 install_helm() {
@@ -689,6 +698,7 @@ clients)
     install_haproxy
     install_helm
     install_node
+    install_conda_forge old-node
     install_oidc
     install_console
     install_chromium
@@ -706,6 +716,7 @@ console) install_console ;;
 containers) install_containers ;;
 coredns) install_conda_forge coredns ;;
 cross) install_cross ;;
+glibc) install_glibc ;;
 helm) install_helm ;;
 iceberg) install_iceberg ;;
 jaeger) install_jaeger ;;

@@ -11,10 +11,11 @@
 #   scripts/packages.sh rootfs                                 the files of the images as a folder, for the Dockerfile
 #   scripts/packages.sh iceberg_rootfs                         the same for what the image chronik-iceberg adds
 #
-# All of them contain the same program, without its debug information. It needs the C library of this machine or a
-# newer one; the images contain their own.
+# All of them contain the same program, without its debug information. It needs glibc 2.28 or newer; the images contain
+# their own.
 #
 #   CHRONIK_IMAGE_TAG   tag of the images; default: the version
+#   CHRONIK_SYSTEM_GLIBC  if set, the program may need the glibc of this machine; see build.sh
 #   CHRONIK_PROFILE     how the program is built: pgo, dist or release; see build.sh
 #   CHRONIK_PROGRAM     a program that was already built from this tree; nothing is compiled then, and the packages
 #                       have chronik-iceberg only if it is in the same folder
@@ -223,8 +224,9 @@ embedded() {
 
 [ $# -gt 0 ] || set -- tarball deb images embedded
 # Checked before the build, which takes long.
-needs_iceberg=
+needs_iceberg= needs_old_glibc=
 for package in "$@"; do
+    [[ $package != @(tarball|deb|embedded) || -n ${CHRONIK_SYSTEM_GLIBC:-} ]] || needs_old_glibc=yes
     case $package in
     tarball | deb | images | iceberg_rootfs) needs_iceberg=yes ;;
     rootfs) ;;
@@ -246,6 +248,7 @@ elif [ -n "$needs_iceberg" ] && [ -f "${built%/*}/chronik-iceberg" ]; then
 elif [ -n "$needs_iceberg" ]; then
     echo "the packages lack chronik-iceberg, because it is not beside $built" >&2
 fi
+[ -z "$needs_old_glibc" ] || scripts/check-glibc.sh "$built" ${built_iceberg:+"$built_iceberg"}
 # The same program gives the same files.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH

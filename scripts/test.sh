@@ -72,12 +72,14 @@ end_to_end_tests() {
 # Many of these tests wait for timers or the disk.
 unit_tests() { built --tests && run_tests $((threads + 2)) "$results/built.json"; }
 
-# The packages for pip and npm, around the program of these tests.
+# The packages for pip and npm, around the program of these tests, with the newest and the oldest Python and Node.js.
 test_packages() {
+    local cache=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}
     mkdir "$results/notices" && python3 -X utf8 scripts/notices.py >"$results/notices/THIRD-PARTY-NOTICES" &&
         strip -o "$results/chronik" "$CHRONIK_BIN_DIR/chronik" &&
         timeout 600 packages/build.sh "$results/chronik" "$results/notices" "$results/packages" &&
-        timeout 900 packages/test.sh "$results/packages"
+        timeout 900 packages/test.sh "$results/packages" &&
+        PATH=$cache/old-python/bin:$cache/old-node/bin:$PATH timeout 900 packages/test.sh "$results/packages" examples
 }
 
 beside_unit_tests() {

@@ -14,7 +14,7 @@ jobs:
   packages:
     runs-on: ${{ inputs.runner }}
     container:
-      # The program needs the C library that it was built with, or a newer one.
+      # The images get their C library from this one.
       image: rust:1.100.1-bookworm
       # The tests kill parents, and something has to reap their children.
       options: --init

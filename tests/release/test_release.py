@@ -188,6 +188,21 @@ class Scripts(WithFolder):
         (c_library,) = (self.folder / "image").rglob("libc.so.*")
         self.assertEqual(list((self.folder / "image").rglob("libextra.so")), [c_library.with_name("libextra.so")])
 
+    def test_a_program_that_needs_a_newer_glibc_or_a_folder_of_this_machine_is_refused(self) -> None:
+        def check(source: str, *flags: str) -> tuple[int, str]:
+            (self.folder / "library.c").write_text(source)
+            self.output("cc", "-c", "-fPIC", "library.c", folder=self.folder)
+            # A compiler might add the folder of its own libraries.
+            self.output("ld", "-shared", "-o", "library", "library.o", "-lc", *flags, folder=self.folder)
+            ended = run(SCRIPTS.parent / "check-glibc.sh", self.folder / "library")
+            return ended.returncode, ended.stderr.split(", but")[0].strip()
+
+        of_2_28 = "int statx(void); int call(void) { return statx(); }"
+        of_2_30 = "int gettid(void); int call(void) { return gettid(); }"
+        self.assertEqual(check(of_2_28), (0, ""))
+        self.assertEqual(check(of_2_30), (1, "library needs GLIBC_2.30"))
+        self.assertEqual(check(of_2_28, "-rpath", "/build"), (1, "library looks for libraries in /build"))
+
     def test_a_measured_command_keeps_its_status_and_counts_its_childs_memory(self) -> None:
         # The child holds its memory until the test has seen that the measurement counts it.
         child = "import sys; held = b'x' * (200 << 20); print(flush=True); sys.stdin.read()"

@@ -10,7 +10,7 @@ import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 __all__ = ["PROGRAM", "ChronikError", "Cluster"]
 
@@ -93,7 +93,7 @@ class Cluster:
         if self._launcher.returncode < 0 and hasattr(self, "data_dir"):
             shutil.rmtree(self.data_dir, ignore_errors=True)
 
-    def __enter__(self) -> Cluster:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
