@@ -1,12 +1,11 @@
 //! Decides whether a topic may get dead letters, by Apache Kafka's rules and two of our own. Pure.
 
 use chronik_broker_core::share::SharePartitionKey;
-use chronik_types::broker_config::{DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX};
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::dead_letter;
 use chronik_types::id::BrokerId;
-use chronik_types::topic_config::{
-    DEAD_LETTER_GROUP_ENABLE, MAX_MESSAGE_BYTES, effective_number, has_cleanup_policy, is_enabled,
-};
+use chronik_types::resource_configs::{ALL_BROKERS, ResourceKind};
+use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
 
 use crate::DeadLetterError;
 use crate::letters::DeadLetterSizeLimits;
@@ -28,25 +27,16 @@ pub fn check_destination<'a>(
     name: &str,
     source: &SharePartitionKey,
 ) -> Result<Option<DeadLetterDestination<'a>>, DeadLetterError> {
-    let prefix = image.cluster_config(DEAD_LETTER_PREFIX);
-    if !name.starts_with(prefix) {
-        let (topic, prefix) = (name.to_owned(), prefix.to_owned());
-        return Err(DeadLetterError::WrongPrefix { topic, prefix });
-    }
-    let Some(topic) = image.topic_by_name(name) else {
-        let creates = image.cluster_config(DEAD_LETTER_AUTO_CREATE) == "true";
-        return creates
-            .then_some(None)
-            .ok_or_else(|| DeadLetterError::Missing(name.to_owned()));
+    let topic = image.topic_by_name(name);
+    let defaults = image
+        .resource_configs
+        .get(ResourceKind::Broker, ALL_BROKERS);
+    dead_letter::check_topic(name, topic.map(|topic| &topic.configs), defaults)?;
+    let Some(topic) = topic else {
+        return Ok(None);
     };
-    if !is_enabled(&topic.configs, DEAD_LETTER_GROUP_ENABLE) {
-        return Err(DeadLetterError::NotEnabled(name.to_owned()));
-    }
     if topic.topic_id == source.topic_id {
         return Err(DeadLetterError::OwnSource(name.to_owned()));
-    }
-    if has_cleanup_policy(&image.configs_with_defaults(topic, None), "compact") {
-        return Err(DeadLetterError::Compacted(name.to_owned()));
     }
     let index = source.partition.0 % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let partition = topic
@@ -71,7 +61,9 @@ pub fn message_max_bytes(image: &ClusterImage, topic: &Topic, broker: Option<Bro
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::dead_letter::InvalidDeadLetterTopic;
     use chronik_types::id::TopicId;
+    use chronik_types::topic_config::DEAD_LETTER_GROUP_ENABLE;
 
     use super::*;
 
@@ -107,7 +99,7 @@ mod tests {
         ));
         assert!(matches!(
             outcome("compact,delete", 1),
-            Err(DeadLetterError::Compacted(_))
+            Err(DeadLetterError::Topic(InvalidDeadLetterTopic::Compacted(_)))
         ));
     }
 }

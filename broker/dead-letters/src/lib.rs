@@ -20,6 +20,7 @@ use chronik_client::rpc::BrokerChannels;
 use chronik_proto::v1;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::dead_letter::InvalidDeadLetterTopic;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::topic_config::{
@@ -66,18 +67,10 @@ pub struct DeadLetterMetrics {
 /// Why dead letters were not written. Operators read the text in the cluster's health.
 #[derive(Debug, thiserror::Error)]
 enum DeadLetterError {
-    #[error(
-        "the name '{topic}' does not begin with '{prefix}', as errors.deadletterqueue.topic.name.prefix demands"
-    )]
-    WrongPrefix { topic: String, prefix: String },
-    #[error("the topic '{0}' does not exist")]
-    Missing(String),
-    #[error("the topic '{0}' lacks errors.deadletterqueue.group.enable=true")]
-    NotEnabled(String),
+    #[error(transparent)]
+    Topic(#[from] InvalidDeadLetterTopic),
     #[error("the group reads the topic '{0}', so each letter could cause another")]
     OwnSource(String),
-    #[error("the topic '{0}' is compacted, which would delete letters")]
-    Compacted(String),
     #[error("the topic '{topic}' cannot be created: {cause}")]
     NotCreated { topic: String, cause: String },
     #[error("the record at offset {offset} cannot be read: {cause}")]
@@ -245,7 +238,7 @@ impl DeadLetterProducer {
         match self.client.create_topic(topic).await {
             Ok(()) => {
                 tracing::info!(topic = name, "created a topic for dead letters");
-                DeadLetterError::Missing(name.to_owned())
+                DeadLetterError::Topic(InvalidDeadLetterTopic::Missing(name.to_owned()))
             }
             Err(cause) => DeadLetterError::NotCreated {
                 topic: name.to_owned(),

@@ -19,7 +19,9 @@ use chronik_security::acl::{ANY_USER, Acl, UnknownAclEnumName, WILDCARD};
 use chronik_security::acl_filter::{AclFilter, PatternFilter};
 use chronik_security::change::{CHANGES_MAX, SecurityChange};
 use chronik_security::host::{canonical_host, host_text};
-use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, IdentitySource, Principal};
+use chronik_security::principal::{
+    GROUP_PREFIX, GROUPS_MAX, IdentitySource, Principal, USER_PREFIX, with_principal_type,
+};
 use chronik_security::user::{UserRole, check_login_allowed};
 use chronik_types::resource_configs::ResourceConfigs;
 
@@ -43,11 +45,11 @@ pub async fn list_acls(
         resource_name: query.resource_name,
         ..AclFilter::default()
     };
+    let principal = query.principal.as_deref().map(with_principal_type);
     search_off_thread(&api, move |resources| {
         let is_selected = |acl: &Acl| {
             filter.matches(acl)
-                && query
-                    .principal
+                && principal
                     .as_ref()
                     .is_none_or(|own| applies_to_principal(acl, own))
         };
@@ -55,6 +57,10 @@ pub async fn list_acls(
         let page = paginate(&page, found, |acl| (acl.to_resource_entry().name, 0))?;
         let acls = page.items.iter().map(|acl| dto::Acl {
             mirror: acl.owning_mirror(resources).map(str::to_owned),
+            unmatched: acl
+                .check_can_match(resources)
+                .err()
+                .map(|why| why.to_string()),
             ..acl_to_dto(acl)
         });
         Ok(Json(dto::Acls {
@@ -65,7 +71,7 @@ pub async fn list_acls(
     .await
 }
 
-/// Adds ACLs. One that exists already is no error.
+/// Adds ACLs. One that exists already is no error. One that would not match what it seems to name is refused.
 #[utoipa::path(post, path = "/v1/acls", tag = "security", request_body = dto::AclChanges,
     responses((status = 200, body = dto::Acls, description = "The ACLs as they are stored")))]
 pub async fn add_acls(
@@ -73,7 +79,17 @@ pub async fn add_acls(
     Extension(caller): Extension<RestCaller>,
     JsonBody(body): JsonBody<dto::AclChanges>,
 ) -> Result<Json<dto::Acls>, ApiError> {
-    let mut acls = Vec::from_iter(parse_acls(body)?.iter().map(with_canonical_host));
+    let validate_only = body.validate_only;
+    let mut acls = Vec::from_iter(parse_acls(body)?.iter().map(canonical_acl));
+    let image = api.controller.image();
+    for acl in &acls {
+        check_storable(acl)?;
+        acl.check_can_match(&image.resource_configs)
+            .map_err(|why| ApiError::invalid_request(why.to_string()))?;
+    }
+    if validate_only {
+        return Ok(to_acl_list(&acls));
+    }
     // Denials first, in case the cluster's limit is reached halfway.
     acls.sort_by_key(|acl| acl.permission);
     api.change_security(
@@ -92,12 +108,18 @@ pub async fn remove_acls(
     Extension(caller): Extension<RestCaller>,
     JsonBody(body): JsonBody<dto::AclChanges>,
 ) -> Result<Json<dto::Acls>, ApiError> {
-    // Kafka's API stores a host as it is written.
-    let acls = BTreeSet::from_iter(
-        parse_acls(body)?
-            .into_iter()
-            .flat_map(|acl| [with_canonical_host(&acl), acl]),
-    );
+    let validate_only = body.validate_only;
+    let mut acls = BTreeSet::new();
+    for given in parse_acls(body)? {
+        let canonical = canonical_acl(&given);
+        check_storable(&canonical)?;
+        acls.insert(canonical);
+        // Kafka's API stores a host and a principal as they are written.
+        acls.extend(given.validate().is_ok().then_some(given));
+    }
+    if validate_only {
+        return Ok(to_acl_list(None::<&Acl>));
+    }
     let changes = acls
         .into_iter()
         .map(|acl| SecurityChange::RemoveAcls(acl.into()));
@@ -179,7 +201,10 @@ fn explain_acl_decision(
             .filter(|acl| acl.resource_type == resource_type && acl.covers_name(name)),
     );
     let is_own = |acl: &Acl| principal.acl_names().any(|own| own == acl.principal);
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(query.principal.starts_with(GROUP_PREFIX).then(|| {
+        "this is for a member without ACLs of its own; give a user and its groups to include those"
+            .to_owned()
+    }));
     if address.is_none()
         && covering
             .iter()
@@ -229,11 +254,20 @@ fn explain_acl_decision(
 }
 
 fn parse_principal(query: &AclExplainQuery) -> Result<Principal, ApiError> {
-    let name = query.principal.strip_prefix("User:").ok_or_else(|| {
-        ApiError::invalid_request("principal must start with 'User:'; give its groups separately")
-    })?;
-    let groups = Vec::from_iter(query.groups.iter().flat_map(|text| text.lines()));
-    let source = match query.source.as_deref() {
+    let mut groups = Vec::from_iter(query.groups.iter().flat_map(|text| text.lines()));
+    let given = query.principal.as_str();
+    // A group stands for a member's token, with a name that no user has.
+    let (name, source) = match given.strip_prefix(GROUP_PREFIX) {
+        Some(group) => {
+            groups.push(group);
+            ("", None)
+        }
+        None => (
+            given.strip_prefix(USER_PREFIX).unwrap_or(given),
+            query.source.as_deref(),
+        ),
+    };
+    let source = match source {
         Some(given) => IdentitySource::from_name(given).ok_or_else(|| {
             ApiError::invalid_request("source must be one of password, token, certificate")
         })?,
@@ -263,11 +297,17 @@ fn applies_to_principal(acl: &Acl, principal: &str) -> bool {
 }
 
 /// Addresses are compared as text, so an IPv6 address matches in only one of its spellings.
-fn with_canonical_host(acl: &Acl) -> Acl {
+fn canonical_acl(acl: &Acl) -> Acl {
     Acl {
+        principal: with_principal_type(&acl.principal),
         host: canonical_host(&acl.host),
         ..acl.clone()
     }
+}
+
+fn check_storable(acl: &Acl) -> Result<(), ApiError> {
+    acl.validate()
+        .map_err(|why| ApiError::invalid_request(format!("{why}: {acl}")))
 }
 
 fn parse_acls(body: dto::AclChanges) -> Result<BTreeSet<Acl>, ApiError> {
@@ -277,7 +317,7 @@ fn parse_acls(body: dto::AclChanges) -> Result<BTreeSet<Acl>, ApiError> {
         )));
     }
     let read_one = |given: dto::Acl| {
-        let acl = Acl {
+        Ok(Acl {
             resource_type: parse_acl_field("resource_type", &given.resource_type)?,
             pattern_type: parse_acl_field("pattern_type", &given.pattern_type)?,
             resource_name: given.resource_name,
@@ -285,10 +325,7 @@ fn parse_acls(body: dto::AclChanges) -> Result<BTreeSet<Acl>, ApiError> {
             host: given.host,
             operation: parse_acl_field("operation", &given.operation)?,
             permission: parse_acl_field("permission", &given.permission)?,
-        };
-        acl.validate()
-            .map_err(|why| ApiError::invalid_request(format!("{why}: {acl}")))?;
-        Ok(acl)
+        })
     };
     body.acls.into_iter().map(read_one).collect()
 }
@@ -318,5 +355,6 @@ fn acl_to_dto(acl: &Acl) -> dto::Acl {
         pattern_type: acl.pattern_type.to_string(),
         resource_name: acl.resource_name.clone(),
         mirror: None,
+        unmatched: None,
     }
 }

@@ -1,26 +1,34 @@
 //! Converts the image and gRPC messages to the responses of the REST API.
 
 use chronik_controller_core::sample::convert::{is_tiered, topic_retention};
+use chronik_controller_core::visible::VisibleResources;
 use chronik_proto::v1;
 use chronik_rest_types as dto;
 use chronik_types::connection_limits::ConnectionLimits;
 use chronik_types::id::RaftGroupId;
+use chronik_types::resource_configs::split_list;
 use chronik_types::{cluster_image as image, topic_config};
 
 use crate::catch_up::PartitionCatchUps;
 
-pub fn topic_summary(image: &image::ClusterImage, topic: &image::Topic) -> dto::TopicSummary {
+pub fn topic_summary(
+    image: &image::ClusterImage,
+    topic: &image::Topic,
+    visible: &VisibleResources,
+) -> dto::TopicSummary {
+    let shows_configs = visible.includes_topic_configs(&topic.name);
     dto::TopicSummary {
         name: topic.name.to_string(),
         topic_id: topic.topic_id.to_string(),
         partition_count: topic.partitions.len(),
         replication_factor: replication_factor(topic),
         internal: topic.is_internal(),
-        tiered: is_tiered(image, topic),
+        tiered: shows_configs && is_tiered(image, topic),
         mirror: image
             .write_blocking_mirror(topic.topic_id)
+            .filter(|_| shows_configs)
             .map(str::to_owned),
-        retention: Some(topic_retention(image, topic)),
+        retention: shows_configs.then(|| topic_retention(image, topic)),
         holds_schemas: topic_config::is_registry_store(&topic.configs),
     }
 }
@@ -45,13 +53,35 @@ pub fn topic_to_dto(image: &image::ClusterImage, topic: &image::Topic) -> dto::T
             .filter(has_no_effect)
             .cloned()
             .collect(),
-        warnings: Vec::from_iter(
-            (topic.partitions.iter())
-                .any(image::Partition::has_two_replicas)
-                .then(|| image::TWO_REPLICAS_WARNING.to_owned()),
-        ),
+        warnings: topic_warnings(image, topic),
         partitions: topic.partitions.iter().map(partition_to_dto).collect(),
     }
+}
+
+fn topic_warnings(image: &image::ClusterImage, topic: &image::Topic) -> Vec<String> {
+    let mut warnings = Vec::from_iter(
+        (topic.partitions.iter())
+            .any(image::Partition::has_two_replicas)
+            .then(|| image::TWO_REPLICAS_WARNING.to_owned()),
+    );
+    let in_force = image.configs_with_defaults(topic, None);
+    for name in topic.configs.keys().filter(|_| !topic.is_internal()) {
+        if let Some(policy) = topic_config::missing_cleanup_policy(&in_force, name) {
+            warnings.push(format!(
+                "{name} has no effect while cleanup.policy does not include {policy}"
+            ));
+        }
+    }
+    let racks = topic_config::effective_value(&topic.configs, topic_config::LEADER_RACKS);
+    for rack in split_list(racks) {
+        let mut brokers = image.brokers.values();
+        if !brokers.any(|broker| broker.rack.as_deref() == Some(rack)) {
+            warnings.push(format!(
+                "leader.racks names '{rack}', but no broker is in that rack"
+            ));
+        }
+    }
+    warnings
 }
 
 pub fn partition_to_dto(partition: &image::Partition) -> dto::Partition {

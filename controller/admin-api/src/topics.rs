@@ -12,7 +12,7 @@ use chronik_rest::error::{ApiError, ApiPath, ApiQuery, JsonBody};
 use chronik_rest_types as dto;
 use chronik_rest_types::{PageQuery, TopicIdQuery};
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::topic_config::{TOPIC_CONFIGS, described_value};
+use chronik_types::topic_config::{TOPIC_CONFIGS, described_value, missing_cleanup_policy};
 use tonic::Request;
 
 use crate::api::AdminApiState;
@@ -40,7 +40,7 @@ pub async fn list_topics(
         topics: page
             .items
             .into_iter()
-            .map(|topic| convert::topic_summary(&image, topic))
+            .map(|topic| convert::topic_summary(&image, topic, &visible))
             .collect(),
         next_page_token: page.next_page_token,
     }))
@@ -118,12 +118,19 @@ pub async fn describe_configs(
         } else {
             "default"
         };
+        let missing_policy = missing_cleanup_policy(&in_force, key.name);
         dto::TopicConfig {
             name: key.name.to_owned(),
             value: described_value(&in_force, key),
             source: source.to_owned(),
-            has_effect: key.has_effect,
-            documentation: key.documentation.to_owned(),
+            has_effect: key.has_effect && missing_policy.is_none(),
+            documentation: match missing_policy {
+                Some(policy) => format!(
+                    "No effect while cleanup.policy does not include {policy}. {}",
+                    key.documentation
+                ),
+                None => key.documentation.to_owned(),
+            },
         }
     }));
     configs.sort_by(|a, b| a.name.cmp(&b.name));

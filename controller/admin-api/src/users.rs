@@ -16,6 +16,7 @@ use chronik_security::change::{RoleChange, SecurityChange, UserChange};
 use chronik_security::credential::{ScramCredential, ScramMechanism};
 use chronik_security::principal::IdentitySource;
 use chronik_security::secret::Secret;
+use chronik_security::unmatched::check_identity_name;
 use chronik_security::user::{ClusterUser, UserRole, allowed_login_methods};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
@@ -55,6 +56,8 @@ pub async fn create_user(
             "a user cannot be named '.' or '..', which no URL can address",
         ));
     }
+    check_identity_name("user", &user.name)
+        .map_err(|why| ApiError::invalid_request(why.to_string()))?;
     let change = UserChange::Create {
         role: parse_role(user.role.as_deref().unwrap_or(NO_ROLE))?,
         credentials: derive_credentials(&api, user.password)
@@ -170,6 +173,8 @@ pub async fn set_group_role(
     ApiPath(name): ApiPath<String>,
     JsonBody(body): JsonBody<dto::NewGroupRole>,
 ) -> Result<Json<dto::GroupRole>, ApiError> {
+    check_identity_name("group", &name)
+        .map_err(|why| ApiError::invalid_request(why.to_string()))?;
     let role = UserRole::from_name(&body.role);
     if role.is_none() {
         return Err(ApiError::invalid_request(

@@ -26,14 +26,19 @@ impl VisibleResources {
     }
 
     pub fn includes_topic(&self, name: &str) -> bool {
-        self.may_describe(ResourceType::Topic, name)
+        self.allows(Operation::Describe, ResourceType::Topic, name)
+    }
+
+    /// Whether the caller may also see the topic's configs, and whatever is derived from them.
+    pub fn includes_topic_configs(&self, name: &str) -> bool {
+        self.allows(Operation::DescribeConfigs, ResourceType::Topic, name)
     }
 
     pub fn includes_group(&self, id: &str) -> bool {
-        self.may_describe(ResourceType::Group, id)
+        self.allows(Operation::Describe, ResourceType::Group, id)
     }
 
-    fn may_describe(&self, resource_type: ResourceType, name: &str) -> bool {
+    fn allows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.0.as_ref().is_none_or(|limits| {
             let caller = access::AclCaller {
                 principal: &limits.principal,
@@ -42,7 +47,7 @@ impl VisibleResources {
             };
             limits
                 .access
-                .decide(caller, Operation::Describe, resource_type, name)
+                .decide(caller, operation, resource_type, name)
                 .is_allowed()
         })
     }

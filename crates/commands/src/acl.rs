@@ -2,12 +2,14 @@
 
 pub(crate) mod rules;
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
     Acl, AclChanges, AclExplainQuery, AclExplanation, AclQuery, Acls, NO_ROLE, SecurityStatus,
 };
 use chronik_security::acl::{CLUSTER, Operation, ResourceType};
-use chronik_security::principal::IdentitySource;
+use chronik_security::principal::{IdentitySource, with_principal_type};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 
@@ -20,7 +22,7 @@ use crate::rest::{RestClient, RestResponse, with_query};
 use crate::table::{Column, cell, render_table};
 use crate::usage::UsageError;
 use crate::watch::ReadFlags;
-use rules::{AclRuleFlags, parse_principal};
+use rules::AclRuleFlags;
 
 const COLUMNS: &[Column<Acl>] = &[
     ("PERMISSION", |row| cell(&row.permission)),
@@ -38,7 +40,7 @@ pub enum AclCommand {
     /// List ACLs, or only those that apply to a user or a resource.
     List {
         /// Only ACLs that apply to this user, or to Group:NAME.
-        #[arg(long, value_name = "NAME", value_parser = parse_principal)]
+        #[arg(long, value_name = "NAME")]
         user: Option<String>,
         #[command(flatten)]
         resource: ResourceFlags,
@@ -63,8 +65,8 @@ pub enum AclCommand {
     },
     /// Show whether a user may do something, and which ACL decides. The exit code is 0 either way.
     Explain {
-        /// The user's name.
-        #[arg(long, value_name = "NAME", value_parser = parse_principal)]
+        /// The user's name, or Group:NAME for a token that names this group.
+        #[arg(long, value_name = "NAME")]
         user: String,
         /// A group that the user's token names. Can be repeated.
         #[arg(long, value_name = "GROUP")]
@@ -128,19 +130,17 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
         } => {
             let (resource_type, resource_name) = resource.type_and_name().unzip();
             let query = AclQuery {
-                principal: user,
+                principal: user.as_deref().map(with_principal_type),
                 resource_type,
                 resource_name,
             };
             get_and_print(&reading, &with_query(ACLS, &query), render_list).await
         }
         AclCommand::Add { rules, access } => {
-            rules.check_can_match().map_err(UsageError)?;
             let client = rest_client(&access)?;
             let response = send_acl_changes(&client, ACLS, &rules)
                 .await
                 .context("cannot add the ACLs")?;
-            output::warn(rules.warnings(&client).await);
             warn_unless_enforced(&client).await;
             print_response(&access, &response, |added| render_change("added", added))
         }
@@ -174,7 +174,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             let (resource_type, resource_name) = resource.type_and_name().ok_or_else(missing)?;
             let operation = operation.to_string();
             let explain_query = AclExplainQuery {
-                principal: user,
+                principal: with_principal_type(&user),
                 source: logs_in_with,
                 groups: (!member_of.is_empty()).then(|| member_of.join("\n")),
                 host,
@@ -210,10 +210,11 @@ async fn send_acl_changes(
     path: &str,
     rules: &AclRuleFlags,
 ) -> anyhow::Result<RestResponse<Acls>> {
-    let acls = rules.acls().map_err(UsageError)?;
-    Ok(client
-        .send(Method::POST, path, &AclChanges { acls })
-        .await?)
+    let changes = AclChanges {
+        acls: rules.acls().map_err(UsageError)?,
+        validate_only: false,
+    };
+    Ok(client.send(Method::POST, path, &changes).await?)
 }
 
 fn render_list(all: &Acls) -> String {
@@ -221,6 +222,8 @@ fn render_list(all: &Acls) -> String {
     if all.acls.iter().any(|acl| acl.mirror.is_some()) {
         columns.extend_from_slice(MIRROR_COLUMNS);
     }
+    let unmatched = all.acls.iter().filter_map(|acl| acl.unmatched.as_deref());
+    output::warn(BTreeSet::from_iter(unmatched));
     render_table(&columns, &all.acls)
 }
 

@@ -1,22 +1,18 @@
 //! `chronik quota` commands.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{AlteredQuota, Quota, QuotaChange, Quotas};
-use chronik_security::quota::{self, CLIENT_ID, IP, InvalidQuota, QuotaEntity, QuotaKey, USER};
+use chronik_security::quota::{CLIENT_ID, IP, QuotaKey, USER};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 
 use crate::access::AccessFlags;
-use crate::acl::rules::literal_name_warning;
 use crate::confirm::ConfirmFlag;
 use crate::paths::QUOTAS;
 use crate::request::{get_and_print, print_response, rest_client};
 use crate::rest::RestResponse;
 use crate::table::{Column, cell, render_table};
 use crate::units;
-use crate::usage::UsageError;
 use crate::watch::ReadFlags;
 
 /// Stands for each user, client id or address without a quota of its own.
@@ -91,32 +87,25 @@ pub struct QuotaEntityFlags {
 }
 
 impl QuotaEntityFlags {
-    fn to_change(&self, values: Vec<(&str, Option<f64>)>) -> Result<QuotaChange, InvalidQuota> {
-        // The prefix `User:` is accepted, as in `chronik acl`. A quota for the name with its prefix would never apply.
-        let user = self
-            .user
-            .as_deref()
-            .map(|name| name.strip_prefix("User:").unwrap_or(name));
+    fn to_change(&self, values: Vec<(&str, Option<f64>)>) -> QuotaChange {
         let flags = [
-            (USER, user, self.default_user),
-            (CLIENT_ID, self.client_id.as_deref(), self.default_client_id),
-            (IP, self.ip.as_deref(), self.default_ip),
+            (USER, &self.user, self.default_user),
+            (CLIENT_ID, &self.client_id, self.default_client_id),
+            (IP, &self.ip, self.default_ip),
         ];
         let given = flags
             .into_iter()
             .filter(|(_, name, is_default)| name.is_some() || *is_default);
-        let entity = QuotaEntity::new(given.map(|(entity_type, name, _)| (entity_type, name)))?;
-        quota::QuotaChange::new(&entity, values.iter().copied())?;
-        Ok(QuotaChange {
-            entity: entity
-                .parts()
-                .map(|(entity_type, name)| (entity_type.to_owned(), name.map(str::to_owned)))
+        QuotaChange {
+            entity: given
+                .map(|(entity_type, name, _)| (entity_type.to_owned(), name.clone()))
                 .collect(),
             values: values
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
-        })
+            validate_only: false,
+        }
     }
 }
 
@@ -124,6 +113,7 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
     let (access, response) = match command {
         QuotaCommand::List { reading } => {
             return get_and_print(&reading, QUOTAS, |all: &Quotas| {
+                crate::output::warn(all.quotas.iter().filter_map(|one| one.unmatched.as_deref()));
                 render_table(COLUMNS, &all.quotas)
             })
             .await;
@@ -135,7 +125,6 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
         } => {
             let values = values.iter().map(|(key, value)| (key.name(), Some(*value)));
             let response = alter(&access, &entity, values.collect()).await?;
-            crate::output::warn(entity_warnings(&response.quota.entity));
             (access, response)
         }
         QuotaCommand::Delete {
@@ -166,27 +155,14 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
     })
 }
 
-/// Returns warnings about names that are legal, but probably do not mean what the user intends.
-pub(crate) fn entity_warnings(entity: &BTreeMap<String, Option<String>>) -> Vec<String> {
-    let warning = |(kind, name): (&String, &Option<String>)| {
-        let advice = if name.as_deref() == Some("*") {
-            format!("; {DEFAULT_NAME} stands for all")
-        } else {
-            String::new()
-        };
-        Some(literal_name_warning(kind, name.as_ref()?)? + &advice)
-    };
-    entity.iter().filter_map(warning).collect()
-}
-
 async fn alter(
     access: &AccessFlags,
     entity: &QuotaEntityFlags,
     values: Vec<(&str, Option<f64>)>,
 ) -> anyhow::Result<RestResponse<AlteredQuota>> {
-    let change = entity
-        .to_change(values)
-        .map_err(|error| UsageError(error.to_string()))?;
+    let count = values.len();
+    let change = entity.to_change(values);
+    ensure!(change.values.len() == count, "a quota is given twice");
     rest_client(access)?
         .send(Method::PATCH, QUOTAS, &change)
         .await

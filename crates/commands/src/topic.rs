@@ -338,6 +338,7 @@ async fn alter_config(
     note_configs_without_effect(&response, |name| {
         changes.configs.get(name).is_some_and(Option::is_some) || changes.append.contains_key(name)
     });
+    output::warn(&response.warnings);
     print_done(
         access,
         &response,

@@ -9,7 +9,8 @@ use crate::request::objects;
 /// Every field of the rule is required, so a misspelled one cannot widen a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Acl {
-    /// `User:` and a name, `User:*` for all users, or `Group:` and a group that tokens name.
+    /// `User:` and a name, `User:*` for all users, or `Group:` and a group that tokens name. Requests may leave out
+    /// `User:`.
     pub principal: String,
     /// The client's IP address, a network such as `10.0.0.0/8`, or `*`.
     pub host: String,
@@ -26,6 +27,9 @@ pub struct Acl {
     /// Only in lists: the mirror that has copied the ACL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
+    /// Only in lists: why the ACL does not match what it seems to name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmatched: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -42,6 +46,9 @@ pub struct Acls {
 pub struct AclChanges {
     #[serde(deserialize_with = "objects")]
     pub acls: Vec<Acl>,
+    /// Only check the request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub validate_only: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, IntoParams)]
@@ -58,7 +65,7 @@ pub struct AclQuery {
 #[derive(Debug, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct AclExplainQuery {
-    /// `User:` and a name.
+    /// A user's name, with or without `User:`. `Group:` and a name stands for a token that names this group.
     pub principal: String,
     /// `password`, `token` or `certificate`. Default: `token` with groups, else `password`.
     pub source: Option<String>,

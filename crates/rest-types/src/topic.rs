@@ -31,7 +31,8 @@ pub struct TopicSummary {
     pub replication_factor: usize,
     /// Used by Chronik itself, such as `__consumer_offsets`.
     pub internal: bool,
-    /// Its records go to the bucket, or come from there.
+    /// Its records go to the bucket, or come from there. Like `mirror` and `retention`, it needs a role, or an ACL that
+    /// allows DESCRIBE_CONFIGS on the topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tiered: bool,
     /// The mirror that makes the topic read-only.
@@ -76,7 +77,7 @@ pub struct Topic {
     /// Those of `configs` that are accepted for Kafka's tools, but change nothing here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configs_without_effect: Vec<String>,
-    /// Risks of the topic's layout, such as a replication factor of 2.
+    /// Risks of the topic's layout, such as a replication factor of 2, and own configs that do not apply to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     pub partitions: Vec<Partition>,
@@ -98,7 +99,7 @@ pub struct TopicConfig {
     pub value: String,
     /// `topic`, `cluster` (set for all brokers) or `default`.
     pub source: String,
-    /// False if it is accepted for Kafka's tools, but changes nothing here.
+    /// False if it changes nothing in Chronik, or with the topic's `cleanup.policy`. `documentation` says why.
     pub has_effect: bool,
     pub documentation: String,
 }

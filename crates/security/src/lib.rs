@@ -17,6 +17,7 @@ mod acl_index;
 
 pub mod quota;
 pub mod quota_index;
+pub mod unmatched;
 
 pub mod audit;
 mod audit_limit;

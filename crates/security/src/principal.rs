@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::ANY_USER;
 
-const PREFIX: &str = "User:";
+/// What ACLs put before the name of a user.
+pub const USER_PREFIX: &str = "User:";
 /// What ACLs put before the name of a group.
 pub const GROUP_PREFIX: &str = "Group:";
 /// The name of a client that has not authenticated.
@@ -69,7 +70,7 @@ impl Principal {
             .into_iter()
             .map(|group| [GROUP_PREFIX, group.as_ref()].concat());
         Self(Arc::new(PrincipalFields {
-            user: [PREFIX, name].concat(),
+            user: [USER_PREFIX, name].concat(),
             source,
             groups: groups.collect(),
         }))
@@ -94,7 +95,7 @@ impl Principal {
 
     /// Without `User:`.
     pub fn name(&self) -> &str {
-        &self.0.user[PREFIX.len()..]
+        &self.0.user[USER_PREFIX.len()..]
     }
 
     pub fn as_str(&self) -> &str {
@@ -118,6 +119,14 @@ impl Principal {
         let groups = self.0.groups.iter().map(String::as_str);
         [self.as_str(), ANY_USER].into_iter().chain(groups)
     }
+}
+
+/// A principal as ACLs write it. Text without `User:` or `Group:` is the name of a user.
+pub fn with_principal_type(text: &str) -> String {
+    if text.starts_with(USER_PREFIX) || text.starts_with(GROUP_PREFIX) {
+        return text.to_owned();
+    }
+    [USER_PREFIX, text].concat()
 }
 
 impl fmt::Display for Principal {

@@ -57,7 +57,7 @@ pub const WITH_EFFECT: &[ConfigKey] = &[
         )
     },
     ConfigKey {
-        kind: ConfigKind::Text,
+        kind: ConfigKind::TopicPrefix,
         ..int_key(
             DEAD_LETTER_PREFIX,
             0,
@@ -189,9 +189,14 @@ pub fn is_throttle_or_limit(name: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidBrokerConfig {
     #[error(
-        "'{name}' cannot be changed while the cluster runs: settings are in the services' configuration files"
+        "'{name}' is no config that can be changed while the cluster runs: check its spelling, or look for a setting \
+         in the services' configuration files"
     )]
     NotDynamic { name: String },
+    #[error("unknown broker config '{name}': write {meant}")]
+    Misnamed { name: String, meant: &'static str },
+    #[error("'{name}' has no default for all topics: set it for each topic")]
+    OnlyForTopics { name: String },
     #[error("invalid value '{value}' for '{name}': expected {expected}")]
     InvalidValue {
         name: String,
@@ -213,9 +218,24 @@ pub fn keys() -> impl Iterator<Item = (&'static str, &'static ConfigKey)> {
 pub fn find_key(name: &str) -> Result<&'static ConfigKey, InvalidBrokerConfig> {
     match keys().find(|(known, _)| *known == name) {
         Some((_, key)) => Ok(key),
-        None => Err(InvalidBrokerConfig::NotDynamic {
-            name: name.to_owned(),
-        }),
+        None => Err(unknown_config_error(name)),
+    }
+}
+
+/// Recognises the name of a topic config, a time in another unit, and the `configs.` that topics have in a file.
+fn unknown_config_error(given: &str) -> InvalidBrokerConfig {
+    let plain = given.strip_prefix("configs.").unwrap_or(given);
+    let plain = match plain.rsplit_once('.') {
+        Some((start, "hours" | "minutes")) => format!("{start}.ms"),
+        _ => plain.to_owned(),
+    };
+    let name = given.to_owned();
+    match keys().find(|(known, key)| *known == plain || key.name == plain) {
+        Some((meant, _)) => InvalidBrokerConfig::Misnamed { name, meant },
+        None if topic_config::find_key(&plain).is_some() => {
+            InvalidBrokerConfig::OnlyForTopics { name }
+        }
+        None => InvalidBrokerConfig::NotDynamic { name },
     }
 }
 
@@ -459,7 +479,11 @@ mod tests {
         for (name, value, hint) in [
             ("log.retention.ms", "-2", "at least -1"),
             (PRODUCER_ID_EXPIRATION_MS, "0", "from 1 to 2147483647"),
-            ("retention.ms", "1", "configuration files"),
+            ("retention.ms", "1", "write log.retention.ms"),
+            ("log.retention.hours", "1", "write log.retention.ms"),
+            ("configs.log.retention.ms", "1", "write log.retention.ms"),
+            ("remote.storage.enable", "true", "for each topic"),
+            (DEAD_LETTER_PREFIX, "dlq.*", "the start of a topic's name"),
             ("log.dirs", "/data", "configuration files"),
             (LEADER_THROTTLED_RATE, "-1", "at least 0"),
             (MAX_CONNECTIONS_PER_IP_OVERRIDES, "host:1", "IP addresses"),

@@ -1,7 +1,10 @@
 //! The headers of a share group's dead letter, as Apache Kafka 4.4 names them (KIP-1191), and two of our own.
-//! All values are text.
+//! All values are text. Also the rules for a topic that gets dead letters.
 
+use crate::broker_config::{DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX, effective_value};
 use crate::record_batch::CompressionType;
+use crate::resource_configs::{ConfigValues, split_list};
+use crate::topic_config::{CLEANUP_POLICY, DEAD_LETTER_GROUP_ENABLE, is_enabled};
 
 /// What the name of each of these headers begins with.
 pub const HEADER_PREFIX: &str = "__dlq.errors.";
@@ -37,3 +40,49 @@ pub const CODECS: [(CompressionType, &str); 4] = [
     (CompressionType::Lz4, "lz4"),
     (CompressionType::Zstd, "zstd"),
 ];
+
+/// Why a topic cannot get dead letters.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDeadLetterTopic {
+    #[error(
+        "the name '{topic}' does not begin with '{prefix}', as errors.deadletterqueue.topic.name.prefix demands"
+    )]
+    WrongPrefix { topic: String, prefix: String },
+    #[error("the topic '{0}' does not exist")]
+    Missing(String),
+    #[error("the topic '{0}' lacks errors.deadletterqueue.group.enable=true")]
+    NotEnabled(String),
+    #[error("the topic '{0}' is compacted, which would delete letters")]
+    Compacted(String),
+}
+
+/// Checks that a topic can get dead letters, or that the first one creates it. `own` are its configs if it exists, and
+/// `defaults` are the configs of all brokers.
+pub fn check_topic(
+    name: &str,
+    own: Option<&ConfigValues>,
+    defaults: &ConfigValues,
+) -> Result<(), InvalidDeadLetterTopic> {
+    let prefix = effective_value(defaults, DEAD_LETTER_PREFIX);
+    if !name.starts_with(prefix) {
+        let (topic, prefix) = (name.to_owned(), prefix.to_owned());
+        return Err(InvalidDeadLetterTopic::WrongPrefix { topic, prefix });
+    }
+    let Some(own) = own else {
+        return match effective_value(defaults, DEAD_LETTER_AUTO_CREATE) {
+            "true" => Ok(()),
+            _ => Err(InvalidDeadLetterTopic::Missing(name.to_owned())),
+        };
+    };
+    if !is_enabled(own, DEAD_LETTER_GROUP_ENABLE) {
+        return Err(InvalidDeadLetterTopic::NotEnabled(name.to_owned()));
+    }
+    let default_policy = effective_value(defaults, "log.cleanup.policy");
+    let policy = own
+        .get(CLEANUP_POLICY)
+        .map_or(default_policy, String::as_str);
+    if split_list(policy).contains(&"compact") {
+        return Err(InvalidDeadLetterTopic::Compacted(name.to_owned()));
+    }
+    Ok(())
+}

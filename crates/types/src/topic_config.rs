@@ -52,7 +52,10 @@ pub enum ConfigKind {
     AddressCounts,
     /// Exactly one of the given words.
     OneOf(&'static [&'static str]),
-    Text,
+    /// The name of a context in the schema registry.
+    SchemaContext,
+    /// The start of a topic's name, or nothing.
+    TopicPrefix,
 }
 
 impl ConfigKind {
@@ -236,7 +239,11 @@ pub(crate) fn parse_value(kind: ConfigKind, value: &str) -> Result<String, Strin
             }
         }
         ConfigKind::Names => parse_name_list(value),
-        ConfigKind::Text => Ok(value.to_owned()),
+        ConfigKind::SchemaContext => validation::canonical_context(value),
+        ConfigKind::TopicPrefix => match crate::topic_name::check(&format!("{value}x")) {
+            Ok(()) => Ok(value.to_owned()),
+            Err(why) => Err(format!("the start of a topic's name: {why}")),
+        },
         ConfigKind::AddressCounts => crate::connection_limits::canonical_overrides(value),
         ConfigKind::OneOf(words) => match words.contains(&value) {
             true => Ok(value.to_owned()),
@@ -315,6 +322,19 @@ pub fn is_enabled(configs: &BTreeMap<String, String>, name: &str) -> bool {
 /// Whether the topic's cleanup.policy contains `word` (`delete` or `compact`).
 pub fn has_cleanup_policy(configs: &BTreeMap<String, String>, word: &str) -> bool {
     split_list(effective_value(configs, CLEANUP_POLICY)).contains(&word)
+}
+
+/// The word that the topic's cleanup.policy lacks for this config to apply.
+pub fn missing_cleanup_policy(configs: &ConfigValues, name: &str) -> Option<&'static str> {
+    let needed = match name {
+        RETENTION_MS | RETENTION_BYTES | RETENTION_HOLD_GROUPS | RETENTION_HOLD_BYTES => "delete",
+        DELETE_RETENTION_MS
+        | MAX_COMPACTION_LAG_MS
+        | MIN_CLEANABLE_DIRTY_RATIO
+        | MIN_COMPACTION_LAG_MS => "compact",
+        _ => return None,
+    };
+    (!has_cleanup_policy(configs, needed)).then_some(needed)
 }
 
 /// How a leader must compress the batches of a topic.

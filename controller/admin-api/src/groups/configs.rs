@@ -7,13 +7,17 @@ use chronik_proto::v1::admin_server::Admin;
 use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types as dto;
 use chronik_rest_types::IdQuery;
+use chronik_security::unmatched::check_no_outer_blanks;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::dead_letter;
 use chronik_types::group_config::{
-    ConfigOrigin, GROUP_CONFIGS, GroupConfigKey, GroupConfigKind, effective_value,
+    ConfigOrigin, DEAD_LETTER_TOPIC, GROUP_CONFIGS, GroupConfigKey, GroupConfigKind,
+    effective_value,
 };
-use chronik_types::resource_configs::ResourceKind;
+use chronik_types::resource_configs::{ALL_BROKERS, ResourceKind};
 use tonic::Request;
 
+use super::coordinator;
 use crate::api::AdminApiState;
 use crate::parameters::ClientChosenId;
 use crate::topics::config_changes;
@@ -29,7 +33,7 @@ pub async fn describe_group_configs(
     group_config_list(&api.controller.image(), &id)
 }
 
-/// Changes configs of a group.
+/// Changes configs of a group. A dead-letter topic that cannot get letters is refused.
 #[utoipa::path(patch, path = "/v1/groups/{group_id}/configs", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery), request_body = dto::ConfigChanges,
     responses((status = 200, body = dto::GroupConfigList)))]
@@ -38,6 +42,7 @@ pub async fn alter_group_configs(
     ClientChosenId(id): ClientChosenId,
     JsonBody(changes): JsonBody<dto::ConfigChanges>,
 ) -> Result<Json<dto::GroupConfigList>, ApiError> {
+    check_names(&api, &id, &changes).await?;
     let request = v1::AlterResourceConfigsRequest {
         kind: v1::ResourceKind::Group.into(),
         name: id.clone(),
@@ -54,6 +59,32 @@ pub async fn alter_group_configs(
         return Err(problem);
     }
     Ok(group_config_list(&*image?, &id))
+}
+
+/// Kafka's protocol stores these names unchecked, as Kafka does.
+async fn check_names(
+    api: &AdminApiState,
+    id: &str,
+    changes: &dto::ConfigChanges,
+) -> Result<(), ApiError> {
+    let image = api.controller.image();
+    let resources = &image.resource_configs;
+    if let Err(why) = check_no_outer_blanks("group", id)
+        && resources.get(ResourceKind::Group, id).is_empty()
+        && coordinator::find_group(&api.controller, id)
+            .await?
+            .is_none()
+    {
+        return Err(ApiError::invalid_request(why.to_string()));
+    }
+    let topic = changes.configs.get(DEAD_LETTER_TOPIC);
+    let name = topic.and_then(Option::as_deref).unwrap_or_default().trim();
+    if name.is_empty() {
+        return Ok(());
+    }
+    let own = image.topic_by_name(name).map(|topic| &topic.configs);
+    dead_letter::check_topic(name, own, resources.get(ResourceKind::Broker, ALL_BROKERS))
+        .map_err(|why| ApiError::invalid_request(format!("{DEAD_LETTER_TOPIC}: {why}")))
 }
 
 fn group_config_list(image: &ClusterImage, id: &str) -> Json<dto::GroupConfigList> {

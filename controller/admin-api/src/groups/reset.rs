@@ -16,6 +16,7 @@ use chronik_proto::{uuid_bytes, v1};
 use chronik_rest::error::{ApiError, JsonBody};
 use chronik_rest_types as dto;
 use chronik_rest_types::IdQuery;
+use chronik_security::unmatched::check_no_outer_blanks;
 use chronik_types::id::TopicId;
 
 use super::coordinator::{self, GroupAlteration};
@@ -48,7 +49,11 @@ pub async fn reset_group(
                 group.details.members.len(),
                 group.positions,
             ),
-            None if create.is_some() => (create == Some(SHARE), 0, BTreeMap::new()),
+            None if create.is_some() => {
+                check_no_outer_blanks("group", &id)
+                    .map_err(|why| ApiError::invalid_request(why.to_string()))?;
+                (create == Some(SHARE), 0, BTreeMap::new())
+            }
             None => {
                 return Err(ApiError::not_found(format!(
                     "there is no group '{id}'; a new one needs --create (REST: create)"

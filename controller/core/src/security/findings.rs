@@ -8,12 +8,14 @@ use chronik_security::acl::{
     ANY_USER, Acl, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
 use chronik_security::change::{CredentialTrust, security_revision};
-use chronik_security::host;
 use chronik_security::principal::Principal;
+use chronik_security::quota::EntityQuotas;
+use chronik_security::unmatched::UnmatchedRule;
 use chronik_security::user::{
     ClusterUser, UserRole, allowed_login_methods, credentials_share_password,
 };
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::resource_configs::ResourceConfigs;
 
 const SUBJECTS_MAX: usize = 100;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
@@ -80,6 +82,10 @@ kinds! {
         "replace them with ACLs for single users";
     UnmatchedHost "unmatched-host" "ACLs whose host matches no client"
         "name a network or an address; an IPv6 address needs all eight groups, in lower case without leading zeros";
+    UnmatchedAcl "unmatched-acl" "ACLs that do not match what they seem to name, so a denial among them denies nothing"
+        "add the ACLs that were meant, and remove these with `chronik acl remove`";
+    UnmatchedQuota "unmatched-quota" "quotas that do not apply to the clients that they seem to name"
+        "set the quotas that were meant, and delete these with `chronik quota delete`";
     AuditLog "audit-log" "there is no audit log"
         "set security.audit-log";
     Metrics "open-metrics"
@@ -121,7 +127,8 @@ pub fn collect_findings(
         }
     }
     found.add_user_findings(&ClusterUser::all(&image.resource_configs), image);
-    found.add_acl_findings(Acl::all(&image.resource_configs));
+    found.add_acl_findings(&image.resource_configs);
+    found.add_quota_findings(&image.resource_configs);
     let warnings = found.0.split_off(&FIRST_WARNING);
     [found.0, warnings].map(|findings| findings.into_values().collect())
 }
@@ -236,14 +243,14 @@ impl SecurityFindings {
     }
 
     /// Call it after the listeners were checked.
-    fn add_acl_findings(&mut self, acls: impl Iterator<Item = Acl>) {
+    fn add_acl_findings(&mut self, resources: &ResourceConfigs) {
         let anonymous = Principal::anonymous();
         let for_all = if self.0.contains_key(&Kind::AnonymousListener) {
             Kind::AnonymousAcl
         } else {
             Kind::BroadAcl
         };
-        for acl in acls {
+        for acl in Acl::all(resources) {
             self.add_if(
                 allows_cluster_or_all_resources(&acl) && acl.principal == anonymous.as_str(),
                 Kind::AnonymousAcl,
@@ -254,11 +261,19 @@ impl SecurityFindings {
                 for_all,
                 &acl,
             );
-            self.add_if(
-                !host::is_matchable_host(&acl.host),
-                Kind::UnmatchedHost,
-                &acl,
-            );
+            match acl.check_can_match(resources) {
+                Ok(()) => {}
+                Err(UnmatchedRule::Host(_)) => self.add_if(true, Kind::UnmatchedHost, &acl),
+                Err(why) => self.add_if(true, Kind::UnmatchedAcl, &format!("{acl}: {why}")),
+            }
+        }
+    }
+
+    fn add_quota_findings(&mut self, resources: &ResourceConfigs) {
+        for quota in EntityQuotas::all(resources) {
+            if let Err(why) = quota.entity.check_can_match(resources) {
+                self.add_if(true, Kind::UnmatchedQuota, &why);
+            }
         }
     }
 

@@ -11,10 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use super::is_default;
 use super::location::TomlLocation;
-use super::plan::{ApplyPlan, ApplyStep};
-use crate::acl::rules::{AclRuleFlags, parse_principal};
+use super::plan::{ApplyPlan, ApplyStep, validate_rules};
+use crate::acl::rules::AclRuleFlags;
 use crate::paths::ACLS;
 use crate::rest::RestClient;
+
+/// So many ACLs fit into one request, even with long names.
+const CHECKED_AT_ONCE: usize = 250;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -52,14 +55,13 @@ pub async fn export(
     acls.sort_by_key(describe_acl);
     let entry_of = |acl: &Acl| {
         let entry = AclEntry::from_acl(acl);
-        let is_exact = entry
-            .acls(&TomlLocation::default())
-            .is_ok_and(|acls| acls == [acl.clone()]);
+        let is_exact = acl.unmatched.is_none()
+            && entry
+                .acls(&TomlLocation::default())
+                .is_ok_and(|acls| acls == [acl.clone()]);
         if !is_exact {
-            warnings.push(format!(
-                "left out an ACL that matches no request: {}",
-                describe_acl(acl)
-            ));
+            let why = acl.unmatched.as_deref().unwrap_or("it matches no request");
+            warnings.push(format!("left out the ACL {}: {why}", describe_acl(acl)));
         }
         is_exact.then_some(entry)
     };
@@ -76,31 +78,6 @@ pub async fn plan(
     if entries.is_empty() {
         return Ok(());
     }
-    let mut named = BTreeMap::new();
-    for (entry, location) in list.zip_entries(entries) {
-        if !entry.delete {
-            let warnings = entry.rules(location)?.warnings(rest).await;
-            plan.warnings.extend(
-                warnings
-                    .iter()
-                    .map(|warning| format!("{location}: {warning}")),
-            );
-        }
-        for acl in entry.acls(location)? {
-            let text = describe_acl(&acl);
-            let earlier = named.insert(text.clone(), (acl, entry.delete, location));
-            let agrees = earlier.is_none_or(|(_, delete, _)| delete == entry.delete);
-            ensure!(
-                agrees,
-                "{location}: the file both adds and removes the ACL {text}"
-            );
-        }
-    }
-    let listed = rest
-        .get::<Acls>(ACLS)
-        .await
-        .context("cannot read the ACLs")?;
-    let existing = BTreeSet::from_iter(listed.acls.iter().map(describe_acl));
     named.retain(|text, (_, delete, _)| existing.contains(text) == *delete);
     let mut changes = Vec::from_iter(named);
     changes.sort_by_key(|(_, (acl, delete, _))| {
@@ -112,7 +89,10 @@ pub async fn plan(
         } else {
             ("add", ACLS)
         };
-        let body = AclChanges { acls: vec![acl] };
+        let body = AclChanges {
+            acls: vec![acl],
+            validate_only: false,
+        };
         ApplyStep::new(
             location,
             format!("{verb} the ACL {text}"),
@@ -160,21 +140,9 @@ impl AclEntry {
             !self.consumer || !self.groups.is_empty(),
             "{location}: a consumer needs groups"
         );
-        let mut names = self
-            .topics
-            .iter()
-            .chain(&self.groups)
-            .chain(&self.transactional_ids);
-        ensure!(
-            names.all(|name| !name.is_empty()),
-            "{location}: the name of a resource is empty"
-        );
-        let principals = self.users.iter().map(|user| parse_principal(user));
         let operations = self.operations.iter().map(|name| name.parse());
         Ok(AclRuleFlags {
-            principals: principals
-                .collect::<Result<_, _>>()
-                .map_err(|why| anyhow!("{}: {why}", location.field("users")))?,
+            principals: self.users.clone(),
             producer: self.producer,
             consumer: self.consumer,
             operations: location
@@ -191,14 +159,8 @@ impl AclEntry {
     }
 
     fn acls(&self, location: &TomlLocation) -> anyhow::Result<Vec<Acl>> {
-        let rules = self.rules(location)?;
-        let checked = if self.delete {
-            Ok(())
-        } else {
-            rules.check_can_match()
-        };
-        checked
-            .and_then(|()| rules.acls())
+        self.rules(location)?
+            .acls()
             .map_err(|why| anyhow!("{location}: {why}"))
     }
 }

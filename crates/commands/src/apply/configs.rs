@@ -34,6 +34,9 @@ impl ConfigOwner {
     ) -> anyhow::Result<DesiredConfigs> {
         if let Some(name) = reset.iter().find(|name| !self.supports_config(name)) {
             let location = entry.field("reset-configs");
+            if matches!(self, Self::AllBrokers) {
+                location.annotate_error(broker_config::find_key(name))?;
+            }
             bail!("{location}: reset-configs has the unknown config '{name}'");
         }
         let mut configs = DesiredConfigs::from_iter(reset.iter().map(|name| (name.clone(), None)));
@@ -104,6 +107,17 @@ pub fn diff_configs(desired: &DesiredConfigs, set: &ConfigValues) -> ConfigChang
         configs,
         ..ConfigChanges::default()
     }
+}
+
+/// The configs that are set once `desired` is applied.
+pub fn after_changes(mut set: ConfigValues, desired: &DesiredConfigs) -> ConfigValues {
+    for (name, value) in desired {
+        match value {
+            Some(value) => set.insert(name.clone(), value.clone()),
+            None => set.remove(name),
+        };
+    }
+    set
 }
 
 pub fn to_toml_table(configs: ConfigValues) -> Table {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{ClusterConfigs, ConfigChanges, Topics};
 use chronik_types::broker_config;
+use chronik_types::resource_configs::ConfigValues;
 use chronik_types::topic_config::{RETENTION_BYTES, RETENTION_MS};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,8 @@ pub struct DefaultsPlan {
     pub after_topics: Option<ApplyStep>,
     /// The topic configs whose defaults `after_topics` changes. A topic is reset to them only afterwards.
     pub deferred_config_names: Vec<String>,
+    /// All configs that are set for all brokers after both steps.
+    pub all_after_plan: ConfigValues,
 }
 
 /// The topics in which the plan has allowed a change of the defaults to delete records.
@@ -92,22 +95,27 @@ impl DefaultsEntry {
         topics: &BTreeMap<&str, DesiredConfigs>,
         location: &TomlLocation,
     ) -> anyhow::Result<DefaultsPlan> {
+        ensure!(
+            !self.configs.contains_key("reset_configs"),
+            "{}: unknown field 'reset_configs': write reset-configs",
+            location.field("reset_configs")
+        );
         let desired = ConfigOwner::AllBrokers.parse_configs(
             &self.configs,
             &self.reset_configs,
             location,
             location,
         )?;
-        if desired.is_empty() {
-            return Ok(DefaultsPlan::default());
-        }
         let set = &cluster.configs.defaults;
+        let mut plan = DefaultsPlan {
+            all_after_plan: configs::after_changes(set.clone(), &desired),
+            ..DefaultsPlan::default()
+        };
+        if desired.is_empty() {
+            return Ok(plan);
+        }
         let all = configs::diff_configs(&desired, set);
-        let (mut plan, mut first, mut last) = (
-            DefaultsPlan::default(),
-            DesiredConfigs::new(),
-            DesiredConfigs::new(),
-        );
+        let (mut first, mut last) = (DesiredConfigs::new(), DesiredConfigs::new());
         let for_topics = ConfigChanges {
             configs: all.configs.iter().filter_map(as_topic_config).collect(),
             ..ConfigChanges::default()
@@ -154,6 +162,10 @@ impl DefaultsEntry {
         plan.deferred_config_names = lowered;
         if let Some(first) = plan.before_topics.take() {
             plan.before_topics = Some(first.validate_on_controller(&cluster.rest).await?);
+        }
+        // These values may contradict those of a topic until its own step has run.
+        if let Some(last) = plan.after_topics.take() {
+            plan.after_topics = Some(last.check_right(&cluster.rest, CONFIGS).await?);
         }
         Ok(plan)
     }

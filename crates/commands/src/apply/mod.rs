@@ -173,7 +173,7 @@ impl ExportArgs {
             acls: acls::export(&rest, &mut warnings)
                 .await
                 .context("cannot read the ACLs")?,
-            quotas: quotas::export(&rest)
+            quotas: quotas::export(&rest, &mut warnings)
                 .await
                 .context("cannot read the quotas")?,
             ..ClusterFile::default()
@@ -292,9 +292,19 @@ impl ClusterFile {
         }
         plan.steps.extend(defaults.after_topics);
         plan.steps.append(&mut plan.after_defaults);
+        let planned_configs = groups::PlannedConfigs {
+            defaults: &defaults.all_after_plan,
+            topics: &self.topics,
+            topic_configs: &topic_configs,
+        };
         for (id, group) in &self.groups {
             let planned = group
-                .plan(cluster, id, file.field("groups").field(id))
+                .plan(
+                    cluster,
+                    &planned_configs,
+                    id,
+                    file.field("groups").field(id),
+                )
                 .await;
             plan.steps
                 .extend(planned.with_context(|| format!("group '{id}'"))?);

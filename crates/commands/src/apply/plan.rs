@@ -5,16 +5,17 @@
 //! otherwise the state is read again just before. The step of an ACL needs neither, because it names the whole ACL.
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::ClusterConfigs;
-use reqwest::Method;
+use chronik_rest_types::{ClusterConfigs, ConfigChanges};
+use reqwest::{Method, StatusCode};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::compatibility;
 use super::configs::DesiredConfigs;
 use super::defaults::ApprovedLosses;
 use super::location::TomlLocation;
-use crate::rest::{RestClient, to_json};
+use crate::rest::{RestClient, has_status, to_json};
 use crate::schema::client::RegistryRestClient;
 use crate::signals::InterruptHandler;
 use crate::{output, progress};
@@ -124,6 +125,18 @@ impl ApplyStep {
             .await
     }
 
+    /// Checks only the right to a step that the controller cannot check in advance. `configs_path` is a route for configs
+    /// that needs the same role.
+    pub async fn check_right(self, rest: &RestClient, configs_path: &str) -> anyhow::Result<Self> {
+        let no_change = ConfigChanges {
+            validate_only: true,
+            ..ConfigChanges::default()
+        };
+        let checked = rest.send::<Value>(Method::PATCH, configs_path, &no_change);
+        checked.await.with_context(|| self.line.clone())?;
+        Ok(self)
+    }
+
     /// `inherited` are values that the topic will get from an earlier step, and that the controller does not have yet.
     pub async fn validate_with_inherited(
         self,
@@ -149,6 +162,21 @@ impl ApplyStep {
             .with_context(|| self.line.clone())?;
         Ok(self)
     }
+}
+
+/// Sends a change of ACLs or quotas that has `validate_only`. Returns `None` if the controller is of the previous
+/// release, which does not know that field, and checks the change only when it is made.
+pub async fn validate_rules<T: DeserializeOwned>(
+    rest: &RestClient,
+    method: Method,
+    path: &str,
+    body: &impl Serialize,
+) -> anyhow::Result<Option<T>> {
+    let checked = rest.send::<T>(method, path, body).await;
+    if has_status(&checked, StatusCode::UNPROCESSABLE_ENTITY) {
+        return Ok(None);
+    }
+    Ok(Some(checked?.body))
 }
 
 impl TargetCluster {

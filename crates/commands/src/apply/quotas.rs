@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, anyhow, ensure};
-use chronik_rest_types::{Quota, QuotaChange, Quotas};
-use chronik_security::quota::{self, QuotaEntity, QuotaKey, USER};
+use chronik_rest_types::{AlteredQuota, Quota, QuotaChange, Quotas};
+use chronik_security::quota::QuotaKey;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::is_default;
 use super::location::TomlLocation;
-use super::plan::{ApplyPlan, ApplyStep};
+use super::plan::{ApplyPlan, ApplyStep, validate_rules};
 use crate::paths::QUOTAS;
-use crate::quota::{DEFAULT_NAME, entity_warnings, parse_value};
+use crate::quota::{DEFAULT_NAME, parse_value};
 use crate::rest::{RestClient, to_json};
 use crate::table::cell;
 
@@ -28,7 +28,11 @@ pub struct QuotaEntry {
     values: Table,
 }
 
-pub async fn export(rest: &RestClient) -> anyhow::Result<Vec<QuotaEntry>> {
+/// Leaves out the quotas that apply to no client.
+pub async fn export(
+    rest: &RestClient,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<Vec<QuotaEntry>> {
     let entry = |quota: Quota| {
         let named = |(kind, name): (String, Option<String>)| {
             (kind, name.unwrap_or(DEFAULT_NAME.to_owned()))
@@ -43,14 +47,11 @@ pub async fn export(rest: &RestClient) -> anyhow::Result<Vec<QuotaEntry>> {
                 .collect(),
         }
     };
-    Ok(rest
-        .get::<Quotas>(QUOTAS)
-        .await?
-        .body
-        .quotas
-        .into_iter()
-        .map(entry)
-        .collect())
+    let mut quotas = rest.get::<Quotas>(QUOTAS).await?.body.quotas;
+    let reasons = quotas.iter().filter_map(|quota| quota.unmatched.as_ref());
+    warnings.extend(reasons.map(|why| format!("left out a quota: {why}")));
+    quotas.retain(|quota| quota.unmatched.is_none());
+    Ok(quotas.into_iter().map(entry).collect())
 }
 
 pub async fn plan(
@@ -69,16 +70,26 @@ pub async fn plan(
     let mut seen = BTreeSet::new();
     for (entry, location) in list.zip_entries(entries) {
         let mut change = entry.to_change(location)?;
+        let is_current = |quota: &Quota| {
+            let has =
+                |(key, value): (&String, &Option<f64>)| quota.values.get(key) == value.as_ref();
+            quota.entity == change.entity && change.values.iter().all(has)
+        };
+        // An entry whose values are in force needs no right to change quotas.
+        if !listed.quotas.iter().any(is_current) {
+            change.validate_only = true;
+            let checked =
+                validate_rules::<AlteredQuota>(rest, Method::PATCH, QUOTAS, &change).await;
+            change.validate_only = false;
+            if let Some(checked) = location.annotate_error(checked)? {
+                change.entity = checked.quota.entity;
+            }
+        }
         let entity = cell(&entry.entity);
         ensure!(
             seen.insert(change.entity.clone()),
             "{location}: quotas has two entries for {entity}"
         );
-        let warnings = entity_warnings(&change.entity)
-            .into_iter()
-            .filter(|_| !entry.delete);
-        plan.warnings
-            .extend(warnings.map(|warning| format!("{location}: {warning}")));
         let existing = listed
             .quotas
             .iter()
@@ -118,14 +129,10 @@ impl QuotaEntry {
             self.delete == self.values.is_empty(),
             "{location}: give either values or delete = true"
         );
-        let entity = QuotaEntity::new(self.entity.iter().map(|(kind, name)| {
-            let plain = name.strip_prefix("User:").filter(|_| kind == USER);
-            (
-                kind.as_str(),
-                (name != DEFAULT_NAME).then_some(plain.unwrap_or(name)),
-            )
-        }));
-        let entity = location.field("entity").annotate_error(entity)?;
+        let entity = self
+            .entity
+            .iter()
+            .map(|(kind, name)| (kind.clone(), (name != DEFAULT_NAME).then(|| name.clone())));
         let removed = QuotaKey::ALL.into_iter().filter(|_| self.delete);
         let mut values = BTreeMap::from_iter(removed.map(|key| (key.name().to_owned(), None)));
         for (key, value) in &self.values {
@@ -138,14 +145,10 @@ impl QuotaEntry {
                 .map_err(|why| anyhow!("{location}: {key}: {why}"))?;
             values.insert(key.clone(), Some(number));
         }
-        let named = values.iter().map(|(key, value)| (key.as_str(), *value));
-        location
-            .field("values")
-            .annotate_error(quota::QuotaChange::new(&entity, named))?;
-        let owned = |(kind, name): (&str, Option<&str>)| (kind.to_owned(), name.map(str::to_owned));
         Ok(QuotaChange {
-            entity: entity.parts().map(owned).collect(),
+            entity: entity.collect(),
             values,
+            validate_only: false,
         })
     }
 }

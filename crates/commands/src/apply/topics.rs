@@ -41,7 +41,7 @@ pub struct TopicEntry {
     #[serde(skip_serializing_if = "is_default")]
     reset_configs: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
-    delete: bool,
+    pub delete: bool,
     #[serde(skip_serializing_if = "is_default")]
     configs: Table,
 }
@@ -147,11 +147,13 @@ impl TopicEntry {
                 "{location}: {DELETE_PROTECTION_ENABLE} protects it; turn that off first"
             );
             let text = format!("delete topic '{name}' with all its records");
+            let configs_path = format!("{path}/configs");
             // The plan is about this topic, not about a later one with its name.
             let path = format!("{path}?topic_id={}", path_segment(&topic.topic_id));
-            plan.steps.push(
-                ApplyStep::new(location, text, Method::DELETE, &path, &()).with_deletion_flag(true),
-            );
+            let step =
+                ApplyStep::new(location, text, Method::DELETE, &path, &()).with_deletion_flag(true);
+            plan.steps
+                .push(step.check_right(rest, &configs_path).await?);
             return Ok(());
         }
         let (present_factor, count) = (topic.replication_factor, topic.partition_count);

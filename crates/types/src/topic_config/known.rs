@@ -116,7 +116,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         "What the subject of a validated key is named after: the topic, the record's type, or both",
     ),
     ConfigKey {
-        kind: ConfigKind::Text,
+        kind: ConfigKind::SchemaContext,
         default: DEFAULT_CONTEXT,
         ..boolean_key(
             VALIDATION_CONTEXT,

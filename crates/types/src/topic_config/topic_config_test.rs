@@ -50,7 +50,10 @@ fn type_of(kind: ConfigKind) -> &'static str {
         ConfigKind::Double { .. } => "DOUBLE",
         ConfigKind::Boolean => "BOOLEAN",
         ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => "LIST",
-        ConfigKind::OneOf(_) | ConfigKind::AddressCounts | ConfigKind::Text => "STRING",
+        ConfigKind::OneOf(_)
+        | ConfigKind::AddressCounts
+        | ConfigKind::SchemaContext
+        | ConfigKind::TopicPrefix => "STRING",
     }
 }
 
@@ -261,5 +264,31 @@ fn only_a_compacted_topic_of_one_partition_with_its_name_holds_the_schemas() {
         };
         assert_eq!(check("true"), lacks.map(InvalidTopicConfig::RegistryStore));
         assert_eq!(check("false"), None);
+    }
+}
+
+#[test]
+fn each_spelling_of_a_schema_context_names_that_context() {
+    for (given, stored, context) in [
+        ("eu", "eu", "eu"),
+        (".eu", ".eu", "eu"),
+        (":.eu:", ".eu", "eu"),
+        (":.:", ".", ""),
+        ("default", "default", ""),
+    ] {
+        assert_eq!(canonical_value(VALIDATION_CONTEXT, given).unwrap(), stored);
+        // Earlier releases stored the value as it was given.
+        for value in [given, stored] {
+            assert_eq!(
+                schema_context(&configs(&[(VALIDATION_CONTEXT, value)])),
+                context
+            );
+        }
+    }
+    for wrong in [":.eu:orders-value", "eu:", "e\nu"] {
+        assert!(
+            canonical_value(VALIDATION_CONTEXT, wrong).is_err(),
+            "{wrong}"
+        );
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{CLEANUP_POLICY, InvalidTopicConfig, effective_value, is_enabled};
+use crate::schema_subject::{is_qualified, split_context};
 
 /// The topic in which a registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -103,7 +104,22 @@ pub fn schema_context(configs: &BTreeMap<String, String>) -> &str {
     let context = context
         .filter(|name| *name != DEFAULT_CONTEXT)
         .unwrap_or_default();
-    context.strip_prefix('.').unwrap_or(context)
+    match split_context(context) {
+        (name, "") if is_qualified(context) => name,
+        _ => context.strip_prefix('.').unwrap_or(context),
+    }
+}
+
+/// Takes `eu`, `.eu` and `:.eu:`. The last one is stored as `.eu`, which the previous release reads too.
+pub(super) fn canonical_context(value: &str) -> Result<String, String> {
+    let stored = match split_context(value) {
+        (name, "") if is_qualified(value) => format!(".{name}"),
+        _ => value.to_owned(),
+    };
+    if stored.contains(|one: char| one == ':' || one.is_control()) || stored.trim() != stored {
+        return Err("the name of one context, such as eu, .eu or :.eu:".to_owned());
+    }
+    Ok(stored)
 }
 
 impl SubjectStrategy {

@@ -63,7 +63,10 @@ impl From<ConfigKind> for Type {
             ConfigKind::Double { .. } => Type::Double,
             ConfigKind::Boolean => Type::Boolean,
             ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => Type::List,
-            ConfigKind::OneOf(_) | ConfigKind::AddressCounts | ConfigKind::Text => Type::String,
+            ConfigKind::OneOf(_)
+            | ConfigKind::AddressCounts
+            | ConfigKind::SchemaContext
+            | ConfigKind::TopicPrefix => Type::String,
         }
     }
 }
