@@ -1,5 +1,6 @@
 //! Tests of the classic group's state machine. Most are transcripts: commands, each followed by its expected output.
 
+mod loaded_test;
 mod rebalance_test;
 mod static_test;
 mod sync_test;
@@ -17,6 +18,7 @@ use super::classic::{
     ClassicSyncRequest, JoinRefusal, StoreReason,
 };
 use super::config::GroupConfig;
+use super::consumer_protocol::{encode_subscription, subscribed_topics};
 use super::records::GroupMetadataValue;
 use super::{GroupError, GroupLimit};
 use crate::runtime::ClockReading;
@@ -86,6 +88,10 @@ impl Scene {
             }
             "time" => self.advance(rest[0].parse().unwrap(), &mut out),
             "interrupt" => group.force_rejoin(now, &mut out),
+            "load" => {
+                *group = ClassicGroup::from_value(config(), self.last_value.clone().unwrap());
+                group.start_sessions(now);
+            }
             "show" => lines.push(self.show()),
             other => panic!("unknown command {other}"),
         }
@@ -156,6 +162,12 @@ fn pairs(list: &str) -> Vec<(String, Bytes)> {
 }
 
 fn join(words: &[&str]) -> ClassicJoinRequest {
+    let mut protocols = pairs(text(words, "protocols").unwrap_or("range"));
+    if let Some(topics) = text(words, "topics") {
+        let owned = text(words, "owns").map(|topic| (topic.to_owned(), vec![0]));
+        let topics = Vec::from_iter(topics.split(','));
+        protocols[0].1 = encode_subscription(&topics, &Vec::from_iter(owned));
+    }
     ClassicJoinRequest {
         member_id: text(words, "id").unwrap_or_default().to_owned(),
         new_member_id: text(words, "new").unwrap_or_default().to_owned(),
@@ -165,7 +177,7 @@ fn join(words: &[&str]) -> ClassicJoinRequest {
         session_timeout: seconds(words, "session", 10),
         rebalance_timeout: seconds(words, "rebalance", 60),
         protocol_type: text(words, "type").unwrap_or("consumer").to_owned(),
-        protocols: pairs(text(words, "protocols").unwrap_or("range")),
+        protocols,
         require_known_member_id: words.contains(&"require"),
         supports_skip_assignment: words.contains(&"skip"),
     }
@@ -190,7 +202,10 @@ fn describe(reply: ClassicResponse) -> String {
     match reply {
         ClassicResponse::Join(Ok(joined)) => {
             let members = joined.members.iter().map(|member| {
-                let metadata = std::str::from_utf8(&member.metadata).unwrap();
+                let metadata = match subscribed_topics(&member.metadata) {
+                    Some(topics) => topics.join(","),
+                    None => String::from_utf8(member.metadata.to_vec()).unwrap(),
+                };
                 let colon = if metadata.is_empty() { "" } else { ":" };
                 format!(" {}{colon}{metadata}", member.member_id)
             });
@@ -229,10 +244,12 @@ fn lines_of(transcript: &str) -> impl Iterator<Item = &str> {
 ///
 /// ```text
 /// join CALL [id=ID] [new=ID] [instance=I] [protocols=a:META,b] [session=S] [rebalance=S] [require] [skip]
+///     [topics=T,U] [owns=T]              (a consumer's subscription, in place of META)
 /// sync CALL id=ID gen=N [instance=I] [give=ID:BYTES,ID:BYTES]
 /// heartbeat id=ID gen=N [instance=I]     commit id=ID gen=N
 /// leave id=ID [instance=I]               stored ok|timeout|large      (the oldest write)
 /// time SECONDS                           show                   interrupt
+/// load                                   (the group of the last write)
 /// ```
 fn check(transcript: &str) {
     let mut scene = Scene::new();

@@ -2,6 +2,8 @@
 //!
 //! Invariant: JoinGroup returns a generation only to its members.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use chronik_proto::v1;
 
@@ -11,6 +13,7 @@ use super::{
     ClassicResponse, ClockReading, GroupError, NEW_MEMBER_JOIN_TIMEOUT, StoreReason,
 };
 use crate::consumer_group::assigned::GroupKind;
+use crate::consumer_group::consumer_protocol::CONSUMER_PROTOCOL_TYPE;
 use crate::consumer_group::{GroupLimit, GroupLimitExceeded};
 
 impl<W> ClassicGroup<W> {
@@ -32,8 +35,12 @@ impl<W> ClassicGroup<W> {
             self.remove_and_rebalance(now, &request.member_id.clone(), effects);
             return effects.push(refuse(waiter, GroupError::GroupFull(excess)));
         }
-        if !self.supports_protocols(&request) {
-            return effects.push(refuse(waiter, GroupError::InconsistentProtocol));
+        if let Err(error) = self.check_protocols(&request) {
+            // The members list their protocols again in a rebalance. Clients retry this error with a backoff.
+            if error == GroupError::Loading && self.state == ClassicGroupState::Stable {
+                self.prepare_rebalance(now, effects);
+            }
+            return effects.push(refuse(waiter, error));
         }
         if request.member_id.is_empty() {
             return self.join_new_member(now, request, waiter, effects);
@@ -96,17 +103,34 @@ impl<W> ClassicGroup<W> {
         self.config.check_group_size(size_bytes)
     }
 
-    /// Whether the member has a protocol that all members support.
-    pub(super) fn supports_protocols(&self, request: &ClassicJoinRequest) -> bool {
-        if self.members.is_empty() {
-            return !request.protocol_type.is_empty() && !request.protocols.is_empty();
-        }
-        self.protocol_type.as_ref() == Some(&request.protocol_type)
-            && request.protocols.iter().any(|(name, _)| {
-                self.members
-                    .values()
-                    .all(|member| member.supports_protocol(name))
+    /// Checks that the member has a protocol that all members support. The error is `Loading` if that depends on
+    /// protocols that the group's record lacks.
+    fn check_protocols(&self, request: &ClassicJoinRequest) -> Result<(), GroupError> {
+        let has_same_type = match self.members.is_empty() {
+            true => !request.protocol_type.is_empty(),
+            false => self.protocol_type.as_ref() == Some(&request.protocol_type),
+        };
+        let own_id = match &request.group_instance_id {
+            Some(instance) => self.static_members.get(instance),
+            None => Some(&request.member_id),
+        };
+        let has_common_protocol = |unknown_counts_as_supported: bool| {
+            request.protocols.iter().any(|(name, _)| {
+                self.members.iter().all(|(id, member)| {
+                    // The request itself has the protocols of the member that sends it.
+                    member.supports_protocol(name)
+                        || member.may_have_other_protocols
+                            && (unknown_counts_as_supported || Some(id) == own_id)
+                })
             })
+        };
+        if !has_same_type || !has_common_protocol(true) {
+            return Err(GroupError::InconsistentProtocol);
+        }
+        match has_common_protocol(false) {
+            true => Ok(()),
+            false => Err(GroupError::Loading),
+        }
     }
 
     pub(super) fn check_member(
@@ -176,6 +200,7 @@ impl<W> ClassicGroup<W> {
             session_timeout: request.session_timeout,
             rebalance_timeout: request.rebalance_timeout,
             protocols: request.protocols,
+            may_have_other_protocols: false,
             assignment: Bytes::new(),
             deadline: Some(now.monotonic + NEW_MEMBER_JOIN_TIMEOUT),
             is_new: true,
@@ -246,6 +271,7 @@ impl<W> ClassicGroup<W> {
             return;
         };
         member.protocols = request.protocols;
+        member.may_have_other_protocols = false;
         member.session_timeout = request.session_timeout;
         member.rebalance_timeout = request.rebalance_timeout;
         member.client_id = request.client_id;
@@ -256,7 +282,8 @@ impl<W> ClassicGroup<W> {
         }
     }
 
-    /// A restarted static member replaces its former self under a new member id (KIP-345).
+    /// A restarted static member replaces its former self under a new member id (KIP-345). It keeps its assignment,
+    /// unless it changes the group's protocol or returns with other topics.
     pub(super) fn replace_static_member(
         &mut self,
         now: ClockReading,
@@ -268,6 +295,7 @@ impl<W> ClassicGroup<W> {
         let new_id = request.new_member_id.clone();
         let skip_assignment = request.supports_skip_assignment;
         let old_leader = self.leader.clone().unwrap_or_default();
+        let old_topics = self.topics_of_consumer(&old_id);
         let Some(mut member) = self.members.remove(&old_id) else {
             return;
         };
@@ -283,7 +311,9 @@ impl<W> ClassicGroup<W> {
         self.restart_session(now, &new_id);
         let same_protocol = self.protocol_name.is_some()
             && select_protocol(&self.members, self.leader.as_deref()) == self.protocol_name;
-        if self.state == ClassicGroupState::Stable && same_protocol {
+        // The bytes of a subscription differ after every restart, because they list the owned partitions.
+        let same_topics = self.topics_of_consumer(&new_id) == old_topics;
+        if self.state == ClassicGroupState::Stable && same_protocol && same_topics {
             let value = self.to_value(|_, member| member.assignment.clone());
             let purpose = StoreReason::StaticMember {
                 member_id: new_id.clone(),
@@ -297,6 +327,13 @@ impl<W> ClassicGroup<W> {
             return effects.push(ClassicEffect::Store(purpose, value));
         }
         self.prepare_or_complete_rebalance(now, effects);
+    }
+
+    /// `None` if the member is no consumer, or its subscription cannot be read.
+    fn topics_of_consumer(&self, id: &str) -> Option<BTreeSet<String>> {
+        let member = self.members.get(id)?;
+        (self.protocol_type() == Some(CONSUMER_PROTOCOL_TYPE))
+            .then(|| member.subscribed_topics(self.protocol_name()))?
     }
 
     pub(super) fn join_response(

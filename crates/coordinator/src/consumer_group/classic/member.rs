@@ -3,7 +3,7 @@
 //! Invariant: a member waits for at most one response to JoinGroup and one to SyncGroup. A second call replaces the
 //! first. A member that waits for no response has a deadline.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use super::{
     NEW_MEMBER_JOIN_TIMEOUT,
 };
 use crate::consumer_group::config::{duration_from_millis, duration_to_millis};
+use crate::consumer_group::consumer_protocol::subscribed_topics;
 use crate::consumer_group::records::GroupMemberValue;
 use crate::runtime::MonotonicTime;
 
@@ -29,6 +30,8 @@ pub struct ClassicMember<W> {
     pub rebalance_timeout: Duration,
     /// The member's assignors in order of preference, with its subscription for each.
     pub protocols: Vec<(String, Bytes)>,
+    /// The group's record has only the chosen assignor, so a loaded member may have others until it joins again.
+    pub may_have_other_protocols: bool,
     pub assignment: Bytes,
     /// When the member is considered dead. None while it waits for the coordinator's response.
     pub deadline: Option<MonotonicTime>,
@@ -105,6 +108,11 @@ impl<W> ClassicMember<W> {
             .unwrap_or_default()
     }
 
+    /// The topics of a consumer's subscription for `protocol`. `None` if it cannot be read.
+    pub(super) fn subscribed_topics(&self, protocol: Option<&str>) -> Option<BTreeSet<String>> {
+        subscribed_topics(&self.metadata(protocol)).map(BTreeSet::from_iter)
+    }
+
     /// Approximate size of the member in the group's record, without its id and assignment.
     pub fn size_bytes(&self) -> usize {
         let instance = self.group_instance_id.as_ref().map_or(0, String::len);
@@ -141,6 +149,7 @@ impl<W> ClassicMember<W> {
             session_timeout,
             rebalance_timeout: duration_from_millis(value.rebalance_timeout_ms),
             protocols: vec![(protocol.to_owned(), value.subscription)],
+            may_have_other_protocols: true,
             assignment: value.assignment,
             deadline: None,
             is_new: false,

@@ -230,6 +230,8 @@ impl<W> ClassicGroup<W> {
                 continue;
             };
             member.is_new = false;
+            // A static member that has missed the rebalance must not cause one after another.
+            member.may_have_other_protocols = false;
             member.restart_session(now);
             member.sync_pending = true;
             if let Some(waiter) = member.awaiting_join.take() {

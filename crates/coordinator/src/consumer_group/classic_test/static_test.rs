@@ -47,6 +47,38 @@ fn a_static_member_comes_back_without_a_rebalance() {
 }
 
 #[test]
+fn a_static_member_that_returns_with_other_topics_causes_a_rebalance() {
+    let stable = "
+        join a new=A instance=i topics=orders,bills owns=orders
+        join b new=B instance=j topics=orders,bills owns=bills
+        time 6
+        > a: A in gen=1 range leader=A A:orders,bills B:orders,bills
+        > b: B in gen=1 range leader=A
+        sync a id=A gen=1 instance=i give=A:p0,B:p1
+        > write gen=1 A:p0 B:p1
+        stored ok
+        > a: assigned 'p0'";
+    for reload in ["", "load"] {
+        for topics in ["orders,bills,returns", "orders"] {
+            check(&format!(
+                "{stable}
+                 {reload}
+                 join b2 new=B2 instance=j topics=bills,orders
+                 > write gen=1 A:p0 B2:p1
+                 stored ok
+                 > b2: B2 in gen=1 range leader=A
+                 join b3 new=B3 instance=j topics={topics}
+                 heartbeat id=A gen=1 instance=i
+                 > RebalanceInProgress
+                 join a id=A instance=i topics=orders,bills
+                 > a: A in gen=2 range leader=A A:orders,bills B3:{topics}
+                 > b3: B3 in gen=2 range leader=A"
+            ));
+        }
+    }
+}
+
+#[test]
 fn a_static_leader_comes_back_and_need_not_assign() {
     // A member that learns of its leadership would assign, so an old client gets the old leader's id instead.
     check_from_static(
