@@ -12,6 +12,7 @@ pub mod assignor;
 pub mod member;
 pub mod records;
 pub mod subscriptions;
+mod topic_spread;
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 use chronik_types::id::TopicId;
 
 use super::member::{AssignedPartitions, TopicIdAndPartition};
+use super::topic_spread::TopicSpread;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionAssignor {
-    /// Equal numbers of partitions, and as few moves as possible.
+    /// Equal numbers of partitions with as few moves as possible, which are chosen to spread each topic.
     Uniform,
     /// Consecutive partitions of each topic. Topics of equal size with the same subscribers are split alike.
     Range,
@@ -89,7 +90,7 @@ impl PartitionAssignor {
         // Each move lowers the sum of the squares of the loads, so this ends.
         while exclusive
             .iter_mut()
-            .map(|pool| pool.balance(&mut loads))
+            .map(|pool| pool.balance(&mut loads, partition_count))
             .sum::<usize>()
             > 0
         {}
@@ -177,8 +178,6 @@ impl PartitionPool {
                     .into_iter()
                     .filter(|partition| free.remove(partition)),
             );
-            // Moves take from the end, so that they take from all topics alike.
-            owned.sort_unstable_by_key(|(topic, partition)| (*partition, *topic));
             loads[*member] += owned.len();
         }
         self.partitions.retain(|partition| free.contains(partition));
@@ -200,28 +199,29 @@ impl PartitionPool {
     }
 
     /// Moves partitions from the members that have the most to those that have the fewest. Returns how many.
-    fn balance(&mut self, loads: &mut [usize]) -> usize {
+    fn balance(&mut self, loads: &mut [usize], partition_count: &dyn Fn(TopicId) -> i32) -> usize {
         let slots = self.members.iter().enumerate();
         let mut takers: BTreeSet<_> = slots.map(|(slot, member)| (loads[*member], slot)).collect();
         let has_any = |(_, slot): &&(usize, usize)| !self.owned[*slot].is_empty();
         let mut givers: BTreeSet<_> = takers.iter().filter(has_any).copied().collect();
+        let mut spread = TopicSpread::new(&mut self.owned, partition_count);
         let mut moves = 0;
         while let (Some(&(most, from)), Some(&(least, to))) = (givers.last(), takers.first())
             && most > least + 1
         {
-            let moved = self.owned[from].pop();
-            self.owned[to].extend(moved);
+            let giver_has_more = spread.move_one(from, to);
             for (slot, before, after) in [(from, most, most - 1), (to, least, least + 1)] {
                 loads[self.members[slot]] = after;
                 takers.remove(&(before, slot));
                 givers.remove(&(before, slot));
                 takers.insert((after, slot));
-                if !self.owned[slot].is_empty() {
+                if slot == to || giver_has_more {
                     givers.insert((after, slot));
                 }
             }
             moves += 1;
         }
+        spread.finish();
         moves
     }
 
@@ -317,6 +317,33 @@ mod tests {
             range.flat_map(|p| [(topic(0), p), (topic(1), p)]).collect()
         };
         assert_eq!(targets, [both(0..3), both(3..5)]);
+    }
+
+    /// The largest difference between two members in one topic, after the group has had each of these sizes.
+    fn worst_topic_spread(counts: &[i32], member_counts: &[usize]) -> usize {
+        let mut targets = Vec::new();
+        for member_count in member_counts {
+            let topics = vec![Vec::from_iter(0..counts.len()); *member_count];
+            targets = assign(PartitionAssignor::Uniform, counts, &topics, &targets);
+        }
+        let spread_of_topic = |n: usize| {
+            let all = (topic(n), 0)..=(topic(n), i32::MAX);
+            spread(targets.iter().map(|one| one.range(all.clone()).count()))
+        };
+        (0..counts.len()).map(spread_of_topic).max().unwrap()
+    }
+
+    #[test]
+    fn uniform_spreads_each_topic_as_the_group_changes() {
+        for member_counts in [&[1, 2, 3][..], &[1, 3], &[1, 6, 2, 3]] {
+            assert_eq!(worst_topic_spread(&[6, 24], member_counts), 0);
+            assert_eq!(worst_topic_spread(&[24, 6], member_counts), 0);
+        }
+        // These have more topics than a move compares.
+        let one_small_topic = [&[6][..], &[24; 100]].concat();
+        assert_eq!(worst_topic_spread(&one_small_topic, &[1, 2]), 0);
+        assert!(worst_topic_spread(&one_small_topic, &[1, 2, 3]) <= 2);
+        assert!(worst_topic_spread(&[60; 60], &[60, 61]) <= 2);
     }
 
     proptest! {
