@@ -131,12 +131,19 @@ fn to_finding(report: &HoldReport) -> Option<v1::FeatureFinding> {
         HoldPressure::NearLimit => Kind::RetentionHoldNearLimit,
         HoldPressure::Exceeded => Kind::RetentionHoldExceeded,
     };
-    let (size_bytes, limit_bytes) = (report.decision.size_bytes, report.hold.limit_bytes);
+    let HoldDecision {
+        unread_bytes,
+        held_bytes,
+        ..
+    } = report.decision;
+    let (progress, limit_bytes) = (report.progress, report.hold.limit_bytes);
     Some(v1::FeatureFinding {
         kind: kind.into(),
         topic: report.hold.topic.clone(),
         partition: report.partition.0,
         group: report.slowest_group.clone(),
-        detail: format!("{}; {size_bytes} of {limit_bytes} bytes", report.progress),
+        detail: format!(
+            "{progress}; {unread_bytes} bytes unread, {held_bytes} of {limit_bytes} held"
+        ),
     })
 }

@@ -26,9 +26,9 @@ pub struct LogUnderHold<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HoldDecision {
     pub log_start: Offset,
-    /// What stays of the log.
-    pub size_bytes: u64,
-    /// The part of that which stays only because of the hold.
+    /// What stays of the log from the slowest group's position on. All of it is held once it has expired.
+    pub unread_bytes: u64,
+    /// What stays only because of the hold. The limit applies to this.
     pub held_bytes: u64,
     pub pressure: Option<HoldPressure>,
 }
@@ -69,24 +69,26 @@ impl<'a> LogUnderHold<'a> {
             ms: -1,
             bytes: i64::try_from(limit_bytes).unwrap_or(i64::MAX),
         };
-        let surplus_end = limit.new_start_offset(self.segments, 0, self.start, self.expired_end);
+        let expired_count = self
+            .segments
+            .partition_point(|one| one.next_offset <= self.expired_end);
+        let expired = &self.segments[..expired_count];
+        let surplus_end = limit.new_start_offset(expired, 0, self.start, self.expired_end);
         let log_start = read_end.last().max(surplus_end).unwrap_or(self.start);
-        let size_bytes = self.bytes_from_offset(log_start);
-        let held_bytes = size_bytes - self.bytes_from_offset(self.expired_end);
-        // Before records expire, a large log is no risk as long as the groups keep up.
-        let needed_bytes = match held_bytes {
-            0 => self.bytes_from_offset(unread),
-            _ => size_bytes,
-        };
+        let held_bytes =
+            self.bytes_from_offset(log_start) - self.bytes_from_offset(self.expired_end);
+        let unread_bytes = self.bytes_from_offset(unread.max(log_start));
         let deletes_unread = log_start > unread.max(self.start);
-        let pressure = if deletes_unread || held_bytes > 0 && size_bytes > limit_bytes {
+        let pressure = if deletes_unread || held_bytes > limit_bytes {
             Some(HoldPressure::Exceeded)
         } else {
-            is_near_limit(needed_bytes, limit_bytes).then_some(HoldPressure::NearLimit)
+            // Unread records count before they expire, because many of them can expire at once.
+            is_near_limit(unread_bytes.max(held_bytes), limit_bytes)
+                .then_some(HoldPressure::NearLimit)
         };
         HoldDecision {
             log_start,
-            size_bytes,
+            unread_bytes,
             held_bytes,
             pressure,
         }
@@ -155,12 +157,19 @@ mod tests {
     fn above_the_limit_only_expired_records_go_and_only_down_to_the_limit() {
         assert_eq!(decide(0, 100, 0, 700), (30, 700, Some(Exceeded)));
         assert_eq!(decide(0, 100, 0, 650), (30, 700, Some(Exceeded)));
-        assert_eq!(decide(0, 20, 0, 300), (20, 0, Some(Exceeded)));
+        assert_eq!(decide(0, 50, 0, 300), (20, 300, Some(Exceeded)));
         assert_eq!(decide(0, 50, 0, 0), (50, 0, Some(Exceeded)));
         // The next check has nothing to delete, but the partition is still above the limit.
         assert_eq!(decide(30, 100, 0, 650), (30, 700, Some(Exceeded)));
         // What the group has read makes room first.
         assert_eq!(decide(0, 100, 60, 700), (60, 400, None));
+    }
+
+    #[test]
+    fn what_retention_keeps_anyway_does_not_count_against_the_limit() {
+        assert_eq!(decide(0, 20, 0, 300), (0, 200, Some(NearLimit)));
+        assert_eq!(decide(0, 30, 0, 300), (0, 300, Some(NearLimit)));
+        assert_eq!(decide(0, 40, 0, 300), (10, 300, Some(Exceeded)));
     }
 
     #[test]

@@ -337,7 +337,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         default: "10737418240",
         ..boolean_key(
             RETENTION_HOLD_BYTES,
-            "Size of a partition in bytes above which retention no longer waits for retention.hold.groups",
+            "Most bytes that a partition keeps beyond its retention for retention.hold.groups",
         )
     },
     ConfigKey {
