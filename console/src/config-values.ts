@@ -1,6 +1,6 @@
 // The values of a topic's configs: their units, and the changes that can delete records.
 
-import { bytes, duration } from "./format";
+import { bytes, duration, parseInteger } from "./format";
 
 const TIME_UNITS: Record<string, number> = { ms: 1 };
 for (const [names, size] of Object.entries({
@@ -39,6 +39,15 @@ export function plainValue(name: string, typed: string): string {
   for (const [, number, unit = ""] of text.matchAll(PART)) sum += Math.round(Number(number) * sizeOf(unit));
   if (Number.isSafeInteger(sum)) return String(sum);
   throw new Error(`${name} takes a number with its unit, such as ${isTime ? "30s, 12h or 7d" : "500MB or 1.5GiB"}.`);
+}
+
+/** Reads bytes per second, such as `10MB` or `1.5 MiB/s`. */
+export function parseByteRate(typed: string): bigint {
+  try {
+    return parseInteger(plainValue("rate.bytes", typed.replace(/\/s\s*$/, "")));
+  } catch (cause) {
+    throw new Error(`"${typed}" is not a rate of bytes, such as 10MB or 1.5GiB.`, { cause });
+  }
 }
 
 /** A plain value with its unit, if it has one. */

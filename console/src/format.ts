@@ -50,7 +50,15 @@ export function parseInteger(text: string): bigint {
   return value;
 }
 
-/** Reads a list of brokers or partitions. */
+/** More than any topic has partitions. */
+const RANGE_MAX = 100_000;
+
+/** Reads a list of brokers or partitions, such as `0-2, 5`. */
 export function parseIds(text: string): number[] {
-  return (text.match(/[^\s,]+/g) ?? []).map((word) => Number(parseInteger(word)));
+  return (text.replace(/(\d)\s*-\s*(?=\d)/g, "$1-").match(/[^\s,]+/g) ?? []).flatMap((word) => {
+    const [, first, last = first] = /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(word) ?? [];
+    const length = Number(last) - Number(first) + 1;
+    if (!(length >= 1 && length <= RANGE_MAX)) throw new Error(`"${word}" is not a number, or a range such as 0-2.`);
+    return Array.from({ length }, (_, at) => Number(first) + at);
+  });
 }

@@ -4,7 +4,8 @@
 
 import { useState } from "preact/hooks";
 import { type Api, call } from "../api/client";
-import { parseInteger, plural } from "../format";
+import { parseByteRate } from "../config-values";
+import { plural } from "../format";
 import { link } from "../router";
 import { Check, Field, FormDialog, Row, type Values } from "../ui/form";
 import { Findings, Partitions } from "./parts";
@@ -65,7 +66,7 @@ export function CreateMirror() {
       return null;
     }
     const name = values("name").trim();
-    const bytes_per_second = parseInteger(values("rate") || "0") || null;
+    const bytes_per_second = parseByteRate(values("rate") || "0") || null;
     await call("POST /v1/mirrors", { body: { name, ...source, bytes_per_second, acls: Boolean(values("acls")) } });
     location.hash = link(["mirrors", name]);
     return `Created mirror ${name}.`;
@@ -97,7 +98,7 @@ export function EditMirror({ mirror }: { mirror: Api["Mirror"] }) {
     const body = {
       ...sourceOf(values),
       credentials: values("credentials").trim(),
-      bytes_per_second: parseInteger(values("rate") || "0"),
+      bytes_per_second: parseByteRate(values("rate") || "0"),
       acls: Boolean(values("acls")),
       retry: Boolean(values("retry")),
     };

@@ -7,7 +7,7 @@ import { plural } from "../format";
 import { useParams } from "../router";
 import { Opens } from "../ui/dialog";
 import { Check, Choice, Confirm, Field, FormDialog, Lines, Row, type Values } from "../ui/form";
-import { Badge, Heading, Notice } from "../ui/parts";
+import { Badge, Heading, Notice, shown, Unmatched } from "../ui/parts";
 import { ChoiceFilter, type Column, Filters, PagedTable, TextFilter, usePages } from "../ui/table";
 
 const CONFIGS = ["DESCRIBE_CONFIGS", "ALTER_CONFIGS"];
@@ -18,8 +18,6 @@ const OPERATIONS: Record<string, string[]> = {
   CLUSTER: ["DESCRIBE", "CREATE", "ALTER", "CLUSTER_ACTION", "IDEMPOTENT_WRITE", ...CONFIGS],
 };
 const PRESETS = { consumer: "Consumer", producer: "Producer", single: "One rule" };
-
-const principalOf = (user: string) => (/^(User|Group):/.test(user) ? user : `User:${user}`);
 
 function ResourceFields({ withAll }: { withAll?: boolean }) {
   const [type, setType] = useState("TOPIC");
@@ -46,7 +44,7 @@ async function add(values: Values) {
   const ofPreset = named.map((type) => ({ resource_type: type, resource_name: values(type), operation }));
   const acls = (values("preset") === "single" ? [resourceOf(values)] : ofPreset).map((resource) => ({
     ...resource,
-    principal: principalOf(values("user")),
+    principal: values("user"),
     host: values("host") || "*",
     permission: values("permission") || "ALLOW",
     pattern_type: values("prefixed") ? "PREFIXED" : "LITERAL",
@@ -91,7 +89,7 @@ function AddAcls() {
 }
 
 const RULE: Column<Api["Acl"]>[] = [
-  { title: "Principal", style: "name", cell: (acl) => <b>{acl.principal}</b> },
+  { title: "Principal", style: "name", cell: (acl) => <b>{shown(acl.principal)}</b> },
   {
     title: "Permission",
     cell: ({ permission }) => <Badge tone={permission === "ALLOW" ? "good" : "bad"}>{permission}</Badge>,
@@ -103,7 +101,8 @@ const RULE: Column<Api["Acl"]>[] = [
     style: "name",
     cell: (acl) => (
       <>
-        {acl.resource_name} {acl.pattern_type === "PREFIXED" && <Badge>prefix</Badge>}
+        {shown(acl.resource_name)} {acl.pattern_type === "PREFIXED" && <Badge>prefix</Badge>}
+        <Unmatched why={acl.unmatched} />
       </>
     ),
   },
@@ -111,8 +110,8 @@ const RULE: Column<Api["Acl"]>[] = [
 ];
 
 function describe(acl: Api["Acl"]): string {
-  const resource = `${acl.pattern_type} ${acl.resource_type} ${acl.resource_name}`;
-  return `${acl.permission} ${acl.principal} from ${acl.host} to ${acl.operation} on ${resource}`;
+  const resource = `${acl.pattern_type} ${acl.resource_type} ${shown(acl.resource_name)}`;
+  return `${acl.permission} ${shown(acl.principal)} from ${acl.host} to ${acl.operation} on ${resource}`;
 }
 
 function Explain() {
@@ -120,7 +119,7 @@ function Explain() {
   const [source, setSource] = useState("password");
   const action = async (values: Values) => {
     const query = {
-      principal: principalOf(values("user")),
+      principal: values("user"),
       host: values("host") || undefined,
       source: values("source"),
       groups: values("groups") || undefined,
@@ -131,7 +130,7 @@ function Explain() {
   };
   return (
     <FormDialog title="Check access" submit="Check" action={action} onInput={() => setResponse(undefined)}>
-      <UserFields />
+      <UserFields hint="Or Group:NAME, for a token that names this group" />
       <Choice label="Logs in with" name="source" options={["password", "token", "certificate"]} onChange={setSource} />
       {source === "token" && <Lines label="Member of" name="groups" hint="One group on each line" rows={2} />}
       <ResourceFields />
@@ -171,7 +170,7 @@ export function Acls() {
   const { user, type, resource } = useParams();
   const unenforced = usePoll("GET /v1/cluster/security", {}, 30_000).data?.open.find(({ kind }) => kind === "acls");
   const pages = usePages();
-  const query = { principal: user && principalOf(user), resource_type: type, resource_name: resource, ...pages.query };
+  const query = { principal: user, resource_type: type, resource_name: resource, ...pages.query };
   return (
     <>
       <Heading title="ACLs">

@@ -101,9 +101,10 @@ export function Configs({ name }: { name: string }) {
     },
     {
       title: "Value",
-      cell: ({ name, value }) => (
+      cell: ({ name, value, has_effect }) => (
         <>
-          <code>{value}</code> <div class="muted">{meaning(name, value)}</div>
+          <code>{value}</code>{" "}
+          <div class="muted">{has_effect ? meaning(name, value) : <Badge tone="warn">no effect</Badge>}</div>
         </>
       ),
     },

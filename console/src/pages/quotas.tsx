@@ -3,10 +3,11 @@
 import { useState } from "preact/hooks";
 import { type Api, call } from "../api/client";
 import { usePoll } from "../api/poll";
+import { parseByteRate } from "../config-values";
 import { byteRate, rate } from "../format";
 import { Opens } from "../ui/dialog";
 import { Choice, Confirm, Field, FormDialog, optionalNumber, Row, type Values } from "../ui/form";
-import { Heading } from "../ui/parts";
+import { Heading, shown, Unmatched } from "../ui/parts";
 import { type Column, PagedTable, usePages } from "../ui/table";
 
 const ENTITIES: Record<string, string> = {
@@ -16,8 +17,8 @@ const ENTITIES: Record<string, string> = {
   ip: "IP address",
 };
 const KEYS = [
-  { key: "producer_byte_rate", title: "Produce", unit: "Bytes per second", format: byteRate },
-  { key: "consumer_byte_rate", title: "Consume", unit: "Bytes per second", format: byteRate },
+  { key: "producer_byte_rate", title: "Produce", unit: "Bytes per second, such as 10MB", format: byteRate },
+  { key: "consumer_byte_rate", title: "Consume", unit: "Bytes per second, such as 10MB", format: byteRate },
   {
     key: "request_percentage",
     title: "Request time",
@@ -30,8 +31,14 @@ const KEYS = [
 
 function describe({ entity }: Api["Quota"]): string {
   return Object.entries(entity)
-    .map(([type, name]) => (name === null ? `default ${type}` : `${type} ${name}`))
+    .map(([type, name]) => (name === null ? `default ${type}` : `${type} ${shown(name)}`))
     .join(", ");
+}
+
+const takesUnit = (key: string) => key.endsWith("byte_rate");
+
+function limitOf(form: Values, key: string) {
+  return takesUnit(key) && form(key) ? Number(parseByteRate(form(key))) : optionalNumber(form(key));
 }
 
 function EditQuota({ quota }: { quota?: Api["Quota"] }) {
@@ -40,9 +47,9 @@ function EditQuota({ quota }: { quota?: Api["Quota"] }) {
   const action = async (form: Values) => {
     const entity = quota?.entity ?? Object.fromEntries(types.map((type) => [type, form(type) || null]));
     // An empty field removes only a quota that the form has shown.
-    const changed = keys.filter(({ key }) => optionalNumber(form(key)) !== quota?.values[key]);
+    const changed = keys.filter(({ key }) => limitOf(form, key) !== quota?.values[key]);
     if (changed.length === 0) throw new Error("No limit was entered or changed.");
-    const values = Object.fromEntries(changed.map(({ key }) => [key, optionalNumber(form(key)) ?? null]));
+    const values = Object.fromEntries(changed.map(({ key }) => [key, limitOf(form, key) ?? null]));
     await call("PATCH /v1/quotas", { body: { entity, values } });
     return "Saved the quota.";
   };
@@ -63,9 +70,7 @@ function EditQuota({ quota }: { quota?: Api["Quota"] }) {
             label={title}
             name={key}
             hint={unit}
-            type="number"
-            min={0}
-            step="any"
+            {...(!takesUnit(key) && { type: "number", min: 0, step: "any" })}
             defaultValue={quota?.values[key]?.toString()}
           />
         ))}
@@ -99,7 +104,16 @@ function buttons(quota: Api["Quota"]) {
 }
 
 const COLUMNS: Column<Api["Quota"]>[] = [
-  { title: "For", style: "name", cell: (quota) => <b>{describe(quota)}</b> },
+  {
+    title: "For",
+    style: "name",
+    cell: (quota) => (
+      <>
+        <b>{describe(quota)}</b>
+        <Unmatched why={quota.unmatched} />
+      </>
+    ),
+  },
   ...KEYS.map(({ key, title, format }): Column<Api["Quota"]> => ({
     title,
     style: "number",

@@ -106,9 +106,10 @@ async function create(values: Values) {
     partition_count: optionalNumber(values("partitions")),
     replication_factor: optionalNumber(values("replicas")),
   };
-  await call("POST /v1/topics", { body: { name, ...counts, configs: configsOf(values), timeout_ms: 30_000 } });
+  const body = { name, ...counts, configs: configsOf(values), timeout_ms: 30_000 };
+  const { warnings = [] } = await call("POST /v1/topics", { body });
   location.hash = link(["topics", name]);
-  return `Created topic ${name}.`;
+  return [`Created topic ${name}.`, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
 }
 
 export function CreateTopicButton() {

@@ -5,7 +5,7 @@ import { usePoll } from "../api/poll";
 import { link } from "../router";
 import { Opens } from "../ui/dialog";
 import { Choice, Confirm, Field, FormDialog, type Values } from "../ui/form";
-import { Badge, Heading, Loaded, Section } from "../ui/parts";
+import { Badge, Heading, Loaded, Section, shown } from "../ui/parts";
 import { type Column, PagedTable, Table, usePages } from "../ui/table";
 
 const ROLES = {
@@ -101,7 +101,7 @@ function buttons(user: Api["User"]) {
 }
 
 const USERS: Column<Api["User"]>[] = [
-  { title: "User", style: "name", cell: (user) => <b>{user.name}</b> },
+  { title: "User", style: "name", cell: (user) => <b>{shown(user.name)}</b> },
   { title: "Role", cell: ({ role }) => <Badge tone={role ? "good" : "plain"}>{role ?? "none"}</Badge> },
   { title: "Password", cell: (user) => user.mechanisms.join(", ") || "none" },
   { title: "Logs in with", cell: (user) => user.logins?.join(", ") ?? "not listed" },
@@ -146,7 +146,7 @@ function groupButtons(group: Api["GroupRole"]) {
 }
 
 const GROUPS: Column<Api["GroupRole"]>[] = [
-  { title: "Group", style: "name", cell: (group) => <b>{group.name}</b> },
+  { title: "Group", style: "name", cell: (group) => <b>{shown(group.name)}</b> },
   { title: "Role", cell: ({ role }) => <Badge tone="good">{role}</Badge> },
   { title: "Rights", cell: ({ name }) => <a href={link(["acls"], { user: `Group:${name}` })}>ACLs</a> },
   { title: "Actions", style: "buttons", cell: groupButtons },

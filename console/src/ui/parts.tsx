@@ -128,7 +128,16 @@ export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
 }
 
 /** Groups and transactions may have the empty id. */
-export const shown = (id: string) => visible(id.trim() ? id : JSON.stringify(id));
+export const shown = (id: string) => visible(id && id === id.trim() ? id : JSON.stringify(id));
+
+/** Marks a stored ACL or quota that does not match what it seems to name. */
+export function Unmatched({ why }: { why?: string | null }) {
+  return why ? (
+    <div>
+      <Badge tone="warn">does not match</Badge> <small>{why}</small>
+    </div>
+  ) : null;
+}
 
 export const WHY_INCOMPLETE =
   "a broker did not answer, an offset is beyond the end, a share group has not fetched yet, or ACLs hide a topic.";

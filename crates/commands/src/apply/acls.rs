@@ -78,6 +78,34 @@ pub async fn plan(
     if entries.is_empty() {
         return Ok(());
     }
+    let listed = rest
+        .get::<Acls>(ACLS)
+        .await
+        .context("cannot read the ACLs")?;
+    let existing = BTreeSet::from_iter(listed.acls.iter().map(describe_acl));
+    let mut named = BTreeMap::new();
+    for (entry, location) in list.zip_entries(entries) {
+        let acls = entry.acls(location)?;
+        let mut added = acls.clone();
+        added.retain(|acl| !entry.delete && !existing.contains(&describe_acl(acl)));
+        for some in added.chunks(CHECKED_AT_ONCE) {
+            let body = AclChanges {
+                acls: some.to_vec(),
+                validate_only: true,
+            };
+            let checked = validate_rules::<Acls>(rest, Method::POST, ACLS, &body).await;
+            location.annotate_error(checked)?;
+        }
+        for acl in acls {
+            let text = describe_acl(&acl);
+            let earlier = named.insert(text.clone(), (acl, entry.delete, location));
+            let agrees = earlier.is_none_or(|(_, delete, _)| delete == entry.delete);
+            ensure!(
+                agrees,
+                "{location}: the file both adds and removes the ACL {text}"
+            );
+        }
+    }
     named.retain(|text, (_, delete, _)| existing.contains(text) == *delete);
     let mut changes = Vec::from_iter(named);
     changes.sort_by_key(|(_, (acl, delete, _))| {
