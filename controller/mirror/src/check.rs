@@ -75,7 +75,7 @@ pub async fn check_source(
     }
     check_reserved_topics(&source, &mut findings).await?;
     formats::check_record_formats(&source, &metadata, &mut findings).await;
-    let groups = source.list_groups(&metadata, &mut findings).await;
+    let groups = source.list_groups(&metadata, Blocker, &mut findings).await;
     groups
         .iter()
         .for_each(|group| check_group(group, &mut findings));

@@ -96,7 +96,14 @@ pub async fn copy_group_offsets(
     if copier.limits.is_empty() {
         return;
     }
-    let groups = source.list_groups(metadata, findings).await;
+    let hidden_severity = if purpose.is_for_switch() {
+        Blocker
+    } else {
+        Warning
+    };
+    let groups = source
+        .list_groups(metadata, hidden_severity, findings)
+        .await;
     if purpose == OffsetCopyPurpose::Refresh {
         let memory = controller.syncs().seen_offsets();
         memory.retain_groups(&source.mirror.name, &groups);

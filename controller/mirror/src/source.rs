@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use chronik_kafka_client::{
-    Error, LogBoundary, SourceClient, SourceGroup, SourceMetadata, TopicMetadata,
+    Credentials, Error, LogBoundary, SourceClient, SourceGroup, SourceMetadata, TopicMetadata,
 };
 use chronik_service::config::truncate_middle;
 use chronik_types::cluster_image::ClusterImage;
@@ -25,6 +25,8 @@ pub const PARALLEL_MAX: usize = 8;
 const CLUSTER_ID_BYTES_MAX: usize = 256;
 /// Apache Kafka does not mark the last one as internal.
 const INTERNAL_TOPICS: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, "__remote_log_metadata"];
+const GROUPS_HIDDEN: &str = "the source may hide groups, whose offsets would be lost: give the mirror's user DESCRIBE \
+                             on the source's cluster";
 
 /// High watermarks, by the source's topic ids.
 pub type SourceEndOffsets = BTreeMap<(TopicId, PartitionIndex), i64>;
@@ -35,7 +37,25 @@ pub struct SourceCluster {
 }
 
 impl SourceCluster {
+    /// For a source that a request names. Only the configuration decides which hosts may get a password or token.
     pub fn new(controller: &MirrorController, mirror: MirrorDefinition) -> Result<Self, Status> {
+        let known = &controller.config().mirror_credentials;
+        if let Some(name) = &mirror.credentials
+            && known.get(name).is_some_and(Credentials::lacks_sources)
+        {
+            return Err(Status::invalid_argument(format!(
+                "mirror-credentials.{name}.sources is missing; list the hosts that may get this login, on all \
+                 controllers and brokers"
+            )));
+        }
+        Self::for_accepted_source(controller, mirror)
+    }
+
+    /// For the source of a stored mirror, which was checked when it was named.
+    pub fn for_accepted_source(
+        controller: &MirrorController,
+        mirror: MirrorDefinition,
+    ) -> Result<Self, Status> {
         let known = &controller.config().mirror_credentials;
         let client = SourceClient::new(&mirror.source, mirror.credentials.as_deref(), known);
         let client = client.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -48,7 +68,7 @@ impl SourceCluster {
         mirror: MirrorDefinition,
     ) -> Result<Self, Status> {
         let last = controller.syncs().all().remove(&mirror.name);
-        let source = Self::new(controller, mirror)?;
+        let source = Self::for_accepted_source(controller, mirror)?;
         source
             .client
             .set_learned_brokers(last.unwrap_or_default().learned);
@@ -123,14 +143,20 @@ impl SourceCluster {
             .any(|partition| partition.leader.is_none())
     }
 
-    /// The groups that the mirror includes, by id.
+    /// The groups that the mirror includes, by id. If the source may hide some, that is a finding of `hidden_severity`.
     pub async fn list_groups(
         &self,
         metadata: &SourceMetadata,
+        hidden_severity: MirrorSeverity,
         findings: &mut MirrorFindings,
     ) -> Vec<SourceGroup> {
         if self.mirror.groups.is_empty() {
             return Vec::new();
+        }
+        match self.client.may_list_all_groups().await {
+            Ok(true) => {}
+            Ok(false) => findings.add(hidden_severity, "groups-hidden", GROUPS_HIDDEN, ""),
+            Err(error) => add_unlisted_groups(&error, findings),
         }
         let filter = NameFilter::new(&self.mirror.groups, &self.mirror.exclude_groups);
         let calls = Vec::from_iter(
@@ -153,14 +179,16 @@ impl SourceCluster {
                             .map(|one| (one.id.clone(), one)),
                     );
                 }
-                Err(error) => {
-                    let message = format!("cannot list all groups of the source: {error}");
-                    findings.add(MirrorSeverity::Delay, "groups-unreadable", message, "");
-                }
+                Err(error) => add_unlisted_groups(&error, findings),
             }
         }
         groups.into_values().collect()
     }
+}
+
+fn add_unlisted_groups(error: &Error, findings: &mut MirrorFindings) {
+    let message = format!("cannot list all groups of the source: {error}");
+    findings.add(MirrorSeverity::Delay, "groups-unreadable", message, "");
 }
 
 pub fn source_unreadable_error(error: Error) -> Status {

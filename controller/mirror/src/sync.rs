@@ -97,7 +97,7 @@ async fn sync_while_active(controller: &MirrorController, name: String) -> Strin
 async fn keep_in_sync(controller: &MirrorController, mirror: &MirrorDefinition) {
     let interval = Duration::from_millis(controller.config().mirror_sync_interval_ms);
     let (source, mut refresh_at) = (
-        SourceCluster::new(controller, mirror.clone()),
+        SourceCluster::for_accepted_source(controller, mirror.clone()),
         Instant::now(),
     );
     let mut failed_reads = FailedSyncStreak::default();

@@ -61,17 +61,16 @@ impl SourceClient {
         bootstrap: &[String],
         credentials: Option<(String, &Credentials)>,
     ) -> Result<SourceClient, Error> {
-        let account = |(table, found): (String, &Credentials)| {
-            let is_barred =
-                |address: &&String| !found.sources.is_empty() && !found.sources.contains(address);
-            match bootstrap.iter().find(is_barred) {
-                Some(address) => Err(format!("{address:?} is not in {table}.sources")),
-                None => Ok(Arc::new(SourceAccount {
-                    table,
-                    settings: found.clone(),
-                    tokens: TokenCache::default(),
-                })),
-            }
+        let account = |(table, found): (String, &Credentials)| match bootstrap
+            .iter()
+            .find(|one| !found.allows_source(one))
+        {
+            Some(address) => Err(format!("{address:?} is not in {table}.sources")),
+            None => Ok(Arc::new(SourceAccount {
+                table,
+                settings: found.clone(),
+                tokens: TokenCache::default(),
+            })),
         };
         Ok(SourceClient {
             client_id: CLIENT_ID,

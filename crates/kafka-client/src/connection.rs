@@ -68,10 +68,27 @@ impl SourceConnection {
         client_id: &'static str,
         account: Option<Arc<SourceAccount>>,
     ) -> Result<SourceConnection, Error> {
-        let LoadedCredentials { tls, login } = match &account {
+        let mut loaded = match &account {
             Some(account) => account.load().await?,
             None => LoadedCredentials::default(),
         };
+        let unapplied_keys = std::mem::take(&mut loaded.unapplied_keys);
+        let mut opened = Self::open_with(address, client_id, loaded, account).await;
+        if let Err(Error::Connection { cause, .. } | Error::Login { cause, .. }) = &mut opened
+            && !unapplied_keys.is_empty()
+        {
+            cause.push_str("; Chronik does not apply these lines of properties-file: ");
+            cause.push_str(&unapplied_keys.join(", "));
+        }
+        opened
+    }
+
+    async fn open_with(
+        address: &str,
+        client_id: &'static str,
+        LoadedCredentials { tls, login, .. }: LoadedCredentials,
+        account: Option<Arc<SourceAccount>>,
+    ) -> Result<SourceConnection, Error> {
         let connect = async {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;

@@ -8,7 +8,7 @@ pub(super) mod properties;
 pub(super) mod token;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_security::credential::ScramMechanism;
@@ -16,10 +16,11 @@ use chronik_security::secret::Secret;
 use chronik_service::config::ConfigError;
 use chronik_service::config::address::SettingAddress;
 use chronik_service::settings;
-use chronik_tls::{ClientConfig, client_config};
+use chronik_tls::{ClientConfig, PemSource, client_config_from_sources};
 use chronik_types::listener::SecurityProtocol;
 use serde::{Deserialize, Serialize};
 
+use self::properties::{InlinePem, PropertiesExtras};
 use self::token::{BearerTokenSource, TokenCache};
 use crate::Error;
 
@@ -41,8 +42,8 @@ settings! {
         username: Option<String> = None, name;
         /// File with the user's password, or the client secret. Like the other files, it is read again for each login.
         password_file: Option<PathBuf> = None;
-        /// The only addresses (`host:port`) that a mirror with these credentials may name as its source. Empty: any.
-        /// `AWS_MSK_IAM` needs them.
+        /// The only addresses that a mirror with these credentials may name as its source: `host:port`, or a host with
+        /// any port. A login by SASL needs them.
         sources: Vec<String> = Vec::new();
         /// Where `OAUTHBEARER` gets its tokens. It must be https, except on loopback.
         oauth_token_url: Option<String> = None;
@@ -97,6 +98,8 @@ pub(crate) struct SourceAccount {
 pub(crate) struct LoadedCredentials {
     pub tls: Option<Arc<ClientConfig>>,
     pub login: Option<SourceLogin>,
+    /// The lines of `properties-file` that may be why a connection fails.
+    pub unapplied_keys: Vec<String>,
 }
 
 pub(crate) enum SourceLogin {
@@ -136,6 +139,19 @@ impl Credentials {
         read.is_ok_and(|(settings, _)| settings.protocol.is_some_and(SecurityProtocol::has_tls))
     }
 
+    /// Whether they would send a password or token to any address. Reads `properties-file`, and is true if that fails.
+    pub fn lacks_sources(&self) -> bool {
+        let has_no_login =
+            |(settings, _): (Self, _)| !settings.protocol.is_some_and(SecurityProtocol::has_sasl);
+        self.sources.is_empty() && !self.merge_properties_file().is_ok_and(has_no_login)
+    }
+
+    /// Whether `sources` is empty, or has this `host:port` or its host.
+    pub(crate) fn allows_source(&self, address: &str) -> bool {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        self.sources.is_empty() || self.sources.iter().any(|one| one == address || one == host)
+    }
+
     /// Checks the settings, and reads their files. An error begins with `table`.
     pub fn check(&self, table: &str) -> Result<(), ConfigError> {
         self.load(table).map(drop).map_err(ConfigError::Invalid)
@@ -144,33 +160,38 @@ impl Credentials {
     /// Blocks while it reads the files.
     fn load(&self, table: &str) -> Result<LoadedCredentials, String> {
         let load = || {
-            let (settings, password) = self.merge_properties_file()?;
+            let (settings, extras) = self.merge_properties_file()?;
             let protocol = settings
                 .protocol
                 .ok_or("protocol is missing; set PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?;
-            for source in &settings.sources {
+            for source in settings
+                .sources
+                .iter()
+                .filter(|one| !is_host_without_port(one))
+            {
                 SettingAddress::parse_connect("sources", source)?;
             }
             settings.check_mechanism()?;
             Ok(LoadedCredentials {
-                tls: settings.load_tls(protocol)?,
-                login: settings.load_login(protocol, password)?,
+                tls: settings.load_tls(protocol, &extras)?,
+                login: settings.load_login(protocol, extras.password)?,
+                unapplied_keys: extras.unapplied_keys,
             })
         };
         load().map_err(|cause: String| format!("{table}: {cause}"))
     }
 
-    /// Also returns the password of `properties-file`.
-    fn merge_properties_file(&self) -> Result<(Self, Option<Secret>), String> {
+    /// Also returns what else `properties-file` has.
+    fn merge_properties_file(&self) -> Result<(Self, PropertiesExtras), String> {
         let mut settings = self.clone();
         let Some(file) = &self.properties_file else {
-            return Ok((settings, None));
+            return Ok((settings, PropertiesExtras::default()));
         };
-        let password = std::fs::read_to_string(file)
+        let extras = std::fs::read_to_string(file)
             .map_err(|error| error.to_string())
             .and_then(|text| properties::apply_properties(&text, &mut settings))
             .map_err(|cause| format!("properties-file {}: {cause}", file.display()))?;
-        Ok((settings, password))
+        Ok((settings, extras))
     }
 
     /// Refuses settings of another mechanism.
@@ -201,16 +222,21 @@ impl Credentials {
         Ok(())
     }
 
-    fn load_tls(&self, protocol: SecurityProtocol) -> Result<Option<Arc<ClientConfig>>, String> {
-        if self.cert_file.is_some() != self.key_file.is_some() {
+    fn load_tls(
+        &self,
+        protocol: SecurityProtocol,
+        extras: &PropertiesExtras,
+    ) -> Result<Option<Arc<ClientConfig>>, String> {
+        let cas = pem_source(self.ca_file.as_deref(), extras.cas.as_ref());
+        let certificate = pem_source(self.cert_file.as_deref(), extras.certificate.as_ref());
+        let key = pem_source(self.key_file.as_deref(), extras.key.as_ref());
+        if certificate.is_some() != key.is_some() {
             return Err("set both cert-file and key-file, or neither".to_owned());
         }
-        let pair = self.cert_file.as_deref().zip(self.key_file.as_deref());
         if protocol.has_tls() {
-            let config =
-                client_config(self.ca_file.as_deref(), pair).map_err(|error| error.to_string())?;
-            Ok(Some(Arc::new(config)))
-        } else if pair.is_some() || self.ca_file.is_some() {
+            let config = client_config_from_sources(cas, certificate.zip(key));
+            Ok(Some(Arc::new(config.map_err(|error| error.to_string())?)))
+        } else if self.cert_file.is_some() || self.ca_file.is_some() {
             Err(format!(
                 "{protocol} uses no certificates; set protocol to SSL or SASL_SSL"
             ))
@@ -274,6 +300,14 @@ impl Credentials {
     }
 }
 
+fn pem_source<'a>(file: Option<&'a Path>, inline: Option<&'a InlinePem>) -> Option<PemSource<'a>> {
+    file.map(PemSource::File).or(inline.map(InlinePem::source))
+}
+
+fn is_host_without_port(source: &str) -> bool {
+    SettingAddress::parse_connect("sources", &format!("{source}:1")).is_ok()
+}
+
 /// As in RFC 7628, section 3.1.
 fn is_valid_sasl_extension(pair: &str) -> bool {
     pair.split_once('=').is_some_and(|(name, value)| {
@@ -284,119 +318,5 @@ fn is_valid_sasl_extension(pair: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::SourceClient;
-
-    fn tables(
-        protocol: SecurityProtocol,
-        change: fn(&mut Credentials),
-    ) -> BTreeMap<String, Credentials> {
-        let mut credentials = Credentials {
-            protocol: Some(protocol),
-            ..Credentials::default()
-        };
-        change(&mut credentials);
-        [("old".to_owned(), credentials)].into()
-    }
-
-    #[test]
-    fn settings_that_do_not_fit_the_protocol_are_named() {
-        use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
-        let aws: fn(&mut Credentials) = |c| {
-            c.sasl_mechanism = SourceSaslMechanism::AwsMskIam;
-            c.sources = vec!["127.0.0.1:1".into()];
-        };
-        for (tables, cause) in [
-            (tables(Ssl, |c| c.protocol = None), "protocol is missing"),
-            (
-                tables(Ssl, |c| c.cert_file = Some("c.pem".into())),
-                "key-file",
-            ),
-            (
-                tables(Ssl, |c| c.ca_file = Some("missing.pem".into())),
-                "missing.pem",
-            ),
-            (
-                tables(Plaintext, |c| c.ca_file = Some("ca.pem".into())),
-                "no certificates",
-            ),
-            (
-                tables(Plaintext, |c| c.username = Some("reader".into())),
-                "no login",
-            ),
-            (tables(SaslPlaintext, |_| {}), "needs username"),
-            (
-                tables(SaslSsl, |c| {
-                    c.sasl_mechanism = SourceSaslMechanism::AwsMskIam
-                }),
-                "any host could get a token",
-            ),
-            (tables(SaslPlaintext, aws), "any host could get a token"),
-            (tables(SaslSsl, aws), "aws-region is missing"),
-            (
-                tables(SaslSsl, |c| c.oauth_scope = Some("kafka".into())),
-                "sasl-mechanism OAUTHBEARER",
-            ),
-            (
-                tables(SaslSsl, |c| {
-                    c.sasl_mechanism = SourceSaslMechanism::OauthBearer;
-                    c.oauth_extensions = vec!["auth=other".into()];
-                }),
-                "name=value",
-            ),
-            (
-                tables(SaslSsl, |c| c.properties_file = Some("missing".into())),
-                "properties-file missing",
-            ),
-        ] {
-            let error = check_credentials(&tables).unwrap_err().to_string();
-            assert!(
-                error.starts_with("mirror-credentials.old: ") && error.contains(cause),
-                "{error}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_client_secret_leaves_the_machine_only_with_tls() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let credentials = Credentials {
-            properties_file: Some(file.path().to_owned()),
-            ..Credentials::default()
-        };
-        let error = |url: &str| {
-            let text = format!(
-                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
-                 sasl.jaas.config=Module required clientId=a clientSecret=b;\n\
-                 sasl.oauthbearer.token.endpoint.url={url}"
-            );
-            std::fs::write(file.path(), text).unwrap();
-            credentials.load("old").err()
-        };
-        assert_eq!(error("https://login.test/token"), None);
-        assert!(error("http://login.test/token").unwrap().contains("https"));
-        assert!(error("https://a:b@login.test").unwrap().contains("a login"));
-    }
-
-    #[test]
-    fn credentials_are_only_for_their_sources() {
-        let known = tables(SecurityProtocol::Plaintext, |c| {
-            c.sources = vec!["127.0.0.1:1".into()]
-        });
-        let error = |address: &str, name| {
-            Some(
-                SourceClient::new(&[address.into()], Some(name), &known)
-                    .err()?
-                    .to_string(),
-            )
-        };
-        assert_eq!(error("127.0.0.1:1", "old"), None);
-        assert!(error("127.0.0.1:2", "old").unwrap().contains("old.sources"));
-        assert!(
-            error("127.0.0.1:1", "new")
-                .unwrap()
-                .contains("[mirror-credentials.new]")
-        );
-    }
-}
+#[path = "credentials_test.rs"]
+mod tests;

@@ -2,9 +2,11 @@
 //!
 //! Invariant: a response with an error is never taken for an empty one.
 
+use chronik_security::acl::Operation;
 use kafka_wire::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_wire::{DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest};
 
+use crate::metadata::metadata_request;
 use crate::{Error, SourceClient, SourceErrorCode};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +37,15 @@ impl SourceGroup {
 }
 
 impl SourceClient {
+    /// Without DESCRIBE on the cluster, a list silently lacks the groups that the user may not describe.
+    pub async fn may_list_all_groups(&self) -> Result<bool, Error> {
+        let mut request = metadata_request(Some(&[]));
+        request.include_cluster_authorized_operations = true;
+        // Later versions lack that field.
+        let response = self.call_any(10..=10, &request).await?;
+        Ok(response.cluster_authorized_operations & (1 << Operation::Describe.code()) != 0)
+    }
+
     /// The groups that one broker coordinates.
     pub async fn list_groups_on_broker(&self, address: &str) -> Result<Vec<SourceGroup>, Error> {
         let response = self

@@ -16,22 +16,50 @@ use crate::read_ahead::ReadAheadSocket;
 use crate::trust::TrustedCas;
 use crate::{HandshakeError, HandshakeFailureReason, MaybeTlsStream, TlsStream, crypto_provider};
 
+/// Where certificates or a key are.
+#[derive(Clone, Copy)]
+pub enum PemSource<'a> {
+    File(&'a Path),
+    /// Errors call it by `name`.
+    Text {
+        name: &'a str,
+        text: &'a str,
+    },
+}
+
+impl PemSource<'_> {
+    fn read(self) -> Result<PemFile, TlsFileError> {
+        match self {
+            Self::File(path) => PemFile::read(path),
+            Self::Text { name, text } => PemFile::new(Path::new(name), text.as_bytes()),
+        }
+    }
+}
+
 /// Trusts only the CAs of `ca_file`, or without it those of the system. `pair` names the files of the client's
 /// certificate and key. The result suits reqwest's `tls_backend_preconfigured`.
 pub fn client_config(
     ca_file: Option<&Path>,
     pair: Option<(&Path, &Path)>,
 ) -> Result<ClientConfig, TlsFileError> {
-    let roots = match ca_file {
-        Some(file) => TrustedCas::new(&PemFile::read(file)?)?.roots,
+    let pair = pair.map(|(cert, key)| (PemSource::File(cert), PemSource::File(key)));
+    client_config_from_sources(ca_file.map(PemSource::File), pair)
+}
+
+/// Like `client_config`, for certificates and keys that may be in memory.
+pub fn client_config_from_sources(
+    cas: Option<PemSource<'_>>,
+    pair: Option<(PemSource<'_>, PemSource<'_>)>,
+) -> Result<ClientConfig, TlsFileError> {
+    let roots = match cas {
+        Some(cas) => TrustedCas::new(&cas.read()?)?.roots,
         None => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             Arc::new(roots)
         }
     };
-    let pair =
-        pair.map(|(cert, key)| CertifiedKeyPair::new(&PemFile::read(cert)?, &PemFile::read(key)?));
+    let pair = pair.map(|(cert, key)| CertifiedKeyPair::new(&cert.read()?, &key.read()?));
     Ok(build_client_config(roots, pair.transpose()?.as_ref()))
 }
 

@@ -38,7 +38,9 @@ pub use authority::{
     CertificateValidity, IssuedCertificate,
 };
 pub use certificate::{ServiceRole, X509Certificate};
-pub use client::{client_config, client_config_without_roots, connect};
+pub use client::{
+    PemSource, client_config, client_config_from_sources, client_config_without_roots, connect,
+};
 pub use context::{ClientAuth, TlsContext, TlsSettings, TlsStatus, starts_with_tls};
 pub use failure::{HandshakeError, HandshakeFailureReason, explain_tls_error};
 pub use pem::TlsFileError;

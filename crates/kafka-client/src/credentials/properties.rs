@@ -1,11 +1,13 @@
 //! Reads the login from the `client.properties` of a Java client, or from the same file of librdkafka.
 //!
-//! Invariant: no error repeats a value, because the file has secrets.
+//! Invariants: no error repeats a value, because the file has secrets. A line about TLS or SASL is applied, or is
+//! named when a connection fails.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use chronik_security::secret::Secret;
+use chronik_tls::PemSource;
 use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
 
@@ -19,17 +21,177 @@ const UNESCAPED_KEYS: [&str; 4] = [
     "sasl.oauthbearer.client.secret",
 ];
 
-/// Fills in the settings that `text` has, and returns its password. Keys that say nothing about the login are ignored.
+/// The keys that decide how a client connects begin with one of these.
+const LOGIN_KEY_PREFIXES: [&str; 4] = ["security.", "sasl.", "ssl.", "enable.ssl."];
+/// These lines ask for what Chronik does anyway.
+const REDUNDANT_LINES: [(&str, &str); 6] = [
+    ("ssl.truststore.type", "PEM"),
+    ("ssl.keystore.type", "PEM"),
+    ("ssl.endpoint.identification.algorithm", "https"),
+    ("enable.ssl.certificate.verification", "true"),
+    ("sasl.oauthbearer.method", "oidc"),
+    ("ssl.protocol", "TLSv1.3"),
+];
+
+/// What a file has besides the settings of `Credentials`.
+#[derive(Default)]
+pub(crate) struct PropertiesExtras {
+    pub password: Option<Secret>,
+    pub cas: Option<InlinePem>,
+    pub certificate: Option<InlinePem>,
+    pub key: Option<InlinePem>,
+    /// The keys about TLS or SASL that have no effect here.
+    pub unapplied_keys: Vec<String>,
+}
+
+/// Certificates or a key that are the value of a property.
+pub(crate) struct InlinePem {
+    key: &'static str,
+    text: Secret,
+}
+
+impl InlinePem {
+    /// A value that is continued over several lines has lost its line ends, and PEM needs them.
+    fn new(key: &'static str, value: &str) -> Self {
+        let mut text = String::new();
+        for part in value.split("-----") {
+            if part.starts_with("BEGIN ") || part.starts_with("END ") {
+                text.extend(["-----", part, "-----"]);
+            } else {
+                text.extend(part.split_whitespace());
+            }
+            text.push('\n');
+        }
+        let text = Secret::new(text);
+        Self { key, text }
+    }
+
+    pub fn source(&self) -> PemSource<'_> {
+        PemSource::Text {
+            name: self.key,
+            text: self.text.expose(),
+        }
+    }
+}
+
+/// Fills in the settings that `text` has. Keys that say nothing about the login are ignored.
 pub(crate) fn apply_properties(
     text: &str,
     settings: &mut Credentials,
-) -> Result<Option<Secret>, String> {
+) -> Result<PropertiesExtras, String> {
     let mut all = parse(text);
+    refuse_placeholders(&all)?;
     let jaas = all.remove("sasl.jaas.config").unwrap_or_default();
     // The names of these options have no dots, so they hide no key.
     all.extend(parse_jaas_options(&jaas));
-    let get = |names: &[&str]| names.iter().find_map(|name| all.get(*name).cloned());
+    let password = apply_login(&mut all, settings)?;
+    // The table's files come first: Java's are often key stores, which have to be converted.
+    let mut pem = |file: &mut Option<PathBuf>, texts: [&'static str; 2], files: [&str; 2]| {
+        let inline = texts.map(|key| all.remove(key).map(|text| InlinePem::new(key, &text)));
+        let inline = inline
+            .into_iter()
+            .flatten()
+            .next()
+            .filter(|_| file.is_none());
+        if file.is_none() && inline.is_none() {
+            *file = files
+                .iter()
+                .find_map(|key| all.get(*key))
+                .map(PathBuf::from);
+        }
+        inline
+    };
+    let (trusted, own) = ("ssl.truststore.location", "ssl.keystore.location");
+    let cas = pem(
+        &mut settings.ca_file,
+        ["ssl.ca.pem", "ssl.truststore.certificates"],
+        ["ssl.ca.location", trusted],
+    );
+    let certificate = pem(
+        &mut settings.cert_file,
+        ["ssl.certificate.pem", "ssl.keystore.certificate.chain"],
+        ["ssl.certificate.location", own],
+    );
+    let key = pem(
+        &mut settings.key_file,
+        ["ssl.key.pem", "ssl.keystore.key"],
+        ["ssl.key.location", own],
+    );
+    for key in [
+        "ssl.ca.location",
+        "ssl.certificate.location",
+        "ssl.key.location",
+        trusted,
+        own,
+    ] {
+        all.remove(key);
+    }
+    all.retain(|key, value| {
+        let is_redundant =
+            |line: &(&str, &str)| line.0 == key && line.1.eq_ignore_ascii_case(value);
+        is_login_key(key) && !REDUNDANT_LINES.iter().any(is_redundant)
+    });
+    Ok(PropertiesExtras {
+        password,
+        cas,
+        certificate,
+        key,
+        unapplied_keys: all.into_keys().collect(),
+    })
+}
 
+fn is_login_key(key: &str) -> bool {
+    LOGIN_KEY_PREFIXES
+        .iter()
+        .any(|prefix| key.starts_with(prefix))
+}
+
+/// With `config.providers`, Java replaces `${PROVIDER:...}`. The placeholder itself must not be sent as a password.
+fn refuse_placeholders(all: &BTreeMap<String, String>) -> Result<(), String> {
+    let providers = all.get("config.providers").map_or("", String::as_str);
+    let starts = Vec::from_iter(
+        providers
+            .split(',')
+            .map(|name| format!("${{{}:", name.trim())),
+    );
+    // The passwords of key stores are never used.
+    let has_placeholder = |(key, value): &(&String, &String)| {
+        is_login_key(key)
+            && !key.ends_with("store.password")
+            && !key.ends_with("key.password")
+            && starts.iter().any(|start| value.contains(start))
+    };
+    match all.iter().find(has_placeholder) {
+        Some((key, _)) => Err(format!(
+            "{key} has a placeholder of config.providers, which Chronik does not resolve; write the value there, or \
+             remove it and use the table's settings, such as password-file"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Takes the protocol and the SASL settings out of `all`, and returns the password.
+fn apply_login(
+    all: &mut BTreeMap<String, String>,
+    settings: &mut Credentials,
+) -> Result<Option<Secret>, String> {
+    for (name, value) in &*all {
+        if let Some(name) = name.strip_prefix("extension_") {
+            settings.oauth_extensions.push(format!("{name}={value}"));
+        }
+    }
+    // Kafka's own handlers do what Chronik does. Any other stays, as a line that is not applied.
+    let mut has_msk_handler = false;
+    all.retain(|key, class| {
+        let is_handler = key.ends_with(".callback.handler.class");
+        let is_msk = is_handler && class.starts_with("software.amazon.msk.");
+        has_msk_handler |= is_msk;
+        !(is_msk || is_handler && class.starts_with("org.apache.kafka."))
+    });
+    let mut get = |names: &[&str]| {
+        let values = Vec::from_iter(names.iter().filter_map(|name| all.remove(*name)));
+        values.into_iter().next()
+    };
     if let Some(name) = get(&["security.protocol"]) {
         settings.protocol =
             Some(parse_variant(&name).ok_or("security.protocol is not a protocol")?);
@@ -37,14 +199,10 @@ pub(crate) fn apply_properties(
     if let Some(name) = get(&["sasl.mechanism", "sasl.mechanisms"]) {
         settings.sasl_mechanism = parse_variant(&name).ok_or("sasl.mechanism is not supported")?;
     }
-    let handler = get(&[
-        "sasl.login.callback.handler.class",
-        "sasl.client.callback.handler.class",
-    ]);
-    if handler.is_some_and(|class| class.starts_with("software.amazon.msk.")) {
+    if has_msk_handler {
         settings.sasl_mechanism = SourceSaslMechanism::AwsMskIam;
     }
-    let set = |setting: &mut Option<String>, names: &[&str]| {
+    let mut set = |setting: &mut Option<String>, names: &[&str]| {
         *setting = get(names).or(setting.take());
     };
     let users = [
@@ -63,23 +221,10 @@ pub(crate) fn apply_properties(
     set(&mut settings.aws_role_external_id, &["awsRoleExternalId"]);
     set(&mut settings.aws_role_session_name, &["awsRoleSessionName"]);
     set(&mut settings.aws_profile, &["awsProfileName"]);
-    for (name, value) in &all {
-        if let Some(name) = name.strip_prefix("extension_") {
-            settings.oauth_extensions.push(format!("{name}={value}"));
-        }
-    }
     if let Some(list) = get(&["sasl.oauthbearer.extensions"]) {
         let pairs = list.split(',').map(|pair| pair.trim().to_owned());
         settings.oauth_extensions.extend(pairs);
     }
-    // The table's files come first: Java's are often key stores, which have to be converted.
-    let file = |setting: &mut Option<PathBuf>, names: [&str; 2]| {
-        *setting = setting.take().or(get(&names).map(PathBuf::from));
-    };
-    let (trusted, own) = ("ssl.truststore.location", "ssl.keystore.location");
-    file(&mut settings.ca_file, ["ssl.ca.location", trusted]);
-    file(&mut settings.cert_file, ["ssl.certificate.location", own]);
-    file(&mut settings.key_file, ["ssl.key.location", own]);
     let password = get(&[
         "password",
         "clientSecret",
@@ -181,7 +326,7 @@ mod tests {
 
     fn read(text: &str) -> (Credentials, Option<String>) {
         let mut settings = Credentials::default();
-        let password = apply_properties(text, &mut settings).unwrap();
+        let password = apply_properties(text, &mut settings).unwrap().password;
         (settings, password.map(|one| one.expose().to_owned()))
     }
 
@@ -250,9 +395,40 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_mechanism_is_refused() {
-        let error =
-            apply_properties("sasl.mechanism=GSSAPI", &mut Credentials::default()).unwrap_err();
-        assert_eq!(error, "sasl.mechanism is not supported");
+    fn lines_that_cannot_work_are_refused_by_name() {
+        let placeholder = "sasl.jaas.config=M required password='${file:/secret:password}';";
+        for (text, start) in [
+            (
+                "sasl.mechanism=GSSAPI".to_owned(),
+                "sasl.mechanism is not supported",
+            ),
+            (
+                format!("config.providers=env, file\n{placeholder}"),
+                "sasl.jaas.config has a placeholder of config.providers",
+            ),
+        ] {
+            let error = apply_properties(&text, &mut Credentials::default())
+                .err()
+                .unwrap();
+            assert!(
+                error.starts_with(start) && !error.contains("/secret"),
+                "{error}"
+            );
+        }
+        assert_eq!(read(placeholder).1.unwrap(), "${file:/secret:password}");
+    }
+
+    #[test]
+    fn only_lines_about_the_login_that_have_no_effect_are_listed() {
+        let text = "security.protocol=SSL\nssl.truststore.type=pem\nssl.truststore.location=/ca.crt\nacks=all\n\
+                    ssl.endpoint.identification.algorithm=\nsasl.login.callback.handler.class=com.example.Handler";
+        let extras = apply_properties(text, &mut Credentials::default()).unwrap();
+        assert_eq!(
+            extras.unapplied_keys,
+            [
+                "sasl.login.callback.handler.class",
+                "ssl.endpoint.identification.algorithm"
+            ]
+        );
     }
 }

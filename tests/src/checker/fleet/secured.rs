@@ -59,7 +59,7 @@ impl Secrets {
             "gateway" => String::new(),
             _ => format!(
                 "[mirror-credentials.{MIRROR_CREDENTIALS}]\nprotocol = 'SASL_SSL'\nca-file = '{ca_file}'\n\
-                 username = 'admin'\npassword-file = '{}'\n",
+                 sources = ['127.0.0.1']\nusername = 'admin'\npassword-file = '{}'\n",
                 self.password_file.display()
             ),
         };

@@ -77,6 +77,7 @@ fn add_credentials(cluster: &mut Cluster, table: &str) {
     );
     save(cluster, "admin.password", "password-of-admin");
     let table = table.replace("/etc/chronik/", &cluster.file("").display().to_string());
+    let table = table.replace("kafka-1.example.com", "127.0.0.1");
     let named = |name| table.replace("kafka]", &format!("{name}]"));
     let with_admins_password = |name| named(name).replace("kafka.password", "admin.password");
     let tables = [

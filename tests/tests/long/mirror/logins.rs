@@ -121,7 +121,7 @@ fn a_mirror_logs_in_with_client_credentials_and_renews_tokens_and_sessions() {
     };
     set_secret("wrong-secret");
     let path = file.display().to_string();
-    let settings = [("PROPERTIES_FILE", path.as_str())];
+    let settings = [("PROPERTIES_FILE", path.as_str()), ("SOURCES", "127.0.0.1")];
     let options = quick(Options::smallest())
         .with_settings("CHRONIK_BROKER_MIRROR_CREDENTIALS__EAST__", &settings)
         .with_settings("CHRONIK_CONTROLLER_MIRROR_CREDENTIALS__EAST__", &settings);

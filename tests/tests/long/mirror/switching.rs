@@ -135,7 +135,7 @@ fn secured_clusters_are_reversed_with_a_login_for_each() {
     ] {
         let table = format!(
             "[mirror-credentials.other]\nprotocol = 'SASL_SSL'\nca-file = '{other}/certs/ca.crt'\n\
-             username = 'admin'\npassword-file = '{other}/admin.password'\n"
+             sources = ['127.0.0.1']\nusername = 'admin'\npassword-file = '{other}/admin.password'\n"
         );
         for service in ["controller-1", "broker-1"] {
             cluster.restart_with_config(service, |text| text + &table);

@@ -341,6 +341,7 @@ fn with_credentials_for(source: &Cluster) -> Cluster {
         ("PROTOCOL", "SASL_SSL"),
         ("SASL_MECHANISM", &reader.mechanism),
         ("USERNAME", "reader"),
+        ("SOURCES", "127.0.0.1"),
         ("CA_FILE", &ca_file),
         ("PASSWORD_FILE", &file),
     ];
@@ -395,6 +396,8 @@ fn producers_keep_their_rights_and_a_failed_listing_removes_none() {
     send(&source, "POST /v1/acls/delete", listing.clone(), 200, "");
     send(&source, "POST /v1/acls/delete", revoked, 200, "");
     shows(&here, MIRROR, "CLUSTER_AUTHORIZATION_FAILED");
+    shows(&here, MIRROR, "groups-hidden");
+    send(&here, PROMOTE, patient(), 409, "the source may hide groups");
     source.rest().create_topic("later", 1, 1, json!({}));
     send(&here, PROMOTE, patient(), 409, "ACLs");
     assert!(!shows(&here, TOPICS, r#""name":"t""#).contains("later"));
