@@ -316,20 +316,34 @@ class Chart(unittest.TestCase):
             self.assertNotIn("publishNotReadyAddresses", service)
 
     def test_argo_cd_empties_brokers_without_hooks_before_their_pods_go(self) -> None:
-        objects = render({"scaling": {"argoCd": True}})
+        objects = DEFAULT
+        with cluster_with({}) as cluster:
+            by_helm = render({}, cluster=cluster)
+            forced = render({"scaling": {"argoCd": True}}, cluster=cluster)
+        hooked = [by_helm, render({}, upgrade=True), render({"scaling": {"argoCd": False}})]
         for name, wave in {"Job/chronik-scale-prepare": "-1", "Job/chronik-scale-finish": "1"}.items():
             expected = {"sync-wave": wave, "sync-options": "Force=true,Replace=true"}
             annotations = {f"argocd.argoproj.io/{key}": value for key, value in expected.items()}
             self.assertEqual(objects[name]["metadata"]["annotations"], annotations)
-            self.assertEqual(objects[name]["spec"]["template"], DEFAULT[name]["spec"]["template"])
+            self.assertEqual(forced[name], objects[name])
+            for other in hooked:
+                self.assertIn("helm.sh/hook", other[name]["metadata"]["annotations"])
+                self.assertEqual(other[name]["spec"]["template"], objects[name]["spec"]["template"])
             # Argo CD would report a Job that Kubernetes has removed as out of sync.
             self.assertNotIn("ttlSecondsAfterFinished", objects[name]["spec"])
-        self.assertEqual(of_kind(objects, "StatefulSet"), of_kind(DEFAULT, "StatefulSet"))
+        self.assertEqual(of_kind(objects, "StatefulSet"), of_kind(by_helm, "StatefulSet"))
+
+    def test_rest_ports_accept_the_names_of_their_services_and_those_of_the_user(self) -> None:
+        own = {"config": {"security": {"rest-hosts": ["proxy.test"]}}}
+        objects = render({"clusterDomain": "example.test", "controller": own, "gateway": own})
+        for role, service in {"controller": "chronik-rest.data.svc", "gateway": "chronik-gateway.data.svc"}.items():
+            hosts = tomllib.loads(config(objects, role))["security"]["rest-hosts"]
+            self.assertEqual(hosts, [service, f"{service}.example.test", "proxy.test"])
 
     def test_only_a_rollback_ends_a_decommission(self) -> None:
         for job in of_kind(DEFAULT, "Job"):
             names = [one["name"] for one in job["spec"]["template"]["spec"]["containers"][0]["env"]]
-            is_rollback = job["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback"
+            is_rollback = job["metadata"]["annotations"].get("helm.sh/hook") == "pre-rollback"
             self.assertEqual("CHRONIK_SCALE_ROLLBACK" in names, is_rollback)
         self.assertIn("Job/chronik-scale-back", DEFAULT)
 

@@ -177,8 +177,9 @@ probes:
 scaling:
   # Switch them off if the cluster has members outside of this release: they would be removed.
   enabled: true
-  # Set this under Argo CD, and only there. They then run as Jobs in sync waves, because its rollback skips hooks.
-  argoCd: false
+  # true: they run as Jobs in sync waves, because a rollback by Argo CD skips hooks. false: they are Helm's hooks.
+  # auto: true if the chart is rendered without a cluster, as Argo CD does it.
+  argoCd: auto
 
 # The pods of hooks and of `helm test`. They run on the same nodes as controllers may.
 jobs:

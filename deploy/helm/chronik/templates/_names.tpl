@@ -21,6 +21,15 @@ is new in 0.5, that users seldom set, and that they have no reason to remove wit
 {{ include "chronik.name" (first .) }}-{{ last . }}.{{ include "chronik.domain" (first .) }}
 {{- end }}
 
+{{/*
+The names of a Service that its port must accept, as JSON. Takes `list $ SUFFIX`. NAME.NAMESPACE is left out, because a
+namespace such as dev makes it a public name, which a web page could own.
+*/}}
+{{- define "chronik.serviceHosts" -}}
+{{- $short := printf "%s-%s.%s.svc" (include "chronik.name" (first .)) (last .) (first .).Release.Namespace -}}
+{{ list $short (include "chronik.host" .) | toJson }}
+{{- end }}
+
 {{/* The components that have pods all the time, separated by spaces. */}}
 {{- define "chronik.components" -}}
 controller broker gateway{{ if .Values.iceberg.enabled }} iceberg{{ end }}

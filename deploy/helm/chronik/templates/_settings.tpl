@@ -9,6 +9,14 @@
 {{- if and (eq $role "gateway") (include "chronik.registry.builtIn" $) }}
 {{- $_ := set $all "schema-registry" (merge (dict "built-in" true) (get $all "schema-registry" | default dict)) }}
 {{- end }}
+{{- if ne $role "broker" }}
+{{- /* The user's hosts add to those of the role's Service, which the hooks need. */}}
+{{- $service := eq $role "controller" | ternary "rest" $role }}
+{{- $security := get $all "security" | default dict }}
+{{- $hosts := include "chronik.serviceHosts" (list $ $service) | fromJsonArray }}
+{{- $hosts = concat $hosts (get $security "rest-hosts" | default list) }}
+{{- $_ := set $all "security" (set $security "rest-hosts" $hosts) }}
+{{- end }}
 {{- include "chronik.toml" (list "" $all) | trim }}
 {{- end }}
 

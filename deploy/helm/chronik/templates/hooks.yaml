@@ -2,7 +2,12 @@
 {{- $brokers := print "--brokers=" .Values.broker.replicas }}
 {{- $host := printf "%s-controller-{id}.%s" (include "chronik.name" .) (include "chronik.host" (list . "controller")) }}
 {{- /* Argo CD's rollback runs no hooks, but it keeps the order of waves. */}}
-{{- $waves := .Values.scaling.argoCd | default false | ternary (dict "prepare" "-1" "finish" "1") dict }}
+{{- $argoCd := toString .Values.scaling.argoCd }}
+{{- if not (has $argoCd (list "true" "false")) }}
+  {{- /* Helm runs hooks only if it sees the cluster. Without a cluster, even a list is empty. */}}
+  {{- $argoCd = not (or .Release.IsUpgrade (lookup "v1" "Service" .Release.Namespace "")) | toString }}
+{{- end }}
+{{- $waves := eq $argoCd "true" | ternary (dict "prepare" "-1" "finish" "1") dict }}
 {{- $counts := include "chronik.previousCounts" . }}
 {{- $prepare := list "cluster" "scale" "prepare" "--if-reachable" $brokers
   (print "--controllers=" .Values.controller.replicas)
