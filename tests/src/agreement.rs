@@ -130,12 +130,16 @@ fn copy_of(rest: &Rest) -> Result<Vec<Value>, String> {
 
 /// Removes what a controller learns by asking other services at that moment.
 fn stored_part(mut view: Value) -> Value {
+    if let Some(fields) = view.as_object_mut() {
+        fields.remove("offline_partition_count");
+    }
     for (list, field) in [
         ("brokers", "version"),
         ("controllers", "is_up"),
         ("gateways", "broker_addresses"),
         ("gateways", "rest_url"),
         ("partitions", "catch_ups"),
+        ("partitions", "offline"),
     ] {
         for item in view
             .get_mut(list)

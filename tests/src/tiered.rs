@@ -112,7 +112,7 @@ impl TieredCluster {
             // A response of the leader shows that the metadata is not from before the restart.
             let state = rest.get(&format!("/v1/tier?topic={topic}"))?;
             holds(
-                state["topics"][0]["partitions"][0]["high_watermark"] != -1,
+                state["topics"][0]["partitions"][0]["high_watermark"].as_i64() >= Some(0),
                 state,
             )?;
             let partition = rest.partition(topic, 0)?;

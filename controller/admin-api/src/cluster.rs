@@ -39,6 +39,7 @@ pub async fn describe_cluster(State(api): State<AdminApiState>) -> Json<dto::Clu
         topic_count: image.topics.len(),
         partition_count: counts.partition_count,
         leaderless_partition_count: counts.leaderless_count,
+        offline_partition_count: Some(api.controller.metrics().offline_partitions().count(&counts)),
         under_replicated_partition_count: counts
             .count_in_state(dto::PartitionState::UnderReplicated),
         reassigning_partition_count: counts.count_in_state(dto::PartitionState::Reassigning),

@@ -1,5 +1,6 @@
 //! Converts the image and gRPC messages to the responses of the REST API.
 
+use chronik_controller_core::offline::OfflinePartitions;
 use chronik_controller_core::sample::convert::{is_tiered, topic_retention};
 use chronik_controller_core::visible::VisibleResources;
 use chronik_proto::v1;
@@ -33,7 +34,11 @@ pub fn topic_summary(
     }
 }
 
-pub fn topic_to_dto(image: &image::ClusterImage, topic: &image::Topic) -> dto::Topic {
+pub fn topic_to_dto(
+    image: &image::ClusterImage,
+    topic: &image::Topic,
+    offline: &OfflinePartitions,
+) -> dto::Topic {
     let has_no_effect =
         |name: &&String| topic_config::find_key(name).is_some_and(|key| !key.has_effect);
     dto::Topic {
@@ -54,7 +59,9 @@ pub fn topic_to_dto(image: &image::ClusterImage, topic: &image::Topic) -> dto::T
             .cloned()
             .collect(),
         warnings: topic_warnings(image, topic),
-        partitions: topic.partitions.iter().map(partition_to_dto).collect(),
+        partitions: (topic.partitions.iter())
+            .map(|one| partition_to_dto(one, offline.contains(image, topic, one)))
+            .collect(),
     }
 }
 
@@ -84,7 +91,7 @@ fn topic_warnings(image: &image::ClusterImage, topic: &image::Topic) -> Vec<Stri
     warnings
 }
 
-pub fn partition_to_dto(partition: &image::Partition) -> dto::Partition {
+pub fn partition_to_dto(partition: &image::Partition, offline: bool) -> dto::Partition {
     dto::Partition {
         partition: partition.partition.0,
         raft_group_id: partition.raft_group_id.0,
@@ -97,6 +104,7 @@ pub fn partition_to_dto(partition: &image::Partition) -> dto::Partition {
             .map(|replica| replica.broker_id.0)
             .collect(),
         isr: partition.isr.iter().map(|id| id.0).collect(),
+        offline,
         adding: partition.adding_brokers().iter().map(|id| id.0).collect(),
         removing: partition.removing_brokers().iter().map(|id| id.0).collect(),
         target: move_target(partition),

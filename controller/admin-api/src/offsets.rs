@@ -38,12 +38,20 @@ pub async fn list_offsets(
         describe_replicas(&api.controller, &image, &page.items),
         PartitionCatchUps::fetch(&api.controller, groups)
     );
+    let offline = api.controller.metrics().offline_partitions();
     Ok(Json(dto::TopicOffsets {
         topic: name,
         partitions: page
             .items
             .iter()
-            .map(|one| partition_offsets(one, &replicas, &catch_ups))
+            .map(|one| {
+                partition_offsets(
+                    one,
+                    offline.contains(&image, topic, one),
+                    &replicas,
+                    &catch_ups,
+                )
+            })
             .collect(),
         next_page_token: page.next_page_token,
     }))
@@ -51,6 +59,7 @@ pub async fn list_offsets(
 
 fn partition_offsets(
     partition: &Partition,
+    offline: bool,
     described: &HashMap<(BrokerId, RaftGroupId), DescribedReplica>,
     catch_ups: &PartitionCatchUps,
 ) -> dto::PartitionOffsets {
@@ -86,6 +95,7 @@ fn partition_offsets(
     dto::PartitionOffsets {
         partition: partition.partition.0,
         leader: leader_id.or(partition.leader).map(|id| id.0),
+        offline,
         start_offset: log.map(|log| log.start_offset),
         end_offset: log.map(|log| log.high_watermark),
         last_stable_offset: leader.map(|one| one.last_stable_offset),
@@ -121,6 +131,7 @@ mod tests {
         let described = [replica(1, 1, 4), replica(2, 2, 9)].into();
         let shown = partition_offsets(
             partition_mut(&mut image(3, &[&[1, 2, 3]]), 0),
+            false,
             &described,
             &PartitionCatchUps::default(),
         );

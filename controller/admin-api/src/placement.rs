@@ -34,7 +34,8 @@ pub async fn list_partitions(
     ApiQuery(query): ApiQuery<PartitionQuery>,
     ApiQuery(page): ApiQuery<PageQuery>,
 ) -> Result<Json<dto::Partitions>, ApiError> {
-    let broker_reports = if query.state == Some(dto::PartitionState::Offline) {
+    let wants_offline = query.state == Some(dto::PartitionState::Offline);
+    let broker_reports = if wants_offline {
         BrokerReports::fetch(&api.controller).await
     } else {
         BrokerReports::new(api.controller.image(), Vec::new())
@@ -70,13 +71,17 @@ pub async fn list_partitions(
     })?;
     let groups = Vec::from_iter(page.items.iter().map(|(_, one)| one.raft_group_id));
     let catch_ups = PartitionCatchUps::fetch(&api.controller, groups).await;
+    let offline = api.controller.metrics().offline_partitions();
     let shown = page.items.into_iter();
     let shown = shown.map(|(topic, partition)| dto::PartitionOfTopic {
         topic: topic.name.to_string(),
         topic_id: Some(topic.topic_id.0),
         min_insync_replicas: partition
             .min_insync_replicas(&image.configs_with_defaults(topic, partition.leader)),
-        partition: convert::partition_to_dto(partition),
+        partition: convert::partition_to_dto(
+            partition,
+            wants_offline || offline.contains(image, topic, partition),
+        ),
         catch_ups: catch_ups
             .partition_catch_ups(partition.raft_group_id)
             .to_vec(),

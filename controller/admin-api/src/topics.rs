@@ -81,7 +81,7 @@ pub async fn create_topic(
     Ok((
         StatusCode::CREATED,
         location,
-        topic_response(&*image?, &name)?,
+        topic_response(&api, &*image?, &name)?,
     )
         .into_response())
 }
@@ -94,7 +94,7 @@ pub async fn describe_topic(
     State(api): State<AdminApiState>,
     ApiPath(name): ApiPath<String>,
 ) -> Result<Json<dto::Topic>, ApiError> {
-    topic_response(&api.controller.image(), &name)
+    topic_response(&api, &api.controller.image(), &name)
 }
 
 /// All configs of a topic, with their values and where those come from.
@@ -198,7 +198,7 @@ pub async fn alter_configs(
     let response = api.admin.alter_topic_configs(Request::new(request)).await?;
     let image = api.await_image_for_response(&response).await;
     check_topic_result(response.into_inner())?;
-    topic_response(&*image?, &name)
+    topic_response(&api, &*image?, &name)
 }
 
 /// Adds partitions to a topic.
@@ -226,7 +226,7 @@ pub async fn add_partitions(
     let response = api.admin.create_partitions(Request::new(request)).await?;
     let image = api.await_image_for_response(&response).await;
     check_topic_result(response.into_inner())?;
-    topic_response(&*image?, &name)
+    topic_response(&api, &*image?, &name)
 }
 
 pub fn config_changes(changes: dto::ConfigChanges) -> Vec<v1::ConfigChange> {
@@ -270,11 +270,19 @@ fn check_topic_result(results: v1::TopicResults) -> Result<(), ApiError> {
     ApiError::from_admin_error(result.error(), result.error_message).map_or(Ok(()), Err)
 }
 
-fn topic_response(image: &ClusterImage, name: &str) -> Result<Json<dto::Topic>, ApiError> {
+fn topic_response(
+    api: &AdminApiState,
+    image: &ClusterImage,
+    name: &str,
+) -> Result<Json<dto::Topic>, ApiError> {
     let topic = image
         .topic_by_name(name)
         .ok_or_else(|| ApiError::unknown_topic(name))?;
-    Ok(Json(convert::topic_to_dto(image, topic)))
+    Ok(Json(convert::topic_to_dto(
+        image,
+        topic,
+        &api.controller.metrics().offline_partitions(),
+    )))
 }
 
 fn no_result() -> ApiError {

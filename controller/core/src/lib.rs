@@ -4,6 +4,7 @@
 //! lists them.
 
 // Rules and plans, which call no other process.
+pub mod offline;
 pub mod placement;
 pub mod sample;
 pub mod session_tracker;

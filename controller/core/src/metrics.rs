@@ -8,10 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use chronik_controller_metadata::command::{CommandOutcome, PartitionKey};
+use chronik_controller_metadata::command::CommandOutcome;
 use chronik_controller_metadata::events::EventCounts;
 use chronik_controller_metadata::partition_counts::{PartitionCounts, STATES};
-use chronik_controller_metadata::partition_state;
 use chronik_controller_metadata::raft::ProposeError;
 use chronik_rest::observe::RestMetrics;
 use chronik_rest_types::PartitionState;
@@ -29,6 +28,7 @@ use prometheus_client::registry::Registry;
 use self::node::ControllerNodeMetrics;
 use crate::metrics::balancer::BalancerMetrics;
 use crate::metrics::security::SecurityMetrics;
+use crate::offline::OfflinePartitions;
 use crate::placement::catch_up::CatchUpOverview;
 use crate::sample::metrics::SampleMetrics;
 
@@ -98,7 +98,7 @@ pub struct Metrics {
     topics: NumberGauge,
     partitions: Family<StateLabel, NumberGauge>,
     /// The partitions that take no writes according to their brokers.
-    unwritable_partitions: Arc<Mutex<Vec<PartitionKey>>>,
+    offline_partitions: Arc<Mutex<OfflinePartitions>>,
     reassignments: Family<StateLabel, NumberGauge>,
     reassignment_lag: NumberGauge,
     catch_up_bytes: Family<KindLabel, NumberGauge>,
@@ -260,8 +260,12 @@ impl Metrics {
     }
 
     /// These partitions count as offline until the next call, also if the image shows a leader with a majority.
-    pub fn set_unwritable_partitions(&self, partitions: Vec<PartitionKey>) {
-        *self.unwritable_partitions.lock() = partitions;
+    pub fn set_offline_partitions(&self, partitions: OfflinePartitions) {
+        *self.offline_partitions.lock() = partitions;
+    }
+
+    pub fn offline_partitions(&self) -> OfflinePartitions {
+        self.offline_partitions.lock().clone()
     }
 
     /// Updates the gauges. Called on each request for `/metrics`, so they cost nothing otherwise.
@@ -292,18 +296,6 @@ impl Metrics {
             .set(overview.without_room.len() as u64);
     }
 
-    fn count_offline_only_in_reports(&self, image: &ClusterImage) -> usize {
-        let unwritable = self.unwritable_partitions.lock();
-        let found = unwritable.iter().filter_map(|(topic_id, index)| {
-            let topic = image.topic(*topic_id)?;
-            Some((topic, topic.partition(*index)?))
-        });
-        let uncounted = found.filter(|(topic, partition)| {
-            !partition_state::is_in_state(image, topic, partition, PartitionState::Offline)
-        });
-        uncounted.count()
-    }
-
     fn update_partition_gauges(&self, counts: &PartitionCounts) {
         set_state_gauge(
             &self.partitions,
@@ -312,11 +304,10 @@ impl Metrics {
         );
         set_state_gauge(&self.partitions, "leaderless", counts.leaderless_count);
         for (label, state) in STATES {
-            let reported = match state {
-                PartitionState::Offline => self.count_offline_only_in_reports(&counts.image),
-                _ => 0,
+            let count = match state {
+                PartitionState::Offline => self.offline_partitions().count(counts),
+                _ => counts.count_in_state(state),
             };
-            let count = counts.count_in_state(state) + reported;
             set_state_gauge(&self.partitions, label, count);
         }
         let moving = counts.count_in_state(PartitionState::Reassigning);

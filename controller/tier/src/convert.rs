@@ -7,25 +7,23 @@ use crate::contents::{BucketInventory, TierCheckReport};
 
 /// `known` is None if no leader has responded.
 pub fn tier_partition(partition: i32, known: Option<&v1::TierPartition>) -> dto::TierPartition {
-    let unknown = v1::TierPartition {
-        log_start_offset: -1,
-        local_start_offset: -1,
-        bucket_end_offset: -1,
-        high_watermark: -1,
-        failure: "no leader answers".to_owned(),
-        ..Default::default()
+    let Some(known) = known else {
+        return dto::TierPartition {
+            partition,
+            failure: Some("no leader answers".to_owned()),
+            ..Default::default()
+        };
     };
-    let known = known.unwrap_or(&unknown);
     dto::TierPartition {
         partition,
-        log_start_offset: known.log_start_offset,
-        local_start_offset: known.local_start_offset,
-        bucket_end_offset: known.bucket_end_offset,
-        high_watermark: known.high_watermark,
-        local_bytes: known.local_bytes,
-        bucket_bytes: known.bucket_bytes,
-        waiting_bytes: known.waiting_bytes,
-        waiting_ms: known.waiting_ms,
+        log_start_offset: Some(known.log_start_offset),
+        local_start_offset: Some(known.local_start_offset),
+        bucket_end_offset: Some(known.bucket_end_offset),
+        high_watermark: Some(known.high_watermark),
+        local_bytes: Some(known.local_bytes),
+        bucket_bytes: Some(known.bucket_bytes),
+        waiting_bytes: Some(known.waiting_bytes),
+        waiting_ms: Some(known.waiting_ms),
         failure: Some(known.failure.clone()).filter(|failure| !failure.is_empty()),
     }
 }

@@ -291,7 +291,8 @@ fn summarize_topic(
         .iter()
         .map(|one| convert::tier_partition(one.partition.0, known.get(&one.raft_group_id)));
     let partitions: Vec<TierPartition> = partitions.collect();
-    let sum = |of: fn(&TierPartition) -> u64| partitions.iter().map(of).sum();
+    // A sum without one of its parts would look like lost records.
+    let sum = |of: fn(&TierPartition) -> Option<u64>| partitions.iter().map(of).sum();
     let mut failures = partitions.iter().filter_map(|one| one.failure.clone());
     TierTopic {
         name: topic.name.to_string(),
@@ -305,9 +306,7 @@ fn summarize_topic(
         waiting_bytes: sum(|one| one.waiting_bytes),
         waiting_ms: partitions
             .iter()
-            .map(|one| one.waiting_ms)
-            .max()
-            .unwrap_or(0),
+            .try_fold(0, |longest, one| Some(one.waiting_ms?.max(longest))),
         failing_count: failures.clone().count(),
         failure: failures.next(),
         partitions: with_partitions.then_some(partitions),

@@ -176,6 +176,7 @@ fn render(cluster: &Cluster) -> String {
         ("gateways", cell(&cluster.gateway_count)),
         ("topics", cell(&cluster.topic_count)),
         ("partitions", cell(&cluster.partition_count)),
+        ("  offline", cell(&cluster.offline_partition_count)),
         (
             "  without leader",
             cell(&cluster.leaderless_partition_count),

@@ -22,7 +22,7 @@ use crate::partition_selection::{
 use crate::recovery::RecoverPartitionsArgs;
 use crate::request::{print_response, rest_client};
 use crate::rest::with_query;
-use crate::table::{Column, cell, render_table};
+use crate::table::{Column, cell, leader_cell, render_table};
 use crate::usage::UsageError;
 use crate::watch::ReadFlags;
 
@@ -269,7 +269,9 @@ fn render_partitions(response: &Partitions) -> String {
     let columns: &[Column<PartitionOfTopic>] = &[
         ("TOPIC", |row| cell(&row.topic)),
         ("PARTITION", |row| cell(&row.partition.partition)),
-        ("LEADER", |row| cell(&row.partition.leader)),
+        ("LEADER", |row| {
+            leader_cell(row.partition.leader, row.partition.offline)
+        }),
         ("REPLICAS", |row| cell(&row.partition.replicas)),
         ("ISR", |row| cell(&row.partition.isr)),
         ("MIN ISR", |row| cell(&row.min_insync_replicas)),

@@ -2,11 +2,14 @@
 //!
 //! Invariant: a cell escapes the control characters in its text.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::output::{self, TextTable};
 use crate::rest::to_json;
+use crate::units;
 
 /// A title, and the function that makes a row's cell.
 pub type Column<T> = (&'static str, fn(&T) -> String);
@@ -50,6 +53,23 @@ pub fn json_cell(value: &Value) -> String {
             fields.collect::<Vec<_>>().join(",")
         }
         Value::Bool(_) | Value::Number(_) => value.to_string(),
+    }
+}
+
+pub fn size_cell(bytes: Option<u64>) -> String {
+    cell(&bytes.map(units::format_bytes))
+}
+
+pub fn duration_cell(millis: Option<u64>) -> String {
+    cell(&millis.map(|millis| units::format_duration(Duration::from_millis(millis))))
+}
+
+/// A partition's leader, with a mark if the partition takes no writes.
+pub fn leader_cell(leader: Option<i32>, is_offline: bool) -> String {
+    match (leader, is_offline) {
+        (Some(leader), true) => format!("{leader} (offline)"),
+        (None, true) => "offline".to_owned(),
+        (leader, false) => cell(&leader),
     }
 }
 

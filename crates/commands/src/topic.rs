@@ -23,7 +23,7 @@ use crate::rest::{RestClient, RestResponse, has_status, path_segment};
 use crate::retention::{
     EffectiveTopicConfigs, cleanup_policies, describe_retention_limits, turns_tier_off,
 };
-use crate::table::{Column, cell, kind_labels, render_table};
+use crate::table::{Column, cell, kind_labels, leader_cell, render_table};
 use crate::usage::UsageError;
 use crate::watch::ReadFlags;
 use arguments::DescribeTopicArgs;
@@ -277,7 +277,7 @@ async fn plan_round_robin_moves(
 fn render_topic(topic: &Topic) -> String {
     let columns: &[Column<Partition>] = &[
         ("PARTITION", |row| cell(&row.partition)),
-        ("LEADER", |row| cell(&row.leader)),
+        ("LEADER", |row| leader_cell(row.leader, row.offline)),
         ("LEADER EPOCH", |row| cell(&row.leader_epoch)),
         ("REPLICAS", |row| cell(&row.replicas)),
         ("ISR", |row| cell(&row.isr)),

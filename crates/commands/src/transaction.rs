@@ -1,7 +1,5 @@
 //! `chronik transaction` commands.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
     HangingQuery, HangingTransaction, HangingTransactions, NewAbort, NewHangingAbort, Transaction,
@@ -16,7 +14,7 @@ use crate::group::partitions_cell;
 use crate::output::{self, count_with_noun};
 use crate::request::{get_and_print, print_response, rest_client};
 use crate::rest::with_query;
-use crate::table::{Column, cell, render_labelled, render_table};
+use crate::table::{Column, cell, duration_cell, render_labelled, render_table};
 use crate::watch::ReadFlags;
 use crate::{id_path, units};
 
@@ -37,6 +35,7 @@ const COLUMNS: &[Column<Transaction>] = &[
     ("PRODUCER ID", |row| cell(&row.producer_id)),
     ("EPOCH", |row| cell(&row.producer_epoch)),
     ("COORDINATOR", |row| cell(&row.coordinator)),
+    ("OPEN IN", |row| partitions_cell(row.topics.as_deref())),
 ];
 const HANGING_COLUMNS: &[Column<HangingTransaction>] = &[
     ("TOPIC", |row| cell(&row.topic)),
@@ -114,6 +113,12 @@ pub struct TransactionFilterFlags {
     /// Only transactions that have been open for this many milliseconds.
     #[arg(long, value_name = "MS", value_parser = units::parse_millis)]
     open_ms_min: Option<u64>,
+    /// Only transactions that are open in this topic.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only transactions that are open in this partition of the topic.
+    #[arg(long, value_name = "N", requires = "topic")]
+    partition: Option<i32>,
 }
 
 pub async fn run(command: TransactionCommand) -> anyhow::Result<()> {
@@ -165,6 +170,8 @@ async fn list(reading: &ReadFlags, filter: TransactionFilterFlags) -> anyhow::Re
         search: filter.search,
         state: filter.state,
         open_ms_min: filter.open_ms_min,
+        topic: filter.topic,
+        partition: filter.partition,
         sort: Some("open".to_owned()),
     };
     get_and_print(
@@ -254,12 +261,4 @@ fn render_details(one: &Transaction) -> String {
         ("partitions", partitions_cell(one.topics.as_deref())),
     ];
     render_labelled(18, &lines)
-}
-
-fn duration_cell(millis: Option<u64>) -> String {
-    cell(
-        &millis
-            .map(Duration::from_millis)
-            .map(units::format_duration),
-    )
 }

@@ -19,6 +19,9 @@ pub struct Cluster {
     pub topic_count: usize,
     pub partition_count: usize,
     pub leaderless_partition_count: usize,
+    /// Partitions that take no writes, with those that have no leader.
+    #[serde(default)]
+    pub offline_partition_count: Option<usize>,
     pub under_replicated_partition_count: usize,
     /// Partitions whose replicas are being moved, or wait to be moved.
     pub reassigning_partition_count: usize,

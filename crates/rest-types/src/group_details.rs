@@ -47,6 +47,9 @@ pub struct GroupDetails {
     /// fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,
+    /// Sum over the partitions. Null if `lag` is.
+    #[serde(default)]
+    pub skipped_offsets: Option<u64>,
     pub members: Vec<GroupMember>,
     /// The partitions that have an offset or a member, by topic and number.
     pub partitions: Vec<GroupPartition>,
@@ -80,9 +83,17 @@ pub struct GroupPartition {
     pub start_offset: Option<i64>,
     /// The high watermark. Null if the partition's leader does not respond.
     pub end_offset: Option<i64>,
-    /// Offsets that the group has not finished. Transaction markers and deleted records count too. If a consumer
-    /// owns the partition but has no offset: all offsets of the log.
+    /// Offsets that the group has not finished, and that the log still has. Transaction markers count too. If a
+    /// consumer owns the partition but has no offset: all offsets of the log.
     pub lag: Option<u64>,
+    /// Offsets from the group's offset to the log start, which were deleted before the group read them. Null if `lag`
+    /// is.
+    #[serde(default)]
+    pub skipped_offsets: Option<u64>,
+    /// Where the oldest open transaction begins, unless the group has passed it. Consumers with `read_committed` stop
+    /// there. `/v1/transactions` finds it by its topic and partition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_transaction_offset: Option<i64>,
     /// The offset is above the end. Consumers then skip records, or fall back to their `auto.offset.reset`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub beyond_end: bool,

@@ -27,7 +27,7 @@ pub struct GroupQuery {
     pub state: Option<String>,
     /// Wait for a sample that begins after this request. Otherwise the list can be a few seconds old.
     pub fresh: Option<bool>,
-    /// Default: name. Unknown values come last.
+    /// Default: name. An unknown lag counts as the highest. Other unknown values come last.
     #[param(inline)]
     pub sort: Option<GroupSort>,
     /// Default: ascending for names, descending for numbers.
@@ -68,6 +68,9 @@ pub struct GroupSummary {
     /// fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,
+    /// Offsets that were deleted before the group read them, and that it has not passed yet. Null if `lag` is.
+    #[serde(default)]
+    pub skipped_offsets: Option<u64>,
     /// How fast the group's offsets advance, in all topics.
     pub consumed_per_second: Option<f64>,
 }

@@ -19,6 +19,9 @@ pub struct TopicOffsets {
 pub struct PartitionOffsets {
     pub partition: i32,
     pub leader: Option<i32>,
+    /// It takes no writes: there is no live leader, or the leader has no majority or a full disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub offline: bool,
     /// The first offset that can be read, on the disk or in the tier.
     pub start_offset: Option<i64>,
     /// The high watermark: consumers read below it.

@@ -16,7 +16,11 @@ pub struct Partition {
     pub partition_epoch: i32,
     /// Brokers of the assignment, preferred leader first.
     pub replicas: Vec<i32>,
+    /// For an offline partition, these are the replicas that were last in sync.
     pub isr: Vec<i32>,
+    /// It takes no writes: there is no live leader, or the leader has no majority or a full disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub offline: bool,
     /// Brokers that get a replica by a move. They are also in `replicas` once the move is active.
     pub adding: Vec<i32>,
     /// Brokers that lose their replica by a move. They are still in `replicas`.

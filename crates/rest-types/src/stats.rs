@@ -24,12 +24,12 @@ pub struct Stats {
     pub gateways: Vec<GatewayStats>,
 }
 
-/// Rates and bytes are sums over the brokers that responded.
+/// Rates and free bytes are sums over the brokers that responded.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStats {
     #[serde(flatten)]
     pub rates: Rates,
-    /// Bytes of all replicas on the disks, with their `.raft` files and indexes.
+    /// Bytes of all replicas on the disks, with their `.raft` files and indexes. Null if a broker did not respond.
     pub disk_bytes: Option<u64>,
     /// Free bytes. A file system that brokers share counts once for each.
     pub available_bytes: Option<u64>,
@@ -126,7 +126,7 @@ pub struct TopicStatsQuery {
     pub holds_schemas: Option<bool>,
     /// Wait for a sample that begins after this request. Otherwise the numbers can be a few seconds old.
     pub fresh: Option<bool>,
-    /// Default: name. Unknown values come last.
+    /// Default: name. An unknown lag counts as the highest. Other unknown values come last.
     #[param(inline)]
     pub sort: Option<TopicSort>,
     /// Default: ascending for names, descending for numbers.
@@ -172,6 +172,9 @@ pub struct TopicStats {
     pub under_replicated_count: usize,
     /// Partitions without a live leader.
     pub leaderless_count: usize,
+    /// Partitions that take no writes, with those that have no leader.
+    #[serde(default)]
+    pub offline_count: Option<usize>,
     #[serde(flatten)]
     pub usage: TopicUsage,
 }
@@ -185,7 +188,7 @@ pub struct TopicUsage {
     pub size_bytes: Option<u64>,
     /// Bytes of one copy, with what is only in the tier. The order by size uses it.
     pub total_bytes: Option<u64>,
-    /// Bytes of all replicas with their `.raft` files and indexes, on the brokers that responded.
+    /// Bytes of all replicas with their `.raft` files and indexes. Null if one of their brokers did not respond.
     pub disk_bytes: Option<u64>,
     /// End offsets minus start offsets. With compaction or transactions, there are fewer records than that.
     pub offset_count: Option<u64>,

@@ -11,18 +11,18 @@ pub struct TierStatus {
     pub topics: Vec<TierTopic>,
 }
 
-/// Sums over the leaders that responded. Each replica has about `local_bytes`.
+/// Sums over the leaders, which are null unless all have responded. Each replica has about `local_bytes`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct TierTopic {
     pub name: String,
     /// `uploading`, `copy-disabled`, `read-only` or `off`.
     pub mode: String,
-    pub local_bytes: u64,
-    pub bucket_bytes: u64,
+    pub local_bytes: Option<u64>,
+    pub bucket_bytes: Option<u64>,
     /// Not uploaded yet.
-    pub waiting_bytes: u64,
+    pub waiting_bytes: Option<u64>,
     /// The longest wait for an upload.
-    pub waiting_ms: u64,
+    pub waiting_ms: Option<u64>,
     /// Partitions with a failure, or without a leader that responds.
     pub failing_count: usize,
     /// That of the first such partition.
@@ -32,19 +32,20 @@ pub struct TierTopic {
     pub partitions: Option<Vec<TierPartition>>,
 }
 
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+/// The numbers are null if no leader responds.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct TierPartition {
     pub partition: i32,
-    pub log_start_offset: i64,
+    pub log_start_offset: Option<i64>,
     /// The first offset on the leader's disk.
-    pub local_start_offset: i64,
+    pub local_start_offset: Option<i64>,
     /// The bucket has the records below it.
-    pub bucket_end_offset: i64,
-    pub high_watermark: i64,
-    pub local_bytes: u64,
-    pub bucket_bytes: u64,
-    pub waiting_bytes: u64,
-    pub waiting_ms: u64,
+    pub bucket_end_offset: Option<i64>,
+    pub high_watermark: Option<i64>,
+    pub local_bytes: Option<u64>,
+    pub bucket_bytes: Option<u64>,
+    pub waiting_bytes: Option<u64>,
+    pub waiting_ms: Option<u64>,
     pub failure: Option<String>,
 }
 

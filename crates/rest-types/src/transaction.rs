@@ -14,6 +14,10 @@ pub struct TransactionQuery {
     pub state: Option<String>,
     /// Only transactions that have been open for at least this long.
     pub open_ms_min: Option<u64>,
+    /// Only transactions that are open in this topic.
+    pub topic: Option<String>,
+    /// With `topic`: only transactions that are open in this partition.
+    pub partition: Option<i32>,
     /// name (the default), or open for the oldest open transaction first.
     pub sort: Option<String>,
 }
@@ -45,7 +49,7 @@ pub struct Transaction {
     pub started_at_ms: Option<i64>,
     /// How long the transaction has been open. Null if none is open.
     pub open_ms: Option<u64>,
-    /// The partitions in which the transaction is open. Null in a list.
+    /// The partitions in which the transaction is open. Null in a list if its coordinator did not name them.
     pub topics: Option<Vec<TopicPartitions>>,
 }
 

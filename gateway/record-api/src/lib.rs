@@ -10,6 +10,7 @@ mod deletion;
 mod download;
 mod group;
 mod produce;
+mod rights;
 mod schemas;
 mod search;
 mod topics;
@@ -90,6 +91,7 @@ impl GatewayFeature for RecordApi {
             .routes(routes!(search::search_records))
             .routes(routes!(group::commit_records))
             .routes(routes!(topics::list_readable_topics))
+            .routes(routes!(rights::describe_rights))
             .routes(routes!(download::download_record))
             .routes(routes!(deletion::delete_records))
             .routes(routes!(

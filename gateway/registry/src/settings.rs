@@ -1,9 +1,8 @@
-//! What is set for a subject or for the whole registry: the compatibility level, normalization, mode and ACLs.
+//! What is set for a subject or for the whole registry: the compatibility level, normalization and mode.
 
 use std::sync::Arc;
 
 use chronik_types::schema_subject::{context_prefix, split_context, subject_context};
-use chronik_types::topic_config::SCHEMAS_TOPIC;
 use serde::{Deserialize, Serialize};
 
 /// A subject, a context, or `None` for the whole registry.
@@ -92,17 +91,4 @@ pub fn enclosing_scopes(scope: &RegistryScope) -> impl Iterator<Item = RegistryS
 
 pub fn is_context_name(name: &str) -> bool {
     split_context(name).1.is_empty()
-}
-
-/// The topic whose ACLs a subject takes in any context: `T` for `T-key` and `T-value`, and else the one with its name.
-/// A context itself takes those of the registry.
-pub fn acl_topic(subject: &str) -> &str {
-    if is_context_name(subject) {
-        return SCHEMAS_TOPIC;
-    }
-    let (_, subject) = split_context(subject);
-    let topic = subject
-        .strip_suffix("-value")
-        .or(subject.strip_suffix("-key"));
-    topic.unwrap_or(subject)
 }

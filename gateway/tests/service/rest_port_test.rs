@@ -192,6 +192,12 @@ async fn without_a_controller_the_gateway_names_the_caller_and_its_topics() {
     let get = |path| request(&cluster.gateway, Method::GET, path);
     let identity = r#""login_required":false,"serves_records":true,"without_controller":true"#;
     check(get("/v1/whoami"), 200, identity).await;
+    check(get("/v1/whoami"), 200, r#""role":"administer""#).await;
+    let rights = r#"{"topic":"t","write":true,"delete":true,"alter_configs":true}"#;
+    check(get("/v1/rights?topic=t"), 200, rights).await;
+    check(get("/v1/rights?subject=t-value"), 200, rights).await;
+    check(get("/v1/rights"), 200, r#""topic":"_schemas""#).await;
+    check(get("/v1/rights?topic=t&subject=t"), 400, "at most one").await;
     check(
         get("/v1/readable-topics"),
         200,

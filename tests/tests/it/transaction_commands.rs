@@ -58,6 +58,12 @@ fn open_and_hanging_transactions_are_found_and_aborted() {
         operator.chronik("transaction list --search STUCK --open-ms-min 0")["total_count"],
         1
     );
+    let in_partition = operator.chronik("transaction list --topic t --partition 0");
+    assert_eq!(
+        columns(&in_partition["transactions"], "transactional_id topics"),
+        json!([["stuck/1", [{"topic": "t", "partitions": [0]}]]])
+    );
+    operator.assert_fails("transaction list --topic typo", "typo");
     let stuck = operator.chronik("transaction describe stuck/1");
     assert_eq!(stuck["topics"], json!([{"topic": "t", "partitions": [0]}]));
     assert_eq!(operator.chronik(FIND)["transactions"], json!([]));

@@ -199,6 +199,7 @@ impl GroupAdminClient {
             group_epoch: None,
             lag: None,
             lag_incomplete: false,
+            skipped_offsets: None,
             members,
             partitions: Vec::new(),
         }

@@ -4,8 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use chronik_controller_core::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_for_timestamp};
+use chronik_controller_core::broker_calls::{
+    HIGH_WATERMARK, LOG_START, last_stable_offsets, offsets_for_timestamp,
+};
 use chronik_controller_core::controller::ControllerHandle;
+use chronik_controller_core::sample::UnreadOffsets;
 use chronik_rest_types::{GroupDetails, GroupPartition};
 use chronik_types::cluster_image::{ClusterImage, Partition};
 
@@ -22,8 +25,12 @@ pub async fn describe_group_progress(
         offsets_for_timestamp(controller, &image, &partitions, LOG_START),
         offsets_for_timestamp(controller, &image, &partitions, HIGH_WATERMARK)
     );
+    // These are read after the ends, so new records alone cannot leave a stable offset below its end.
+    let mut responding = partitions;
+    responding.retain(|one| end_offsets.contains_key(&one.raft_group_id));
+    let stable_offsets = last_stable_offsets(controller, &image, &responding).await;
     let mut details = group.details;
-    let mut lags = Vec::new();
+    let mut counted = Vec::new();
     for (key, (partition, member_ids)) in rows {
         let position = group.positions.get(&key).copied().unwrap_or_default();
         let start_offset = start_offsets.get(&partition.raft_group_id).copied();
@@ -31,19 +38,12 @@ pub async fn describe_group_progress(
         // A share group chooses its start at its first fetch, so its lag is unknown before that.
         let has_begun =
             position.offset.is_some() || (details.group_type != SHARE && !member_ids.is_empty());
-        let mut lag = lag(position, start_offset, end_offset).filter(|_| has_begun);
-        // A share group passes over deleted records by itself.
-        if details.group_type == SHARE {
-            lag = lag.min(self::lag(
-                GroupPosition::default(),
-                start_offset,
-                end_offset,
-            ));
-        }
-        lags.extend(has_begun.then_some(lag));
+        let unread = unread_offsets(position, start_offset, end_offset).filter(|_| has_begun);
+        counted.extend(has_begun.then_some(unread));
+        let stable_offset = stable_offsets.get(&partition.raft_group_id).copied();
         // The offsets were read before the end offsets, so an offset that a consumer has reached is never above them.
         let beyond_end = end_offset.is_some() && position.offset > end_offset;
-        details.lag_incomplete |= beyond_end || lag.is_none();
+        details.lag_incomplete |= beyond_end || unread.is_none();
         details.partitions.push(GroupPartition {
             topic_id: image.topic_by_name(&key.0).map(|topic| topic.topic_id.0),
             topic: key.0,
@@ -51,15 +51,21 @@ pub async fn describe_group_progress(
             offset: position.offset,
             start_offset,
             end_offset,
-            lag,
+            lag: unread.map(|unread| unread.lag),
+            skipped_offsets: unread.map(|unread| unread.skipped),
+            open_transaction_offset: stable_offset
+                .filter(|stable| position.offset <= Some(*stable) && Some(*stable) < end_offset),
             beyond_end,
             member_ids,
         });
     }
-    details.lag = lags
-        .into_iter()
-        .reduce(|sum, lag| sum?.checked_add(lag?))
-        .flatten();
+    let sum = |of: fn(UnreadOffsets) -> u64| {
+        (counted.iter().map(|unread| unread.map(of)))
+            .reduce(|sum, part| sum?.checked_add(part?))
+            .flatten()
+    };
+    details.lag = sum(|unread| unread.lag);
+    details.skipped_offsets = sum(|unread| unread.skipped);
     details
 }
 
@@ -93,11 +99,14 @@ fn partitions_with_members<'a>(
     rows
 }
 
-/// Without an offset, the whole log is left to read.
-fn lag(position: GroupPosition, start: Option<i64>, end: Option<i64>) -> Option<u64> {
-    // A client can commit an offset past the end.
-    let ahead = u64::try_from(end? - position.offset.or(start)?).unwrap_or(0);
-    Some(ahead.saturating_sub(position.finished_count))
+fn unread_offsets(
+    position: GroupPosition,
+    start: Option<i64>,
+    end: Option<i64>,
+) -> Option<UnreadOffsets> {
+    let passed =
+        (position.offset).map(|offset| offset.saturating_add_unsigned(position.finished_count));
+    Some(UnreadOffsets::new(passed, start?, end?))
 }
 
 #[cfg(test)]
@@ -105,21 +114,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_counts_what_is_left_to_read() {
+    fn what_a_share_group_has_finished_is_no_lag() {
         let lag = |offset, finished_count, end| {
-            lag(
-                GroupPosition {
-                    offset,
-                    finished_count,
-                },
-                Some(5),
-                end,
-            )
+            let position = GroupPosition {
+                offset,
+                finished_count,
+            };
+            unread_offsets(position, Some(5), end).map(|unread| unread.lag)
         };
-        assert_eq!(lag(Some(12), 0, Some(20)), Some(8));
         assert_eq!(lag(Some(12), 3, Some(20)), Some(5));
         assert_eq!(lag(Some(i64::MAX), 1, Some(20)), Some(0));
-        assert_eq!(lag(None, 0, Some(20)), Some(15));
         assert_eq!(lag(Some(12), 0, None), None);
     }
 }

@@ -219,7 +219,12 @@ fn fewer_replicas_than_min_insync_replicas_get_a_warning() {
 #[test]
 fn two_replicas_get_a_warning() {
     let warnings = |image: &mut ClusterImage| {
-        crate::convert::topic_to_dto(image, image.topic_by_name("t").unwrap()).warnings
+        crate::convert::topic_to_dto(
+            image,
+            image.topic_by_name("t").unwrap(),
+            &Default::default(),
+        )
+        .warnings
     };
     let mut mixed = image(3, &[&[1], &[1, 2], &[1, 2, 3]]);
     assert!(

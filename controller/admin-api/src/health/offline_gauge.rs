@@ -1,18 +1,20 @@
-//! Lets the metric of offline partitions count what health does. The image alone shows no full disk or stalled leader.
+//! Lets the metric of offline partitions, and the lists, count what health does. The image alone shows no full disk or
+//! stalled leader.
 //!
-//! Invariant: a scrape waits for no broker. A partition counts only if it took no writes at two checks in a row, so a
-//! change of leaders does not show.
+//! Invariant: a scrape or a list waits for no broker. A partition counts only if it took no writes at two checks in a
+//! row, so a change of leaders does not show.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_controller_core::controller::{ControllerHandle, ControllerRole, work_pools};
+use chronik_controller_core::controller::{ControllerHandle, work_pools};
+use chronik_controller_core::offline::OfflinePartitions;
 use chronik_controller_metadata::command::PartitionKey;
 use futures::future::BoxFuture;
 
 use crate::broker_reports::BrokerReports;
 
-/// Asks the brokers once in each sample interval, while this controller leads. Never returns.
+/// Asks the brokers once in each sample interval. Every controller does, because each serves lists. Never returns.
 pub fn run_offline_gauge(controller: ControllerHandle) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let interval = Duration::from_millis(controller.config().sample_interval_ms);
@@ -30,13 +32,11 @@ async fn check(
     controller: ControllerHandle,
     before: BTreeSet<PartitionKey>,
 ) -> BTreeSet<PartitionKey> {
-    let leads = *controller.role().borrow() == ControllerRole::Leader;
-    let now = match leads {
-        true => unwritable_partitions(&BrokerReports::fetch_once(&controller).await),
-        false => BTreeSet::new(),
-    };
+    let now = unwritable_partitions(&BrokerReports::fetch_once(&controller).await);
     let lasting = now.intersection(&before).copied().collect();
-    controller.metrics().set_unwritable_partitions(lasting);
+    controller
+        .metrics()
+        .set_offline_partitions(OfflinePartitions::new(lasting));
     now
 }
 

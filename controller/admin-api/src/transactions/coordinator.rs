@@ -2,6 +2,8 @@
 //!
 //! Invariant: an abort is sent again only if it was certainly not carried out.
 
+use std::collections::HashMap;
+
 use chronik_client::rpc;
 use chronik_controller_core::broker_calls::{
     HIGH_WATERMARK, LivePartitionLeader, as_unknown_outcome, call_each_leader, conflict_error,
@@ -14,7 +16,7 @@ use chronik_rest_types::{TopicPartitions, Transaction};
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Partition, TRANSACTION_VERSION};
 use chronik_types::topic_name::TRANSACTION_STATE;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 
 use super::{ONGOING, PREPARE_ABORT, PREPARE_COMMIT, unknown_id_error};
 
@@ -60,6 +62,36 @@ pub async fn list_available_transactions(
             .len()
             == partitions.len();
     (all, is_complete)
+}
+
+/// Sets the topics of listed transactions, with one call to each coordinator that has open ones. Returns whether all
+/// topics are known.
+pub async fn fill_in_topics(
+    controller: &ControllerHandle,
+    image: &ClusterImage,
+    listed: &mut [Transaction],
+) -> bool {
+    let mut open = HashMap::<_, (&Partition, Vec<&mut Transaction>)>::new();
+    for one in listed.iter_mut() {
+        if one.open_ms.is_none() {
+            one.topics = Some(Vec::new());
+        } else if let Some(partition) =
+            image.transaction_coordinator_partition(&one.transactional_id)
+        {
+            let entry = open.entry(partition.raft_group_id);
+            entry.or_insert((partition, Vec::new())).1.push(one);
+        }
+    }
+    let mut calls = Vec::new();
+    for (partition, transactions) in open.into_values() {
+        if let Ok(coordinator) =
+            TransactionCoordinatorClient::for_partition(controller, image, partition)
+        {
+            calls.push(coordinator.fill_in_topics(transactions));
+        }
+    }
+    join_all(calls).await;
+    listed.iter().all(|one| one.topics.is_some())
 }
 
 /// Like `list_available_transactions`, but an id that is missing does not exist: each coordinator was running before,
@@ -118,17 +150,35 @@ impl TransactionCoordinatorClient {
         })
     }
 
-    pub async fn describe(&self, id: &str) -> Result<Option<Transaction>, ApiError> {
+    async fn describe_all(
+        &self,
+        transactional_ids: Vec<String>,
+    ) -> Result<Vec<v1::TransactionDescription>, ApiError> {
         let request = v1::DescribeTransactionsRequest {
             raft_group_id: self.raft_group_id,
-            transactional_ids: vec![id.to_owned()],
+            transactional_ids,
         };
         let mut client = rpc::transactions(self.leader.channel());
         let response = self
             .leader
             .await_response(client.describe_transactions(request))
             .await?;
-        let described = self.leader.single_result(response.transactions)?;
+        Ok(response.transactions)
+    }
+
+    async fn fill_in_topics(self, open: Vec<&mut Transaction>) {
+        let ids = Vec::from_iter(open.iter().map(|one| one.transactional_id.clone()));
+        let described = self.describe_all(ids).await.unwrap_or_default();
+        for (one, now) in open.into_iter().zip(described) {
+            if now.error() == TransactionError::None {
+                one.topics = to_transaction(now, &self.leader, now_ms()).topics;
+            }
+        }
+    }
+
+    pub async fn describe(&self, id: &str) -> Result<Option<Transaction>, ApiError> {
+        let described = self.describe_all(vec![id.to_owned()]).await?;
+        let described = self.leader.single_result(described)?;
         match described.error() {
             TransactionError::None => Ok(Some(to_transaction(described, &self.leader, now_ms()))),
             TransactionError::UnknownId => Ok(None),

@@ -45,13 +45,25 @@ pub async fn list_transactions(
     let state = parse_choice("state", query.state.as_deref(), &STATES)?;
     let is_by_age = parse_choice("sort", query.sort.as_deref(), &["name", "open"])? == Some("open");
     let search = query.search.unwrap_or_default().to_lowercase();
-    let (mut all, complete) =
-        coordinator::list_available_transactions(&api.controller, &api.controller.image()).await;
+    let image = api.controller.image();
+    match (&query.topic, query.partition) {
+        (Some(name), _) if image.topic_by_name(name).is_none() => {
+            return Err(ApiError::unknown_topic(name));
+        }
+        (None, Some(_)) => return Err(ApiError::invalid_request("partition needs topic")),
+        _ => {}
+    }
+    let (mut all, has_all_ids) =
+        coordinator::list_available_transactions(&api.controller, &image).await;
+    let has_all_topics = coordinator::fill_in_topics(&api.controller, &image, &mut all).await;
+    let complete = has_all_ids && (has_all_topics || query.topic.is_none());
     api.run_slow_work(move || {
         all.retain(|one| {
             state.is_none_or(|state| one.state == state)
                 && one.open_ms >= query.open_ms_min
                 && one.transactional_id.to_lowercase().contains(&search)
+                && (query.topic.as_deref())
+                    .is_none_or(|topic| is_open_in(one, topic, query.partition))
         });
         let total_count = all.len();
         let page = paginate(&page, all, |one| {
@@ -75,6 +87,12 @@ pub async fn list_transactions(
         }))
     })
     .await?
+}
+
+fn is_open_in(transaction: &dto::Transaction, topic: &str, partition: Option<i32>) -> bool {
+    (transaction.topics.iter().flatten()).any(|one| {
+        one.topic == topic && partition.is_none_or(|index| one.partitions.contains(&index))
+    })
 }
 
 /// One transactional id, with the partitions of its open transaction.

@@ -10,14 +10,16 @@ use chronik_types::topic_config::{DEAD_LETTER_GROUP_ENABLE, is_enabled, is_regis
 use tonic::Status;
 
 use super::SampleView;
-use super::ranking::{paginate_ranked, rate_sort_key};
+use super::ranking::{lag_sort_key, paginate_ranked, rate_sort_key};
 use super::summary::{GROUP_STATES, GROUP_TYPES};
+use crate::offline::OfflinePartitions;
 use crate::sample::convert::{is_tiered, topic_retention};
 use crate::visible::VisibleResources;
 
 pub(crate) fn list_topics(
     view: &SampleView,
     image: &ClusterImage,
+    offline: &OfflinePartitions,
     query: &dto::TopicStatsQuery,
     page: &PageQuery,
 ) -> Result<dto::TopicStatsList, Status> {
@@ -48,7 +50,8 @@ pub(crate) fn list_topics(
             TopicSort::RecordsIn => rate_sort_key(usage().rates.records_in_per_second),
             TopicSort::BytesIn => rate_sort_key(usage().rates.bytes_in_per_second),
             TopicSort::BytesOut => rate_sort_key(usage().rates.bytes_out_per_second),
-            TopicSort::Lag => usage().lag,
+            TopicSort::Lag => (view.sample.topics.get(&topic.topic_id))
+                .and_then(|sums| lag_sort_key(sums.lag, sums.is_lag_incomplete)),
         };
         (number, &*topic.name)
     });
@@ -60,7 +63,9 @@ pub(crate) fn list_topics(
     Ok(dto::TopicStatsList {
         sampled_at_ms: view.sample.time_ms,
         total_count: page.total_count,
-        topics: shown.map(|topic| topic_stats(view, image, topic)).collect(),
+        topics: shown
+            .map(|topic| topic_stats(view, image, offline, topic))
+            .collect(),
         next_page_token: page.next_page_token,
     })
 }
@@ -105,7 +110,7 @@ pub(crate) fn list_groups(
         let number = match sort {
             GroupSort::Name => None,
             GroupSort::Members => group.member_count,
-            GroupSort::Lag => group.lag(counts),
+            GroupSort::Lag => lag_sort_key(group.lag(counts), group.is_lag_incomplete(counts)),
             GroupSort::Consumed => rate_sort_key(consumed(id)),
         };
         (number, &**id)
@@ -130,6 +135,7 @@ pub(crate) fn list_groups(
                     .topics
                     .keys()
                     .any(|id| is_requested(*id) && is_hidden(*id)),
+            skipped_offsets: group.skipped_offsets(counts),
             consumed_per_second: consumed(id),
         }
     });
@@ -167,7 +173,12 @@ fn parse_choice(
     value.map(find).transpose()
 }
 
-fn topic_stats(view: &SampleView, image: &ClusterImage, topic: &Topic) -> dto::TopicStats {
+fn topic_stats(
+    view: &SampleView,
+    image: &ClusterImage,
+    offline: &OfflinePartitions,
+    topic: &Topic,
+) -> dto::TopicStats {
     let partitions = || topic.partitions.iter();
     dto::TopicStats {
         name: topic.name.to_string(),
@@ -192,6 +203,11 @@ fn topic_stats(view: &SampleView, image: &ClusterImage, topic: &Topic) -> dto::T
                     .is_some_and(|leader| image.is_broker_live(leader))
             })
             .count(),
+        offline_count: Some(
+            partitions()
+                .filter(|one| offline.contains(image, topic, one))
+                .count(),
+        ),
         usage: topic_usage(view, image, topic),
     }
 }

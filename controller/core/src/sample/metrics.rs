@@ -18,18 +18,24 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::SampleView;
-use super::summary::{GROUP_STATES, GROUP_TYPES};
+use super::summary::{ClusterSample, GROUP_STATES, GROUP_TYPES, GroupSums, GroupTopicProgress};
 
 /// Clients choose group ids, of up to 32 KiB. A group with a longer id than this has no series.
 const LABEL_MAX_BYTES: usize = 1024;
 
 /// Name, type, labels and help, in the order of `SampleSeries::families`.
-const FAMILIES: [(&str, MetricType, &[&str], &str); 7] = [
+const FAMILIES: [(&str, MetricType, &[&str], &str); 8] = [
     (
         "chronik_group_lag_offsets",
         MetricType::Gauge,
         &["group", "topic"],
-        "Offsets that a group has yet to read in a topic, with transaction markers; on the leader.",
+        "Offsets that a group can still read in a topic, with transaction markers; on the leader.",
+    ),
+    (
+        "chronik_group_skipped_offsets",
+        MetricType::Gauge,
+        &["group", "topic"],
+        "Offsets deleted before a group read them, until it commits a later one; on the leader.",
     ),
     (
         "chronik_group_lag_incomplete",
@@ -79,7 +85,7 @@ pub struct SampleMetrics {
 
 #[derive(Debug, Default)]
 pub(crate) struct SampleSeries {
-    families: [Vec<SeriesRow<String>>; 7],
+    families: [Vec<SeriesRow<String>>; 8],
     missing_brokers: usize,
 }
 
@@ -159,26 +165,17 @@ impl Collector for SampleMetrics {
 impl SampleSeries {
     pub(crate) fn from_view(SampleView { sample, rates }: &SampleView, max: usize) -> Self {
         let image = &sample.image;
-        let (mut lags, mut incomplete, mut members) = (Vec::new(), Vec::new(), Vec::new());
+        let mut lags = progress_rows(sample, |_, one| one.lag);
+        let mut skipped = progress_rows(sample, |_, one| one.skipped_offsets);
+        let mut incomplete = progress_rows(sample, |group, one| {
+            group.is_topic_lag_incomplete(one).then_some(1)
+        });
+        let mut members = Vec::new();
         let mut states: Vec<SeriesRow<&str>> = GROUP_TYPES
             .into_iter()
             .flat_map(|kind| GROUP_STATES.map(|state| (0, [kind, state])))
             .collect();
         for (id, group) in &sample.groups {
-            let topics = group.topics.iter();
-            lags.extend(
-                topics.filter_map(|(topic, one)| {
-                    Some((one.lag?, [&**id, &*image.topic(*topic)?.name]))
-                }),
-            );
-            let incomplete_topics = group
-                .topics
-                .iter()
-                .filter(|(_, one)| group.is_topic_lag_incomplete(one));
-            incomplete.extend(
-                incomplete_topics
-                    .filter_map(|(topic, _)| Some((1, [&**id, &*image.topic(*topic)?.name]))),
-            );
             members.extend(
                 group
                     .member_count
@@ -197,6 +194,7 @@ impl SampleSeries {
             .collect();
         let omitted = vec![
             (keep_highest(&mut lags, max), ["lag", ""]),
+            (keep_highest(&mut skipped, max), ["skipped", ""]),
             (keep_highest(&mut incomplete, max), ["incomplete", ""]),
             (keep_highest(&mut members, max), ["members", ""]),
             (keep_highest(&mut sizes, max), ["size", ""]),
@@ -219,13 +217,32 @@ impl SampleSeries {
             .collect();
         let active = image.brokers.values().filter(|broker| !broker.fenced);
         Self {
-            families: [lags, incomplete, consumed, members, states, sizes, omitted]
-                .map(to_owned_rows),
+            families: [
+                lags, skipped, incomplete, consumed, members, states, sizes, omitted,
+            ]
+            .map(to_owned_rows),
             missing_brokers: active
                 .filter(|broker| !sample.brokers.contains_key(&broker.broker_id))
                 .count(),
         }
     }
+}
+
+/// A row for each group and topic that has the value.
+fn progress_rows(
+    sample: &ClusterSample,
+    value: fn(&GroupSums, &GroupTopicProgress) -> Option<u64>,
+) -> Vec<SeriesRow<&str>> {
+    let mut rows = Vec::new();
+    for (id, group) in &sample.groups {
+        rows.extend(group.topics.iter().filter_map(|(topic, one)| {
+            Some((
+                value(group, one)?,
+                [&**id, &*sample.image.topic(*topic)?.name],
+            ))
+        }));
+    }
+    rows
 }
 
 /// Returns how many rows it has removed.

@@ -14,6 +14,7 @@ mod ranking;
 pub(crate) mod rates;
 pub(crate) mod response;
 pub(crate) mod summary;
+mod unread;
 mod usage;
 
 #[cfg(test)]
@@ -27,7 +28,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub use history::HistorySubject;
-pub use summary::offset_distance;
+pub use unread::{UnreadOffsets, offset_distance};
 pub use usage::ClusterUsage;
 
 use gateways::GatewaySamples;

@@ -67,6 +67,11 @@ pub fn rate_sort_key(rate: Option<f64>) -> Option<u64> {
     rate.map(f64::to_bits)
 }
 
+/// A lag that an outage hides may be the highest of all, so it must not sink below those that are 0.
+pub fn lag_sort_key(lag: Option<u64>, is_incomplete: bool) -> Option<u64> {
+    lag.or(is_incomplete.then_some(u64::MAX))
+}
+
 fn parse_token(token: &str) -> Option<(Option<u64>, String)> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token).ok()?).ok()
 }

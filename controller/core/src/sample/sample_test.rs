@@ -1,7 +1,7 @@
 //! From the brokers' responses to lists, rates, history and metrics. Broker 1 leads `t-0` and coordinates all groups;
 //! broker 2 leads `t-1`.
 
-use chronik_controller_fixtures::{configs, gateway, image, topic_id, topic_mut};
+use chronik_controller_fixtures::{broker_mut, configs, gateway, image, topic_id, topic_mut};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 
 use super::history::{POINTS_MAX, SERIES_MAX};
 use super::*;
+use crate::offline::OfflinePartitions;
 use crate::sample::response::SampledBroker;
 
 const COORDINATOR: u64 = 9;
@@ -127,11 +128,17 @@ fn usage(view: &SampleView, image: &ClusterImage) -> dto::TopicUsage {
         internal: Some(false),
         ..Default::default()
     };
-    lists::list_topics(view, image, &query, &Default::default())
-        .unwrap()
-        .topics
-        .remove(0)
-        .usage
+    lists::list_topics(
+        view,
+        image,
+        &Default::default(),
+        &query,
+        &Default::default(),
+    )
+    .unwrap()
+    .topics
+    .remove(0)
+    .usage
 }
 
 fn scraped(view: &SampleView, max: usize) -> String {
@@ -197,6 +204,7 @@ fn lag_is_never_negative_and_unknown_without_a_leader() {
         [topic.size_bytes, topic.offset_count, topic.lag],
         [Some(200), None, None]
     );
+    assert_eq!([topic.disk_bytes, view.sample.disk_bytes()], [None; 2]);
     let text = scraped(&view, 10);
     assert!(
         text.contains("chronik_sample_missing_brokers 1\n")
@@ -204,6 +212,83 @@ fn lag_is_never_negative_and_unknown_without_a_leader() {
             && text.contains("chronik_group_lag_incomplete{group=\"a\",topic=\"t\"} 1\n"),
         "{text}"
     );
+}
+
+#[test]
+fn deleted_records_are_skipped_and_no_lag_for_every_type_of_group() {
+    for group_type in summary::GROUP_TYPES {
+        let mut all = broker_samples(1000, &[("a", &[10, 996])]);
+        all[0].sample.logs[0].start_offset = 1000;
+        all[0].sample.coordinators[0].groups[0].group_type = group_type.to_owned();
+        let view = first(all);
+        let group = groups(&view, &cluster()).groups.remove(0);
+        assert_eq!([group.lag, group.skipped_offsets], [4, 990].map(Some));
+        let text = scraped(&view, 10);
+        for line in [
+            "chronik_group_lag_offsets{group=\"a\",topic=\"t\"} 4\n",
+            "chronik_group_skipped_offsets{group=\"a\",topic=\"t\"} 990\n",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_lag_that_an_outage_hides_sorts_as_the_highest() {
+    let all = broker_samples(10, &[("idle", &[]), ("known", &[7]), ("most", &[0, 0])]);
+    let (view, image) = (first(without(2, all)), cluster());
+    let query = dto::GroupQuery {
+        sort: Some(dto::GroupSort::Lag),
+        ..Default::default()
+    };
+    let list = lists::list_groups(
+        &view,
+        &image,
+        &query,
+        &Default::default(),
+        &Default::default(),
+    )
+    .unwrap();
+    let ids = Vec::from_iter(list.groups.iter().map(|one| one.group_id.as_str()));
+    assert_eq!(ids, ["most", "known", "idle"]);
+    let query = dto::TopicStatsQuery {
+        sort: Some(dto::TopicSort::Lag),
+        ..Default::default()
+    };
+    let list = lists::list_topics(
+        &view,
+        &image,
+        &Default::default(),
+        &query,
+        &Default::default(),
+    )
+    .unwrap();
+    assert_eq!(list.topics[0].name, "t");
+}
+
+#[test]
+fn a_partition_without_a_majority_or_with_a_full_disk_counts_as_offline() {
+    let (view, mut image) = (first(broker_samples(10, &[])), cluster());
+    let counts = |image: &ClusterImage, offline: &OfflinePartitions| {
+        let list = lists::list_topics(
+            &view,
+            image,
+            offline,
+            &Default::default(),
+            &Default::default(),
+        )
+        .unwrap();
+        (
+            list.topics[1].leaderless_count,
+            list.topics[1].offline_count,
+        )
+    };
+    let none = OfflinePartitions::default();
+    assert_eq!(counts(&image, &none), (0, Some(0)));
+    let full = OfflinePartitions::new([(topic_id(1), 0.into())].into());
+    assert_eq!(counts(&image, &full), (0, Some(1)));
+    broker_mut(&mut image, 2).fenced = true;
+    assert_eq!(counts(&image, &none), (1, Some(2)));
 }
 
 #[test]
@@ -272,7 +357,14 @@ fn a_tiered_topic_is_marked_and_has_the_size_of_the_bucket_too() {
     let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
     topic.configs = configs(&[("remote.storage.enable", "true")]);
     image.put_topic(topic.into());
-    let list = lists::list_topics(&view, &image, &Default::default(), &Default::default()).unwrap();
+    let list = lists::list_topics(
+        &view,
+        &image,
+        &Default::default(),
+        &Default::default(),
+        &Default::default(),
+    )
+    .unwrap();
     let tiered = &list.topics[1];
     assert!(tiered.tiered && !list.topics[0].tiered);
     assert_eq!(

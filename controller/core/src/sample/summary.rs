@@ -1,8 +1,8 @@
 //! Sums up the brokers' responses by broker, topic and group. Pure.
 //!
-//! Invariants: of two brokers that claim a partition, the one with the higher leader epoch counts. Lag is never
-//! negative, although positions and log ends are read at different times. For the same reason, a position is beyond the
-//! end only if the next sample still finds the end below it.
+//! Invariants: of two brokers that claim a partition, the one with the higher leader epoch counts. Lag is what
+//! a group can still read. It is never negative, although positions and log ends are read at different times. For the
+//! same reason, a position is beyond the end only if the next sample still finds the end below it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::take;
@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use crate::sample::broker_health::{BrokerFault, BrokerHealthTracker};
 use crate::sample::response::{ClockOffset, SampledBroker};
+use crate::sample::unread::{UnreadOffsets, offset_distance};
 
 /// The state of a group whose coordinator did not respond.
 const UNKNOWN: &str = "Unknown";
@@ -86,6 +87,8 @@ type PositionsBeyondEnd = BTreeMap<u64, i64>;
 #[derive(Clone, Copy, Default)]
 pub struct GroupTopicProgress {
     pub lag: Option<u64>,
+    /// Offsets between the positions and the starts of their logs. Known whenever `lag` is.
+    pub skipped_offsets: Option<u64>,
     /// A position is beyond the end of its log.
     is_beyond_end: bool,
     /// A share group has not fetched from a partition of a member, so it has not chosen where to start.
@@ -187,8 +190,8 @@ impl ClusterSample {
             begun,
             time_ms,
             broker_health: assess_broker_health(&image, &brokers, begun, last),
+            topics: topic_sums(&image, &logs, &brokers, &groups),
             brokers,
-            topics: topic_sums(&image, &logs, &groups),
             groups,
             has_all_groups: silent.is_empty() && !image.brokers.is_empty(),
             sizes: values_by_raft_group(&logs, |one| Some(one.replica_disk_bytes())),
@@ -197,11 +200,12 @@ impl ClusterSample {
         }
     }
 
+    /// Unknown if any part is: a partial sum would look like lost records.
     pub fn disk_bytes(&self) -> Option<u64> {
-        self.brokers
-            .values()
-            .map(|broker| broker.disk_bytes)
-            .reduce(u64::saturating_add)
+        (self.image.brokers.keys())
+            .map(|id| self.brokers.get(id).map(|broker| broker.disk_bytes))
+            .reduce(add_if_known)
+            .flatten()
     }
 
     /// Unknown if any part is: a partial sum would look as if groups had caught up.
@@ -240,9 +244,21 @@ fn assess_broker_health(
 impl GroupSums {
     /// Unknown unless it is known in each selected topic, and there is one.
     pub fn lag(&self, is_selected: impl Fn(TopicId) -> bool) -> Option<u64> {
+        self.sum(is_selected, |progress| progress.lag)
+    }
+
+    pub fn skipped_offsets(&self, is_selected: impl Fn(TopicId) -> bool) -> Option<u64> {
+        self.sum(is_selected, |progress| progress.skipped_offsets)
+    }
+
+    fn sum(
+        &self,
+        is_selected: impl Fn(TopicId) -> bool,
+        of: fn(&GroupTopicProgress) -> Option<u64>,
+    ) -> Option<u64> {
         let selected = self.topics.iter().filter(|(id, _)| is_selected(**id));
         selected
-            .map(|(_, progress)| progress.lag)
+            .map(|(_, progress)| of(progress))
             .reduce(add_if_known)
             .flatten()
     }
@@ -310,11 +326,6 @@ pub fn parse_topic_id(bytes: &[u8]) -> Option<TopicId> {
     Uuid::from_slice(bytes).ok().map(TopicId)
 }
 
-/// The offsets from `from` up to `to`; 0 if `from` is ahead.
-pub fn offset_distance(from: i64, to: i64) -> u64 {
-    to.max(from).abs_diff(from)
-}
-
 fn values_by_raft_group<T>(
     logs: &ReplicaSumsByGroup,
     value: fn(&PartitionReplicaSums) -> Option<T>,
@@ -345,6 +356,7 @@ fn topic_progress(
     let topic = image.topic(parse_topic_id(&group.topic_id)?)?;
     let mut progress = GroupTopicProgress {
         lag: Some(0),
+        skipped_offsets: Some(0),
         ..GroupTopicProgress::default()
     };
     let committed = group
@@ -364,13 +376,11 @@ fn topic_progress(
         }
         let id = partition.raft_group_id.0;
         let log = leader_log(logs, id).map(|(_, log)| log);
-        // A share group passes over deleted records by itself.
-        let from = |log: v1::SampledLog| match position {
-            Some(position) if !is_share_group || position > log.start_offset => position,
-            _ => log.start_offset,
-        };
-        let lag = log.map(|log| offset_distance(from(log), log.high_watermark));
-        progress.lag = add_if_known(progress.lag, lag);
+        let left =
+            log.map(|log| UnreadOffsets::new(position, log.start_offset, log.high_watermark));
+        progress.lag = add_if_known(progress.lag, left.map(|left| left.lag));
+        progress.skipped_offsets =
+            add_if_known(progress.skipped_offsets, left.map(|left| left.skipped));
         let Some(position) = position else { continue };
         progress.partition_count += 1;
         progress.position_sum += i128::from(position);
@@ -386,12 +396,13 @@ fn topic_progress(
 fn topic_sums(
     image: &ClusterImage,
     logs: &ReplicaSumsByGroup,
+    brokers: &BTreeMap<BrokerId, BrokerSums>,
     groups: &HashMap<Arc<str>, GroupSums>,
 ) -> HashMap<TopicId, TopicSums> {
     let mut topics: HashMap<_, _> = image
         .topics
         .iter()
-        .map(|(id, topic)| (*id, topic_sizes(topic, logs)))
+        .map(|(id, topic)| (*id, topic_sizes(topic, logs, brokers)))
         .collect();
     let all = groups
         .values()
@@ -411,7 +422,13 @@ fn topic_sums(
     topics
 }
 
-fn topic_sizes(topic: &Topic, logs: &ReplicaSumsByGroup) -> TopicSums {
+fn topic_sizes(
+    topic: &Topic,
+    logs: &ReplicaSumsByGroup,
+    brokers: &BTreeMap<BrokerId, BrokerSums>,
+) -> TopicSums {
+    let has_all_replicas =
+        (topic.partitions.iter()).all(|one| one.brokers().all(|id| brokers.contains_key(&id)));
     let all: Vec<_> = topic
         .partitions
         .iter()
@@ -426,7 +443,7 @@ fn topic_sizes(topic: &Topic, logs: &ReplicaSumsByGroup) -> TopicSums {
     TopicSums {
         size_bytes: sum(|one| Some(one.size_bytes())),
         total_bytes: sum(|one| one.leader?.1.total_bytes),
-        disk_bytes: sum(|one| Some(one.disk_bytes)),
+        disk_bytes: sum(|one| Some(one.disk_bytes)).filter(|_| has_all_replicas),
         offset_count: sum(|one| {
             one.leader
                 .map(|(_, log)| offset_distance(log.start_offset, log.high_watermark))

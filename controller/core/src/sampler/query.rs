@@ -140,6 +140,7 @@ async fn evaluate_query(
         SampleQuery::Topics(query, page) => to_json(&lists::list_topics(
             &view_for_list(controller, query.fresh).await?,
             &controller.image(),
+            &controller.metrics().offline_partitions(),
             &query,
             &page,
         )?),

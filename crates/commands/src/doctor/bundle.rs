@@ -101,7 +101,7 @@ fn topic_rest_paths(list: &Value) -> Vec<String> {
     let mut topics: Vec<_> = list["topics"].as_array().into_iter().flatten().collect();
     topics.sort_by_key(|topic| {
         (
-            topic["leaderless_count"] == 0,
+            topic["offline_count"] == 0,
             topic["under_replicated_count"] == 0,
         )
     });

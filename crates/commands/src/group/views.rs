@@ -17,6 +17,8 @@ const SUMMARY_COLUMNS: &[Column<GroupSummary>] = &[
     ("LAG", |row| lag_cell(row.lag, row.lag_incomplete)),
     ("TOPICS", |row| cell(&row.topics)),
 ];
+const SUMMARY_SKIPPED: Column<GroupSummary> = ("SKIPPED", |row| cell(&row.skipped_offsets));
+const PARTITION_SKIPPED: Column<GroupPartition> = ("SKIPPED", |row| cell(&row.skipped_offsets));
 const PARTITION_COLUMNS: &[Column<GroupPartition>] = &[
     ("TOPIC", |row| cell(&row.topic)),
     ("PARTITION", |row| cell(&row.partition)),
@@ -37,7 +39,12 @@ const MEMBER_COLUMNS: &[Column<GroupMember>] = &[
 /// The partitions that a remark is about, whether they make the lag incomplete, and its text.
 type PartitionRemark = (fn(&GroupPartition) -> bool, bool, &'static str);
 
-const REMARKS: [PartitionRemark; 5] = [
+const REMARKS: [PartitionRemark; 6] = [
+    (
+        |one| one.open_transaction_offset.is_some(),
+        false,
+        "consumers with read_committed stop at an open transaction: see `chronik transaction list --topic TOPIC`",
+    ),
     (
         |one| one.offset.is_some() && one.offset < one.start_offset,
         false,
@@ -100,7 +107,10 @@ pub fn render_list(response: &Groups) -> String {
     } else {
         ""
     };
-    render_table(SUMMARY_COLUMNS, &response.groups) + warning + legend
+    let groups = &response.groups;
+    let has_skipped = groups.iter().any(|one| one.skipped_offsets > Some(0));
+    let columns = with_before_last(SUMMARY_COLUMNS, has_skipped.then_some(SUMMARY_SKIPPED));
+    render_table(&columns, groups) + warning + legend
 }
 
 /// Such as `orders:0,1 payments:0`.
@@ -113,7 +123,7 @@ pub fn partitions_cell(topics: Option<&[TopicPartitions]>) -> String {
 }
 
 pub fn render_details(group: &GroupDetails) -> String {
-    let summary = [
+    let mut summary = vec![
         ("group", group_id_cell(&group.group_id)),
         ("type", cell(&group.group_type)),
         ("state", cell(&group.state)),
@@ -123,9 +133,14 @@ pub fn render_details(group: &GroupDetails) -> String {
         ("members", cell(&group.members.len())),
         ("lag", lag_cell(group.lag, group.lag_incomplete)),
     ];
+    let skipped = group.skipped_offsets.filter(|count| *count > 0);
+    summary.extend(skipped.map(|count| ("skipped", count.to_string())));
     let mut parts = vec![render_labelled(13, &summary)];
     if !group.partitions.is_empty() {
-        parts.push(render_table(PARTITION_COLUMNS, &group.partitions));
+        let rows = &group.partitions;
+        let has_skipped = rows.iter().any(|one| one.skipped_offsets > Some(0));
+        let columns = with_before_last(PARTITION_COLUMNS, has_skipped.then_some(PARTITION_SKIPPED));
+        parts.push(render_table(&columns, rows));
     }
     if !group.members.is_empty() {
         parts.push(render_table(MEMBER_COLUMNS, &group.members));
@@ -145,6 +160,12 @@ pub fn render_details(group: &GroupDetails) -> String {
         parts.push("the lag leaves out topics that your ACLs do not let you describe\n".to_owned());
     }
     parts.join("\n")
+}
+
+/// The last column is a list, which may be long.
+fn with_before_last<T>(columns: &[Column<T>], added: Option<Column<T>>) -> Vec<Column<T>> {
+    let (first, last) = columns.split_at(columns.len() - 1);
+    [first, added.as_slice(), last].concat()
 }
 
 fn assignment_cell(member: &GroupMember) -> String {
@@ -185,5 +206,25 @@ mod tests {
             "{shown}"
         );
         assert!(!shown.contains("ACLs"), "{shown}");
+    }
+
+    #[test]
+    fn skipped_offsets_and_an_open_transaction_are_shown() {
+        let shown = render_details(&read(json!({
+            "group_id": "g", "group_type": "classic", "state": "Empty", "coordinator": 1, "members": [],
+            "lag": 5, "skipped_offsets": 990,
+            "partitions": [{
+                "topic": "t", "partition": 0, "offset": 10, "start_offset": 1000, "end_offset": 1005, "lag": 5,
+                "skipped_offsets": 990, "open_transaction_offset": 1000, "member_ids": [],
+            }],
+        })));
+        for part in [
+            "lag          5\nskipped      990\n",
+            "LAG  SKIPPED  MEMBER\n",
+            "1005  5    990      -\n",
+            "in 1 partition, consumers with read_committed stop at an open transaction",
+        ] {
+            assert!(shown.contains(part), "{shown}");
+        }
     }
 }

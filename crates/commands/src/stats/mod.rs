@@ -15,7 +15,7 @@ use clap::{Args, ValueEnum};
 use crate::paths::STATS;
 use crate::request::get_fresh_and_print;
 use crate::rest::with_query;
-use crate::table::{Column, cell, kind_labels, lag_cell, render_labelled, render_table};
+use crate::table::{Column, cell, kind_labels, lag_cell, render_labelled, render_table, size_cell};
 use crate::units;
 use crate::watch::ReadFlags;
 
@@ -67,10 +67,11 @@ const TOPIC_COLUMNS: &[Column<TopicStats>] = &[
         lag_cell(row.usage.lag, row.usage.lag_incomplete)
     }),
     ("STATE", |row| {
-        let state = match (row.leaderless_count, row.under_replicated_count) {
+        let offline_count = row.offline_count.unwrap_or(row.leaderless_count);
+        let state = match (offline_count, row.under_replicated_count) {
             (0, 0) => "ok".to_owned(),
             (0, count) => format!("{count} under-replicated"),
-            (count, _) => format!("{count} without leader"),
+            (count, _) => format!("{count} offline"),
         };
         [vec![state], kind_labels(row.tiered, row.mirror.as_deref())]
             .concat()
@@ -170,10 +171,6 @@ fn with_page_size(path: &str, page_size: Option<u32>) -> String {
             page_token: None,
         },
     )
-}
-
-fn size_cell(bytes: Option<u64>) -> String {
-    cell(&bytes.map(units::format_bytes))
 }
 
 fn byte_rate_cell(rate: Option<f64>) -> String {

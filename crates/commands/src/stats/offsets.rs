@@ -3,10 +3,9 @@
 use chronik_rest_types::{PartitionOffsets, ReplicaOffsets, TopicOffsets};
 use clap::Args;
 
-use super::size_cell;
 use crate::paths::topic_path;
 use crate::request::get_and_print;
-use crate::table::{Column, cell, render_table};
+use crate::table::{Column, cell, leader_cell, render_table, size_cell};
 use crate::watch::ReadFlags;
 
 #[derive(Args)]
@@ -39,7 +38,7 @@ impl TopicOffsetsArgs {
 fn render_partitions(topic: &TopicOffsets) -> String {
     let columns: &[Column<PartitionOffsets>] = &[
         ("PARTITION", |row| cell(&row.partition)),
-        ("LEADER", |row| cell(&row.leader)),
+        ("LEADER", |row| leader_cell(row.leader, row.offline)),
         ("START", |row| cell(&row.start_offset)),
         ("STABLE", |row| cell(&row.last_stable_offset)),
         ("END", |row| cell(&row.end_offset)),
@@ -67,6 +66,7 @@ fn render_replicas(topic: &TopicOffsets) -> String {
         ("PARTITION", |(partition, _)| cell(&partition.partition)),
         ("BROKER", |(_, row)| cell(&row.broker_id)),
         ("STATE", |(partition, row)| match partition.leader {
+            _ if row.log_end_offset.is_none() => cell(&"no-answer"),
             Some(leader) if leader == row.broker_id => cell(&"leader"),
             _ => cell(&if row.in_sync {
                 "in-sync"

@@ -16,8 +16,8 @@ use self::changes::{BucketChangeFlags, MountArgs, TierRestoreArgs};
 use crate::access::AccessFlags;
 use crate::request::{get_and_print, print_response, rest_client, rest_client_with_timeout};
 use crate::rest::{RestClient, RestError, with_query};
-use crate::table::{Column, cell, render_table};
-use crate::units::{format_bytes, format_duration, format_time};
+use crate::table::{Column, cell, duration_cell, render_table, size_cell};
+use crate::units::{format_bytes, format_time};
 use crate::watch::ReadFlags;
 use crate::{output, progress};
 
@@ -139,10 +139,12 @@ fn is_bad_request(error: &anyhow::Error) -> bool {
 fn describe_bucket_only_records(topic: &TierTopic) -> Vec<String> {
     let describe = |row: &TierPartition| {
         let name = format!("{}-{}", cell(&topic.name), row.partition);
-        let (first, last) = (row.log_start_offset, row.local_start_offset - 1);
-        let offsets = match row.high_watermark {
-            ..0 => format!("{name}: its leader does not answer, so the offsets are unknown"),
-            _ if first <= last => {
+        let offsets = match row.log_start_offset.zip(row.local_start_offset) {
+            None | Some((..0, _)) => {
+                format!("{name}: its leader does not answer, so the offsets are unknown")
+            }
+            Some((first, end)) if first < end => {
+                let last = end - 1;
                 format!("{name}: offsets {first} to {last} are not on the leader's disk")
             }
             _ => return None,
@@ -211,12 +213,10 @@ fn render_partitions(partitions: &[TierPartition]) -> String {
         ("LOCAL-START", |row| cell(&row.local_start_offset)),
         ("BUCKET-END", |row| cell(&row.bucket_end_offset)),
         ("END", |row| cell(&row.high_watermark)),
-        ("LOCAL", |row| format_bytes(row.local_bytes)),
-        ("BUCKET", |row| format_bytes(row.bucket_bytes)),
-        ("WAITING", |row| format_bytes(row.waiting_bytes)),
-        ("WAITED", |row| {
-            format_duration(Duration::from_millis(row.waiting_ms))
-        }),
+        ("LOCAL", |row| size_cell(row.local_bytes)),
+        ("BUCKET", |row| size_cell(row.bucket_bytes)),
+        ("WAITING", |row| size_cell(row.waiting_bytes)),
+        ("WAITED", |row| duration_cell(row.waiting_ms)),
         ("FAILURE", |row| cell(&row.failure)),
     ];
     render_table(columns, partitions)
@@ -226,12 +226,10 @@ fn render_topics(topics: &[TierTopic]) -> String {
     let columns: &[Column<TierTopic>] = &[
         ("TOPIC", |row| cell(&row.name)),
         ("MODE", |row| cell(&row.mode)),
-        ("LOCAL", |row| format_bytes(row.local_bytes)),
-        ("BUCKET", |row| format_bytes(row.bucket_bytes)),
-        ("WAITING", |row| format_bytes(row.waiting_bytes)),
-        ("WAITED", |row| {
-            format_duration(Duration::from_millis(row.waiting_ms))
-        }),
+        ("LOCAL", |row| size_cell(row.local_bytes)),
+        ("BUCKET", |row| size_cell(row.bucket_bytes)),
+        ("WAITING", |row| size_cell(row.waiting_bytes)),
+        ("WAITED", |row| duration_cell(row.waiting_ms)),
         ("FAILING", |row| cell(&row.failing_count)),
         ("FAILURE", |row| cell(&row.failure)),
     ];

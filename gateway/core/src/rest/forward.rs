@@ -20,6 +20,7 @@ use chronik_rest::session::OFFER_PATH;
 use chronik_rest::{BODY_BYTES_MAX, RestCaller, openapi, peer_address, session};
 use chronik_rest_types::{Identity, SignOnOffer};
 use chronik_security::principal::IdentitySource;
+use chronik_security::user::UserRole;
 use futures::TryStreamExt as _;
 use serde_json::Value;
 use tonic::{Code, ConnectError, Status, Streaming};
@@ -152,13 +153,18 @@ async fn serve_identity(
         return response;
     }
     let source = caller.principal.source();
+    let login_required = forwarder.services.config.requires_rest_login();
+    // Where no login is asked for, the controllers give every caller the highest role.
+    let role = caller
+        .role
+        .or((!login_required).then_some(UserRole::Administer));
     Json(Identity {
         name: caller.principal.name().to_owned(),
-        role: caller.role.map(|role| role.name().to_owned()),
+        role: role.map(|role| role.name().to_owned()),
         source: (source != IdentitySource::None).then(|| source.name().to_owned()),
         groups: caller.principal.groups().map(str::to_owned).collect(),
         cluster_id: forwarder.services.cache.load().image.cluster_id.to_string(),
-        login_required: forwarder.services.config.requires_rest_login(),
+        login_required,
         serves_records: true,
         without_controller: true,
     })

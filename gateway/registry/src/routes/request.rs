@@ -7,7 +7,7 @@ use std::time::Instant;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use bytes::Bytes;
 use chronik_gateway_core::feature::ClientContext;
-use chronik_gateway_core::feature::rights::DESCRIBE_TOPIC;
+use chronik_gateway_core::feature::rights::{DESCRIBE_TOPIC, acl_topic};
 use chronik_gateway_core::{MemoryReservation, QuotaThrottle, RequiredRight};
 use chronik_rest::audited_body::AuditedBody;
 use chronik_rest::{BODY_BYTES_MAX, RestCaller};
@@ -23,7 +23,7 @@ use crate::changes::{ChangeContext, RegistryChange};
 use crate::error::RegistryError::{self, BadRequest, InvalidSubject};
 use crate::error::Result;
 use crate::ids::ID_MAX;
-use crate::settings::{RegistryScope, acl_topic};
+use crate::settings::RegistryScope;
 use crate::state::{DeletedFilter, RegisteredVersion, RegistryState, VersionSelector};
 use crate::store::{RegistryStore, RegistryView};
 

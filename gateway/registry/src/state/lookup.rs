@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use chronik_gateway_core::feature::rights::acl_topic;
 use chronik_schemas::{SchemaRef, SchemaSource};
 use chronik_types::schema_subject::{is_qualified, split_context, subject_context};
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::error::{RegistryError, Result};
 use crate::record::RegistryRecordKey;
 use crate::schema::{ContextSchemaId, REFERENCES_MAX, SchemaContent, StoredSchema, md5_digest};
 use crate::settings::{
-    RegistryMode, RegistryScope, SubjectConfig, acl_topic, enclosing_scopes, is_context_name,
+    RegistryMode, RegistryScope, SubjectConfig, enclosing_scopes, is_context_name,
 };
 
 /// For a schema together with all that it refers to.

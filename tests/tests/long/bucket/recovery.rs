@@ -32,7 +32,6 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
     tiered.fill("cut", 0, 100);
     wait_for("the uploads", DEADLINE, || {
         let status = rest.get("/v1/tier?topic=orders")?;
-        // A partition whose leader does not respond counts as failing, with no waiting bytes.
         let topic = &status["topics"][0];
         holds(
             topic["waiting_bytes"] == 0 && topic["failing_count"] == 0,

@@ -102,8 +102,9 @@ fn a_job_skips_no_input_and_compacted_topics_come_back() {
     wait_for_backup(&tiered, r#""offset":100"#);
     for topic in ["output", "_schemas"] {
         tiered.wait_until(topic, "the upload", |state| {
-            // Both are -1 without a response of the leader.
-            state["high_watermark"] != -1 && state["bucket_end_offset"] == state["high_watermark"]
+            // Both are null without a response of the leader.
+            state["high_watermark"].is_i64()
+                && state["bucket_end_offset"] == state["high_watermark"]
         });
     }
     tiered.fill("input", 100, 140);
