@@ -101,6 +101,7 @@ fn partition_offsets(
         last_stable_offset: leader.map(|one| one.last_stable_offset),
         size_bytes: log.map(|log| log.size_bytes),
         replicas: replicas.collect(),
+        target: crate::convert::move_target(partition),
     }
 }
 

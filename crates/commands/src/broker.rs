@@ -1,7 +1,7 @@
 //! `chronik broker` commands: list, describe, drain and unregister brokers.
 
 use anyhow::Context as _;
-use chronik_rest_types::{Broker, Brokers, Drain, LastCopyCheck, NewDrain};
+use chronik_rest_types::{Broker, Brokers, Drain, DrainKind, LastCopyCheck, NewDrain};
 use clap::Subcommand;
 use reqwest::Method;
 use serde::de::IgnoredAny;
@@ -177,7 +177,16 @@ fn render_drain(drain: &Drain) -> String {
         }
         false => "",
     };
-    render_labelled(26, &lines) + &waits_for.unwrap_or_default() + skipped
+    let next = (drain.done && drain.drain == DrainKind::Replicas.into()).then(|| {
+        format!(
+            "to remove the broker, stop it and run `chronik broker unregister {}`\n",
+            drain.broker_id
+        )
+    });
+    render_labelled(26, &lines)
+        + &waits_for.unwrap_or_default()
+        + skipped
+        + &next.unwrap_or_default()
 }
 
 async fn list(access: &AccessFlags) -> anyhow::Result<()> {
@@ -231,4 +240,31 @@ fn render(brokers: &[Broker]) -> String {
         ]);
     }
     table.render()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::releases_test::read;
+
+    #[test]
+    fn only_a_finished_decommission_names_the_command_that_removes_the_broker() {
+        for (drain, done, expected) in [
+            ("replicas", true, true),
+            ("replicas", false, false),
+            ("leaders", true, false),
+        ] {
+            let text = render_drain(&read(json!({
+                "broker_id": 2, "drain": drain, "leader_count": 0, "replica_count": 0, "moving_count": 0,
+                "stuck_leader_count": 0, "done": done,
+            })));
+            assert_eq!(
+                text.contains("chronik broker unregister 2"),
+                expected,
+                "{text}"
+            );
+        }
+    }
 }

@@ -68,6 +68,9 @@ pub enum ClusterCommand {
         /// Request the moves. They continue in the background; see `chronik partition reassignments`.
         #[arg(long, conflicts_with = "save_plan")]
         execute: bool,
+        /// Also move the replicas of topics that are excluded from balancing, such as those placed by hand.
+        #[arg(long)]
+        include_excluded: bool,
         #[command(flatten)]
         flags: MoveFlags,
     },
@@ -116,7 +119,12 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
                 .await
         }
         ClusterCommand::Backup { access, to } => backup::run(&access, &to).await,
-        ClusterCommand::Rebalance { access, flags, .. } => moves::rebalance(&access, &flags).await,
+        ClusterCommand::Rebalance {
+            access,
+            flags,
+            include_excluded,
+            ..
+        } => moves::rebalance(&access, &flags, include_excluded).await,
         ClusterCommand::Scale(command) => crate::scale::run(command).await,
         ClusterCommand::Settings { reading } => {
             get_and_print(&reading, SETTINGS, render_settings).await

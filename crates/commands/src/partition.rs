@@ -71,6 +71,8 @@ pub enum PartitionCommand {
         wait: bool,
     },
     /// Cancel moves of replicas: the partitions return to their original brokers.
+    ///
+    /// The moves of a drain end with `chronik broker undrain`.
     Cancel {
         #[command(flatten)]
         access: AccessFlags,
@@ -199,6 +201,7 @@ async fn list_reassignments(access: &AccessFlags, waits: bool) -> anyhow::Result
             topic: one.topic,
             partition: one.partition,
             replicas: one.target,
+            ..Default::default()
         });
         moves::wait::for_moves(&client, &Vec::from_iter(running)).await?;
     }
@@ -219,7 +222,11 @@ async fn cancel_reassignments(
         let topic = Some(topic).filter(|topic| !topic.is_empty());
         let path = with_query(
             "/v1/reassignments",
-            &CancelReassignmentsQuery { topic, partition },
+            &CancelReassignmentsQuery {
+                topic,
+                partition,
+                target: None,
+            },
         );
         let response = rest_client(access)?
             .send_without_body(Method::DELETE, &path)
@@ -358,6 +365,7 @@ fn parse_reassignment(text: &str) -> Result<NewReassignment, UsageError> {
         topic,
         partition: partition.ok_or_else(wrong)?,
         replicas: brokers.map_err(|_| wrong())?,
+        ..Default::default()
     })
 }
 

@@ -16,6 +16,11 @@ pub fn topic_path(name: &str) -> Result<String, UsageError> {
     Ok(format!("/v1/topics/{}", path_segment(name)))
 }
 
+/// The path for a change that is meant for the topic with this id, and not for a later one of its name.
+pub fn with_topic_id(path: &str, topic_id: &str) -> String {
+    format!("{path}?topic_id={}", path_segment(topic_id))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

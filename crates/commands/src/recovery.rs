@@ -237,6 +237,7 @@ pub async fn recover_partitions(command: RecoverPartitionsArgs) -> anyhow::Resul
 fn accepted_loss(row: &PlannedRecovery) -> AcceptedLoss {
     AcceptedLoss {
         topic: row.topic.clone(),
+        topic_id: row.topic_id,
         partition: row.partition,
         end_offset: row.end_offset,
         has_saved_offsets: row.saved_offsets.is_some(),

@@ -7,6 +7,7 @@ use super::*;
 fn empty_partition(topic: &str) -> PlannedRecovery {
     PlannedRecovery {
         topic: topic.to_owned(),
+        topic_id: None,
         partition: 0,
         source: "empty".to_owned(),
         end_offset: 0,

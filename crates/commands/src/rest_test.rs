@@ -152,6 +152,7 @@ fn a_query_has_only_the_parameters_that_are_set() {
     let query = CancelReassignmentsQuery {
         topic: Some("a&b".to_owned()),
         partition: Some(3),
+        target: None,
     };
     assert_eq!(with_query("/x", &query), "/x?partition=3&topic=a%26b");
 }

@@ -60,6 +60,12 @@ pub fn describe_retention_limits(retention: &TopicRetention) -> String {
 #[derive(Default)]
 pub struct EffectiveTopicConfigs(Vec<TopicConfig>);
 
+impl From<TopicConfigList> for EffectiveTopicConfigs {
+    fn from(list: TopicConfigList) -> Self {
+        Self(list.configs)
+    }
+}
+
 impl EffectiveTopicConfigs {
     pub async fn fetch(client: &RestClient, topic: &str) -> anyhow::Result<Self> {
         let path = format!("{}/configs", topic_path(topic)?);

@@ -151,10 +151,7 @@ async fn decommission_brokers(access: &AccessFlags, leaving: &[Broker]) -> anyho
             Ok(drain) => begun.push((broker, drain)),
             Err(error) => {
                 for (broker, _) in begun {
-                    let decommission = broker.drain == DrainKind::Replicas.into();
-                    let before = (broker.drain != DrainKind::None.into())
-                        .then_some(NewDrain { decommission });
-                    if let Err(error) = set_drain(access, broker, before).await {
+                    if let Err(error) = restore_drain(access, broker).await {
                         output::note(&format!("warning: {error:#}"));
                     }
                 }
@@ -172,6 +169,17 @@ async fn decommission_brokers(access: &AccessFlags, leaving: &[Broker]) -> anyho
         for_drain(&rest_client(access)?, &drain_path(broker), &drain)
             .await
             .with_context(|| format!("broker {id} still holds replicas"))?;
+    }
+    Ok(())
+}
+
+/// Goes back from a decommission to the drain that the broker had when it was listed.
+async fn restore_drain(access: &AccessFlags, broker: &Broker) -> anyhow::Result<()> {
+    if broker.drain != DrainKind::Replicas.into() {
+        set_drain(access, broker, None).await?;
+    }
+    if broker.drain == DrainKind::Leaders.into() {
+        set_drain(access, broker, Some(NewDrain::default())).await?;
     }
     Ok(())
 }

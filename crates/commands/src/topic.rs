@@ -5,7 +5,7 @@ mod arguments;
 use anyhow::Context as _;
 use chronik_rest_types::{
     ConfigChanges, NewPartitions, NewReassignment, NewTopic, Partition, PartitionQuery,
-    PartitionState, Topic, TopicSummary, Topics,
+    PartitionState, Topic, TopicConfigList, TopicSummary, Topics,
 };
 use chronik_types::topic_name;
 use reqwest::{Method, StatusCode};
@@ -17,9 +17,9 @@ use crate::confirm::ConfirmFlag;
 use crate::moves::{self, MoveSource};
 use crate::output::{self, count_with_noun};
 use crate::partition;
-use crate::paths::topic_path;
+use crate::paths::{topic_path, with_topic_id};
 use crate::request::{get_and_print, print_done, print_response, rest_client};
-use crate::rest::{RestClient, RestResponse, has_status, path_segment};
+use crate::rest::{RestClient, RestResponse, has_status};
 use crate::retention::{
     EffectiveTopicConfigs, cleanup_policies, describe_retention_limits, turns_tier_off,
 };
@@ -86,9 +86,9 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             subtract,
             consent,
         } => {
-            let changes = config_changes(set, delete, append, subtract)?;
-            confirm_record_deletion(&access, &name, &changes, consent).await?;
-            alter_config(&access, &name, &changes).await
+            let mut changes = config_changes(set, delete, append, subtract)?;
+            let path = confirm_record_deletion(&access, &name, &mut changes, consent).await?;
+            alter_config(&access, &name, &path, &changes).await
         }
         TopicCommand::AddPartitions {
             access,
@@ -269,6 +269,7 @@ async fn plan_round_robin_moves(
             topic: name.to_owned(),
             partition,
             replicas: replicas.collect(),
+            ..Default::default()
         }
     });
     Ok(moves.collect())
@@ -292,12 +293,14 @@ fn render_topic(topic: &Topic) -> String {
     )
 }
 
+/// Returns the path for the request. It and `changes` name the topic and the values by which the risk was judged.
 async fn confirm_record_deletion(
     access: &AccessFlags,
     name: &str,
-    changes: &ConfigChanges,
+    changes: &mut ConfigChanges,
     consent: ConfirmFlag,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<String> {
+    let path = format!("{}/configs", topic_path(name)?);
     if turns_tier_off(changes) {
         crate::tier::report_bucket_only_records(access, name).await;
     }
@@ -306,33 +309,38 @@ async fn confirm_record_deletion(
             .describe_deleting_changes(changes)
             .is_empty()
     {
-        return Ok(());
+        return Ok(path);
     }
-    let deleting = EffectiveTopicConfigs::fetch(&rest_client(access)?, name)
-        .await
-        .unwrap_or_default()
-        .describe_deleting_changes(changes);
-    if deleting.is_empty() {
-        return Ok(());
+    let client = rest_client(access)?;
+    let list = client.get::<TopicConfigList>(&path).await;
+    let list = list
+        .with_context(|| format!("cannot change configs of topic '{name}'"))?
+        .body;
+    let path = match list.topic_id {
+        Some(id) => with_topic_id(&path, &id.to_string()),
+        None => path,
+    };
+    let present = EffectiveTopicConfigs::from(list);
+    changes.expected = present.precondition_values(changes);
+    let deleting = present.describe_deleting_changes(changes);
+    if !deleting.is_empty() {
+        consent.require_confirmation(&format!(
+            "The change of {} can delete records of topic '{}'. Continue?",
+            deleting.join(" and "),
+            cell(&name)
+        ))?;
     }
-    consent.require_confirmation(&format!(
-        "The change of {} can delete records of topic '{}'. Continue?",
-        deleting.join(" and "),
-        cell(&name)
-    ))
+    Ok(path)
 }
 
 async fn alter_config(
     access: &AccessFlags,
     name: &str,
+    path: &str,
     changes: &ConfigChanges,
 ) -> anyhow::Result<()> {
     let response = rest_client(access)?
-        .send::<Topic>(
-            Method::PATCH,
-            &format!("{}/configs", topic_path(name)?),
-            changes,
-        )
+        .send::<Topic>(Method::PATCH, path, changes)
         .await
         .with_context(|| format!("cannot change configs of topic '{name}'"))?;
     note_configs_without_effect(&response, |name| {
@@ -397,8 +405,7 @@ async fn delete_topic(
             cell(&topic.name),
             count_with_noun(topic.partition_count, "partition")
         ))?;
-        // The confirmation is for this topic, not about a later one with its name.
-        path += &format!("?topic_id={}", path_segment(&topic.topic_id));
+        path = with_topic_id(&path, &topic.topic_id);
     }
     let response = client
         .send_without_body::<IgnoredAny>(Method::DELETE, &path)

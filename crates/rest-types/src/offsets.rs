@@ -32,6 +32,9 @@ pub struct PartitionOffsets {
     pub size_bytes: Option<u64>,
     /// In the order of the assignment.
     pub replicas: Vec<ReplicaOffsets>,
+    /// The assignment after the move. Absent if there is no move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<Vec<i32>>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

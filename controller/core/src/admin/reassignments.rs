@@ -34,7 +34,7 @@ pub async fn alter_reassignments(
     check_count("partitions", request.changes.len(), PARTITIONS_MAX)?;
     let image = controller.image();
     let mode = effective_balancer_mode(&image, controller.config().balancer.default_mode);
-    let is_healing_on = BalancerMode::from(mode) != BalancerMode::Off;
+    let is_healing_on = mode != BalancerMode::Off;
     let mut seen = HashSet::new();
     let mut planned: Vec<Result<ReassignmentChange, AdminRefusal>> = Vec::new();
     for requested in &request.changes {

@@ -17,7 +17,7 @@ use super::location::TomlLocation;
 use super::plan::{ApplyPlan, ApplyStep, TargetCluster};
 use crate::doctor::BROKERS_FOR_REPLICAS;
 use crate::output::count_with_noun;
-use crate::paths::topic_path;
+use crate::paths::{topic_path, with_topic_id};
 use crate::rest::{RestClient, has_status, path_segment};
 use crate::retention::{EffectiveTopicConfigs, config_can_delete_records};
 
@@ -148,8 +148,7 @@ impl TopicEntry {
             );
             let text = format!("delete topic '{name}' with all its records");
             let configs_path = format!("{path}/configs");
-            // The plan is about this topic, not about a later one with its name.
-            let path = format!("{path}?topic_id={}", path_segment(&topic.topic_id));
+            let path = with_topic_id(&path, &topic.topic_id);
             let step =
                 ApplyStep::new(location, text, Method::DELETE, &path, &()).with_deletion_flag(true);
             plan.steps
@@ -249,7 +248,7 @@ impl TopicEntry {
             location,
             text,
             Method::POST,
-            &format!("{path}/partitions"),
+            &with_topic_id(&format!("{path}/partitions"), &topic.topic_id),
             &body,
         );
         Ok(Some(step.with_precondition(
@@ -307,6 +306,7 @@ async fn config_change_step(
     };
     let text = format!("change topic '{}': {described}{risk}", topic.name);
     let path = format!("{}/configs", topic_path(&topic.name)?);
+    let path = with_topic_id(&path, &topic.topic_id);
     let step =
         ApplyStep::new(location, text, Method::PATCH, &path, &changes).with_deletion_flag(deletes);
     Ok(Some(match is_late {

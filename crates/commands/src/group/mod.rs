@@ -110,7 +110,7 @@ pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
 }
 
 async fn delete(access: &AccessFlags, group: &str, consent: ConfirmFlag) -> anyhow::Result<()> {
-    let (client, path, name) = (
+    let (client, mut path, name) = (
         rest_client(access)?,
         id_path::path(GROUPS, group, ""),
         escaped(group),
@@ -126,6 +126,11 @@ async fn delete(access: &AccessFlags, group: &str, consent: ConfirmFlag) -> anyh
             "Delete group '{name}' and its {}?",
             count_with_noun(count, "offset")
         ))?;
+        let offset_count = Some(count);
+        path = crate::rest::with_query(
+            &path,
+            &chronik_rest_types::GroupDeletionQuery { offset_count },
+        );
     }
     let response = client
         .send_without_body::<IgnoredAny>(Method::DELETE, &path)
@@ -137,9 +142,20 @@ async fn delete(access: &AccessFlags, group: &str, consent: ConfirmFlag) -> anyh
 async fn delete_offsets(
     access: &AccessFlags,
     group: &str,
-    topics: Vec<TopicSelection>,
+    mut topics: Vec<TopicSelection>,
     consent: ConfirmFlag,
 ) -> anyhow::Result<()> {
+    if !consent.yes {
+        let path = id_path::path(GROUPS, group, "");
+        let details = rest_client(access)?.get::<GroupDetails>(&path).await?;
+        for selected in &mut topics {
+            let row = details
+                .partitions
+                .iter()
+                .find(|row| row.topic == selected.topic);
+            selected.topic_id = row.and_then(|row| row.topic_id);
+        }
+    }
     consent.require_confirmation(&format!(
         "Delete these offsets of group '{}'?",
         escaped(group)
@@ -168,6 +184,7 @@ fn parse_topic_selection(text: &str) -> anyhow::Result<TopicSelection> {
         indexes.map(|indexes| indexes.split(',').map(str::parse).collect::<Result<_, _>>());
     Ok(TopicSelection {
         topic: topic.to_owned(),
+        topic_id: None,
         partitions: partitions
             .transpose()
             .context("expected TOPIC, or TOPIC:0,1 for some partitions")?,

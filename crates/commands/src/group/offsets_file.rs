@@ -71,6 +71,7 @@ fn parse_line(line: &str) -> Option<(Option<String>, NewGroupOffset)> {
             topic,
             partition,
             offset,
+            ..Default::default()
         },
     ))
 }
@@ -108,6 +109,7 @@ mod tests {
             topic: "t".to_owned(),
             partition: 1,
             offset: 5,
+            ..Default::default()
         }];
         for text in [
             "t\t1\t5\n",

@@ -1,11 +1,14 @@
 //! `chronik group reset`.
 //!
 //! Invariant: the command line names the partitions, the target, and whether to execute. None of them has a default.
+//! After a question, exactly the offsets that were shown with it are stored.
 
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use chronik_rest_types::{NewOffsetReset, OffsetReset, ResetPartition, TopicSelection};
+use chronik_rest_types::{
+    NewGroupOffset, NewOffsetReset, OffsetReset, ResetPartition, TopicSelection,
+};
 use clap::{ArgGroup, Args};
 use reqwest::Method;
 
@@ -14,6 +17,7 @@ use crate::access::AccessFlags;
 use crate::confirm::ConfirmFlag;
 use crate::output::{self, count_with_noun};
 use crate::request::{print_response, rest_client};
+use crate::rest::RestResponse;
 use crate::table::{Column, cell, render_table};
 use crate::{id_path, text_file, units};
 
@@ -34,7 +38,7 @@ pub struct ResetOffsetsArgs {
     /// A topic, or some of its partitions, such as orders:0,1. Can be repeated.
     #[arg(long = "topic", value_name = "TOPIC", value_parser = parse_topic_selection, group = "scope")]
     topics: Option<Vec<TopicSelection>>,
-    /// Every partition for which the group has an offset; with --from-group, the other group.
+    /// All topics in which the group has offsets; with --from-group, the other group.
     #[arg(long, group = "scope")]
     all_topics: bool,
     /// To the start of the log.
@@ -87,8 +91,19 @@ pub struct ResetOffsetsArgs {
 
 impl ResetOffsetsArgs {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let request = self.build_request()?;
-        if self.execute {
+        let mut request = self.build_request()?;
+        if self.execute && !self.consent.yes {
+            request.dry_run = true;
+            let preview = self.send(&request).await?;
+            render_table(COLUMNS, &preview.partitions)
+                .lines()
+                .for_each(output::note);
+            note_clamped_offsets(&preview);
+            request = NewOffsetReset {
+                offsets: Some(preview.partitions.iter().map(previewed_offset).collect()),
+                create: request.create,
+                ..NewOffsetReset::default()
+            };
             let target = self.to_time.map_or(String::new(), |time| {
                 format!(" with those of {}", units::format_exact_time(time))
             });
@@ -97,14 +112,7 @@ impl ResetOffsetsArgs {
                 output::escaped(&self.group)
             ))?;
         }
-        let response = rest_client(&self.access)?
-            .send::<OffsetReset>(
-                Method::POST,
-                &id_path::path(GROUPS, &self.group, "/reset"),
-                &request,
-            )
-            .await
-            .context("cannot reset the offsets")?;
+        let response = self.send(&request).await?;
         if self.export {
             output::print(&offsets_file::render(&response.partitions))?;
         } else {
@@ -118,13 +126,7 @@ impl ResetOffsetsArgs {
                 units::format_exact_time(time)
             ));
         }
-        let clamped = response.partitions.iter().filter(|one| one.clamped).count();
-        if clamped > 0 {
-            let partitions = count_with_noun(clamped, "partition");
-            output::note(&format!(
-                "in {partitions}, the requested offset is outside the log: the nearest one is used"
-            ));
-        }
+        note_clamped_offsets(&response);
         output::note(&match (response.executed, response.member_count) {
             (true, _) => format!(
                 "set {}",
@@ -137,6 +139,14 @@ impl ResetOffsetsArgs {
             ),
         });
         Ok(())
+    }
+
+    async fn send(&self, request: &NewOffsetReset) -> anyhow::Result<RestResponse<OffsetReset>> {
+        let path = id_path::path(GROUPS, &self.group, "/reset");
+        rest_client(&self.access)?
+            .send(Method::POST, &path, request)
+            .await
+            .context("cannot reset the offsets")
     }
 
     fn build_request(&self) -> anyhow::Result<NewOffsetReset> {
@@ -162,5 +172,26 @@ impl ResetOffsetsArgs {
             create: self.create.clone(),
             dry_run: !self.execute,
         })
+    }
+}
+
+fn previewed_offset(row: &ResetPartition) -> NewGroupOffset {
+    NewGroupOffset {
+        topic: row.topic.clone(),
+        partition: row.partition,
+        offset: row.new_offset,
+        topic_id: row.topic_id,
+        // A controller that names no topic id would refuse this field.
+        old_offset: row.topic_id.map(|_| row.old_offset.unwrap_or(-1)),
+    }
+}
+
+fn note_clamped_offsets(reset: &OffsetReset) {
+    let clamped = reset.partitions.iter().filter(|one| one.clamped).count();
+    if clamped > 0 {
+        let partitions = count_with_noun(clamped, "partition");
+        output::note(&format!(
+            "in {partitions}, the requested offset is outside the log: the nearest one is used"
+        ));
     }
 }

@@ -385,6 +385,7 @@ mod tests {
                 documentation: String::new(),
             });
             TopicConfigList {
+                topic_id: None,
                 configs: configs.into(),
             }
         };

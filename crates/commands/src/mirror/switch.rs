@@ -55,6 +55,7 @@ impl MirrorSwitchArgs {
     /// Returns the result, or the plan if nothing was to be done.
     async fn run(&self, route: &str, prompt: &str) -> anyhow::Result<RestResponse<MirrorSwitch>> {
         let (client, _) = self.connect_and_fetch_mirror().await?;
+        let mut body = self.request_body(self.patterns(), false);
         if self.dry_run || !self.consent.yes {
             let plan = self.request_body(self.patterns(), true);
             let plan = self.send_switch(&client, route, &plan).await?;
@@ -63,8 +64,8 @@ impl MirrorSwitchArgs {
             }
             output::note(&views::render_switch(&plan));
             self.consent.require_confirmation(prompt)?;
+            body.plan_id = plan.body.plan_id;
         }
-        let body = self.request_body(self.patterns(), false);
         self.send_switch(&client, route, &body).await
     }
 
@@ -92,6 +93,7 @@ impl MirrorSwitchArgs {
         NewMirrorSwitch {
             topics,
             copied_back: Vec::new(),
+            plan_id: None,
             dry_run,
             timeout_ms: Some(self.access.timeout_ms),
         }

@@ -1,7 +1,7 @@
 //! The commands that move replicas: `partition reassign`, `topic reassign` and `cluster rebalance`.
 //!
 //! Invariant: a plan file is checked whole, and the plan that undoes it is saved or printed, before any move is
-//! requested.
+//! requested. After a warning or such a plan, a partition moves only from the replicas that these were based on.
 
 mod plan;
 pub mod wait;
@@ -140,6 +140,9 @@ pub async fn reassign(
             plan::render(&undo)
         ));
     }
+    if !losses.is_empty() || !undo.is_empty() {
+        add_planned_state(&mut body.partitions, &current);
+    }
     body.validate_only = false;
     show_results(
         access,
@@ -152,22 +155,46 @@ pub async fn reassign(
     Ok(())
 }
 
-pub async fn rebalance(access: &AccessFlags, flags: &MoveFlags) -> anyhow::Result<()> {
+pub async fn rebalance(
+    access: &AccessFlags,
+    flags: &MoveFlags,
+    include_excluded: bool,
+) -> anyhow::Result<()> {
     flags.check_can_save_plans()?;
     let client = rest_client(access)?;
     let body = NewRebalance {
         dry_run: flags.dry_run,
+        include_excluded,
+        moves: None,
     };
     let response = client
         .send(Method::POST, "/v1/rebalance", &body)
         .await
         .context("cannot rebalance")?;
     print_response(access, &response, render_rebalance)?;
+    if !response.moves.is_empty() {
+        let verb = if response.executed {
+            "requested"
+        } else {
+            "would request"
+        };
+        output::note(&format!(
+            "{verb} {}",
+            count_with_noun(response.moves.len(), "move")
+        ));
+    }
+    if response.excluded_topic_count > 0 {
+        output::note(&format!(
+            "not balanced without --include-excluded: {}",
+            count_with_noun(response.excluded_topic_count, "excluded topic")
+        ));
+    }
     let both_ways = |one: &RebalanceMove| {
         let to = |replicas: &[i32]| NewReassignment {
             topic: one.topic.clone(),
             partition: one.partition,
             replicas: replicas.to_vec(),
+            ..Default::default()
         };
         (to(&one.to), to(&one.from))
     };
@@ -187,6 +214,23 @@ async fn send_reassignments(
         .send(Method::POST, "/v1/reassignments", body)
         .await
         .context("cannot move replicas")
+}
+
+/// A controller that names no topic id would refuse these fields.
+fn add_planned_state(moves: &mut [NewReassignment], current: &CurrentPartitions) {
+    for one in moves {
+        if let Some(now) = current.get(&partition_key(one))
+            && now.topic_id.is_some()
+        {
+            let planned = now
+                .partition
+                .target
+                .as_ref()
+                .unwrap_or(&now.partition.replicas);
+            one.topic_id = now.topic_id;
+            one.planned_from = Some(planned.clone());
+        }
+    }
 }
 
 fn partition_key(one: &NewReassignment) -> (String, i32) {
@@ -250,6 +294,7 @@ async fn plan_undo_moves(
             topic: key.0,
             partition: key.1,
             replicas,
+            ..Default::default()
         })
     });
     Ok(back.collect())

@@ -22,6 +22,8 @@ struct ReassignmentPlanFile {
     partitions: Vec<ReassignmentPlanEntry>,
     #[serde(default, rename = "executed")]
     _executed: IgnoredAny,
+    #[serde(default, rename = "excluded_topic_count")]
+    _excluded_topic_count: IgnoredAny,
 }
 
 #[derive(Deserialize)]
@@ -37,6 +39,8 @@ struct ReassignmentPlanEntry {
     log_dirs: Option<Vec<String>>,
     #[serde(default, rename = "from")]
     _from: IgnoredAny,
+    #[serde(default, rename = "topic_id")]
+    _topic_id: IgnoredAny,
 }
 
 pub fn read(path: &Path) -> anyhow::Result<Vec<NewReassignment>> {
@@ -73,6 +77,7 @@ fn parse(text: &str) -> anyhow::Result<Vec<NewReassignment>> {
             topic,
             partition,
             replicas,
+            ..Default::default()
         })
     });
     checked.collect()
@@ -116,8 +121,8 @@ mod tests {
 
     #[test]
     fn plans_are_read_as_tools_and_editors_save_them() {
-        let rebalance =
-            r#"{"executed":false,"moves":[{"topic":"t","partition":0,"from":[1,2],"to":[2,1]}]}"#;
+        let rebalance = r#"{"executed":false,"excluded_topic_count":0,
+            "moves":[{"topic":"t","topic_id":"x","partition":0,"from":[1,2],"to":[2,1]}]}"#;
         let windows = format!("\u{feff}{}", SAVED.replace('\n', "\r\n"));
         for text in [KAFKA, SAVED, rebalance, &windows] {
             assert_eq!(read_bytes(text.as_bytes()).unwrap(), SAVED);

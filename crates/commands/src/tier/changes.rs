@@ -109,8 +109,8 @@ impl MountArgs {
 
 impl TierRestoreArgs {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let body = |dry_run| NewRestore {
-            cluster_id: self.cluster.clone(),
+        let body = |cluster_id, dry_run| NewRestore {
+            cluster_id,
             read_only: self.read_only,
             force: self.force,
             latest_offsets: self.latest_offsets,
@@ -118,11 +118,18 @@ impl TierRestoreArgs {
             dry_run,
         };
         let restored = async {
+            let mut cluster = self.cluster.clone();
             if !self.read_only {
-                self.change
-                    .confirm_takeover("restore", body, |plan| render_restored(plan, true))
+                let preview = |dry_run| body(self.cluster.clone(), dry_run);
+                let render = |plan: &Restored| render_restored(plan, true);
+                let plan = self
+                    .change
+                    .confirm_takeover("restore", preview, render)
                     .await?;
+                // The default could be another cluster by now.
+                cluster = cluster.or(plan.map(|plan| plan.cluster_id));
             }
+            let body = |dry_run| body(cluster.clone(), dry_run);
             let is_plan = self.change.dry_run;
             self.change
                 .execute_and_print("restore", body, |response| {
@@ -167,21 +174,22 @@ impl BucketChangeFlags {
 
 /// `body` makes the request for a value of `dry_run`.
 impl TierChangeFlags {
+    /// Returns the plan, if one was shown.
     async fn confirm_takeover<B: Serialize, T: DeserializeOwned>(
         &self,
         route: &str,
         body: impl Fn(bool) -> B,
         render: impl Fn(&T) -> String,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<T>> {
         if self.dry_run || self.consent.yes {
-            return Ok(());
+            return Ok(None);
         }
-        render(&self.post(route, &body(true)).await?.body)
-            .lines()
-            .for_each(output::note);
+        let plan: T = self.post(route, &body(true)).await?.body;
+        render(&plan).lines().for_each(output::note);
         self.consent.require_confirmation(
             "The other cluster can then no longer upload to these topics. Continue?",
-        )
+        )?;
+        Ok(Some(plan))
     }
 
     async fn execute_and_print<B: Serialize, T: DeserializeOwned>(
