@@ -150,7 +150,7 @@ fn certificates_and_keys_may_be_values_of_properties() {
     let text = format!(
         "security.protocol=SSL\nssl.truststore.certificates={}\nssl.keystore.certificate.chain={}\n\
          ssl.keystore.key={}",
-        continued(&authority.cert_pem()),
+        continued(authority.cert_pem()),
         continued(&issued.cert_pem),
         issued.key_pem.replace('\n', "\\n"),
     );

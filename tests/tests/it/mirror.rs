@@ -17,7 +17,17 @@ const FAIL_OVER: &str = "POST /v1/mirrors/east/failover";
 #[test]
 fn a_mirror_follows_its_source_until_the_switch() {
     let source = Cluster::start_with("sync-source", quick(Options::smallest()));
-    let here = source.start_another("sync-copy", quick(Options::smallest()));
+    let password_file = source.file("unbound.password");
+    std::fs::write(&password_file, "secret").unwrap();
+    let password_file = password_file.display().to_string();
+    let login = [
+        ("PROTOCOL", "SASL_PLAINTEXT"),
+        ("USERNAME", "reader"),
+        ("PASSWORD_FILE", &password_file),
+    ];
+    let options = quick(Options::smallest())
+        .with_settings("CHRONIK_CONTROLLER_MIRROR_CREDENTIALS__UNBOUND__", &login);
+    let here = source.start_another("sync-copy", options);
     for (cluster, topic) in [(&source, "t"), (&source, "taken"), (&here, "taken")] {
         cluster
             .rest()
@@ -33,6 +43,16 @@ fn a_mirror_follows_its_source_until_the_switch() {
         r#""broker_count":1"#,
     );
     send(&here, "POST /v1/mirrors", mirror_of(&source), 201, "active");
+    let unbound = json!({"source": source.kafka(), "credentials": "unbound"});
+    for route in ["POST /v1/mirror-checks", "PATCH /v1/mirrors/east"] {
+        send(
+            &here,
+            route,
+            unbound.clone(),
+            400,
+            "unbound.sources is missing",
+        );
+    }
     assert_topics_follow(&source, &here);
     assert_offsets_follow(&source, &here);
 
@@ -209,6 +229,12 @@ fn assert_bad_mirrors_are_refused(source: &Cluster, here: &Cluster) {
             json!("absent"),
             400,
             "mirror-credentials.absent",
+        ),
+        (
+            "credentials",
+            json!("unbound"),
+            400,
+            "unbound.sources is missing",
         ),
         ("topics", json!([".*"]), 400, "no pattern of topics"),
         (
