@@ -1,7 +1,7 @@
 //! The gateway's REST port. It serves the console and the routes of features, and forwards the rest of the API to the
 //! controllers.
 //!
-//! Invariant: every request passes the guard. Every error is a problem document, unless a feature's API has its own form.
+//! Invariant: every request passes the guard. Every error is a problem document, unless a feature has its own form.
 
 mod forward;
 mod guard;
