@@ -18,6 +18,16 @@ pub struct WaitingLetters {
     pub progress_group: String,
     /// The partitions that have offsets after that, in ascending order.
     pub ranges: Vec<LetterRange>,
+    /// The partitions in which letters were sent back or skipped, in ascending order.
+    #[serde(default)]
+    pub progress: Vec<LetterProgress>,
+}
+
+/// The letters below `next_offset` were sent back or skipped.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+pub struct LetterProgress {
+    pub partition: i32,
+    pub next_offset: i64,
 }
 
 /// Offsets of a dead-letter topic.
@@ -45,13 +55,19 @@ pub struct NewResend {
     /// Only report what would be sent.
     #[serde(default)]
     pub dry_run: bool,
+    /// Pass over letters that cannot be sent, also for later runs. By default, such a letter gets the status 409.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_unsendable: bool,
 }
 
-/// What one step has done, or would do.
+/// What one step has done, or would do. With an `error`, the response is a problem document that also has these fields.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ResentLetters {
     /// The letters below this offset are done.
     pub next_offset: i64,
+    /// The recorded progress was beyond `start_offset`. The counts leave out the letters of that earlier request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resumed: bool,
     pub topics: Vec<ResentTopic>,
     /// Letters that cannot be sent. The progress passes them, and they stay in their topic.
     pub skipped: Vec<SkippedLetter>,
@@ -63,9 +79,9 @@ pub struct ResentLetters {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct ResentTopic {
     pub topic: String,
-    /// Records that the topic still had. They keep their headers.
+    /// Records that the topic still had.
     pub original_count: u64,
-    /// Records that were taken from their letters, without headers.
+    /// Records that were taken from the copies in their letters.
     pub copy_count: u64,
 }
 

@@ -18,7 +18,7 @@ pub struct RecordSearch {
     pub from: Option<SearchStart>,
     /// The first offset in each partition. A negative number counts back from the end.
     pub offset: Option<i64>,
-    /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
+    /// Only records with this timestamp or a later one, in milliseconds since 1970.
     pub time_ms: Option<i64>,
     /// Start at this consumer group's offsets, or at the oldest record where it has none. Needs the ACL READ on the
     /// group. The first response has no records: commit its cursor to find out whether the group has members.
@@ -27,7 +27,8 @@ pub struct RecordSearch {
     /// End before this offset in each partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_offset: Option<i64>,
-    /// End before each partition's first record with this timestamp or a later one.
+    /// Only records with an earlier timestamp. They can be at any offset, so the search reads to the end. With `group`,
+    /// each partition ends before its first record with this timestamp or a later one, so that a commit passes none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_time_ms: Option<i64>,
     /// Continues a search. It takes the place of the start, the end, `partitions` and `read_uncommitted`.
@@ -121,7 +122,7 @@ pub struct FoundRecords {
     pub follow_cursor: Option<String>,
     /// Everything that existed when the search began was read.
     pub done: bool,
-    /// Records that this step has checked.
+    /// Records that this step has checked, and that no later step checks again.
     pub scanned_records: u64,
     /// Their size without compression.
     pub scanned_bytes: u64,
@@ -290,6 +291,7 @@ pub struct NewRecords {
     /// Milliseconds to wait for the acknowledgements, up to 60,000. Default 10,000.
     pub timeout_ms: Option<u32>,
     /// How the text in `key` becomes bytes. Default `text`, or `registry` with `key_schema`. `key_base64` stays exact.
+    /// If the topic's keys have a schema, a key without a schema id needs this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_format: Option<RecordFormat>,
     /// The same for `value`.
@@ -303,6 +305,12 @@ pub struct NewRecords {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "crate::request::optional_object")]
     pub value_schema: Option<SchemaChoice>,
+    /// Also write records whose timestamps are older than the topic's retention, which can delete them at once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_expired: bool,
+    /// Send a tombstone to the partition that Java's client chooses, although its key may be in another one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_key_search: bool,
 }
 
 /// A key or value is given as text or as base64. With neither, it is null.
@@ -310,6 +318,7 @@ pub struct NewRecords {
 #[serde(default, deny_unknown_fields)]
 pub struct NewRecord {
     /// Default: by the key, like Kafka's Java client. A request's records without a key share one random partition.
+    /// In a compacted topic, a tombstone goes to each partition that has its key. That search needs the ACL READ.
     pub partition: Option<i32>,
     pub key: Option<String>,
     pub key_base64: Option<String>,
@@ -329,6 +338,7 @@ pub struct NewHeader {
     pub value_base64: Option<String>,
 }
 
+/// If a record is not written, the response is a problem document that also has these fields.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ProducedRecords {
     /// One for each record, in the request's order.
@@ -343,6 +353,18 @@ pub struct ProducedRecord {
     /// Null unless it was written.
     pub offset: Option<i64>,
     pub error: Option<String>,
+    /// Further copies of a tombstone whose key is in several partitions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also_written: Vec<RecordPosition>,
+    /// The search for a tombstone's key has found no value whose key has the same bytes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub key_not_found: bool,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+pub struct RecordPosition {
+    pub partition: i32,
+    pub offset: i64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

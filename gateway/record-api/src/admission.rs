@@ -167,6 +167,19 @@ impl AdmittedRequest {
             .cloned()
     }
 
+    /// Fails if the request was planned for an earlier topic of the same name.
+    pub fn check_topic_id(&self, expected: Option<&str>) -> Result<(), ApiError> {
+        match expected {
+            Some(id) if id != self.topic.topic_id.0.to_string() => {
+                Err(ApiError::not_found(format!(
+                    "there is no topic '{}' with the id {id}; it was deleted and created again",
+                    self.topic.name
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// What one read of a partition reserves, by the topic's present config.
     pub fn read_bytes_max(&self) -> usize {
         /// A topic may allow gigabytes. Larger batches are rare, and few reads run at the same time.

@@ -21,6 +21,9 @@ pub struct SearchCursor {
     pub start: CursorStart,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<CursorEnd>,
+    /// The earliest timestamp that matches. A start by time alone says where to read, as when a search follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    since_ms: Option<i64>,
     /// Where this group has an offset, it takes the place of `start`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
@@ -38,7 +41,7 @@ pub enum CursorStart {
     End,
 }
 
-/// What a partition ends before, unless its log ends earlier.
+/// What a search ends before. A time is a filter on each record, except in a search for a group.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum CursorEnd {
     Offset(i64),
@@ -65,6 +68,7 @@ impl SearchCursor {
                     has_all,
                     start: CursorStart::from_request(request)?,
                     end: CursorEnd::from_request(request)?,
+                    since_ms: request.time_ms,
                     group: request.group.clone(),
                     read_committed: !request.read_uncommitted,
                     left: partitions.iter().map(|index| (*index, None)).collect(),
@@ -115,6 +119,21 @@ impl SearchCursor {
 
     pub fn is_backwards(&self) -> bool {
         self.start == CursorStart::Newest
+    }
+
+    /// Whether a record with this timestamp is in the search's range of time. A record without one is in no range.
+    pub fn includes_time(&self, timestamp: i64) -> bool {
+        let is_late_enough = |since: i64| timestamp >= since.max(0);
+        let is_early_enough = |until| (0..until).contains(&timestamp);
+        self.since_ms.is_none_or(is_late_enough) && self.until_ms().is_none_or(is_early_enough)
+    }
+
+    /// The timestamp from which on no record matches. A group commits a position, which must pass no unread record.
+    pub fn until_ms(&self) -> Option<i64> {
+        match self.end {
+            Some(CursorEnd::Time(time_ms)) if self.group.is_none() => Some(time_ms),
+            _ => None,
+        }
     }
 
     pub fn remaining_offsets(&self) -> u64 {

@@ -1,14 +1,16 @@
 //! The route that deletes the oldest records of partitions.
 //!
-//! Invariant: an error of the whole request means that nothing was deleted. A partition has no error only if its leader
+//! Invariant: an error without `partitions` means that nothing was deleted. A partition has no error only if its leader
 //! has confirmed that the new start offset is committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
+use axum::http::Uri;
+use axum::response::Response;
 use chronik_gateway_core::feature::check_deletable;
 use chronik_gateway_core::feature::rights::DELETE_FROM_TOPIC;
 use chronik_gateway_core::{ErrorCode, PartitionRequest};
@@ -19,6 +21,7 @@ use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, Problem, Re
 use chronik_types::cluster_image::{ClusterImage, Topic};
 
 use crate::admission::{AdmittedRequest, RecordRouteState, check_partition_exists};
+use crate::partial_failure::{respond_with_results, unknown_outcome_error};
 use crate::reader::{EARLIEST, LATEST, LeaderReader};
 
 /// The guard puts the body of this route into the audit log.
@@ -34,22 +37,48 @@ const COMMIT_WAIT: Duration = Duration::from_secs(10);
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 422, body = Problem, content_type = "application/problem+json"),
         (status = 429, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_records(
     State(shared): State<Arc<RecordRouteState>>,
     Extension(caller): Extension<RestCaller>,
     ApiPath(name): ApiPath<String>,
+    uri: Uri,
     JsonBody(request): JsonBody<RecordDeletion>,
-) -> Result<Json<DeletedRecords>, ApiError> {
+) -> Result<Response, ApiError> {
     let admitted = shared.admit(caller, DELETE_FROM_TOPIC, &name).await?;
+    admitted.check_topic_id(request.topic_id.as_deref())?;
     let image = admitted.shared.gateway.image();
     let cuts = requested_deletion_offsets(&request.partitions, &admitted.topic, &image)
         .map_err(ApiError::invalid_request)?;
-    let mut partitions = plan_deletion(&admitted, &cuts).await?;
+    let is_for_all = request.partitions.iter().any(|cut| cut.partition.is_none());
+    let mut partitions = plan_deletion(&admitted, &cuts, is_for_all).await?;
     if !request.validate_only {
         delete_ranges(&admitted, &mut partitions).await;
     }
-    Ok(Json(DeletedRecords { partitions }))
+    let failure = unconfirmed_deletion_error(&partitions);
+    let deleted = DeletedRecords {
+        topic_id: Some(admitted.topic.topic_id.0.to_string()),
+        partitions,
+    };
+    Ok(respond_with_results(deleted, failure, uri.path()))
+}
+
+fn unconfirmed_deletion_error(ranges: &[DeletedRange]) -> Option<ApiError> {
+    let describe = |range: &DeletedRange| {
+        Some(format!(
+            "partition {}: {}",
+            range.partition,
+            range.error.as_ref()?
+        ))
+    };
+    let failures = Vec::from_iter(ranges.iter().filter_map(describe));
+    (!failures.is_empty()).then(|| {
+        unknown_outcome_error(format!(
+            "records may have been deleted, but the deletion is not confirmed in {}",
+            failures.join("; ")
+        ))
+    })
 }
 
 /// The requested offset, by partition.
@@ -88,6 +117,7 @@ fn requested_deletion_offsets(
 async fn plan_deletion(
     admitted: &AdmittedRequest,
     cuts: &BTreeMap<i32, i64>,
+    is_for_all: bool,
 ) -> Result<Vec<DeletedRange>, ApiError> {
     let reader = LeaderReader {
         admitted,
@@ -96,10 +126,12 @@ async fn plan_deletion(
     let indexes = Vec::from_iter(cuts.keys().copied());
     let starts = reader.list_offsets_or_fail(&indexes, EARLIEST).await?;
     let ends = reader.list_offsets_or_fail(&indexes, LATEST).await?;
+    // Partitions differ in length, so only an offset that none of them has reached is a mistake.
+    let longest = ends.values().copied().max().unwrap_or(0);
     let mut ranges = Vec::new();
     for (&partition, &before) in cuts {
         let (start, end) = (starts[&partition], ends[&partition]);
-        if before > end {
+        if before > end && (!is_for_all || end == longest) {
             return Err(ApiError::invalid_request(format!(
                 "offset {before} is beyond the end of partition {partition}, which is {end}"
             )));
@@ -107,7 +139,11 @@ async fn plan_deletion(
         ranges.push(DeletedRange {
             partition,
             old_start_offset: start,
-            start_offset: start.max(if before == LATEST { end } else { before }),
+            start_offset: start.max(if before == LATEST {
+                end
+            } else {
+                before.min(end)
+            }),
             end_offset: end,
             error: None,
         });

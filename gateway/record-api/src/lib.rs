@@ -16,13 +16,16 @@ mod search;
 mod topics;
 
 mod admission;
+mod batches;
 mod condition;
 mod cursor;
 mod encoding;
 mod filter;
 mod formats;
+mod key_search;
 mod locate;
 mod metrics;
+mod partial_failure;
 mod partitioner;
 mod preview;
 mod producers;
@@ -30,6 +33,7 @@ mod reader;
 mod registry_client;
 mod scan;
 mod schema_name;
+mod write_results;
 mod writer;
 
 #[cfg(test)]

@@ -69,13 +69,14 @@ pub async fn locate_offsets(
         _ => offsets_for_timestamp(reader, scan, &new, EARLIEST).await,
     };
     let stops = match bound {
-        Some(CursorEnd::Time(time_ms)) => {
+        Some(CursorEnd::Time(time_ms)) if scan.cursor.group.is_some() => {
             offsets_for_timestamp(&uncommitted, scan, &new, time_ms.max(0)).await
         }
         Some(CursorEnd::Offset(offset)) => {
             new.iter().map(|index| (*index, offset.max(0))).collect()
         }
-        None => new.iter().map(|index| (*index, -1)).collect(),
+        // A record that was written late can have an early timestamp, so a time excludes no offset.
+        Some(CursorEnd::Time(_)) | None => new.iter().map(|index| (*index, -1)).collect(),
     };
     let committed = group::fetch_start_offsets(context, reader.admitted, scan, &new).await?;
 

@@ -1,39 +1,39 @@
 //! The route that writes records.
 //!
-//! Invariant: an error of the whole request means that nothing was sent to a broker.
+//! Invariant: an error without `results` means that nothing was sent to a broker. The statuses 400 and 503 mean that
+//! nothing was written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
-use axum::{Extension, Json};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use axum::response::Response;
 use bytes::Bytes;
-use chronik_gateway_core::feature::rights::PRODUCE_TO_TOPIC;
+use chronik_gateway_core::feature::rights::{FETCH_FROM_TOPIC, PRODUCE_TO_TOPIC};
 use chronik_gateway_core::feature::{RecordRefusal, ValidationError};
-use chronik_records::edit::BatchRecordHeader;
-use chronik_records::{NO_TIMESTAMP, RecordBatchBuilder};
 use chronik_rest::RestCaller;
 use chronik_rest::error::{ApiError, ApiPath, JsonBody, read_limited_body};
-use chronik_rest_types::{
-    NEW_RECORDS_BYTES_MAX, NewRecord, NewRecords, Problem, ProduceOutcome, ProducedRecord,
-    ProducedRecords, RECORDS_MAX, RecordFormat,
-};
+use chronik_rest_types::{NEW_RECORDS_BYTES_MAX, NewRecords, Problem, ProducedRecords, SchemaPart};
 use chronik_types::clock::now_ms;
-use chronik_types::cluster_image::Topic;
+use chronik_types::record_batch::CompressionType;
+use chronik_types::topic_config::{
+    MESSAGE_TIMESTAMP_TYPE, RETENTION_MS, effective_number, effective_value, has_cleanup_policy,
+};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout};
 
-use crate::admission::{
-    AdmittedRequest, RecordRouteState, acquire_permit, check_partition_exists, over_quota_error,
-};
-use crate::encoding::{RecordPartEncoder, ResolvedFormat};
-use crate::partitioner::partition_for_key;
+use crate::admission::{AdmittedRequest, RecordRouteState, acquire_permit, over_quota_error};
+use crate::batches::{EncodedBatches, EncodedRecord, encode_records};
+use crate::encoding::ResolvedFormat;
+use crate::key_search::{KEY_SEARCH_ADVICE, KeyPartitions, find_key_partitions};
+use crate::partial_failure::respond_with_results;
 use crate::preview::COMPRESSIONS;
+use crate::write_results::{record_results, write_failure};
 use crate::writer::{BatchWriteOutcome, write_batch};
 
 const TIMEOUT_MS: u32 = 10_000;
@@ -41,45 +41,29 @@ const TIMEOUT_MS_MAX: u32 = 60_000;
 /// A client that sends its body slowly holds one of few permits.
 const BODY_WAIT: Duration = Duration::from_secs(30);
 
-/// A request's records, encoded.
-struct EncodedBatches {
-    by_partition: Vec<(i32, Bytes)>,
-    /// Each record's partition, and its offset within the batch.
-    record_positions: Vec<(i32, i32)>,
-    timeout: Duration,
-    is_idempotent: bool,
-}
-
-/// Collects a request's records.
-struct BatchesBuilder<'a> {
-    topic: &'a Topic,
-    keys: RecordPartEncoder,
-    values: RecordPartEncoder,
-    /// The partition for records without a key.
-    keyless_partition: i32,
-    batches: BTreeMap<i32, RecordBatchBuilder>,
-    /// The size of all keys and values. A schema's defaults can make them much larger than their JSON.
-    size_bytes: usize,
-}
-
-/// Writes records. Each has its own outcome. Needs the ACL WRITE on the topic. Only on gateways.
+/// Writes records. The status is 200 only if all are written. Needs the ACL WRITE on the topic. Only on gateways.
 #[utoipa::path(post, path = "/v1/topics/{name}/records", tag = "records", request_body = NewRecords,
     params(("name" = String, Path)),
     responses((status = 200, body = ProducedRecords),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
         (status = 429, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+        (status = 500, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
 pub async fn produce_records(
     State(shared): State<Arc<RecordRouteState>>,
     Extension(caller): Extension<RestCaller>,
     ApiPath(name): ApiPath<String>,
     request: Request,
-) -> Result<Json<ProducedRecords>, ApiError> {
+) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let principal = caller.principal.clone();
+    let path = parts.uri.path().to_owned();
     let admission = async {
-        let admitted = shared.admit(caller, PRODUCE_TO_TOPIC, &name).await?;
+        let admitted = shared
+            .admit(caller.clone(), PRODUCE_TO_TOPIC, &name)
+            .await?;
         Ok((acquire_permit(&admitted.shared.writes).await?, admitted))
     };
     let (_permit, admitted) = match admission.await {
@@ -105,8 +89,100 @@ pub async fn produce_records(
             .now_or_never()
     };
     let parsed = admitted.run_blocking(parse).await?;
-    let JsonBody(mut request) =
+    let JsonBody(request) =
         parsed.ok_or_else(|| ApiError::internal("a body in memory was not ready"))??;
+    write_records(&admitted, caller, request, &path).await
+}
+
+async fn write_records(
+    admitted: &AdmittedRequest,
+    caller: RestCaller,
+    mut request: NewRecords,
+    path: &str,
+) -> Result<Response, ApiError> {
+    let (time, compression) = write_options(&request).map_err(ApiError::invalid_request)?;
+    let formats = [
+        (
+            SchemaPart::Key,
+            request.key_format.is_some() || request.key_schema.is_some(),
+        ),
+        (
+            SchemaPart::Value,
+            request.value_format.is_some() || request.value_schema.is_some(),
+        ),
+    ];
+    let records = encode_request(admitted, &mut request).await?;
+    let (shared, topic) = (&admitted.shared, &admitted.topic);
+    let configs = shared
+        .gateway
+        .image()
+        .configs_with_defaults(topic, None)
+        .into_owned();
+    if !request.allow_expired {
+        check_not_expired(&records, &configs, now_ms()).map_err(ApiError::invalid_request)?;
+    }
+    let mut unnamed = Vec::new();
+    for (part, _) in formats.into_iter().filter(|(_, is_chosen)| !is_chosen) {
+        let index = records
+            .iter()
+            .position(|record| record.lacks_schema_id(part));
+        unnamed.extend(index.map(|index| (part, index)));
+    }
+    let (began, partition_count) = (Instant::now(), topic.partitions.len() as i32);
+    let mut searched = KeyPartitions::new();
+    if !request.skip_key_search && partition_count > 1 && has_cleanup_policy(&configs, "compact") {
+        searched = locate_tombstone_keys(admitted, &caller, &records, began + time / 2).await?;
+    }
+    let time_left = time.saturating_sub(began.elapsed());
+
+    // It is kept until all batches have their outcomes.
+    let producer = shared.producers.lease(&shared.gateway).await;
+    let stamp = producer.as_ref().map(|one| (one.id, one.epoch));
+    let build = move || EncodedBatches::new(records, partition_count, searched, compression, stamp);
+    let batches = admitted
+        .run_blocking(build)
+        .await?
+        .map_err(ApiError::invalid_request)?;
+    let sizes = batches.by_partition.iter().map(|(_, batch)| batch.len());
+    if !admitted.throttle.try_charge_bytes(sizes.sum()) {
+        return Err(over_quota_error(&caller.principal, &admitted.throttle));
+    }
+    validate_batches(admitted, &batches).await?;
+    for (part, index) in unnamed {
+        check_topic_has_no_schema(admitted, part, index).await?;
+    }
+    let outcomes = write_batches(admitted, batches.by_partition, stamp.is_some(), time_left).await;
+    let results = record_results(&batches.placements, &outcomes, &shared.metrics);
+    Ok(respond_with_results(
+        ProducedRecords { results },
+        write_failure(&outcomes),
+        path,
+    ))
+}
+
+/// The time for the request, and the compression of its batches.
+fn write_options(request: &NewRecords) -> Result<(Duration, CompressionType), String> {
+    let timeout_ms = request.timeout_ms.unwrap_or(TIMEOUT_MS);
+    if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
+        return Err(format!(
+            "timeout_ms must be from 1 to {TIMEOUT_MS_MAX}, not {timeout_ms}"
+        ));
+    }
+    let requested = request.compression.as_deref().unwrap_or("none");
+    match COMPRESSIONS.iter().find(|(name, _)| *name == requested) {
+        Some((_, compression)) => Ok((Duration::from_millis(timeout_ms.into()), *compression)),
+        None => Err(format!(
+            "compression must be one of {}",
+            COMPRESSIONS.map(|(name, _)| name).join(", ")
+        )),
+    }
+}
+
+/// Takes the records and the schemas out of the request.
+async fn encode_request(
+    admitted: &AdmittedRequest,
+    request: &mut NewRecords,
+) -> Result<Vec<EncodedRecord>, ApiError> {
     let decoder = &admitted.decoder;
     let (key_schema, value_schema) = (request.key_schema.take(), request.value_schema.take());
     let keys = ResolvedFormat::resolve(
@@ -125,29 +201,96 @@ pub async fn produce_records(
         value_schema,
     )
     .await?;
-    // It is kept until all batches have their outcomes.
-    let producer = admitted
-        .shared
-        .producers
-        .lease(&admitted.shared.gateway)
-        .await;
-    let (topic, stamp) = (
-        admitted.topic.clone(),
-        producer.as_ref().map(|one| (one.id, one.epoch)),
-    );
-    let encode = move || EncodedBatches::from_request(request, &topic, keys, values, stamp);
-    let batches = admitted
+    let (records, topic) = (std::mem::take(&mut request.records), admitted.topic.clone());
+    let encode = move || encode_records(records, &topic, keys.compile()?, values.compile()?);
+    admitted
         .run_blocking(encode)
         .await?
-        .map_err(ApiError::invalid_request)?;
-    let sizes = batches.by_partition.iter().map(|(_, batch)| batch.len());
-    if !admitted.throttle.try_charge_bytes(sizes.sum()) {
-        return Err(over_quota_error(&principal, &admitted.throttle));
+        .map_err(ApiError::invalid_request)
+}
+
+/// Refuses a record that retention could delete before anything has read it.
+fn check_not_expired(
+    records: &[EncodedRecord],
+    configs: &BTreeMap<String, String>,
+    now_ms: i64,
+) -> Result<(), String> {
+    let retention_ms = effective_number(configs, RETENTION_MS);
+    let keeps_timestamps = effective_value(configs, MESSAGE_TIMESTAMP_TYPE) != "LogAppendTime";
+    if retention_ms < 0 || !keeps_timestamps || !has_cleanup_policy(configs, "delete") {
+        return Ok(());
     }
-    validate_batches(&admitted, &batches).await?;
-    Ok(Json(ProducedRecords {
-        results: write_batches(&admitted, batches).await,
-    }))
+    // A negative timestamp means that the record has none.
+    let expired = 0..now_ms.saturating_sub(retention_ms);
+    let is_expired =
+        |record: &EncodedRecord| record.timestamp.is_some_and(|time| expired.contains(&time));
+    match records.iter().position(is_expired) {
+        Some(index) => Err(format!(
+            "records[{index}]: its timestamp is older than the topic's {RETENTION_MS} of {retention_ms}, so retention \
+             could delete it at once; raise {RETENTION_MS}, leave the timestamp out, or set allow_expired"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Searches the topic for the keys of the tombstones that name no partition.
+async fn locate_tombstone_keys(
+    admitted: &AdmittedRequest,
+    caller: &RestCaller,
+    records: &[EncodedRecord],
+    deadline: Instant,
+) -> Result<KeyPartitions, ApiError> {
+    let mut keys = KeyPartitions::new();
+    for key in records
+        .iter()
+        .filter_map(EncodedRecord::unplaced_tombstone_key)
+    {
+        keys.insert(key.to_vec(), BTreeSet::new());
+    }
+    if keys.is_empty() {
+        return Ok(keys);
+    }
+    // The result shows which keys the topic has.
+    let shared = admitted.shared.clone();
+    let reading =
+        shared.admit_without_quota_check(caller.clone(), FETCH_FROM_TOPIC, &admitted.topic.name);
+    let reading = reading.await.map_err(|mut error| {
+        error.0.detail = format!(
+            "the topic cannot be searched for a tombstone's key: {}; {KEY_SEARCH_ADVICE}",
+            error.0.detail
+        );
+        error
+    })?;
+    reading.check_topic_id(Some(&admitted.topic.topic_id.0.to_string()))?;
+    find_key_partitions(&reading, keys, deadline).await
+}
+
+/// For a part without a schema id, in a request that has chosen no format. `index` is that of its record.
+async fn check_topic_has_no_schema(
+    admitted: &AdmittedRequest,
+    part: SchemaPart,
+    index: usize,
+) -> Result<(), ApiError> {
+    let decoder = &admitted.decoder;
+    let Some(registry) = decoder.registry.as_deref() else {
+        return Ok(());
+    };
+    let subject = match part {
+        SchemaPart::Key => &decoder.key_subject,
+        SchemaPart::Value => &decoder.value_subject,
+    };
+    let part = part.name();
+    match registry.versions(subject).await {
+        Ok(versions) if versions.is_empty() => Ok(()),
+        Ok(_) => Err(ApiError::invalid_request(format!(
+            "records[{index}]: the {part} has no schema id, but the topic has the subject '{subject}', so its \
+             consumers may fail; set {part}_format to registry to encode JSON, or to text to write it as it is"
+        ))),
+        Err(error) => Err(ApiError::unavailable(format!(
+            "it is unknown whether the topic's {part}s have a schema: {error}; set {part}_format to text to write \
+             them as they are"
+        ))),
+    }
 }
 
 async fn read_body_with_timeout(time: Duration, body: Body) -> Result<Bytes, ApiError> {
@@ -177,213 +320,42 @@ async fn validate_batches(
     }
     let outcomes = join_all(checks).await;
     for ((partition, _), outcome) in batches.by_partition.iter().zip(outcomes) {
-        outcome.map_err(|refusal| batches.refusal_error(*partition, &refusal))?;
+        outcome.map_err(|refusal| refusal_error(batches, *partition, &refusal))?;
     }
     Ok(())
 }
 
-async fn write_batches(admitted: &AdmittedRequest, batches: EncodedBatches) -> Vec<ProducedRecord> {
-    let (deadline, is_idempotent) = (Instant::now() + batches.timeout, batches.is_idempotent);
-    let writes = batches
-        .by_partition
-        .into_iter()
-        .map(|(partition, batch)| async move {
-            (
-                partition,
-                write_batch(admitted, partition, batch, is_idempotent, deadline).await,
-            )
-        });
-    let written = BTreeMap::from_iter(join_all(writes).await);
-    let metrics = &admitted.shared.metrics;
-    let result = |(partition, delta): (i32, i32)| {
-        let (outcome, offset, error) = match &written[&partition] {
-            BatchWriteOutcome::Written(base_offset) => (
-                ProduceOutcome::Written,
-                Some(base_offset + i64::from(delta)),
-                None,
-            ),
-            BatchWriteOutcome::Retriable(why) | BatchWriteOutcome::Refused(why) => {
-                (ProduceOutcome::Refused, None, Some(why.clone()))
-            }
-            BatchWriteOutcome::Unknown(why) => (ProduceOutcome::Unknown, None, Some(why.clone())),
-        };
-        metrics.produced.inc_by(offset.is_some().into());
-        metrics
-            .unknown_outcomes
-            .inc_by((outcome == ProduceOutcome::Unknown).into());
-        ProducedRecord {
-            partition,
-            outcome: outcome.into(),
-            offset,
-            error,
+/// Names the first invalid record of the partition's batch by its index in the request.
+fn refusal_error(batches: &EncodedBatches, partition: i32, refusal: &RecordRefusal) -> ApiError {
+    let first = match refusal {
+        RecordRefusal::Validation(ValidationError::Unavailable(_)) => {
+            return ApiError::unavailable(refusal.to_string());
         }
+        RecordRefusal::Validation(ValidationError::Invalid { records, .. }) => records.first(),
+        RecordRefusal::RegistryStore | RecordRefusal::NoValidator => None,
     };
-    batches.record_positions.into_iter().map(result).collect()
+    let named = first.and_then(|(delta, cause)| {
+        let mut placements = batches.placements.iter();
+        let index = placements.position(|one| one.positions.contains(&(partition, *delta)))?;
+        Some(format!("records[{index}]: {cause}"))
+    });
+    ApiError::invalid_request(named.unwrap_or_else(|| refusal.to_string()))
 }
 
-impl EncodedBatches {
-    /// `producer` is an id and its epoch.
-    fn from_request(
-        request: NewRecords,
-        topic: &Topic,
-        keys: ResolvedFormat,
-        values: ResolvedFormat,
-        producer: Option<(i64, i16)>,
-    ) -> Result<Self, String> {
-        if topic.is_internal() {
-            return Err(format!(
-                "only Chronik itself writes to the topic '{}'",
-                topic.name
-            ));
-        }
-        if !(1..=RECORDS_MAX).contains(&request.records.len()) {
-            return Err(format!(
-                "records must have from 1 to {RECORDS_MAX} entries, not {}",
-                request.records.len()
-            ));
-        }
-        let timeout_ms = request.timeout_ms.unwrap_or(TIMEOUT_MS);
-        if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
-            return Err(format!(
-                "timeout_ms must be from 1 to {TIMEOUT_MS_MAX}, not {timeout_ms}"
-            ));
-        }
-        let requested = request.compression.as_deref().unwrap_or("none");
-        let Some((_, compression)) = COMPRESSIONS.iter().find(|(name, _)| *name == requested)
-        else {
-            return Err(format!(
-                "compression must be one of {}",
-                COMPRESSIONS.map(|(name, _)| name).join(", ")
-            ));
-        };
-        let mut builder = BatchesBuilder {
-            topic,
-            keys: keys.compile()?,
-            values: values.compile()?,
-            keyless_partition: rand::random_range(0..topic.partitions.len() as i32),
-            batches: BTreeMap::new(),
-            size_bytes: 0,
-        };
-        let mut record_positions = Vec::new();
-        for (index, record) in request.records.into_iter().enumerate() {
-            record_positions.push(
-                builder
-                    .add(record)
-                    .map_err(|why| format!("records[{index}]: {why}"))?,
-            );
-        }
-        let mut by_partition = Vec::new();
-        for (partition, mut batch) in builder.batches {
-            if let Some((id, epoch)) = producer {
-                batch.set_producer(id, epoch);
-            }
-            by_partition.push((
-                partition,
-                batch
-                    .encode(*compression)
-                    .map_err(|error| error.to_string())?,
-            ));
-        }
-        Ok(Self {
-            by_partition,
-            record_positions,
-            timeout: Duration::from_millis(timeout_ms.into()),
-            is_idempotent: producer.is_some(),
-        })
-    }
-
-    /// Names the first invalid record of the partition's batch by its index in the request.
-    fn refusal_error(&self, partition: i32, refusal: &RecordRefusal) -> ApiError {
-        let first = match refusal {
-            RecordRefusal::Validation(ValidationError::Unavailable(_)) => {
-                return ApiError::unavailable(refusal.to_string());
-            }
-            RecordRefusal::Validation(ValidationError::Invalid { records, .. }) => records.first(),
-            RecordRefusal::RegistryStore | RecordRefusal::NoValidator => None,
-        };
-        let named = first.and_then(|(delta, cause)| {
-            let index = self
-                .record_positions
-                .iter()
-                .position(|at| *at == (partition, *delta))?;
-            Some(format!("records[{index}]: {cause}"))
-        });
-        ApiError::invalid_request(named.unwrap_or_else(|| refusal.to_string()))
-    }
-}
-
-impl BatchesBuilder<'_> {
-    /// Returns the record's partition, and its offset within the batch.
-    fn add(&mut self, record: NewRecord) -> Result<(i32, i32), String> {
-        let topic = self.topic;
-        let key = encode_field("key", record.key, record.key_base64, &mut self.keys)?;
-        let value = encode_field("value", record.value, record.value_base64, &mut self.values)?;
-        self.size_bytes += key.iter().chain(&value).map(Vec::len).sum::<usize>();
-        if self.size_bytes > NEW_RECORDS_BYTES_MAX {
-            return Err(format!(
-                "the encoded records have more than {NEW_RECORDS_BYTES_MAX} bytes"
-            ));
-        }
-        let mut text = RecordPartEncoder::Plain(RecordFormat::Text);
-        let mut headers = Vec::new();
-        for header in record.headers {
-            headers.push((
-                header.name,
-                encode_field(
-                    "a header's value",
-                    header.value,
-                    header.value_base64,
-                    &mut text,
-                )?,
-            ));
-        }
-        let headers = headers.iter().map(|(name, value)| BatchRecordHeader {
-            name: name.as_bytes(),
-            value: value.as_deref(),
-        });
-        let by_key = key
-            .as_deref()
-            .map(|key| partition_for_key(key, topic.partitions.len() as i32));
-        let partition = record
-            .partition
-            .or(by_key)
-            .unwrap_or(self.keyless_partition);
-        check_partition_exists(topic, partition)?;
-        let timestamp = record.timestamp_ms.unwrap_or_else(now_ms);
-        if timestamp < NO_TIMESTAMP {
-            return Err("timestamp_ms must be 0 or more, or -1 for none".to_owned());
-        }
-        let batch = self.batches.entry(partition).or_default();
-        Ok((
+async fn write_batches(
+    admitted: &AdmittedRequest,
+    batches: Vec<(i32, Bytes)>,
+    is_idempotent: bool,
+    time: Duration,
+) -> BTreeMap<i32, BatchWriteOutcome> {
+    let deadline = Instant::now() + time;
+    let writes = batches.into_iter().map(|(partition, batch)| async move {
+        (
             partition,
-            batch.push(
-                timestamp,
-                key.as_deref(),
-                value.as_deref(),
-                &Vec::from_iter(headers),
-            ),
-        ))
-    }
-}
-
-fn encode_field(
-    field: &str,
-    text: Option<String>,
-    base64: Option<String>,
-    encoding: &mut RecordPartEncoder,
-) -> Result<Option<Vec<u8>>, String> {
-    match (text, base64) {
-        (None, None) => Ok(None),
-        (Some(text), None) => encoding
-            .encode(text)
-            .map(Some)
-            .map_err(|why| format!("{field}: {why}")),
-        (None, Some(encoded)) => BASE64_STANDARD
-            .decode(encoded)
-            .map(Some)
-            .map_err(|error| format!("{field}_base64 is not base64: {error}")),
-        (Some(_), Some(_)) => Err(format!("give {field} or {field}_base64, not both")),
-    }
+            write_batch(admitted, partition, batch, is_idempotent, deadline).await,
+        )
+    });
+    BTreeMap::from_iter(join_all(writes).await)
 }
 
 #[cfg(test)]

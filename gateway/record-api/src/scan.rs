@@ -37,6 +37,7 @@ pub struct SearchScan {
     /// By partition.
     pub open_transactions: BTreeMap<i32, OpenTransaction>,
     pub response_bytes_max: usize,
+    /// The work of this step, also on records that have gone back to the cursor.
     pub scanned_bytes: u64,
     scanned_records: u64,
     limit: usize,
@@ -49,7 +50,8 @@ pub struct SearchScan {
     fetched: ReadTotals,
     has_reported_outage: bool,
     progress: HashMap<i32, PartitionProgress>,
-    found: BTreeMap<MatchRank, FoundRecord>,
+    /// Each match, and what its partition had passed before it.
+    found: BTreeMap<MatchRank, (FoundRecord, PassedRecords)>,
     found_bytes: usize,
     /// No record from this rank on can enter the response any more.
     cutoff_rank: Option<MatchRank>,
@@ -68,9 +70,17 @@ struct MatchRank {
 struct PartitionProgress {
     last: Option<MatchRank>,
     has_failed: bool,
+    passed: PassedRecords,
     /// The size of the next read: bytes, and offsets if it goes backwards.
     next_bytes: usize,
     next_offsets: i64,
+}
+
+/// The records of a partition that this step has checked, and that are no longer ahead of the cursor.
+#[derive(Debug, Clone, Copy, Default)]
+struct PassedRecords {
+    count: u64,
+    bytes: u64,
 }
 
 /// What the reads of this step have returned.
@@ -269,16 +279,19 @@ impl SearchScan {
             let left = self.cursor.left[partition].clone().unwrap_or_default();
             undecoded_records += offsets.iter().filter(|one| !left.contains(*one)).count() as u64;
         }
+        let passed = || self.progress.values().map(|progress| progress.passed);
+        let scanned_records = passed().map(|passed| passed.count).sum();
+        let scanned_bytes = passed().map(|passed| passed.bytes).sum();
         FoundRecords {
             undecoded_records,
             undecoded_cause: self.undecoded_cause.filter(|_| undecoded_records > 0),
             open_transactions: self.open_transactions.into_values().collect(),
-            records: self.found.into_values().collect(),
+            records: self.found.into_values().map(|(record, _)| record).collect(),
             cursor: self.cursor.encode(),
             follow_cursor: follow_cursor.as_ref().map(SearchCursor::encode),
             done: !follows && self.cursor.is_done(),
-            scanned_records: self.scanned_records,
-            scanned_bytes: self.scanned_bytes,
+            scanned_records,
+            scanned_bytes,
             remaining_offsets: self.cursor.remaining_offsets(),
             problems: self.problems,
         }
@@ -312,8 +325,9 @@ impl SearchScan {
                 return Ok(ControlFlow::Break(()));
             }
             self.scanned_records += 1;
-            self.scanned_bytes += (body.len() - rest.len()) as u64 - u64::from(start);
-            self.scan_record(rank, header, record);
+            let size_bytes = (body.len() - rest.len()) as u64 - u64::from(start);
+            self.scanned_bytes += size_bytes;
+            self.scan_record(rank, header, record, size_bytes);
             if self.cutoff_rank.is_some_and(|cutoff| rank >= cutoff) || Instant::now() >= deadline {
                 return Ok(ControlFlow::Break(()));
             }
@@ -336,14 +350,27 @@ impl SearchScan {
         })
     }
 
-    fn scan_record(&mut self, rank: MatchRank, header: &BatchHeader, record: BatchRecord<'_>) {
+    fn scan_record(
+        &mut self,
+        rank: MatchRank,
+        header: &BatchHeader,
+        record: BatchRecord<'_>,
+        size_bytes: u64,
+    ) {
         let (partition, offset) = (rank.partition, record.offset(header));
         self.advance_cursor(partition, offset..offset + 1);
+        let passed = &mut self.progress.entry(partition).or_default().passed;
+        let passed_before = *passed;
+        passed.count += 1;
+        passed.bytes += size_bytes;
+        if !self.cursor.includes_time(record.timestamp(header)) {
+            return;
+        }
         let candidate = CandidateRecord::new(record, &self.decoding);
         let cause = match self.filter.matches(&candidate) {
             Ok(true) => {
                 let found = candidate.to_found_record(partition, header, self.preview_bytes);
-                return self.keep_match(rank, found);
+                return self.keep_match(rank, found, passed_before);
             }
             Ok(false) => return,
             Err(cause) => cause,
@@ -365,15 +392,16 @@ impl SearchScan {
         }
     }
 
-    fn keep_match(&mut self, rank: MatchRank, record: FoundRecord) {
+    fn keep_match(&mut self, rank: MatchRank, record: FoundRecord, passed_before: PassedRecords) {
         self.found_bytes += preview::record_memory_bytes(&record);
-        self.found.insert(rank, record);
+        self.found.insert(rank, (record, passed_before));
         while (self.found.len() > self.limit
             || self.found.len() > 1 && self.found_bytes > self.response_bytes_max)
-            && let Some((rank, displaced)) = self.found.pop_last()
+            && let Some((rank, (displaced, passed))) = self.found.pop_last()
         {
             self.found_bytes -= preview::record_memory_bytes(&displaced);
             self.cutoff_rank = Some(rank);
+            self.progress.entry(rank.partition).or_default().passed = passed;
             if self.cursor.is_backwards() {
                 self.remaining_range(rank.partition).end = displaced.offset + 1;
             } else {

@@ -101,6 +101,8 @@ fn search(logs: &[Log], from: SearchStart, may_cut: bool, random: &mut Random) -
         regex: Some("y".to_owned()),
         ..Default::default()
     };
+    let count = |batch: &Bytes| BatchHeader::parse(batch).unwrap().record_count as u64;
+    let mut unchecked: u64 = logs.iter().flat_map(|log| &log.batches).map(count).sum();
     loop {
         request.limit = Some(1 + random.below(20) as u32);
         let mut scan = SearchScan::new(&request, &topic, decoder.clone()).unwrap();
@@ -112,7 +114,9 @@ fn search(logs: &[Log], from: SearchStart, may_cut: bool, random: &mut Random) -
             "{response:?}"
         );
         found.extend(response.records);
+        unchecked -= response.scanned_records;
         if response.done {
+            assert_eq!(unchecked, 0, "each record counts as checked once");
             return found;
         }
         request.cursor = Some(response.cursor);

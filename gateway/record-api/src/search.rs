@@ -126,7 +126,7 @@ async fn scan_partitions(
     wave_size: usize,
 ) -> Result<SearchScan, ApiError> {
     let admitted = reader.admitted;
-    let (time, bytes_max) = if scan.filter.is_empty() {
+    let (time, bytes_max) = if scan.filter.is_empty() && scan.cursor.until_ms().is_none() {
         (UNFILTERED_TIME, u64::MAX)
     } else {
         (FILTERED_TIME, FILTERED_BYTES)

@@ -7,20 +7,23 @@ mod progress;
 mod record;
 mod step;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
 use axum::{Extension, Json};
 use chronik_gateway_core::feature::rights::FETCH_FROM_TOPIC;
 use chronik_rest::RestCaller;
 use chronik_rest::error::{ApiError, ApiPath, ApiQuery, JsonBody};
 use chronik_rest_types::{
-    DeadLetterQuery, LetterRange, NewResend, Problem, ResentLetters, WaitingLetters,
+    DeadLetterQuery, LetterProgress, LetterRange, NewResend, Problem, ResentLetters, WaitingLetters,
 };
 
 use crate::admission::{AdmittedRequest, RecordRouteState, acquire_permit, check_partition_exists};
+use crate::partial_failure::{respond_with_results, unknown_outcome_error};
 use crate::reader::{EARLIEST, LATEST, LeaderReader};
 use progress::ResendProgress;
 
@@ -47,7 +50,8 @@ pub async fn list_dead_letters(
         .await?;
     let progress = ResendProgress::authorize(&letters, caller, query.group.as_deref())?;
     let partitions = Vec::from_iter(0..letters.topic.partitions.len() as i32);
-    let offsets = unsent_ranges(&letters, &progress, &partitions).await?;
+    let done = progress.read_resume_offsets(&letters, &partitions).await?;
+    let offsets = unsent_ranges(&letters, &progress, &done, &partitions).await?;
     let ranges = partitions.into_iter().zip(offsets);
     let ranges = ranges.filter(|(_, offsets)| !offsets.is_empty());
     Ok(Json(WaitingLetters {
@@ -58,6 +62,13 @@ pub async fn list_dead_letters(
             start_offset: offsets.start,
             end_offset: offsets.end,
         })),
+        progress: Vec::from_iter(
+            done.into_iter()
+                .map(|(partition, next_offset)| LetterProgress {
+                    partition,
+                    next_offset,
+                }),
+        ),
     }))
 }
 
@@ -70,23 +81,19 @@ pub async fn list_dead_letters(
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json"),
         (status = 429, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")))]
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
 pub async fn resend_dead_letters(
     State(shared): State<Arc<RecordRouteState>>,
     Extension(caller): Extension<RestCaller>,
     ApiPath(name): ApiPath<String>,
+    uri: Uri,
     JsonBody(request): JsonBody<NewResend>,
-) -> Result<Json<ResentLetters>, ApiError> {
+) -> Result<Response, ApiError> {
     let letters = shared
         .admit(caller.clone(), FETCH_FROM_TOPIC, &name)
         .await?;
-    if let Some(id) = &request.topic_id
-        && *id != letters.topic.topic_id.0.to_string()
-    {
-        return Err(ApiError::not_found(format!(
-            "there is no topic '{name}' with the id {id}"
-        )));
-    }
+    letters.check_topic_id(request.topic_id.as_deref())?;
     check_partition_exists(&letters.topic, request.partition).map_err(ApiError::invalid_request)?;
     if !(0..=request.end_offset).contains(&request.start_offset) {
         return Err(ApiError::invalid_request(
@@ -98,7 +105,9 @@ pub async fn resend_dead_letters(
     // If the client disconnects, the progress of what was written must still be committed.
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let left = unsent_ranges(&letters, &progress, &[request.partition]).await?;
+        let partitions = [request.partition];
+        let done = progress.read_resume_offsets(&letters, &partitions).await?;
+        let left = unsent_ranges(&letters, &progress, &done, &partitions).await?;
         let Range { start, end } = left[0];
         if request.end_offset > end {
             return Err(ApiError::invalid_request(format!(
@@ -107,24 +116,32 @@ pub async fn resend_dead_letters(
             )));
         }
         let offsets = start.max(request.start_offset)..request.end_offset;
-        step::run_resend_step(&letters, &progress, &caller, &request, offsets).await
+        let step = step::run_resend_step(&letters, &progress, &caller, &request, offsets).await?;
+        let resumed = done.values().any(|offset| *offset > request.start_offset);
+        Ok(ResentLetters { resumed, ..step })
     });
     let stopped = |_| ApiError::internal("the step has stopped, and letters may have been sent");
-    task.await.map_err(stopped)?.map(Json)
+    let step = task.await.map_err(stopped)??;
+    let failure = step.error.as_ref().map(|error| {
+        unknown_outcome_error(format!(
+            "{error}; another attempt may send those a second time"
+        ))
+    });
+    Ok(respond_with_results(step, failure, uri.path()))
 }
 
-/// The offsets after the progress, for each of the partitions.
+/// The offsets after the progress `done`, for each of the partitions. The ends are read later than `done`, so a run at
+/// another gateway cannot put the progress beyond them.
 async fn unsent_ranges(
     letters: &AdmittedRequest,
     progress: &ResendProgress,
+    done: &BTreeMap<i32, i64>,
     partitions: &[i32],
 ) -> Result<Vec<Range<i64>>, ApiError> {
     let reader = LeaderReader {
         admitted: letters,
         read_committed: true,
     };
-    // The ends come last, so that a run at another gateway cannot put the progress beyond them.
-    let done = progress.read_resume_offsets(letters, partitions).await?;
     let starts = reader.list_offsets_or_fail(partitions, EARLIEST).await?;
     let ends = reader.list_offsets_or_fail(partitions, LATEST).await?;
     let range = |partition: &i32| {

@@ -1,13 +1,14 @@
 //! One request's work: sends dead letters of one partition back, in their order, for a few seconds.
 //!
-//! Invariant: the progress passes a dead letter only when its record is committed, or when the response reports it as
-//! skipped. An error of the whole request means that nothing was written.
+//! Invariant: the progress passes a dead letter only when its record is committed, or when the request allows to skip it
+//! and the response reports that. An error of the whole request means that nothing was written.
 
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use chronik_gateway_core::feature::rights::{FETCH_FROM_TOPIC, PRODUCE_TO_TOPIC};
 use chronik_gateway_core::feature::{RecordRefusal, ValidationError};
 use chronik_records::RecordBatchBuilder;
@@ -171,6 +172,15 @@ impl ResendStep<'_> {
         }
         let (partition, offset) = (self.request.partition, letter.offset);
         if let Err(reason) = self.resend(letter).await? {
+            if !self.request.dry_run && !self.request.skip_unsendable {
+                let title = "A dead letter cannot be sent";
+                return Err(ApiError::new(
+                    StatusCode::CONFLICT,
+                    "unsendable-letter",
+                    title,
+                    reason,
+                ));
+            }
             let skipped = SkippedLetter {
                 partition,
                 offset,
