@@ -8,6 +8,8 @@ export interface Polled<T> {
   /** The last response. It stays during a temporary failure. */
   data?: T;
   error?: string;
+  /** The server has responded that what was asked for does not exist. */
+  isMissing?: boolean;
 }
 
 const refreshes = new Store(0);
@@ -33,7 +35,8 @@ export function useFresh<T>(key: string, load: (signal: AbortSignal) => Promise<
         if (!stop.signal.aborted) setState({ data });
       } catch (error) {
         const keeps = error instanceof ApiError && error.isTemporary;
-        if (!stop.signal.aborted) setState((old) => ({ data: keeps ? old.data : undefined, error: messageOf(error) }));
+        const failure = { error: messageOf(error), isMissing: error instanceof ApiError && error.status === 404 };
+        if (!stop.signal.aborted) setState((old) => ({ data: keeps ? old.data : undefined, ...failure }));
       }
       // The shell refreshes when the page is visible again.
       if (!stop.signal.aborted && !document.hidden) timer = window.setTimeout(() => void ask(), intervalMs);

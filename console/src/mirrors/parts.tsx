@@ -10,10 +10,29 @@ const SEVERITIES: Record<string, Tone> = { blocker: "bad", warning: "warn" };
 
 export const seconds = (value?: number | null) => duration(value == null ? null : Math.round(value * 1000));
 
-export function stateOf({ state, progress }: { state: string; progress?: Api["MirrorProgress"] }) {
+interface Stateful {
+  state: string;
+  progress?: Api["MirrorProgress"];
+  reason?: string | null;
+  partitions?: Api["MirrorPartition"][];
+  findings?: Api["MirrorFinding"][];
+}
+
+/** Whether records may not be arriving, although the state says that they are copied. */
+function isImpaired({ progress, reason, partitions = [], findings = [] }: Stateful) {
+  return (
+    [reason, progress?.failed_count, progress?.unknown_count].some(Boolean) ||
+    partitions.some((one) => one.reason) ||
+    findings.some((one) => one.severity === "blocker")
+  );
+}
+
+export function stateOf(of: Stateful) {
+  const { state, progress } = of;
+  const tone = STATES[state] ?? "warn";
   return (
     <>
-      <Badge tone={STATES[state] ?? "warn"}>{state}</Badge>{" "}
+      <Badge tone={tone === "good" && isImpaired(of) ? "warn" : tone}>{state}</Badge>{" "}
       {progress?.failed_count ? <Badge tone="bad">{count(progress.failed_count)} failed</Badge> : null}{" "}
       {progress?.unknown_count ? <Badge tone="warn">{count(progress.unknown_count)} unknown</Badge> : null}
     </>

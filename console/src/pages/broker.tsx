@@ -62,6 +62,19 @@ function MayStop({ path }: Props) {
   );
 }
 
+const partitionsLink = ({ broker_id }: Api["Broker"], state?: string) =>
+  link(["partitions"], { broker: String(broker_id), internal: "1", state });
+
+function Fenced({ broker }: { broker: Api["Broker"] }) {
+  return (
+    <Notice tone="bad">
+      This broker sends no heartbeats. It has replicas of{" "}
+      <a href={partitionsLink(broker)}>{plural(broker.replica_count, "partition")}</a>. See{" "}
+      <a href={partitionsLink(broker, "offline")}>which of them take no writes</a>.
+    </Notice>
+  );
+}
+
 function Numbers({ broker, stats }: { broker: Api["Broker"]; stats?: Api["BrokerStats"] }) {
   const { disk, wal_disk: wal } = broker;
   const usage = stats?.process;
@@ -70,7 +83,7 @@ function Numbers({ broker, stats }: { broker: Api["Broker"]; stats?: Api["Broker
       <Facts
         of={{
           Leaders: count(broker.leader_count),
-          Replicas: count(broker.replica_count),
+          Replicas: <a href={partitionsLink(broker)}>{count(broker.replica_count)}</a>,
           "Free space": bytes(disk?.available_bytes),
           "Time of an fsync": duration(stats?.fsync_ms),
           "Cores in use": usage?.cpu_cores?.toFixed(2),
@@ -103,7 +116,7 @@ export function Broker({ id }: { id: string }) {
   return (
     <>
       <Heading parent="Brokers" title={`Broker ${id}`} badges={polled.data && brokerState(polled.data)}>
-        {polled.data && (
+        {polled.data?.fenced === false && (
           <Opens label="May it stop?">
             <MayStop path={path} />
           </Opens>
@@ -129,6 +142,7 @@ export function Broker({ id }: { id: string }) {
       <Loaded of={polled}>
         {(broker) => (
           <>
+            {broker.fenced && <Fenced broker={broker} />}
             <Problems of={broker.problems} tone="bad" />
             {drains && <DrainProgress path={path} />}
             <Numbers broker={broker} stats={stats} />

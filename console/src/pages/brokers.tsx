@@ -3,15 +3,26 @@
 import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
 import { byteRate, bytes, count, rate } from "../format";
-import { Badge, Bar, brokerLink, Failure, Heading, Loaded, Section } from "../ui/parts";
+import { Badge, Bar, brokerLink, Failure, Heading, Loaded, Section, type Tone } from "../ui/parts";
 import { type Column, LongTable, Table } from "../ui/table";
 import { addressOf } from "./connect";
 
-export function brokerState({ fenced, drain }: Api["Broker"]) {
+type Broker = Api["Broker"] & { stats?: Api["BrokerStats"] };
+
+/** Only a broker that responds and has room for records is green. */
+function condition({ fenced, version, problems, stats, ...own }: Broker): [Tone, string] {
+  const disks = [own.disk ?? stats?.disk, own.wal_disk ?? stats?.wal_disk];
+  if (fenced) return ["bad", "Fenced"];
+  if (version == null) return ["warn", "No answer"];
+  if (disks.some((disk) => disk && disk.available_bytes < disk.reserve_bytes)) return ["bad", "Disk full"];
+  return [problems?.length ? "warn" : "good", "Up"];
+}
+
+export function brokerState(broker: Broker) {
+  const [tone, text] = condition(broker);
   return (
     <>
-      <Badge tone={fenced ? "bad" : "good"}>{fenced ? "Fenced" : "Up"}</Badge>{" "}
-      {drain !== "none" && <Badge tone="warn">Drain of {drain}</Badge>}
+      <Badge tone={tone}>{text}</Badge> {broker.drain !== "none" && <Badge tone="warn">Drain of {broker.drain}</Badge>}
     </>
   );
 }
@@ -35,9 +46,9 @@ function memory(usage?: Api["ProcessUsage"] | null) {
   );
 }
 
-const BROKERS: Column<Api["Broker"] & { stats?: Api["BrokerStats"] }>[] = [
+const BROKERS: Column<Broker>[] = [
   { title: "Broker", cell: (broker) => brokerLink(broker.broker_id) },
-  { title: "State", cell: brokerState },
+  { title: "State", style: "wraps", cell: brokerState },
   { title: "Address", cell: (broker) => broker.rpc_address },
   { title: "Rack", cell: (broker) => broker.rack },
   { title: "Leaders", style: "number", cell: (broker) => count(broker.leader_count) },

@@ -20,6 +20,7 @@ import {
   shown,
   Tabs,
   topicLink,
+  transactionsLink,
   WHY_INCOMPLETE,
 } from "../ui/parts";
 import { type Column, Filters, LongTable, SwitchFilter, TextFilter } from "../ui/table";
@@ -57,13 +58,30 @@ function offsetLink({ topic, partition, offset, start_offset, beyond_end, lag }:
   );
 }
 
+const SKIPPED: Column<Api["GroupPartition"]> = {
+  title: "Skipped",
+  style: "number",
+  hint: "Deleted before the group read them",
+  cell: (one) => count(one.skipped_offsets),
+};
+
+const OPEN_TRANSACTION: Column<Api["GroupPartition"]> = {
+  title: "Open transaction",
+  hint: "Consumers with read_committed stop at its first record",
+  cell: ({ topic, partition, open_transaction_offset: offset }) =>
+    offset == null ? "" : <a href={transactionsLink(topic, partition)}>from offset {exact(offset)}</a>,
+};
+
+/** A lag that an outage hides may be the highest. */
+const rankOf = (one: Api["GroupPartition"]) => (one.end_offset == null ? Number.MAX_VALUE : Number(one.lag ?? 0));
+
 function Offsets({ group }: { group: Api["GroupDetails"] }) {
   const { search = "", worst } = useParams();
   const sizeOf = (one: Api["GroupPartition"]) => Number(one.lag ?? 0);
   const most = group.partitions.reduce((most, one) => Math.max(most, sizeOf(one)), 0);
   const clients = new Map(group.members.map((member) => [member.member_id, member.client_id]));
   const rows = group.partitions.filter(({ topic }) => topic.toLowerCase().includes(search.toLowerCase()));
-  if (worst) rows.sort((a, b) => sizeOf(b) - sizeOf(a));
+  if (worst) rows.sort((a, b) => rankOf(b) - rankOf(a));
   const columns: Column<Api["GroupPartition"]>[] = [
     { title: "Topic", style: "name", cell: (one) => topicLink(one.topic) },
     { title: "Partition", style: "number", cell: (one) => one.partition },
@@ -77,6 +95,8 @@ function Offsets({ group }: { group: Api["GroupDetails"] }) {
         </Bar>
       ),
     },
+    ...(rows.some((one) => one.skipped_offsets) ? [SKIPPED] : []),
+    ...(rows.some((one) => one.open_transaction_offset != null) ? [OPEN_TRANSACTION] : []),
     {
       title: "Client",
       style: "name",
@@ -142,6 +162,7 @@ export function Group({ id }: { id: string }) {
             <Facts
               of={{
                 Lag: lagOf(group),
+                ...(group.skipped_offsets ? { Skipped: count(group.skipped_offsets) } : {}),
                 Members: count(group.members.length),
                 Partitions: count(group.partitions.length),
                 Type: group.group_type,

@@ -25,6 +25,20 @@ function topicsOf({ topics }: Api["GroupSummary"]) {
   );
 }
 
+function lagAndSkipped(group: Api["GroupSummary"]) {
+  const skipped = group.skipped_offsets;
+  return (
+    <>
+      {skipped ? (
+        <span title="Deleted before the group read them">
+          <Badge tone="warn">{count(skipped)} skipped</Badge>{" "}
+        </span>
+      ) : null}
+      {lagOf(group)}
+    </>
+  );
+}
+
 export const GROUP_COLUMNS: Column<Api["GroupSummary"]>[] = [
   { title: "Group", style: "name", sort: "name", cell: (group) => groupLink(group.group_id) },
   { title: "State", cell: groupState },
@@ -32,7 +46,7 @@ export const GROUP_COLUMNS: Column<Api["GroupSummary"]>[] = [
   { title: "Topics", style: "name", cell: topicsOf },
   { title: "Members", style: "number", sort: "members", cell: (group) => count(group.member_count) },
   { title: "Consumed", style: "number", sort: "consumed", cell: (group) => rate(group.consumed_per_second) },
-  { title: "Lag", style: "number", sort: "lag", hint: "Offsets left to read", cell: lagOf },
+  { title: "Lag", style: "number", sort: "lag", hint: "Offsets left to read", cell: lagAndSkipped },
 ];
 
 export function GroupList({ topic }: { topic?: string }) {

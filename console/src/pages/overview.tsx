@@ -10,7 +10,7 @@ import { type Column, Table } from "../ui/table";
 import { Connect } from "./connect";
 import { RecentEvents } from "./events";
 import { GROUP_COLUMNS, NO_GROUPS } from "./groups";
-import { Health } from "./health";
+import { Health, useProblems } from "./health";
 import { CreateTopicButton, TOPIC_COLUMNS, WITHOUT_INTERNAL } from "./topics";
 
 function only<T>(columns: Column<T>[], ...titles: string[]): Column<T>[] {
@@ -31,10 +31,10 @@ export function Overview() {
   const stats = usePoll("GET /v1/stats", {}).data?.cluster;
   const topics = usePoll("GET /v1/stats/topics", { query: { sort: "bytes-in", ...WITHOUT_INTERNAL, page_size: 5 } });
   const groups = usePoll("GET /v1/groups", { query: { sort: "lag", page_size: 5 } });
-  const partitions = (state: string, failed = 0) =>
-    cluster && (
-      <Share all={cluster.partition_count} failed={failed} href={link(["partitions"], failed ? { state } : {})} />
-    );
+  // Health has just asked the brokers, so it can know of more.
+  const reported = useProblems()?.find(({ kind }) => kind === "partitions-offline")?.count ?? 0;
+  const offline = Math.max(reported, cluster?.offline_partition_count ?? cluster?.leaderless_partition_count ?? 0);
+  const degraded = cluster?.under_replicated_partition_count;
   return (
     <>
       <Heading title="Overview">
@@ -54,8 +54,18 @@ export function Overview() {
           "Brokers up": cluster && (
             <Share all={cluster.broker_count} failed={cluster.fenced_broker_count} href={link(["brokers"])} />
           ),
-          "Partitions led": partitions("offline", cluster?.leaderless_partition_count),
-          "Fully replicated": partitions("under-replicated", cluster?.under_replicated_partition_count),
+          "Partitions online": cluster && (
+            <Share
+              all={cluster.partition_count}
+              failed={offline}
+              href={link(["partitions"], offline ? { state: "offline" } : {})}
+            />
+          ),
+          "Under-replicated": cluster && (
+            <a href={link(["partitions"], { state: "under-replicated" })} class={degraded ? "alarming" : undefined}>
+              {count(degraded)}
+            </a>
+          ),
           Topics: <a href={link(["topics"])}>{count(topics.data?.total_count)}</a>,
           Groups: <a href={link(["groups"])}>{count(stats?.group_count)}</a>,
           "On disk": bytes(stats?.disk_bytes),

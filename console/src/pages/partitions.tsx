@@ -7,7 +7,7 @@ import { bytes, count, exact } from "../format";
 import { useParams } from "../router";
 import { Dialog, Opens } from "../ui/dialog";
 import { optionalNumber } from "../ui/form";
-import { Badge, brokerLink, Heading, Replicas, topicLink } from "../ui/parts";
+import { Badge, brokerLink, Heading, Replicas, topicLink, transactionsLink } from "../ui/parts";
 import { ChoiceFilter, type Column, Filters, PagedTable, SwitchFilter, Table, TextFilter, usePages } from "../ui/table";
 import { MoveButton } from "./move-dialogs";
 
@@ -22,9 +22,11 @@ const STATES: Api["PartitionState"][] = [
 
 const leaderOf = ({ leader }: { leader?: number | null }) =>
   leader == null ? <Badge tone="bad">No leader</Badge> : brokerLink(leader);
+const OFFLINE = <Badge tone="bad">Takes no writes</Badge>;
 const idsOf = (replicas: Api["ReplicaOffsets"][]) => replicas.map((replica) => replica.broker_id);
 
-function inSync({ isr, replicas, min_insync_replicas }: Api["PartitionOfTopic"]) {
+function inSync({ isr, replicas, min_insync_replicas, offline }: Api["PartitionOfTopic"]) {
+  if (offline) return OFFLINE;
   const tone = isr.length < min_insync_replicas ? "bad" : isr.length < replicas.length ? "warn" : "good";
   return (
     <Badge tone={tone}>
@@ -48,7 +50,10 @@ const OF_CLUSTER: Column<Api["PartitionOfTopic"]>[] = [
   { title: "Topic", style: "name", cell: (one) => topicLink(one.topic) },
   { title: "Partition", style: "number", cell: (one) => one.partition },
   { title: "Leader", cell: leaderOf },
-  { title: "Replicas", cell: (one) => <Replicas ids={one.replicas} isr={one.isr} leader={one.leader} /> },
+  {
+    title: "Replicas",
+    cell: (one) => <Replicas ids={one.replicas} isr={one.isr} leader={one.leader} offline={one.offline} />,
+  },
   { title: "In sync", cell: inSync },
   { title: "Minimum in sync", style: "number", cell: (one) => one.min_insync_replicas },
   { title: "Leader epoch", style: "number", cell: (one) => one.leader_epoch },
@@ -97,7 +102,9 @@ const REPLICAS: Column<Api["ReplicaOffsets"]>[] = [
   {
     title: "State",
     cell: (one) =>
-      one.in_sync ? (
+      one.log_end_offset == null ? (
+        <Badge tone="bad">No answer</Badge>
+      ) : one.in_sync ? (
         <Badge tone="good">{one.resting ? "Resting" : "In sync"}</Badge>
       ) : (
         <Badge tone="bad">Out of sync</Badge>
@@ -133,11 +140,19 @@ export function TopicPartitions({ name }: { name: string }) {
   );
   const columns: Column<Api["PartitionOffsets"]>[] = [
     { title: "Partition", cell: (one) => one.partition },
-    { title: "Leader", cell: leaderOf },
+    {
+      title: "Leader",
+      style: "wraps",
+      cell: (one) => (
+        <>
+          {leaderOf(one)} {one.offline && OFFLINE}
+        </>
+      ),
+    },
     {
       title: "Replicas",
-      cell: ({ replicas, leader }) => (
-        <Replicas ids={idsOf(replicas)} isr={idsOf(replicas.filter((one) => one.in_sync))} leader={leader} />
+      cell: ({ replicas, leader, offline }) => (
+        <Replicas ids={idsOf(replicas)} isr={idsOf(replicas.filter((one) => one.in_sync))} {...{ leader, offline }} />
       ),
     },
     { title: "Start offset", style: "number", cell: (one) => exact(one.start_offset) },
@@ -145,7 +160,14 @@ export function TopicPartitions({ name }: { name: string }) {
       title: "Last stable",
       style: "number",
       hint: "Below the end while a transaction is open",
-      cell: (one) => exact(one.last_stable_offset),
+      cell: ({ partition, last_stable_offset: stable, end_offset: end }) =>
+        stable != null && end != null && stable < end ? (
+          <a href={transactionsLink(name, partition)} title="Show the open transaction">
+            {exact(stable)}
+          </a>
+        ) : (
+          exact(stable)
+        ),
     },
     { title: "End offset", style: "number", hint: "The high watermark", cell: (one) => exact(one.end_offset) },
     { title: "Follower lag", style: "number", cell: followerLag },

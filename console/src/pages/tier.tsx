@@ -33,7 +33,8 @@ const PARTITIONS: Column<Api["TierPartition"]>[] = [
 ];
 
 function Totals({ topics }: { topics: Api["TierTopic"][] }) {
-  const sum = (field: keyof Api["TierTopic"]) => topics.reduce((sum, topic) => sum + Number(topic[field]), 0);
+  const sum = (field: keyof Api["TierTopic"]) =>
+    topics.some((topic) => topic[field] == null) ? null : topics.reduce((sum, topic) => sum + Number(topic[field]), 0);
   return (
     <Facts
       of={{

@@ -4,7 +4,7 @@ import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
 import { count } from "../format";
 import { useParams } from "../router";
-import { Badge, Loaded, topicLink } from "../ui/parts";
+import { Badge, Empty, Heading, Loaded, topicLink } from "../ui/parts";
 import { type Column, Filters, LongTable, PagedTable, TextFilter, usePages } from "../ui/table";
 
 type Marks = Partial<Pick<Api["TopicSummary"], "internal" | "holds_schemas" | "tiered" | "mirror">>;
@@ -21,6 +21,13 @@ export function topicMarks(topic: Marks) {
     </>
   );
 }
+
+export const MissingTopic = ({ name }: { name: string }) => (
+  <>
+    <Heading parent="Topics" title={name} />
+    <Empty>This topic does not exist.</Empty>
+  </>
+);
 
 const COLUMNS: Column<Api["ReadableTopic"] & Marks>[] = [
   {

@@ -9,14 +9,14 @@ import { link } from "../router";
 import { Charts } from "../ui/chart";
 import { Opens } from "../ui/dialog";
 import { Confirm, Field, FormDialog, type Values } from "../ui/form";
-import { Empty, Facts, Failure, Heading, lagOf, Tabs } from "../ui/parts";
+import { Facts, Failure, Heading, lagOf, Tabs } from "../ui/parts";
 import { Configs } from "./configs";
 import { RecentEvents } from "./events";
 import { GroupList } from "./groups";
 import { TablesOfTopic } from "./iceberg";
 import { TopicPartitions } from "./partitions";
 import { RetentionHold } from "./retention-hold";
-import { isInternal } from "./topic-names";
+import { isInternal, MissingTopic } from "./topic-names";
 import { retentionOf, sizeOf, topicBadges } from "./topics";
 
 function Actions({ topic: { name, partition_count } }: { topic: Api["TopicStats"] }) {
@@ -64,13 +64,7 @@ function Actions({ topic: { name, partition_count } }: { topic: Api["TopicStats"
 export function Topic({ id }: { id: string }) {
   const polled = usePoll("GET /v1/stats/topics", { query: { topic: id } });
   const topic = polled.data?.topics[0];
-  if (polled.data && !topic)
-    return (
-      <>
-        <Heading parent="Topics" title={id} />
-        <Empty>This topic does not exist.</Empty>
-      </>
-    );
+  if (polled.isMissing || (polled.data && !topic)) return <MissingTopic name={id} />;
   return (
     <>
       <Heading parent="Topics" title={id} badges={topic && topicBadges(topic)}>

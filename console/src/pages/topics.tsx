@@ -42,17 +42,18 @@ export function retentionOf({ retention }: Api["TopicStats"]) {
   ].flat();
   return (
     <span title="A limit in bytes counts for each partition">
-      {first ?? (!compacts && "unlimited")} {second && <small class="nowrap">or {second}</small>}{" "}
-      {compacts && <Badge>compacted</Badge>}
+      <span class="nowrap">{first ?? (!compacts && "unlimited")}</span>{" "}
+      {second && <small class="nowrap">or {second}</small>} {compacts && <Badge>compacted</Badge>}
     </span>
   );
 }
 
-export function topicBadges({ leaderless_count, under_replicated_count, ...topic }: Api["TopicStats"]) {
+export function topicBadges({ under_replicated_count, ...topic }: Api["TopicStats"]) {
+  const offline = topic.offline_count ?? topic.leaderless_count;
   return (
     <>
       {topicMarks(topic)} {topic.takes_dead_letters && <Badge>dead letters</Badge>}{" "}
-      {leaderless_count > 0 && <Badge tone="bad">{count(leaderless_count)} without leader</Badge>}{" "}
+      {offline > 0 && <Badge tone="bad">{count(offline)} offline</Badge>}{" "}
       {under_replicated_count > 0 && <Badge tone="warn">{count(under_replicated_count)} under-replicated</Badge>}
     </>
   );
@@ -71,7 +72,7 @@ export const TOPIC_COLUMNS: Column<Api["TopicStats"]>[] = [
   },
   { title: "Partitions", style: "number", sort: "partitions", cell: (topic) => count(topic.partition_count) },
   { title: "Replicas", style: "number", cell: (topic) => topic.replication_factor },
-  { title: "Retention", cell: retentionOf },
+  { title: "Retention", style: "wraps", cell: retentionOf },
   {
     title: "Records",
     style: "number",

@@ -6,7 +6,7 @@ import { usePoll } from "../api/poll";
 import { duration, exact, plural, time } from "../format";
 import { useParams } from "../router";
 import { Dialog, Opens } from "../ui/dialog";
-import { Confirm, Field, FormDialog, type Values } from "../ui/form";
+import { Confirm, Field, FormDialog, optionalNumber, type Values } from "../ui/form";
 import { Badge, brokerLink, Facts, Heading, Loaded, Notice, shown } from "../ui/parts";
 import { ChoiceFilter, type Column, Filters, LongTable, PagedTable, TextFilter, usePages } from "../ui/table";
 import { partitionsByTopic } from "./group";
@@ -66,6 +66,7 @@ const COLUMNS: Column<Api["Transaction"]>[] = [
   },
   { title: "State", cell: stateOf },
   { title: "Open for", style: "number", cell: (one) => duration(one.open_ms) },
+  { title: "Open in", style: "name", cell: ({ topics }) => topics && partitionsByTopic(topics) },
   { title: "Timeout", style: "number", cell: (one) => duration(one.timeout_ms) },
   { title: "Producer id", style: "number", cell: (one) => exact(one.producer_id) },
   { title: "Epoch", style: "number", cell: (one) => one.producer_epoch },
@@ -98,7 +99,7 @@ const HANGING: Column<Api["HangingTransaction"]>[] = [
 ];
 
 /** The search asks every partition, so it is not polled. */
-function FindHanging() {
+function FindHanging({ topic }: { topic?: string }) {
   const [found, setFound] = useState<Api["HangingTransactions"]>();
   const action = async (values: Values) => {
     setFound(await call("GET /v1/hanging-transactions", { query: { topic: values("topic") || undefined } }));
@@ -108,7 +109,7 @@ function FindHanging() {
   return (
     <FormDialog title="Hanging transactions" shape="wide" submit="Search" action={action}>
       <p>A transaction hangs if no coordinator will end it. Consumers with read_committed stop at its first record.</p>
-      <Field label="Topic" name="topic" placeholder="All" />
+      <Field label="Topic" name="topic" defaultValue={topic} placeholder="All" />
       <Notice tone="warn">{unchecked > 0 && `${plural(unchecked, "partition")} did not answer.`}</Notice>
       {found && <LongTable columns={HANGING} rows={found.transactions} empty="Found no hanging transaction." />}
     </FormDialog>
@@ -116,18 +117,28 @@ function FindHanging() {
 }
 
 export function Transactions() {
-  const { search, state } = useParams();
+  const params = useParams();
+  const { search, state } = params;
+  const topic = params.topic?.trim() || undefined;
+  const partition = topic ? optionalNumber(params.partition ?? "") : undefined;
   const pages = usePages();
-  const polled = usePoll("GET /v1/transactions", { query: { search, state, sort: "open", ...pages.query } });
+  const polled = usePoll("GET /v1/transactions", {
+    query: { search, state, topic, partition, sort: "open", ...pages.query },
+  });
+  const none = topic
+    ? "No coordinator has an open transaction here. If consumers still wait for one, choose Find hanging."
+    : "No producer with a transactional.id yet.";
   return (
     <>
       <Heading title="Transactions">
         <Opens label="Find hanging" needs="operate">
-          <FindHanging />
+          <FindHanging topic={topic} />
         </Opens>
       </Heading>
       <Filters>
         <TextFilter label="Filter transactional ids" />
+        <TextFilter label="Exact topic" param="topic" />
+        {topic && <TextFilter label="Partition" param="partition" />}
         <ChoiceFilter label="State" param="state" values={STATES} />
       </Filters>
       <Notice tone="warn">
@@ -139,7 +150,7 @@ export function Transactions() {
         columns={COLUMNS}
         rows={(list) => list.transactions}
         rowKey={(one) => one.transactional_id}
-        empty={search || state ? "No transaction matches." : "No producer with a transactional.id yet."}
+        empty={search || state ? "No transaction matches." : none}
       />
     </>
   );

@@ -1,5 +1,6 @@
 // For a user without a role, who sees the topics, records, schemas and groups that its ACLs allow.
 
+import { usePoll } from "../api/poll";
 import { identity } from "../api/session";
 import { Records } from "../records/records";
 import { Schemas } from "../records/schemas";
@@ -10,7 +11,7 @@ import { Field, valuesOf } from "../ui/form";
 import { Heading, Notice, Tabs } from "../ui/parts";
 import { Group } from "./group";
 import { GroupList, Groups } from "./groups";
-import { ReadableTopics, VisibleTopics } from "./topic-names";
+import { MissingTopic, ReadableTopics, VisibleTopics } from "./topic-names";
 
 function Topics() {
   return (
@@ -30,18 +31,24 @@ function Topics() {
   );
 }
 
+function Topic({ id }: { id: string }) {
+  // Only a gateway has this route.
+  const { isMissing } = usePoll("GET /v1/rights", { query: { topic: id } });
+  if (isMissing && identity.value?.serves_records) return <MissingTopic name={id} />;
+  return (
+    <>
+      <Heading parent="Topics" title={id} />
+      <Tabs
+        views={{ Records: <Records topic={id} />, Schemas: <Schemas topic={id} />, Groups: <GroupList topic={id} /> }}
+      />
+    </>
+  );
+}
+
 export function WithoutRole({ path: [page, id] }: { path: string[] }) {
   if (page === "groups") return id === undefined ? <Groups /> : <Group id={id} />;
   if (page === "schemas") return id === undefined ? <Subjects /> : <Subject id={id} />;
-  if (page === "topics" && id)
-    return (
-      <>
-        <Heading parent="Topics" title={id} />
-        <Tabs
-          views={{ Records: <Records topic={id} />, Schemas: <Schemas topic={id} />, Groups: <GroupList topic={id} /> }}
-        />
-      </>
-    );
+  if (page === "topics" && id) return <Topic id={id} />;
   return (
     <>
       <Heading title="Your topics and groups">

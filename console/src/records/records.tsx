@@ -3,6 +3,7 @@
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { type Api, call, messageOf } from "../api/client";
 import { usePoll } from "../api/poll";
+import { type AclRefusal, useAclRefusal } from "../api/rights";
 import { identity } from "../api/session";
 import { bytes, exact, plural, preciseTime } from "../format";
 import { Resend } from "../pages/resend";
@@ -119,9 +120,9 @@ interface RecordsProps {
   stats?: Api["TopicStats"];
 }
 
-function DeleteButton({ topic, stats }: RecordsProps) {
+function DeleteButton({ topic, stats, aclRefusal }: RecordsProps & { aclRefusal: AclRefusal }) {
   if (stats && isInternal(stats)) return null;
-  const refusal = stats?.retention?.deletes === false ? "cleanup.policy does not include delete" : undefined;
+  const refusal = stats?.retention?.deletes === false ? "cleanup.policy does not include delete" : aclRefusal("delete");
   return (
     <Opens label="Delete records" style="danger" refusal={refusal}>
       <DeleteRecords topic={topic} onDeleted={() => setParams({})} />
@@ -140,6 +141,7 @@ function Results({ topic, stats, isWritable }: RecordsProps & { isWritable: bool
     [params],
   );
   const progress = useStore(search);
+  const aclRefusal = useAclRefusal({ topic });
   useLayoutEffect(() => {
     void search.run("searching");
     return () => search.stop();
@@ -173,11 +175,11 @@ function Results({ topic, stats, isWritable }: RecordsProps & { isWritable: bool
             </Opens>
           )}
           {isWritable && (
-            <Opens label="Produce">
+            <Opens label="Produce" refusal={aclRefusal("write")}>
               <Produce topic={topic} onProduced={onProduced} />
             </Opens>
           )}
-          <DeleteButton topic={topic} stats={stats} />
+          <DeleteButton {...{ topic, stats, aclRefusal }} />
         </div>
       </div>
       <Notice tone="bad">{error}</Notice>

@@ -2,6 +2,7 @@
 
 import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
+import { useAclRefusal } from "../api/rights";
 import { identity } from "../api/session";
 import { refusalOf, type Rules, useRegistry } from "../registry/api";
 import { Register } from "../registry/register";
@@ -57,6 +58,7 @@ function Subject(props: { part: "key" | "value"; schema: Api["SubjectSchema"]; i
 /** `rules` are those of the built-in registry. A user who may not read the configs is offered the default context. */
 function NoSubjects({ topic, rules }: { topic: string; rules?: Rules }) {
   const { data, error } = usePoll("GET /v1/topics/{name}/configs", { path: { name: topic } }, POLL_MS);
+  const aclRefusal = useAclRefusal({ topic });
   if (!data && !error) return null;
   const context = data?.configs
     .find(({ name }) => name === CONTEXT_CONFIG)
@@ -67,7 +69,7 @@ function NoSubjects({ topic, rules }: { topic: string; rules?: Rules }) {
     <Empty>
       {`The registry has neither ${stem}-key nor ${stem}-value.`}
       {rules && (
-        <Opens label="Register schema" refusal={refusalOf(rules.mode, "register")}>
+        <Opens label="Register schema" refusal={refusalOf(rules.mode, "register") ?? aclRefusal("write")}>
           <Register subject={`${stem}-value`} />
         </Opens>
       )}
@@ -79,6 +81,7 @@ function Subjects({ topic }: { topic: string }) {
   const { key_version = "", value_version = "" } = useParams();
   const query = { key_version: optionalNumber(key_version), value_version: optionalNumber(value_version) };
   const registry = useRegistry().data;
+  const aclRefusal = useAclRefusal({ topic });
   const isBuiltIn = registry?.isServed === true;
   const onProduced = () => {
     location.hash = link(["topics", topic]);
@@ -91,7 +94,10 @@ function Subjects({ topic }: { topic: string }) {
       <>
         <div class="filters">
           <div class="actions">
-            <Opens label={key && value ? "Produce with these schemas" : "Produce with this schema"}>
+            <Opens
+              label={key && value ? "Produce with these schemas" : "Produce with this schema"}
+              refusal={aclRefusal("write")}
+            >
               <Produce topic={topic} schemas={{ key, value }} onProduced={onProduced} />
             </Opens>
           </div>

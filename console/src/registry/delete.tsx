@@ -1,5 +1,6 @@
 // Deletes a subject or a version: first softly, and in a second step for good.
 
+import type { AclRefusal } from "../api/rights";
 import { link } from "../router";
 import { Opens } from "../ui/dialog";
 import { Confirm } from "../ui/form";
@@ -12,9 +13,10 @@ interface Props {
   version?: number;
   isDeleted: boolean;
   mode?: string;
+  aclRefusal: AclRefusal;
 }
 
-export function DeleteButton({ subject, version, isDeleted, mode }: Props) {
+export function DeleteButton({ subject, version, isDeleted, mode, aclRefusal }: Props) {
   const isWhole = version === undefined;
   const what = isWhole ? `subject ${shown(subject)}` : `version ${version} of ${shown(subject)}`;
   const how = isDeleted ? " for good" : "";
@@ -24,7 +26,11 @@ export function DeleteButton({ subject, version, isDeleted, mode }: Props) {
     if (isWhole && isDeleted) location.hash = link(["schemas"]);
   };
   return (
-    <Opens label={`Delete${isWhole ? " subject" : ""}${how}`} refusal={refusalOf(mode)} style="danger">
+    <Opens
+      label={`Delete${isWhole ? " subject" : ""}${how}`}
+      refusal={refusalOf(mode) ?? aclRefusal("delete")}
+      style="danger"
+    >
       <Confirm
         title={`Delete ${what}${how}`}
         submit={`Delete${how}`}

@@ -1,6 +1,7 @@
 // One subject: its rules, what can be done to it, and a tab for each view of its versions.
 
 import { useFresh } from "../api/poll";
+import { useAclRefusal } from "../api/rights";
 import { count } from "../format";
 import { Opens } from "../ui/dialog";
 import { Empty, Facts, Heading, Loaded, shown, Tabs } from "../ui/parts";
@@ -30,13 +31,14 @@ async function loadSubject(subject: string, signal: AbortSignal): Promise<{ foun
 }
 
 function Actions({ of: { subject, live, latest, mode, ownLevel }, global }: { of: State; global: Rules }) {
+  const aclRefusal = useAclRefusal({ subject });
   return (
     <>
-      <Opens label="Set level" refusal={refusalOf(mode)}>
+      <Opens label="Set level" refusal={refusalOf(mode) ?? aclRefusal("alter_configs")}>
         <SetLevel subject={subject} level={ownLevel} globalLevel={global.level} />
       </Opens>
-      <DeleteButton subject={subject} isDeleted={live.size === 0} mode={mode} />
-      <Opens label="New version" refusal={refusalOf(mode, "register")} style="primary">
+      <DeleteButton subject={subject} isDeleted={live.size === 0} mode={mode} aclRefusal={aclRefusal} />
+      <Opens label="New version" refusal={refusalOf(mode, "register") ?? aclRefusal("write")} style="primary">
         <Register latest={latest} />
       </Opens>
     </>

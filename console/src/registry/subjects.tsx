@@ -2,6 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import { useFresh } from "../api/poll";
+import { useAclRefusal } from "../api/rights";
 import { plural } from "../format";
 import { useParams } from "../router";
 import { Opens } from "../ui/dialog";
@@ -53,13 +54,14 @@ function List({ mode, level }: Rules) {
     const part = search.trim().toLowerCase();
     return subjects.data?.filter(({ subject }) => subject.toLowerCase().includes(part)) ?? [];
   }, [subjects.data, search]);
+  const aclRefusal = useAclRefusal({});
   const empty = search
     ? "No subject matches."
     : `No schemas yet. Register one, or give a serializer the URL ${registryUrl()}`;
   return (
     <>
       <Heading title="Schemas" badges={level && <Badge>Compatibility: {level}</Badge>}>
-        <Opens label="Set global level" refusal={refusalOf(mode)}>
+        <Opens label="Set global level" refusal={refusalOf(mode) ?? aclRefusal("alter_configs")}>
           <SetLevel level={level} />
         </Opens>
         <Opens label="Register schema" refusal={refusalOf(mode, "register")} style="primary">

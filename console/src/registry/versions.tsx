@@ -2,6 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import { useFresh } from "../api/poll";
+import { useAclRefusal } from "../api/rights";
 import { plural, visible } from "../format";
 import { setParams, useParams } from "../router";
 import { Empty, Facts, Loaded, Notice, Section } from "../ui/parts";
@@ -133,10 +134,11 @@ export function OneVersion({ of }: { of: Versions }) {
 
 export function VersionList({ of, mode }: { of: Versions; mode?: string }) {
   const { subject, all, live } = of;
+  const aclRefusal = useAclRefusal({ subject });
   const actions: Column<Version> = {
     title: "Actions",
     style: "buttons",
-    cell: ({ version }) => <DeleteButton {...{ subject, version, mode }} isDeleted={!live.has(version)} />,
+    cell: ({ version }) => <DeleteButton {...{ subject, version, mode, aclRefusal }} isDeleted={!live.has(version)} />,
   };
   const load = (version: number, signal: AbortSignal) => loadVersion(subject, version, signal);
   return <LoadedTable keys={all.toReversed()} load={load} columns={[...columnsOf(of), actions]} />;

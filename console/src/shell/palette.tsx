@@ -1,7 +1,8 @@
 // Goes to a page, a topic, a group or a subject by a part of its name.
 
-import { useState } from "preact/hooks";
-import { useFresh, usePoll } from "../api/poll";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { call } from "../api/client";
+import { useFresh } from "../api/poll";
 import { has } from "../api/session";
 import { WITHOUT_INTERNAL } from "../pages/topics";
 import { POLL_MS, registry } from "../registry/api";
@@ -13,17 +14,29 @@ import { PAGES } from "./pages";
 /** Of each kind. */
 const MATCHES_MAX = 6;
 
-function useTargets(search: string) {
+const NAMES_POLL_MS = 5000;
+
+/** A list that fails does not hold back the other. */
+async function loadNames(search: string, signal: AbortSignal) {
   const query = { search, page_size: MATCHES_MAX };
-  const topics = usePoll("GET /v1/stats/topics", { query: { ...query, ...WITHOUT_INTERNAL } }).data?.topics ?? [];
-  const groups = usePoll("GET /v1/groups", { query }).data?.groups ?? [];
+  const [ofTopics, ofGroups] = await Promise.all([
+    call("GET /v1/stats/topics", { query: { ...query, ...WITHOUT_INTERNAL } }, signal).catch(() => undefined),
+    call("GET /v1/groups", { query }, signal).catch(() => undefined),
+  ]);
+  return { search, topics: ofTopics?.topics ?? [], groups: ofGroups?.groups ?? [] };
+}
+
+/** `isComplete` is false while a response for this text is missing. */
+function useTargets(search: string) {
+  const names = useFresh(search, (signal) => loadNames(search, signal), NAMES_POLL_MS).data;
+  const { topics = [], groups = [] } = names ?? {};
   const isFound = (name: string) => name.toLowerCase().includes(search.toLowerCase());
   // The registry filters only by prefix. Without the built-in one, the request fails.
-  const all = useFresh("subjects", (signal) => registry<string[]>("GET", ["subjects"], { signal }), POLL_MS).data;
-  const subjects = all?.filter(isFound).slice(0, MATCHES_MAX) ?? [];
+  const all = useFresh("subjects", (signal) => registry<string[]>("GET", ["subjects"], { signal }), POLL_MS);
+  const subjects = all.data?.filter(isFound).slice(0, MATCHES_MAX) ?? [];
   const pages = PAGES.filter((page) => has(page.needs ?? "read"));
   // The lists may still be the responses for an earlier text.
-  return [
+  const targets = [
     ...pages.map(({ title, path }) => ({ kind: "Page", name: title, href: link([path]) })),
     ...topics.map(({ name }) => ({ kind: "Topic", name, href: link(["topics", name]) })),
     ...groups.map(({ group_id }) => ({ kind: "Group", name: shown(group_id), href: link(["groups", group_id]) })),
@@ -31,6 +44,7 @@ function useTargets(search: string) {
   ]
     .filter(({ name }) => isFound(name))
     .slice(0, search ? undefined : 12);
+  return { targets, isComplete: names?.search === search && (all.data ?? all.error) !== undefined };
 }
 
 function go(href: string) {
@@ -39,12 +53,19 @@ function go(href: string) {
 }
 
 export function Palette() {
-  const [{ search, index }, setState] = useState({ search: "", index: 0 });
-  const targets = useTargets(search);
+  const [{ search, index, isEntered }, setState] = useState({ search: "", index: 0, isEntered: false });
+  const { targets, isComplete } = useTargets(search);
+  // Enter waits for the matches, unless they cannot change the choice: pages come first, and the arrows were seen.
+  const target = targets[index];
+  const chosen = isEntered && (isComplete || index > 0 || target?.kind === "Page") ? target?.href : undefined;
+  useLayoutEffect(() => {
+    if (chosen) go(chosen);
+  }, [chosen]);
   const onKeyDown = (event: KeyboardEvent) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (step && targets.length) setState({ search, index: (index + step + targets.length) % targets.length });
-    else if (event.key === "Enter" && targets[index]) go(targets[index].href);
+    if (step && targets.length)
+      setState({ search, index: (index + step + targets.length) % targets.length, isEntered: false });
+    else if (event.key === "Enter") setState((old) => ({ ...old, isEntered: true }));
     else return;
     event.preventDefault();
   };
@@ -57,7 +78,7 @@ export function Palette() {
         aria-expanded
         aria-controls="targets"
         aria-activedescendant={`target-${index}`}
-        onInput={(event) => setState({ search: event.currentTarget.value, index: 0 })}
+        onInput={(event) => setState({ search: event.currentTarget.value, index: 0, isEntered: false })}
         onKeyDown={onKeyDown}
       />
       <div id="targets" role="listbox" aria-label="Matches">
@@ -67,7 +88,7 @@ export function Palette() {
           </div>
         ))}
       </div>
-      {targets.length === 0 && <p class="muted">Nothing matches.</p>}
+      {targets.length === 0 && <p class="muted">{isComplete ? "Nothing matches." : "Searching…"}</p>}
       <small>
         <kbd>↑</kbd> <kbd>↓</kbd> choose, <kbd>Enter</kbd> opens. On a page, <kbd>/</kbd> filters and <kbd>r</kbd>{" "}
         refreshes.

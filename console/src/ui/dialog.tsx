@@ -4,12 +4,13 @@
 // user confirms.
 
 import type { VNode } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { has, type Role } from "../api/session";
 import { Store, useStore } from "../store";
 import type { Parent } from "./parts";
 
 const TOAST_MS = 6000;
+const TEXT_OF_FORM = "form :is(textarea, input:not([type=checkbox], [type=radio]))";
 
 export const dialog = new Store<VNode | null>(null);
 export const toast = new Store("");
@@ -46,15 +47,41 @@ export function Dialog({ title, shape, children }: DialogProps) {
     // This returns the focus to where it was.
     return () => element?.close();
   }, []);
+  const hasTyped = useRef(false);
+  const [isKept, setKept] = useState(false);
+  const onInput = ({ target }: Event) => {
+    hasTyped.current ||= target instanceof Element && target.matches(TEXT_OF_FORM);
+  };
+  /** Browsers let a page refuse only the first of two cancel events, so the key itself is refused too. */
+  const keepTyped = (event: Event) => {
+    const keeps = hasTyped.current && event.cancelable;
+    if (keeps) event.preventDefault();
+    setKept(keeps);
+    return keeps;
+  };
+  const onKeyDown = (event: KeyboardEvent) => {
+    if (event.key === "Escape") keepTyped(event);
+  };
+  // Closing a file chooser sends this event as well.
+  const onCancel = (event: Event) => {
+    if (event.target === ref.current && !keepTyped(event)) closeDialog();
+  };
   return (
-    <dialog ref={ref} class={shape} aria-label={title} onCancel={closeDialog}>
+    <dialog ref={ref} class={shape} aria-label={title} {...{ onInput, onKeyDown, onCancel }}>
       <header>
         <h2>{title}</h2>
         <button class="quiet" aria-label="Close" onClick={closeDialog}>
           ✕
         </button>
       </header>
-      <div class="stack">{children}</div>
+      <div class="stack">
+        {isKept && (
+          <div class="notice plain" role="status">
+            Escape keeps what you have typed. To discard it, choose Cancel.
+          </div>
+        )}
+        {children}
+      </div>
     </dialog>
   );
 }

@@ -151,6 +151,8 @@ export function lagOf({ lag, lag_incomplete }: { lag?: Maybe; lag_incomplete?: b
   );
 }
 
+export const transactionsLink = (topic: string, partition: number) =>
+  link(["transactions"], { topic, partition: String(partition) });
 export const topicLink = (name: string) => <a href={link(["topics", name])}>{name}</a>;
 export const groupLink = (id: string) => <a href={link(["groups", id])}>{shown(id)}</a>;
 export const brokerLink = (id?: number | null) =>
@@ -162,13 +164,17 @@ export const brokerLink = (id?: number | null) =>
     </a>
   );
 
-export function Replicas({ ids, isr, leader }: { ids: number[]; isr: number[]; leader?: number | null }) {
+/** The replicas of an offline partition are only known to have been in sync. */
+export function Replicas(props: { ids: number[]; isr: number[]; leader?: number | null; offline?: boolean }) {
+  const { ids, isr, leader, offline } = props;
   const chip = (id: number) => {
     const [style, state] = !isr.includes(id)
       ? ["bad", "out of sync"]
-      : id === leader
-        ? ["leader", "leader"]
-        : ["plain", "in sync"];
+      : offline
+        ? ["warn", "was last in sync"]
+        : id === leader
+          ? ["leader", "leader"]
+          : ["plain", "in sync"];
     const label = `Broker ${id}: ${state}`;
     return (
       <a key={id} class={`chip ${style}`} href={link(["brokers", id])} title={label} aria-label={label}>

@@ -13,7 +13,7 @@ const TYPING_PAUSE_MS = 200;
 export interface Column<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
-  style?: "number" | "name" | "prose" | "note" | "preview" | "buttons";
+  style?: "number" | "name" | "wraps" | "prose" | "note" | "preview" | "buttons";
   /** The value of the parameter `sort`. */
   sort?: string;
   hint?: string;
