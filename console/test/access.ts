@@ -23,6 +23,7 @@ import {
   row,
   sees,
   seesSoon,
+  send,
   step,
   submit,
   visit,
@@ -95,6 +96,38 @@ await step("lists are paged by the server", async () => {
   await field("Covers resource", main).fill("orders");
   await row("orders").waitFor();
   assert.equal(await row("").count(), 1);
+});
+
+await step("a rule that would match nothing is refused", async () => {
+  await button("Add ACLs").click();
+  await fill({ User: "reader", Rights: "single", Permission: "DENY", Resource: "sales " });
+  await send("Add");
+  await sees('the topic "sales " begins or ends with a blank', dialog.getByRole("alert"));
+});
+
+await step("access is checked for a group", async () => {
+  await submit("Add", { User: "Group:ops", Resource: "sales" });
+  await visit("acls?user=Group:ops");
+  await button("Check access").click();
+  await fill({ Resource: "sales" });
+  await button("Check", dialog).click();
+  await sees("Denied: DENY Group:ops", dialog);
+});
+
+await step("a quota takes a principal and a unit", async () => {
+  await button("Close", dialog).click();
+  await visit("quotas");
+  await button("Set quota").click();
+  await submit("Save", { User: "User:batch", Produce: "10MiB" });
+  await sees("10 MiB/s", row("user batch"));
+});
+
+await step("stored rules that match nothing are marked", async () => {
+  // The name is odd once no user has it.
+  await rest("POST /v1/users", { body: { name: "ann,bob", role: "read" } });
+  await rest("PATCH /v1/quotas", { body: { entity: { user: "ann,bob" }, values: { request_percentage: 5 } } });
+  await rest("DELETE /v1/users/{name}", { path: { name: "ann,bob" } });
+  await seesSoon("does not match", row("user ann,bob"));
 });
 
 await schemaSteps();

@@ -33,7 +33,7 @@ function letter(group: string, offset: number, value?: string) {
 export async function queueSteps() {
   await step("give a share group a dead-letter topic and a pause", async () => {
     await createTopic("jobs");
-    await createTopic("dlq.jobs");
+    await createTopic("dlq.jobs", { partition_count: 1, configs: { "errors.deadletterqueue.group.enable": "true" } });
     await produce("jobs", [{ value: "paint" }]);
     const body = { create: "share", to: "earliest", topics: [{ topic: "jobs" }] };
     await rest("POST /v1/groups/{group_id}/reset", { ...byId("workers"), body });
@@ -44,7 +44,10 @@ export async function queueSteps() {
     await fill({ "Dead-letter topic": "dlq.jobs", "First pause": "30" });
     await button("Save", dialog).click();
     await sees("with its unit", dialog.getByRole("alert"));
-    await submit("Save", { "First pause": "5s" });
+    await fill({ "Dead-letter topic": "failed", "First pause": "5s" });
+    await send("Save");
+    await sees("does not begin with 'dlq.'", dialog.getByRole("alert"));
+    await submit("Save", { "Dead-letter topic": "dlq.jobs" });
     await sees("dlq.jobs", tile("Dead-letter topic"));
     const { configs } = await rest("GET /v1/groups/{group_id}/configs", byId("workers"));
     const own = configs.filter(({ source }) => source === "group").map(({ value }) => value);

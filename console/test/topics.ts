@@ -144,6 +144,15 @@ export async function topicSteps() {
     await button("Close", dialog).click();
   });
 
+  await step("a retention that does not apply is marked", async () => {
+    await visit("topics");
+    await button("Create topic").click();
+    await submit("Create", { Name: "rates", Partitions: "1", Cleanup: "compact", Retention: "24h" });
+    await sees("retention.ms has no effect", page.locator(".toast"));
+    await follow("Configs");
+    await sees("no effect", row(/^retention\.ms/).locator(".badge"));
+  });
+
   await step("on a phone, a record is on the first screen", async () => {
     await page.setViewportSize({ width: 360, height: 700 });
     await visit("topics/parcels");

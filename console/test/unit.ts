@@ -5,8 +5,8 @@ import { test } from "node:test";
 import { type Api, ApiError, byId, call, urlOf } from "../src/api/client";
 import { indent, parse, stringify, treeOf } from "../src/api/json";
 import { replicaText, summaryText } from "../src/catch-up";
-import { canDelete, meaning, plainValue } from "../src/config-values";
-import { bytes, count, parseInteger, preciseTime, rate, visible } from "../src/format";
+import { canDelete, meaning, parseByteRate, plainValue } from "../src/config-values";
+import { bytes, count, parseIds, parseInteger, preciseTime, rate, visible } from "../src/format";
 import { draftOf, encode } from "../src/records/bytes";
 import { summaryOf } from "../src/records/export";
 import { conditionOf } from "../src/records/fields";
@@ -28,6 +28,13 @@ void test("64-bit integers are read and written exactly", () => {
   assert.equal(count(2n ** 63n - 1n), "9,223,372,036,854,775,807");
   for (const text of ["", "1.5", "1e3", "0x10", "9223372036854775808"])
     assert.throws(() => parseInteger(text), /64-bit/);
+});
+
+void test("lists take ranges, and rates take units", () => {
+  assert.deepEqual(["", "0-2", "7 1 - 2,4"].map(parseIds), [[], [0, 1, 2], [7, 1, 2, 4]]);
+  for (const text of ["2-0", "-1", "0-", "x", "0-999999999"]) assert.throws(() => parseIds(text), /such as 0-2/, text);
+  assert.deepEqual(["10MB", "1.5 KiB/s", "9007199254740993"].map(parseByteRate), [10_000_000n, 1536n, 2n ** 53n + 1n]);
+  assert.throws(() => parseByteRate("10M"), /such as 10MB/);
 });
 
 void test("indenting changes only white space", () => {

@@ -18,6 +18,7 @@ mod metrics;
 mod races;
 mod reach;
 mod rest;
+mod rest_rules;
 mod rest_security;
 mod security;
 mod sessions;

@@ -21,6 +21,9 @@ pub type CompatibilityLevels = BTreeMap<String, String>;
 pub const GLOBAL: &str = "*";
 /// The global level of a new registry.
 pub const DEFAULT: &str = "BACKWARD";
+/// The rights to register a schema, and to change a level.
+pub const WRITE: &str = "write";
+pub const ALTER_CONFIGS: &str = "alter-configs";
 const LEVEL_FIELD: &str = "compatibilityLevel";
 
 pub async fn plan(
@@ -39,6 +42,7 @@ pub async fn plan(
         let level = level.to_uppercase();
         let present = location.annotate_error(fetch_subject_level(registry, subject).await)?;
         if present.as_ref() != Some(&level) {
+            location.annotate_error(check_right(registry, subject, ALTER_CONFIGS).await)?;
             let text = format!("set the compatibility level of '{subject}' to {level}");
             let body = json!({"compatibility": level});
             let step = ApplyStep::new(
@@ -57,6 +61,16 @@ pub async fn plan(
         }
     }
     Ok(steps)
+}
+
+/// Has the registry check that the user has this right to the subject.
+pub async fn check_right(
+    registry: &RegistryRestClient,
+    subject: &str,
+    right: &str,
+) -> Result<(), RegistryError> {
+    let path = format!("{}?requires={right}", level_write_path(subject));
+    registry.get_optional::<Value>(&path).await.map(drop)
 }
 
 /// Whether the file changes a level that can apply to the subject.

@@ -216,6 +216,14 @@ pub async fn plan(
             continue;
         }
         let is_first = !next_versions.contains_key(subject);
+        let rights = [
+            is_first.then_some(compatibility::WRITE),
+            entry.unchecked.then_some(compatibility::ALTER_CONFIGS),
+        ];
+        for right in rights.into_iter().flatten() {
+            let checked = compatibility::check_right(registry, subject, right).await;
+            checked.with_context(description)?;
+        }
         if !may_lack_reference {
             let reasons = fetch_incompatibilities(registry, subject, None, &body)
                 .await

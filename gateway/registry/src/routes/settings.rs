@@ -63,6 +63,12 @@ pub async fn reserve_imported_ids(call: RegistryRequest) -> Result<Response> {
 
 pub async fn get_config(call: RegistryRequest) -> Result<Response> {
     let scope = authorize_scope_read(&call)?;
+    // Confluent's API has no such parameter. With it, a plan checks the right to a change without making it.
+    match call.query_parameter("requires") {
+        Some("write") => call.authorize(PRODUCE_TO_TOPIC, scope.as_deref())?,
+        Some("alter-configs") => call.authorize(CONFIGURE_TOPIC, scope.as_deref())?,
+        _ => {}
+    }
     call.query_latest_state(move |call, state| {
         if let (Some(subject), None) = (&scope, state.own_config(&scope))
             && !call.has_flag("defaultToGlobal")

@@ -113,6 +113,7 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
     let without_rights = Operator::of(&second).as_user(&second.create_user("ops", Some("operate")));
     let refused = without_rights.run_with("apply -", "defaults.delete.topic.enable = true");
     assert!(refused.stderr.contains("administer"), "{refused:?}");
+    the_plan_checks_the_right_to_each_step(&second, &without_rights);
     text(&Operator::of(&second), "schema mode z-money READONLY");
     let warned = Operator::of(&second).run("export");
     assert!(
@@ -125,7 +126,7 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
 
     a_plan_with_a_mistake_changes_nothing(&operator);
     assert_eq!(text(&operator, "export"), export);
-    what_a_run_cannot_mend_or_may_not_mean_is_a_warning(&operator);
+    what_a_run_cannot_mend_is_a_warning(&operator);
     assert_eq!(text(&operator, "export"), export);
     a_step_fails_if_its_state_has_changed_since_the_plan(&first, &operator);
     only_an_entry_that_says_so_deletes(&operator);
@@ -136,6 +137,36 @@ fn a_file_declares_a_cluster_and_an_export_gives_the_same_one() {
     an_export_needs_the_registry_that_has_the_schemas(&mut first, &operator);
     first.assert_no_panic();
     first.stop();
+}
+
+fn the_plan_checks_the_right_to_each_step(cluster: &Cluster, operator: &Operator) {
+    cluster.add_acl("--user ops --operation describe --topic *");
+    let reader = Operator::of(cluster).as_user(&cluster.create_user("reader", Some("read")));
+    for (user, file, needed) in [
+        (
+            operator,
+            "defaults.log.retention.ms = '1h'\n[topics.new]",
+            "administer",
+        ),
+        (
+            operator,
+            "[[quotas]]\nentity.user = 'a'\nvalues.request_percentage = 1",
+            "administer",
+        ),
+        (operator, "[compatibility]\nnew = 'full'", "ALTER_CONFIGS"),
+        (
+            operator,
+            "[[schemas]]\nsubject = 'new'\ntype = 'avro'\ntext = '\"int\"'",
+            "WRITE",
+        ),
+        (&reader, "[topics.'shop.orders']\ndelete = true", "operate"),
+    ] {
+        let refused = user.run_with("apply - --dry-run", file);
+        assert!(
+            !refused.success && refused.stderr.contains(needed),
+            "{file}: {refused:?}"
+        );
+    }
 }
 
 /// One subject follows the global level, and the other has its own.
@@ -173,14 +204,41 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
             "line 3: retention.ms=1GB",
         ),
         ("[topics.x]\nreplication-factor = 3", "topic 'x': line 2: "),
-        ("[defaults]\nretention.ms = 1", "line 3: "),
+        (
+            "[defaults]\nretention.ms = 1",
+            "line 3: unknown broker config 'retention.ms': write log.retention.ms",
+        ),
+        (
+            "[defaults]\nconfigs.log.retention.ms = 1",
+            "write log.retention.ms",
+        ),
+        (
+            "[defaults]\nreset_configs = ['log.retention.ms']",
+            "write reset-configs",
+        ),
+        (
+            "[groups.g.configs]\nerrors.deadletterqueue.topic.name = 'a'",
+            "line 3: the name 'a' does not begin with 'dlq.'",
+        ),
+        (
+            "[groups.g.configs]\nerrors.deadletterqueue.topic.name = 'dlq.a'",
+            "does not exist",
+        ),
+        (
+            "[topics.'dlq.a']\n[groups.g.configs]\nerrors.deadletterqueue.topic.name = 'dlq.a'",
+            "lacks errors.deadletterqueue.group.enable",
+        ),
+        (
+            "[[quotas]]\nentity.user = '*'\nvalues.producer_byte_rate = 1000",
+            "line 2: \"*\" does not stand for each user",
+        ),
         (
             "[groups.g]\nconfigs.share.delivery.count.limit = 1",
             "group 'g': line 3: ",
         ),
         (
             "[[acls]]\nusers = ['a']\nproducer = true\ntopics = ['a ']",
-            "line 2: no topic can be named 'a '",
+            "line 2: the topic \"a \" begins or ends with a blank",
         ),
         (
             "[topics.'shop.orders']\nconfigs.retention.ms = 30",
@@ -192,7 +250,7 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
         ),
         (
             "[[acls]]\nusers = ['a']\nproducer = true\ntopics = ['a*']",
-            "line 2: no topic can be named",
+            "line 2: '*' is no wildcard",
         ),
         (&format!("{acl}{}", acl.replace("read", "reed")), "line 9: "),
         (
@@ -226,8 +284,7 @@ fn a_plan_with_a_mistake_changes_nothing(operator: &Operator) {
     }
 }
 
-fn what_a_run_cannot_mend_or_may_not_mean_is_a_warning(operator: &Operator) {
-    let denial = |names: &str| format!("[[acls]]\ndeny = true\noperations = ['read']\n{names}");
+fn what_a_run_cannot_mend_is_a_warning(operator: &Operator) {
     for (file, warning) in [
         (
             "[topics.'shop.orders']\npartitions = 1",
@@ -236,22 +293,6 @@ fn what_a_run_cannot_mend_or_may_not_mean_is_a_warning(operator: &Operator) {
         (
             "[topics.'shop.orders']\nreplication-factor = 3",
             "keeps its replication factor of 1",
-        ),
-        (
-            &denial("users = ['a']\ngroups = ['bill*']"),
-            "'bill*': '*' is no wildcard",
-        ),
-        (
-            &denial("users = ['a']\ngroups = ['billing ']"),
-            "the blanks at its ends count",
-        ),
-        (
-            &denial("users = ['a, b']\ngroups = ['g']"),
-            "the name of one user",
-        ),
-        (
-            "[[quotas]]\nentity.user = '*'\nvalues.producer_byte_rate = 1000",
-            "<default> stands for all",
         ),
     ] {
         let warned = operator.run_with("apply - --dry-run", file);

@@ -14,6 +14,18 @@ fn acls_quotas_and_the_audit_log_apply() {
     ];
     cluster.add_acl("--user billing --producer --topic t");
     cluster.add_acl("--user reader --operation read --topic t");
+    let retention = || {
+        let listed = Operator::of(&cluster)
+            .as_user(&logins[1])
+            .chronik("topic list");
+        assert_eq!(listed["topics"][0]["name"], "t");
+        listed["topics"][0]["retention"]["deletes"].as_bool()
+    };
+    assert_eq!(retention(), None, "it is a config");
+    cluster.add_acl("--user reader --operation describe-configs --topic t");
+    wait_for("the retention", DEADLINE, || {
+        holds(retention() == Some(true), "none")
+    });
     let [billing, reader] = logins
         .each_ref()
         .map(|login| Records::of(&cluster, "t", Some(login)));
