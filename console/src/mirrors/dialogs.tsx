@@ -7,7 +7,7 @@ import { type Api, call } from "../api/client";
 import { parseByteRate } from "../config-values";
 import { plural } from "../format";
 import { link } from "../router";
-import { Check, Field, FormDialog, Row, type Values } from "../ui/form";
+import { Check, Field, FormDialog, type IfEdited, Row, type Values } from "../ui/form";
 import { Findings, Partitions } from "./parts";
 
 /** The controller may wait twice this long, and the request must end before the console gives it up. */
@@ -135,8 +135,17 @@ export function SwitchMirror({ name, kind }: { name: string; kind: keyof typeof 
   const isReady = plan?.outcome === "ready";
   const action = async (values: Values) => {
     const asked = values("topics");
-    const body = { topics: entries(asked), dry_run: !isReady || plan.asked !== asked, timeout_ms: SWITCH_TIMEOUT_MS };
-    const response = await call(route, { path: { name }, body });
+    const previewed = isReady && plan.asked === asked ? plan : undefined;
+    const body = {
+      topics: entries(asked),
+      dry_run: !previewed,
+      plan_id: previewed?.plan_id,
+      timeout_ms: SWITCH_TIMEOUT_MS,
+    };
+    const response = await call(route, { path: { name }, body }).catch((error: unknown) => {
+      setPlan(undefined);
+      throw error;
+    });
     if (body.dry_run) {
       setPlan({ ...response, asked });
       return null;

@@ -4,7 +4,7 @@ import { type Api, call } from "../api/client";
 import { usePoll } from "../api/poll";
 import { count } from "../format";
 import { Opens } from "../ui/dialog";
-import { Choice, Field, FormDialog, type Values } from "../ui/form";
+import { Choice, Field, FormDialog, type IfEdited, type Values } from "../ui/form";
 import { Badge, brokerLink, Facts, Loaded, Notice, Section, topicLink } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
 
@@ -51,10 +51,10 @@ const EXCLUDED: Column<string>[] = [
 const names = (text: string) => text.split(",").flatMap((name) => name.trim() || []);
 
 function Configure({ status }: { status: Api["Balancer"] }) {
-  const action = (values: Values) =>
+  const action = (values: Values, ifEdited: IfEdited) =>
     change({
-      mode: values("mode") as Api["BalancerMode"],
-      leader_racks: names(values("racks")),
+      mode: ifEdited("mode", (mode) => mode as Api["BalancerMode"]),
+      leader_racks: ifEdited("racks", names),
       exclude: names(values("exclude")),
     });
   return (

@@ -14,8 +14,15 @@ type Config = Api["TopicConfig"];
 
 const isOwn = (config: Config) => config.source === "topic";
 
-function change(name: string, config: Config, value: string | null) {
-  return call("PATCH /v1/topics/{name}/configs", { path: { name }, body: { configs: { [config.name]: value } } });
+interface ShownTopic {
+  name: string;
+  topic_id?: string | null;
+}
+
+/** The route refuses the change unless the topic and the old value are those that the dialog shows. */
+function change({ name, topic_id }: ShownTopic, config: Config, value: string | null) {
+  const body = { configs: { [config.name]: value }, expected: { [config.name]: config.value } };
+  return call("PATCH /v1/topics/{name}/configs", { path: { name }, query: { topic_id: topic_id ?? undefined }, body });
 }
 
 function hintOf(name: string, typed: string) {
@@ -27,7 +34,7 @@ function hintOf(name: string, typed: string) {
   }
 }
 
-function Edit({ topic, config }: { topic: string; config: Config }) {
+function Edit({ topic, config }: { topic: ShownTopic; config: Config }) {
   const { name } = config;
   const [typed, setTyped] = useState(config.value);
   const [risk, setRisk] = useState<string>();
@@ -62,7 +69,7 @@ function Edit({ topic, config }: { topic: string; config: Config }) {
   );
 }
 
-function buttons(topic: string, config: Config) {
+function buttons(topic: ShownTopic, config: Config) {
   return (
     <>
       {isOwn(config) && (
@@ -109,7 +116,11 @@ export function Configs({ name }: { name: string }) {
       ),
     },
     { title: "Source", cell: (config) => <Badge tone={isOwn(config) ? "good" : "plain"}>{config.source}</Badge> },
-    { title: "Actions", style: "buttons", cell: (config) => buttons(name, config) },
+    {
+      title: "Actions",
+      style: "buttons",
+      cell: (config) => buttons({ name, topic_id: polled.data?.topic_id }, config),
+    },
   ];
   const isShown = (config: Config) =>
     config.name.includes(search.toLowerCase()) && (config.has_effect || isOwn(config) || all);

@@ -1,6 +1,7 @@
 // Changes of a group's offsets.
 //
-// Invariant: a reset or a copy stores exactly the offsets of its preview, even if the topic has grown since.
+// Invariant: a reset or a copy stores exactly the offsets of its preview, even if the topic has grown since. The
+// route refuses them if the topic has been replaced, or the group has moved.
 
 import { useState } from "preact/hooks";
 import { type Api, byId, call } from "../api/client";
@@ -25,9 +26,9 @@ const TARGETS = {
 
 const topicsOf = ({ partitions }: Api["GroupDetails"]) => [...new Set(partitions.map((one) => one.topic))];
 
-function selection(topic: string, values: Values): Api["TopicSelection"][] {
+function selection(topic: string, values: Values, topic_id?: string | null): Api["TopicSelection"][] {
   const partitions = parseIds(values("partitions"));
-  return [{ topic, partitions: partitions.length ? partitions : undefined }];
+  return [{ topic, topic_id, partitions: partitions.length ? partitions : undefined }];
 }
 
 function topicsIn(values: Values) {
@@ -78,7 +79,7 @@ function StoreOffsets(
   props: Props & Parent & { verb: string; done: string; members: number; plan: (values: Values) => Plan },
 ) {
   const { group } = props;
-  const { preview, load, onInput } = usePreview<Api["OffsetReset"]>();
+  const { preview, load, confirm, onInput } = usePreview<Api["OffsetReset"]>();
   const members = preview?.member_count ?? props.members;
   const isReady = preview && members === 0;
   const action = async (values: Values) => {
@@ -86,12 +87,14 @@ function StoreOffsets(
     const send = (body: Api["NewOffsetReset"]) =>
       call("POST /v1/groups/{group_id}/reset", { ...byId(id), body: { ...body, create } });
     if (!isReady) return load(send({ ...target, topics: topicsIn(values), dry_run: true }));
-    const offsets = preview.partitions.map(({ topic, partition, new_offset }) => ({
+    const offsets = preview.partitions.map(({ topic, topic_id, partition, old_offset, new_offset }) => ({
       topic,
+      topic_id,
       partition,
+      old_offset: old_offset ?? -1,
       offset: new_offset,
     }));
-    await send({ offsets });
+    await confirm(send({ offsets }));
     return `${props.done} ${plural(offsets.length, "offset")}.`;
   };
   return (
@@ -147,7 +150,8 @@ export function CopyOffsets({ group }: Props) {
 
 export function DeleteOffsets({ group }: Props) {
   const action = async (values: Values) => {
-    const body = { topics: selection(values("topic"), values) };
+    const topicId = group.partitions.find((one) => one.topic === values("topic"))?.topic_id;
+    const body = { topics: selection(values("topic"), values, topicId) };
     const { topics } = await call("POST /v1/groups/{group_id}/offsets/delete", { ...byId(group.group_id), body });
     return `Deleted ${plural(topics.flatMap((topic) => topic.partitions).length, "offset")}.`;
   };

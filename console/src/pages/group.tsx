@@ -116,8 +116,9 @@ function Offsets({ group }: { group: Api["GroupDetails"] }) {
 
 function Actions({ group }: { group: Api["GroupDetails"] }) {
   const id = group.group_id;
+  const offset_count = group.partitions.filter((one) => one.offset != null).length;
   const remove = async () => {
-    await call("DELETE /v1/groups/{group_id}", byId(id));
+    await call("DELETE /v1/groups/{group_id}", { ...byId(id), query: { id, offset_count } });
     location.hash = link(["groups"]);
   };
   return (
@@ -142,7 +143,8 @@ function Actions({ group }: { group: Api["GroupDetails"] }) {
           done={`Deleted group ${shown(id)}.`}
           action={remove}
         >
-          Its offsets are deleted. Consumers that join it later start where auto.offset.reset says.
+          This deletes its {plural(offset_count, "offset")}. Consumers that join it later start where auto.offset.reset
+          says.
         </Confirm>
       </Opens>
     </>

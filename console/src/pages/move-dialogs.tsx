@@ -1,26 +1,54 @@
 // Dialogs that start moves of replicas and leaders, and that limit them.
 
 import { useState } from "preact/hooks";
-import { type Api, call } from "../api/client";
+import { type Api, call, messageOf } from "../api/client";
 import { parseIds, parseInteger, plural } from "../format";
 import { link } from "../router";
 import { Opens } from "../ui/dialog";
-import { Check, Field, FormDialog, type Values } from "../ui/form";
+import { Check, Field, FormDialog, type IfEdited, usePreview, type Values } from "../ui/form";
+import type { Parent } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
 
-/** These routes return 200 even if they refuse some of the partitions. */
-export function acceptedCount({ partitions }: Api["PartitionResults"]): number {
-  const refusals = partitions.flatMap((one) =>
-    one.problem ? `${one.topic}-${one.partition}: ${one.problem.detail}` : [],
+/** This many fit into one request, also with the longest names. */
+const MOVES_PER_REQUEST = 8000;
+
+const REFUSED: Column<string>[] = [{ title: "Refused", style: "prose", cell: (detail) => detail }];
+
+/** A dialog for a route that returns 200 even if it refuses some of the partitions. It then lists those. */
+export function PartitionsDialog(
+  props: Parent & {
+    title: string;
+    submit: string;
+    danger?: boolean;
+    send: () => Promise<Api["PartitionResults"]>;
+    done: (count: number) => string;
+  },
+) {
+  const { send, done, children, ...frame } = props;
+  const [refusals, setRefusals] = useState<string[]>([]);
+  const action = async () => {
+    setRefusals([]);
+    const { partitions } = await send();
+    const refused = partitions.flatMap((one) => one.problem?.detail ?? []);
+    if (refused.length === 0) return done(partitions.length);
+    setRefusals(refused);
+    throw new Error(`${done(partitions.length - refused.length)} Refused ${plural(refused.length, "partition")}.`);
+  };
+  return (
+    <FormDialog {...frame} action={action}>
+      <p>{children}</p>
+      {refusals.length > 0 && <LongTable columns={REFUSED} rows={refusals} />}
+    </FormDialog>
   );
-  if (refusals[0]) throw new Error(`${refusals.length} of ${partitions.length} failed. ${refusals[0]}`);
-  return partitions.length;
 }
 
-export function MoveButton({ topic, partition, replicas }: Api["NewReassignment"]) {
+type Movable = Pick<Api["PartitionOfTopic"], "topic" | "topic_id" | "partition" | "replicas" | "target">;
+
+export function MoveButton({ topic, topic_id, partition, replicas, target }: Movable) {
+  const planned_from = target ?? replicas;
   const action = async (values: Values) => {
-    const partitions = [{ topic, partition, replicas: parseIds(values("replicas")) }];
-    acceptedCount(await call("POST /v1/reassignments", { body: { partitions } }));
+    const partitions = [{ topic, topic_id, partition, planned_from, replicas: parseIds(values("replicas")) }];
+    await call("POST /v1/reassignments", { body: { partitions } });
     location.hash = link(["moves"]);
     return `Requested the move of ${topic}-${partition}.`;
   };
@@ -30,7 +58,7 @@ export function MoveButton({ topic, partition, replicas }: Api["NewReassignment"
         <Field
           label="Brokers"
           name="replicas"
-          defaultValue={replicas.join(", ")}
+          defaultValue={planned_from.join(", ")}
           hint="The first is the preferred leader. The move excludes the topic from balancing."
           required
         />
@@ -45,42 +73,72 @@ const PLAN: Column<Api["RebalanceMove"]>[] = [
   { title: "To", cell: (move) => move.to.join(", ") },
 ];
 
+/** Requests the moves of a preview and no others. Fails unless all are accepted. */
+async function startMoves(plan: Api["RebalanceMove"][]) {
+  const all = plan.map(({ from, to, ...partition }) => ({ ...partition, planned_from: from, replicas: to }));
+  let accepted = 0;
+  const shortfall = (why: string) => new Error(`Requested ${accepted} of ${plural(all.length, "move")}. ${why}`);
+  try {
+    for (let at = 0; at < all.length; at += MOVES_PER_REQUEST) {
+      const body = { dry_run: false, moves: all.slice(at, at + MOVES_PER_REQUEST) };
+      accepted += (await call("POST /v1/rebalance", { body })).moves.length;
+    }
+  } catch (error) {
+    throw accepted > 0 ? shortfall(messageOf(error)) : error;
+  }
+  if (accepted < all.length)
+    throw shortfall("The others were refused, because the cluster has changed since the preview.");
+  return `Requested ${plural(accepted, "move")}.`;
+}
+
 export function Rebalance() {
-  const [plan, setPlan] = useState<Api["RebalanceMove"][]>();
-  const action = async () => {
-    const { executed, moves } = await call("POST /v1/rebalance", { body: { dry_run: !plan } });
-    setPlan(moves);
-    return executed ? `Requested ${plural(moves.length, "move")}.` : null;
+  const { preview, load, onInput } = usePreview<Api["Rebalance"]>();
+  const action = (values: Values) => {
+    if (preview) return startMoves(preview.moves).finally(onInput);
+    const body = { dry_run: true, include_excluded: Boolean(values("excluded")) };
+    return load(call("POST /v1/rebalance", { body }));
   };
+  const spared = preview?.excluded_topic_count;
   return (
     <FormDialog
       title="Rebalance"
-      submit={plan ? "Start moves" : "Preview"}
-      disabled={plan?.length === 0}
+      submit={preview ? "Start moves" : "Preview"}
+      disabled={preview?.moves.length === 0}
       action={action}
+      onInput={onInput}
     >
       <p>Spreads replicas and preferred leaders evenly over the brokers.</p>
-      {plan && <LongTable columns={PLAN} rows={plan} empty="The cluster is balanced." />}
+      <Check label="Also move excluded topics, such as those placed by hand" name="excluded" />
+      {preview && (
+        <p>
+          <b>{plural(preview.moves.length, "move")} in total.</b>
+          {spared ? ` The plan leaves ${plural(spared, "excluded topic")} alone.` : null}
+        </p>
+      )}
+      {preview && preview.moves.length > 0 && <LongTable columns={PLAN} rows={preview.moves} />}
     </FormDialog>
   );
 }
 
 export function ElectLeaders() {
-  const action = async () =>
-    `Elected ${plural(acceptedCount(await call("POST /v1/leader-elections", { body: {} })), "leader")}.`;
   return (
-    <FormDialog title="Elect preferred leaders" submit="Elect" action={action}>
-      <p>The first replica of each partition takes over as its leader. No records are copied.</p>
-    </FormDialog>
+    <PartitionsDialog
+      title="Elect preferred leaders"
+      submit="Elect"
+      send={() => call("POST /v1/leader-elections", { body: {} })}
+      done={(count) => `Elected ${plural(count, "leader")}.`}
+    >
+      The first replica of each partition takes over as its leader. No records are copied.
+    </PartitionsDialog>
   );
 }
 
 export function Limits({ settings }: { settings: Api["ClusterSettings"] }) {
-  const action = async (values: Values) => {
+  const action = async (_: Values, ifEdited: IfEdited) => {
     const body = {
-      reassignment_parallel_max: Number(values("parallel")),
-      reassignment_bytes_per_second: parseInteger(values("rate") || "0"),
-      leader_balance_enable: Boolean(values("balance")),
+      reassignment_parallel_max: ifEdited("parallel", Number),
+      reassignment_bytes_per_second: ifEdited("rate", (text) => parseInteger(text || "0")),
+      leader_balance_enable: ifEdited("balance", Boolean),
     };
     await call("PATCH /v1/cluster/settings", { body });
     return "Changed the limits.";

@@ -3,15 +3,14 @@
 import { type Api, call } from "../api/client";
 import { usePoll } from "../api/poll";
 import { replicaText, summaryText } from "../catch-up";
-import { byteRate, bytes, count } from "../format";
+import { byteRate, bytes, count, plural } from "../format";
 import { link } from "../router";
 import { Opens } from "../ui/dialog";
-import { Confirm } from "../ui/form";
 import { Badge, Bar, Facts, Heading, Notice, topicLink } from "../ui/parts";
 import { type Column, PagedTable, usePages } from "../ui/table";
 import { Balancer } from "./balancer";
 import { RecentEvents } from "./events";
-import { acceptedCount, ElectLeaders, Limits, Rebalance } from "./move-dialogs";
+import { ElectLeaders, Limits, PartitionsDialog, Rebalance } from "./move-dialogs";
 
 function progressOf({ active, adding, progress }: Api["Reassignment"]) {
   if (!active) return <Badge>Waiting</Badge>;
@@ -42,19 +41,20 @@ function progressOf({ active, adding, progress }: Api["Reassignment"]) {
 }
 
 function cancelButton(move?: Api["Reassignment"]) {
-  const query = { topic: move?.topic, partition: move?.partition };
+  const query = { topic: move?.topic, partition: move?.partition, target: move?.target.join(",") };
   const what = move ? `the move of ${move.topic}-${move.partition}` : "all moves";
   return (
     <Opens label={move ? "Cancel" : "Cancel all"} needs="operate" style="danger">
-      <Confirm
+      <PartitionsDialog
         title={`Cancel ${what}`}
         submit="Stop moving"
-        done={`Cancelled ${what}.`}
-        action={() => call("DELETE /v1/reassignments", { query }).then(acceptedCount)}
+        danger
+        send={() => call("DELETE /v1/reassignments", { query })}
+        done={(cancelled) => `Cancelled ${plural(cancelled, "move")}.`}
       >
         The original replicas stay, and what was copied so far is dropped. If the balancer was spreading a topic, that
-        topic is excluded from balancing.
-      </Confirm>
+        topic is excluded from balancing. To stop the moves of a drain, end it on its broker's page.
+      </PartitionsDialog>
     </Opens>
   );
 }

@@ -2,13 +2,18 @@
 
 import type { InputHTMLAttributes, TargetedEvent, TextareaHTMLAttributes } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { messageOf } from "../api/client";
+import { ApiError, messageOf } from "../api/client";
 import { refresh } from "../api/poll";
 import { closeDialog, Dialog, dialog, type DialogProps, toast } from "./dialog";
 import { Notice, type Parent } from "./parts";
 
+const CONFLICT = 409;
+
 /** Returns the text of a field, which is empty if the form lacks it. */
 export type Values = (name: string) => string;
+
+/** Parses a field only if the user has changed it. A request that leaves out the others keeps what is set elsewhere. */
+export type IfEdited = <T>(name: string, parse: (text: string) => T) => T | undefined;
 
 export function valuesOf(form: HTMLFormElement): Values {
   const data = new FormData(form);
@@ -49,7 +54,13 @@ export function usePreview<T>() {
     edits.current += 1;
     setPreview(undefined);
   };
-  return { preview, load, onInput };
+  /** Sends the change that the preview showed. If its state no longer holds, the form offers a new preview. */
+  const confirm = <R,>(response: Promise<R>) =>
+    response.catch((error: unknown) => {
+      if (error instanceof ApiError && error.status === CONFLICT) onInput();
+      throw error;
+    });
+  return { confirm, preview, load, onInput };
 }
 
 interface FormProps extends DialogProps {
@@ -59,7 +70,7 @@ interface FormProps extends DialogProps {
   /** What the user confirms by submitting again. */
   warning?: string;
   /** Returns what was done, which closes the dialog, or null to keep it open. */
-  action: (values: Values) => Promise<string | null>;
+  action: (values: Values, ifEdited: IfEdited) => Promise<string | null>;
   onInput?: (event: Event) => void;
 }
 
@@ -69,9 +80,16 @@ function ignoreRepeat(event: KeyboardEvent | MouseEvent) {
 }
 
 export function FormDialog({ submit, danger, disabled, warning, action, onInput, children, ...frame }: FormProps) {
+  const form = useRef<HTMLFormElement>(null);
+  const initial = useRef<Values>(null);
+  useLayoutEffect(() => {
+    initial.current = form.current && valuesOf(form.current);
+  }, []);
   const { busy, error, onSubmit } = useSubmit(async (values) => {
     const own = dialog.value;
-    const done = await action(values).finally(refresh);
+    const ifEdited: IfEdited = (name, parse) =>
+      values(name) === initial.current?.(name) ? undefined : parse(values(name));
+    const done = await action(values, ifEdited).finally(refresh);
     if (done === null) return;
     if (dialog.value === own) closeDialog();
     toast.set(done);
@@ -84,6 +102,7 @@ export function FormDialog({ submit, danger, disabled, warning, action, onInput,
   return (
     <Dialog {...frame}>
       <form
+        ref={form}
         class="stack"
         onSubmit={onSubmit}
         onInput={onInput}
