@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use crate::{DecodeError, DecodingSchema, Result, SchemaRef};
 
 const ENTRIES_MAX: usize = 1000;
-/// Counts the text of schemas. Parsed, they take several times as much.
-const BYTES_MAX: usize = 8 << 20;
+/// What an entry takes beside its schema. Failures are bounded only by their number, so that they displace no schema.
+const ENTRY_BYTES: usize = 1024;
 /// An id keeps its schema, unless the registry is set up again.
 const SCHEMA_TTL: Duration = Duration::from_secs(300);
 const FAILURE_TTL: Duration = Duration::from_secs(15);
@@ -30,10 +30,11 @@ pub struct SchemaCacheKey {
     pub subject: Option<Arc<str>>,
 }
 
-#[derive(Default)]
 pub struct FetchedSchemaCache {
     entries: HashMap<SchemaCacheKey, SchemaCacheEntry>,
     size_bytes: usize,
+    /// A schema that is larger than this is kept alone.
+    size_max_bytes: usize,
     /// Until this time, the registry is not asked for any id.
     outage: Option<(Instant, DecodeError)>,
     /// By `id_throttle_class`: until when refusals are counted, and their number.
@@ -47,6 +48,16 @@ struct SchemaCacheEntry {
 }
 
 impl FetchedSchemaCache {
+    pub fn new(size_max_bytes: usize) -> Self {
+        Self {
+            entries: HashMap::new(),
+            size_bytes: 0,
+            size_max_bytes,
+            outage: None,
+            refusals: HashMap::new(),
+        }
+    }
+
     /// `None` means that the registry must be queried. During an outage, expired schemas stay in use.
     pub fn get(&self, key: &SchemaCacheKey, now: Instant) -> Option<Result<IdentifiedSchema>> {
         let outage = self.outage.as_ref().filter(|(until, _)| now < *until);
@@ -68,13 +79,7 @@ impl FetchedSchemaCache {
         counted.is_some_and(|(until, count)| now < *until && *count >= REFUSALS_MAX)
     }
 
-    pub fn put(
-        &mut self,
-        key: SchemaCacheKey,
-        result: Result<IdentifiedSchema>,
-        size_bytes: usize,
-        now: Instant,
-    ) {
+    pub fn put(&mut self, key: SchemaCacheKey, result: Result<IdentifiedSchema>, now: Instant) {
         if matches!(result, Err(DecodeError::Refused { .. })) {
             let counted = self
                 .refusals
@@ -86,7 +91,7 @@ impl FetchedSchemaCache {
             counted.1 += 1;
         }
         let (size_bytes, expires) = match result {
-            Ok(_) => (size_bytes, now + SCHEMA_TTL),
+            Ok((_, ref schema)) => (ENTRY_BYTES + schema.memory_bytes(), now + SCHEMA_TTL),
             Err(error @ DecodeError::Unavailable(_)) => {
                 self.outage = Some((now + FAILURE_TTL, error));
                 return;
@@ -95,7 +100,7 @@ impl FetchedSchemaCache {
         };
         self.remove(&key);
         self.size_bytes += size_bytes;
-        while (self.entries.len() >= ENTRIES_MAX || self.size_bytes > BYTES_MAX)
+        while (self.entries.len() >= ENTRIES_MAX || self.size_bytes > self.size_max_bytes)
             && let Some(oldest) = self
                 .entries
                 .iter()
@@ -133,6 +138,8 @@ mod tests {
     use crate::decode_test::schema;
     use crate::unusable_schema_error;
 
+    const BYTES_MAX: usize = 4 * (ENTRY_BYTES + size_of::<DecodingSchema>());
+
     fn key(id: u32) -> SchemaCacheKey {
         let (schema, subject) = (SchemaRef::Id(id), None);
         SchemaCacheKey { schema, subject }
@@ -140,17 +147,16 @@ mod tests {
 
     #[test]
     fn the_size_is_bounded_and_failures_displace_no_schema() {
-        let (mut cache, now) = (FetchedSchemaCache::default(), Instant::now());
+        let (mut cache, now) = (FetchedSchemaCache::new(BYTES_MAX), Instant::now());
         for id in 0..10 {
             cache.put(
                 key(id),
                 schema("JSON", "{}").map(|one| (1, Arc::new(one))),
-                BYTES_MAX / 4,
                 now + Duration::from_secs(id.into()),
             );
         }
         for id in 10..1100 {
-            cache.put(key(id), Err(unusable_schema_error("broken")), 5, now);
+            cache.put(key(id), Err(unusable_schema_error("broken")), now);
         }
         assert_eq!(
             (cache.entries.len(), cache.size_bytes),
@@ -165,7 +171,7 @@ mod tests {
 
     #[test]
     fn numeric_keys_cause_few_requests_and_hide_no_schema() {
-        let (mut cache, now) = (FetchedSchemaCache::default(), Instant::now());
+        let (mut cache, now) = (FetchedSchemaCache::new(BYTES_MAX), Instant::now());
         let mut request_count = 0;
         for number in 0..3000_u64 {
             let bytes = (100_000_000_000_000 + number * 299_999_999_977).to_be_bytes();
@@ -173,7 +179,7 @@ mod tests {
             if cache.get(&key(id), now).is_none() {
                 request_count += 1;
                 let (status, path) = (String::new(), String::new());
-                cache.put(key(id), Err(DecodeError::Refused { status, path }), 0, now);
+                cache.put(key(id), Err(DecodeError::Refused { status, path }), now);
             }
         }
         assert_eq!(request_count, 4 * REFUSALS_MAX);
@@ -187,21 +193,15 @@ mod tests {
 
     #[test]
     fn an_outage_pauses_all_requests_and_keeps_expired_schemas() {
-        let (mut cache, start) = (FetchedSchemaCache::default(), Instant::now());
+        let (mut cache, start) = (FetchedSchemaCache::new(BYTES_MAX), Instant::now());
         cache.put(
             key(1),
             schema("JSON", "{}").map(|one| (1, Arc::new(one))),
-            2,
             start,
         );
         let later = start + SCHEMA_TTL;
         assert!(cache.get(&key(1), later).is_none());
-        cache.put(
-            key(1),
-            Err(DecodeError::Unavailable(String::new())),
-            0,
-            later,
-        );
+        cache.put(key(1), Err(DecodeError::Unavailable(String::new())), later);
         let known = |at| [1, 2].map(|id| cache.get(&key(id), at).map(|result| result.is_ok()));
         assert_eq!(known(later), [Some(true), Some(false)]);
         assert_eq!(known(later + FAILURE_TTL), [None, None]);

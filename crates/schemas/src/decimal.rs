@@ -5,6 +5,7 @@
 use std::cmp::Ordering;
 
 use crate::encode_error::EncodeResult;
+use crate::heap_size::heap_size_of_fields;
 use crate::node::JsonNode;
 
 /// About 150 digits. Longer decimals show as base64, because the conversion takes quadratic time.
@@ -18,6 +19,8 @@ pub struct BigDecimal {
     digits: Vec<u8>,
     pub scale: i32,
 }
+
+heap_size_of_fields!(BigDecimal { digits; is_negative, scale });
 
 impl BigDecimal {
     pub fn from_json(node: &JsonNode) -> EncodeResult<Self> {

@@ -35,6 +35,9 @@ pub trait SchemaDefinition: Sized + Send + Sync {
         Vec::new()
     }
 
+    /// The memory that it holds while it checks payloads. It first compiles all that they need.
+    fn memory_bytes(&self) -> usize;
+
     /// Checks the bytes that follow the schema's id. In Protobuf, they begin with the indexes of the message.
     fn validate_in_batch(
         &self,

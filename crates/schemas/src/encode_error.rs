@@ -66,6 +66,10 @@ impl EncodeError {
         (path.to_owned(), self.cause)
     }
 
+    pub(crate) fn has_cause(&self, cause: &str) -> bool {
+        self.cause == cause
+    }
+
     /// How far into the value the cause lies.
     pub(crate) fn depth(&self) -> usize {
         self.path.matches(['.', '[']).count()

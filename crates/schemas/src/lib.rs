@@ -13,6 +13,7 @@ mod definition;
 mod encode_error;
 mod encoder;
 mod error;
+mod heap_size;
 mod input;
 mod json;
 mod json_schema;
@@ -31,6 +32,8 @@ mod decode_test;
 mod encode_test;
 #[cfg(test)]
 mod fuzz_test;
+#[cfg(test)]
+mod heap_size_test;
 #[cfg(test)]
 mod registry_test;
 #[cfg(test)]

@@ -11,9 +11,11 @@ use serde::de::{Deserializer as _, Visitor};
 use serde_json::value::RawValue;
 
 use crate::encode_error::{EncodeError, EncodeResult, truncate_for_error};
+use crate::heap_size::HeapSize;
 use crate::json::DEPTH_MAX;
 
 const VALUES_MAX: usize = 1_000_000;
+const GIVEN_TWICE: &str = "it is given twice";
 
 #[derive(Debug, Clone)]
 pub enum JsonNode {
@@ -43,6 +45,17 @@ impl JsonNode {
     /// Java, JavaScript and Python. Half of a surrogate pair becomes a character for private use.
     pub(crate) fn parse_leniently(text: &str) -> EncodeResult<Self> {
         Self::parse_with_leniency(text, true)
+    }
+
+    /// Like `parse`, but a name that is given twice only gets a warning, because other registries accept that.
+    pub(crate) fn parse_schema(text: &str) -> EncodeResult<(Self, Option<String>)> {
+        match Self::parse(text) {
+            Err(error) if error.has_cause(GIVEN_TWICE) => {
+                let warning = format!("{error}, and only the last one counts");
+                Ok((Self::parse_leniently(text)?, Some(warning)))
+            }
+            parsed => Ok((parsed?, None)),
+        }
     }
 
     fn parse_with_leniency(text: &str, is_lenient: bool) -> EncodeResult<Self> {
@@ -144,6 +157,17 @@ impl JsonNode {
     }
 }
 
+impl HeapSize for JsonNode {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Null | Self::Bool(_) => 0,
+            Self::Number(text) | Self::String(text) => text.heap_bytes(),
+            Self::Array(items) => items.heap_bytes(),
+            Self::Object(members) => members.heap_bytes(),
+        }
+    }
+}
+
 /// Short enough for an error.
 impl fmt::Display for JsonNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -169,7 +193,8 @@ impl JsonNodeParser<'_> {
                 self.take(1);
                 let mut items = Vec::new();
                 while self.advance_to_element()? {
-                    items.push(self.parse_value(depth + 1)?);
+                    let item = self.parse_value(depth + 1);
+                    items.push(locate_repetition(item, |error| error.in_item(items.len()))?);
                 }
                 items.shrink_to_fit();
                 JsonNode::Array(items)
@@ -178,11 +203,13 @@ impl JsonNodeParser<'_> {
                 self.take(1);
                 let mut members = Vec::new();
                 while self.advance_to_element()? {
-                    members.push((self.parse_string()?, self.parse_value(depth + 1)?));
+                    let (name, value) = (self.parse_string()?, self.parse_value(depth + 1));
+                    let value = locate_repetition(value, |error| error.in_field(&name))?;
+                    members.push((name, value));
                 }
                 if let Some(name) = repeated_name(&members) {
                     if !self.is_lenient {
-                        return Err(EncodeError::new("it is given twice").in_field(name));
+                        return Err(EncodeError::new(GIVEN_TWICE).in_field(name));
                     }
                     let mut seen = HashSet::new();
                     members.reverse();
@@ -276,6 +303,17 @@ impl Visitor<'_> for SurrogateStringVisitor {
             bytes = rest;
         }
         Ok(text)
+    }
+}
+
+/// Adds a step to the path of a name that is given twice. The other errors are about the whole text.
+fn locate_repetition(
+    parsed: EncodeResult<JsonNode>,
+    add_step: impl FnOnce(EncodeError) -> EncodeError,
+) -> EncodeResult<JsonNode> {
+    match parsed {
+        Err(error) if error.has_cause(GIVEN_TWICE) => Err(add_step(error)),
+        other => other,
     }
 }
 

@@ -27,21 +27,21 @@ pub struct CachedRegistry {
 }
 
 impl CachedRegistry {
-    /// For an outside registry. Requests run on `runtime`.
-    pub fn new(client: RegistryClient, runtime: Handle) -> Self {
+    /// For an outside registry. Requests run on `runtime`, and parsed schemas take up to `cache_bytes`.
+    pub fn new(client: RegistryClient, runtime: Handle, cache_bytes: usize) -> Self {
         Self {
             is_external: true,
-            ..Self::built_in(Arc::new(client), runtime)
+            ..Self::built_in(Arc::new(client), runtime, cache_bytes)
         }
     }
 
     /// For the registry in this process. No failure is remembered, so a schema is found as soon as it is registered.
-    pub fn built_in(catalog: Arc<dyn SchemaCatalog>, runtime: Handle) -> Self {
+    pub fn built_in(catalog: Arc<dyn SchemaCatalog>, runtime: Handle, cache_bytes: usize) -> Self {
         Self {
             catalog,
             is_external: false,
             runtime,
-            cache: Mutex::default(),
+            cache: Mutex::new(FetchedSchemaCache::new(cache_bytes)),
         }
     }
 
@@ -61,9 +61,6 @@ impl CachedRegistry {
             return known;
         }
         let fetched = self.fetch(schema, subject.clone());
-        let size_bytes = fetched
-            .as_ref()
-            .map_or(0, |(_, source)| source.size_bytes());
         let result =
             fetched.and_then(|(id, source)| Ok((id, Arc::new(DecodingSchema::parse(source)?))));
         match &result {
@@ -72,7 +69,7 @@ impl CachedRegistry {
             _ => {}
         }
         let (mut cache, now) = (self.cache.lock(), Instant::now());
-        cache.put(key.clone(), result.clone(), size_bytes, now);
+        cache.put(key.clone(), result.clone(), now);
         cache.get(&key, now).unwrap_or(result)
     }
 

@@ -137,7 +137,7 @@ impl Server {
         let login = ("reader".to_owned(), Secret::new(password));
         let client =
             RegistryClient::new(&self.url, Some(login), Some(&self.folder.path().join(ca)));
-        CachedRegistry::new(client.unwrap(), self.runtime.handle().clone())
+        CachedRegistry::new(client.unwrap(), self.runtime.handle().clone(), 8 << 20)
     }
 }
 
@@ -228,7 +228,7 @@ fn no_failure_of_the_built_in_registry_is_remembered() {
     let mut errors = vec![DecodeError::Refused { status, path }; 20];
     errors.push(DecodeError::Unavailable("no leader".to_owned()));
     let (runtime, catalog) = (Runtime::new().unwrap(), BuiltIn(Mutex::new(errors.clone())));
-    let registry = CachedRegistry::built_in(Arc::new(catalog), runtime.handle().clone());
+    let registry = CachedRegistry::built_in(Arc::new(catalog), runtime.handle().clone(), 8 << 20);
     while let Some(error) = errors.pop() {
         assert_eq!(
             registry.get_or_fetch_schema(Id(7), &subject()).err(),

@@ -5,6 +5,7 @@ use prost_reflect::FileDescriptor;
 use serde::de::IgnoredAny;
 
 use crate::DecodeError::Mismatch;
+use crate::heap_size::HeapSize as _;
 use crate::source::SchemaSource;
 use crate::{Result, avro, protobuf, unusable_schema_error};
 
@@ -47,6 +48,15 @@ impl DecodingSchema {
                 )));
             }
         }))
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let heap_bytes = match &self.0 {
+            DecodingFormat::Avro(types) => types.heap_bytes(),
+            DecodingFormat::Protobuf(file) => file.heap_bytes(),
+            DecodingFormat::Json => 0,
+        };
+        size_of::<Self>() + heap_bytes
     }
 
     pub fn format(&self) -> &'static str {

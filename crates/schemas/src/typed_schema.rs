@@ -7,6 +7,7 @@ use prost_reflect::FileDescriptor;
 
 use crate::DecodeError::Mismatch;
 use crate::definition::{ParseStrictness, SchemaDefinition};
+use crate::heap_size::HeapSize as _;
 use crate::typed::{
     NodeIdAllocator, PayloadReadContext, ReadBuffers, ValueShape, ValueVisitor, VisitResult,
 };
@@ -28,6 +29,7 @@ pub struct TypedReader {
     shape: ValueShape,
     node_count: usize,
     plan: ReadPlan,
+    plan_bytes: usize,
 }
 
 enum ReadPlan {
@@ -57,6 +59,18 @@ impl TypedSchema {
         let parsed = catch_parser_panic(parse)
             .ok_or_else(|| unusable_schema_error("its parser has panicked"))?;
         parsed.map(Self)
+    }
+
+    /// The memory that it holds, without its readers.
+    pub fn memory_bytes(&self) -> usize {
+        let heap_bytes = match &self.0 {
+            TypedSchemaFormat::Avro(types) => {
+                size_of::<(avro::AvroSchemaTypes, [usize; 2])>() + types.heap_bytes()
+            }
+            TypedSchemaFormat::Protobuf(file) => file.heap_bytes(),
+            TypedSchemaFormat::Json(definition) => definition.heap_bytes(),
+        };
+        size_of::<Self>() + heap_bytes
     }
 
     /// Takes the two parts from `SchemaRef::split_message_indexes`. Returns Protobuf's message indexes, which are empty
@@ -95,6 +109,7 @@ impl TypedSchema {
             shape,
             node_count: ids.count(),
             plan: steps,
+            plan_bytes: ids.step_bytes(),
         })
     }
 }
@@ -107,6 +122,11 @@ impl TypedReader {
     /// The ids of all nodes are below this number.
     pub fn node_count(&self) -> usize {
         self.node_count
+    }
+
+    /// The memory that it holds beside its schema.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.shape.heap_bytes() + self.plan_bytes
     }
 
     /// After an error, the visitor may have received a part of the values.

@@ -54,6 +54,9 @@ use utoipa_axum::routes;
 use admission::RecordRouteState;
 use metrics::RecordMetrics;
 
+/// The parsed schemas with which records are shown take this share of the memory budget.
+const SCHEMA_CACHE_BUDGET_PARTS: usize = 16;
+
 /// The feature, for one gateway.
 #[derive(Default)]
 pub struct RecordApi {
@@ -83,10 +86,17 @@ impl GatewayFeature for RecordApi {
 
     fn rest_routes(&self, gateway: &GatewayHandle) -> Result<RestRoutes, FeatureError> {
         let settings = &gateway.config().schema_registry;
+        let cache_bytes = gateway
+            .memory_budget()
+            .share_bytes(SCHEMA_CACHE_BUDGET_PARTS);
         let registry = match self.built_in.clone().filter(|_| settings.built_in) {
-            Some(catalog) => Some(CachedRegistry::built_in(catalog, Handle::current())),
+            Some(catalog) => Some(CachedRegistry::built_in(
+                catalog,
+                Handle::current(),
+                cache_bytes,
+            )),
             None => registry_client::build_registry_client(settings)?
-                .map(|client| CachedRegistry::new(client, Handle::current())),
+                .map(|client| CachedRegistry::new(client, Handle::current(), cache_bytes)),
         };
         let shared = RecordRouteState::new(gateway, self.metrics.clone(), registry);
         let router = OpenApiRouter::default()

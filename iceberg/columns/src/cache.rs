@@ -13,10 +13,10 @@ use crate::sink::ColumnTarget;
 pub const SCHEMA_CACHE_BYTES: usize = 2 * BYTES_MAX;
 
 const BYTES_MAX: usize = 4 << 20;
-/// These estimate the memory of a parsed schema, and of a compiled one.
+/// What an entry or a payload type takes beside its schema or reader, which may be the text of an error.
 const ENTRY_BYTES: usize = 4096;
-const BYTES_PER_SOURCE_BYTE: usize = 10;
-const NODE_BYTES: usize = 256;
+/// For the target of a node.
+const NODE_BYTES: usize = 128;
 /// A cause is repeated in each row.
 const CAUSE_BYTES_MAX: usize = 500;
 
@@ -29,7 +29,7 @@ pub struct TypedSchemaCache {
 
 struct TypedSchemaEntry {
     schema: Result<TypedSchema, String>,
-    source_bytes: usize,
+    schema_bytes: usize,
     /// One, or one for each Protobuf message that records have named.
     payload_types: Vec<PayloadType>,
     last_use: u64,
@@ -39,6 +39,7 @@ struct TypedSchemaEntry {
 pub struct PayloadType {
     message_indexes: Box<[u8]>,
     pub reader: Result<TypedReader, String>,
+    reader_bytes: usize,
     /// Its plan for the table's present schema.
     pub targets: Option<Vec<ColumnTarget>>,
 }
@@ -51,12 +52,13 @@ pub enum UnresolvedSchema {
 impl TypedSchemaCache {
     pub fn add(&mut self, name: SchemaRef, source: Result<SchemaSource, String>) {
         self.use_count += 1;
+        let schema = match source {
+            Ok(source) => TypedSchema::parse(&source).map_err(|error| error.to_string()),
+            Err(cause) => Err(cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned()),
+        };
         let entry = TypedSchemaEntry {
-            source_bytes: source.as_ref().map_or(0, SchemaSource::size_bytes),
-            schema: match source {
-                Ok(source) => TypedSchema::parse(&source).map_err(|error| error.to_string()),
-                Err(cause) => Err(cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned()),
-            },
+            schema_bytes: schema.as_ref().map_or(0, TypedSchema::memory_bytes),
+            schema,
             payload_types: Vec::new(),
             last_use: self.use_count,
         };
@@ -96,11 +98,13 @@ impl TypedSchemaCache {
         {
             return Ok((&mut entry.payload_types[at], payload));
         }
+        let reader = schema
+            .compile_reader(indexes)
+            .map_err(|error| error.to_string());
         let payload_type = PayloadType {
             message_indexes: indexes.into(),
-            reader: schema
-                .compile_reader(indexes)
-                .map_err(|error| error.to_string()),
+            reader_bytes: reader.as_ref().map_or(0, TypedReader::memory_bytes),
+            reader,
             targets: None,
         };
         self.size_bytes -= entry.size_bytes();
@@ -144,13 +148,13 @@ impl TypedSchemaCache {
 impl TypedSchemaEntry {
     fn size_bytes(&self) -> usize {
         let payload_types: usize = self.payload_types.iter().map(PayloadType::size_bytes).sum();
-        ENTRY_BYTES + self.source_bytes * BYTES_PER_SOURCE_BYTE + payload_types
+        ENTRY_BYTES + self.schema_bytes + payload_types
     }
 }
 
 impl PayloadType {
     fn size_bytes(&self) -> usize {
         let node_count = self.reader.as_ref().map_or(0, TypedReader::node_count);
-        ENTRY_BYTES + self.message_indexes.len() + node_count * NODE_BYTES
+        ENTRY_BYTES + self.message_indexes.len() + self.reader_bytes + node_count * NODE_BYTES
     }
 }

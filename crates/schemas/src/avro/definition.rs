@@ -7,6 +7,7 @@ use crate::definition::{
     BatchWorkBudget, InvalidPayload, InvalidSchema, ParseStrictness, SCHEMA_BYTES_MAX,
     SchemaDefinition, SchemaIncompatibility,
 };
+use crate::heap_size::{HeapSize as _, heap_size_of_fields};
 use crate::input::PayloadCursor;
 use crate::source::SchemaSource;
 
@@ -18,7 +19,10 @@ const SOURCE_BYTES_MAX: usize = 8 * SCHEMA_BYTES_MAX;
 pub struct AvroDefinition {
     types: AvroSchemaTypes,
     canonical_text: String,
+    warning: Option<String>,
 }
+
+heap_size_of_fields!(AvroDefinition { types, canonical_text, warning; });
 
 impl SchemaDefinition for AvroDefinition {
     fn parse(source: &SchemaSource, strictness: ParseStrictness) -> Result<Self, InvalidSchema> {
@@ -29,7 +33,7 @@ impl SchemaDefinition for AvroDefinition {
                 "bytes with its references",
             ));
         }
-        let root = document::parse_schema_json(&source.text, strictness)?;
+        let (root, warning) = document::parse_schema_json(&source.text)?;
         let types = parse::parse_document(&root, &source.references, strictness)?;
         if strictness == ParseStrictness::Strict {
             rules::check_schema_rules(&types)?;
@@ -40,6 +44,7 @@ impl SchemaDefinition for AvroDefinition {
         Ok(Self {
             types,
             canonical_text,
+            warning,
         })
     }
 
@@ -48,13 +53,13 @@ impl SchemaDefinition for AvroDefinition {
     }
 
     fn normalized_text(&self) -> String {
-        let root = document::parse_schema_json(&self.canonical_text, ParseStrictness::Lenient)
+        let (root, _) = document::parse_schema_json(&self.canonical_text)
             .expect("the canonical text is JSON, and no deeper than the original");
         text::schema_text(&root, &self.types, AvroMemberOrder::Sorted)
     }
 
     fn resolved_text(&self, source: &SchemaSource) -> Option<String> {
-        let read = |text: &str| document::parse_schema_json(text, ParseStrictness::Lenient).ok();
+        let read = |text: &str| Some(document::parse_schema_json(text).ok()?.0);
         let references = source.references.iter().map(|(_, text)| read(text));
         let references: Vec<_> = references.collect::<Option<_>>()?;
         text::resolved_schema_text(&read(&source.text)?, &references, &self.types)
@@ -62,6 +67,14 @@ impl SchemaDefinition for AvroDefinition {
 
     fn incompatibilities(&self, writer: &Self) -> Vec<SchemaIncompatibility> {
         compatibility::find_incompatibilities(&self.types, &writer.types)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        Vec::from_iter(self.warning.clone())
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.heap_bytes()
     }
 
     fn validate_in_batch(

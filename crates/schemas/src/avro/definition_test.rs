@@ -144,10 +144,6 @@ fn only_a_new_schema_must_follow_all_rules() {
             "field 'f' of R: \"order\" must be",
         ),
         (
-            of(r#""int","doc":"a","doc":"b""#),
-            "field doc: it is given twice",
-        ),
-        (
             of(r#""string","default":null"#),
             "field 'f' of R: its default is null, so its type must be",
         ),
@@ -171,6 +167,12 @@ fn only_a_new_schema_must_follow_all_rules() {
         assert!(refusal(&text).starts_with(expected), "{}", refusal(&text));
         parsed(&text, &[], Lenient).unwrap();
     }
+    assert_eq!(
+        strict(&of(r#""int","doc":"a","doc":"b""#))
+            .unwrap()
+            .warnings(),
+        ["field fields[0].doc: it is given twice, and only the last one counts"]
+    );
     strict(&of(r#""float","default":"NaN""#)).unwrap();
     strict(&of(r#"["int","null","R"],"default":{"f":null}"#)).unwrap();
     assert_eq!(

@@ -1,27 +1,14 @@
 //! Reads the JSON of a schema as an editor saves it: with a byte order mark, and with the comments that Avro's Java
 //! library allows.
 
-use serde_json::Value;
-
 use crate::definition::InvalidSchema::{self, Malformed, TooLarge};
-use crate::definition::ParseStrictness;
 use crate::json::DEPTH_MAX;
 use crate::node::JsonNode;
 
-pub fn parse_schema_json(
-    text: &str,
-    strictness: ParseStrictness,
-) -> Result<JsonNode, InvalidSchema> {
+/// Also returns a warning if a name is given twice.
+pub fn parse_schema_json(text: &str) -> Result<(JsonNode, Option<String>), InvalidSchema> {
     let text = without_comments(text.trim_start_matches('\u{feff}'))?;
-    JsonNode::parse(&text).or_else(|error| {
-        // Other registries accept a member that is given twice, and take its last value as `Value` does.
-        let is_lenient = strictness == ParseStrictness::Lenient;
-        let value = is_lenient.then(|| serde_json::from_str::<Value>(&text).ok());
-        let node = value
-            .flatten()
-            .and_then(|value| JsonNode::parse(&value.to_string()).ok());
-        node.ok_or_else(|| Malformed(error.to_string()))
-    })
+    JsonNode::parse_schema(&text).map_err(|error| Malformed(error.to_string()))
 }
 
 /// A member of an object, if it is a string.

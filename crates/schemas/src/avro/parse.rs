@@ -42,7 +42,7 @@ pub struct AvroErrorContext<'a> {
 
 /// For a schema that a registry has accepted.
 pub fn parse_stored_schema(source: &SchemaSource) -> Result<AvroSchemaTypes> {
-    let root = document::parse_schema_json(&source.text, ParseStrictness::Lenient)?;
+    let (root, _) = document::parse_schema_json(&source.text)?;
     parse_document(&root, &source.references, ParseStrictness::Lenient)
 }
 
@@ -53,8 +53,8 @@ pub fn parse_document(
 ) -> Result<AvroSchemaTypes> {
     let mut parser = AvroSchemaParser::default();
     for (name, text) in references {
-        document::parse_schema_json(text, ParseStrictness::Lenient)
-            .and_then(|node| parser.parse_type(&node, AvroErrorContext::default()))
+        document::parse_schema_json(text)
+            .and_then(|(node, _)| parser.parse_type(&node, AvroErrorContext::default()))
             .map_err(|error| {
                 Malformed(format!(
                     "the reference '{}': {error}",

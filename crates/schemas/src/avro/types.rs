@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use super::time::AvroTimeType;
+use crate::heap_size::{HeapSize, heap_size_of_fields};
 use crate::node::JsonNode;
 
 pub const PRIMITIVES: [&str; 8] = [
@@ -118,6 +119,30 @@ impl AvroType {
             AvroType::Union(_) => "union",
             AvroType::Record(_) => "record",
             AvroType::Named(_) => "name",
+        }
+    }
+}
+
+heap_size_of_fields!(AvroSchemaTypes { root, named, index_by_name, links; });
+heap_size_of_fields!(AvroNamedType { name, aliases, ty; is_in_main_schema });
+heap_size_of_fields!(AvroField { name, aliases, ty, default; });
+
+impl HeapSize for AvroType {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Enum { symbols, default } => symbols.heap_bytes() + default.heap_bytes(),
+            Self::Array(inner) | Self::Map(inner) => inner.heap_bytes(),
+            Self::Union(branches) => branches.heap_bytes(),
+            Self::Record(fields) => fields.heap_bytes(),
+            Self::Null
+            | Self::Boolean
+            | Self::Integer { .. }
+            | Self::Float
+            | Self::Double
+            | Self::String(_)
+            | Self::Bytes { .. }
+            | Self::Uuid
+            | Self::Named(_) => 0,
         }
     }
 }

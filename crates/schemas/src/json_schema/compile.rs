@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use super::TOTAL_BYTES_MAX;
 use super::formats::StringFormat;
 use super::kinds::JsonKinds;
-use super::patterns::PatternCompiler;
+use super::patterns::SchemaPatterns;
 use super::references::{RefScope, RefTargets, node_identity};
 use super::rules::{
     ABSENT, ENDLESS_LOOP, JsonSchemaRule, SubschemaGraph, SubschemaId, UncheckedRule,
@@ -25,7 +25,7 @@ const PATH_STEPS_MAX: usize = 12;
 /// Lives while one schema is parsed.
 #[derive(Default)]
 pub struct JsonSchemaCompiler<'a> {
-    pub patterns: PatternCompiler,
+    pub patterns: SchemaPatterns,
     subschemas: Vec<Vec<JsonSchemaRule>>,
     /// By the identity of the node.
     ids: HashMap<usize, SubschemaId>,
@@ -90,7 +90,7 @@ pub fn compile_subschema_graph(
         subschemas: compiler.subschemas,
         formats: compiler.formats,
         resources: compiler.resources,
-        has_patterns: !compiler.patterns.is_empty(),
+        patterns: compiler.patterns,
     };
     unevaluated::rewrite_as_plain_rules(&mut graph);
     match compiler.first_error {

@@ -95,7 +95,7 @@ fn schemas_in_the_styles_of_generators_and_drafts_are_checked() {
         let schema = strict(text);
         assert_eq!(
             (
-                schema.graph.unchecked_rule_reason(),
+                schema.graph_with_patterns().unchecked_rule_reason(),
                 schema.validate(good.as_bytes())
             ),
             (None, Ok(()))
@@ -176,10 +176,21 @@ fn a_fault_refuses_a_new_schema_and_the_values_of_an_accepted_one() {
         refusal("[]"),
         "a JSON Schema is an object, true or false, not an array"
     );
+}
+
+#[test]
+fn the_last_member_of_a_name_counts_and_gets_a_warning() {
+    let schema =
+        strict(r#"{"allOf":[{"properties":{"type":{"type":"null"},"type":{"type":"string"}}}]}"#);
     assert_eq!(
-        refusal(r#"{"type":"null","type":"null"}"#),
-        "field type: it is given twice"
+        schema.warnings(),
+        ["field allOf[0].properties.type: it is given twice, and only the last one counts"]
     );
+    assert_eq!(
+        schema.canonical_text(),
+        r#"{"allOf":[{"properties":{"type":{"type":"string"}}}]}"#
+    );
+    assert_eq!(schema.validate(br#"{"type":"a"}"#), Ok(()));
 }
 
 #[test]
@@ -207,7 +218,7 @@ fn only_rules_in_use_and_flawed_annotations_get_a_warning() {
 }
 
 #[test]
-fn only_the_strict_check_refuses_what_release_0_4_has_accepted() {
+fn the_strict_check_differs_only_in_formats() {
     for (text, payload, reason) in [
         (
             r#"{"format":"date"}"#,
@@ -226,7 +237,11 @@ fn only_the_strict_check_refuses_what_release_0_4_has_accepted() {
         ),
     ] {
         let (schema, payload) = (strict(text), payload.as_bytes());
-        assert_eq!(schema.validate(payload), Ok(()), "{text}");
+        assert_eq!(
+            schema.validate(payload).is_ok(),
+            text.contains("format"),
+            "{text}"
+        );
         let checked = schema.validate_strictly(&mut Default::default(), payload);
         assert_eq!(checked.unwrap_err().reason, reason);
     }

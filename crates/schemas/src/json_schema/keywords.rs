@@ -108,7 +108,7 @@ impl<'a> JsonSchemaCompiler<'a> {
                     .compile_named_subschemas(context, keyword, argument)?
                     .into_iter();
                 groups.property_rules_mut().patterns = named
-                    .map(|(text, id)| (self.patterns.get_or_compile(text), id))
+                    .map(|(text, id)| (self.patterns.get_or_add(text), id))
                     .collect();
             }
             ("additionalProperties", _) => groups.property_rules_mut().additional = part(),
@@ -161,7 +161,7 @@ impl<'a> JsonSchemaCompiler<'a> {
                 JsonSchemaRule::MultipleOf(parse_divisor(argument)?, argument.to_string())
             }
             ("pattern", _) => {
-                JsonSchemaRule::Pattern(self.patterns.get_or_compile(parse_string(argument)?))
+                JsonSchemaRule::Pattern(self.patterns.get_or_add(parse_string(argument)?))
             }
             ("uniqueItems", _) => {
                 return Ok(parse_boolean(argument)?.then_some(JsonSchemaRule::UniqueItems));

@@ -26,11 +26,12 @@ pub mod definition_test;
 #[cfg(test)]
 mod fuzz_test;
 #[cfg(test)]
+mod patterns_test;
+#[cfg(test)]
 pub mod random_schemas_test;
 
 use chronik_types::topic_config::STRICT_PAYLOAD_VALIDATION;
 
-use self::patterns::PatternEngine;
 use self::rules::SubschemaGraph;
 pub use self::text::compact_text;
 use self::validate::{JsonValidationOptions, JsonValidator};
@@ -39,6 +40,7 @@ use crate::definition::{
     SchemaDefinition, SchemaIncompatibility,
 };
 use crate::encode_error::{EncodeResult, WorkBudget, truncate_for_error};
+use crate::heap_size::{HeapSize as _, heap_size_of_fields};
 use crate::json::DEPTH_MAX;
 use crate::node::JsonNode;
 use crate::sample::SampleBudget;
@@ -47,16 +49,19 @@ use crate::source::SchemaSource;
 /// The largest size of a schema together with its references.
 const TOTAL_BYTES_MAX: usize = 8 * SCHEMA_BYTES_MAX;
 
-/// A JSON Schema with its references. It never changes, so threads can share it.
+/// A JSON Schema with its references. Threads can share it.
 pub struct JsonDefinition {
     document: JsonNode,
+    /// Whatever checks values takes it from `graph_with_patterns`.
     graph: SubschemaGraph,
-    /// A flaw in an annotation.
-    warning: Option<String>,
+    /// Flaws that affect no record.
+    flaws: Vec<String>,
 }
 
+heap_size_of_fields!(JsonDefinition { document, graph, flaws; });
+
 impl JsonDefinition {
-    /// Like `validate_in_batch`, but it also checks `format`, and patterns have only their meaning in ECMAScript.
+    /// Like `validate_in_batch`, but it also checks `format`.
     pub fn validate_strictly(
         &self,
         batch: &mut BatchWorkBudget,
@@ -79,7 +84,13 @@ impl JsonDefinition {
     }
 
     pub(crate) fn sample(&self, budget: &mut SampleBudget) -> Option<JsonNode> {
-        sample::generate_sample(self.graph.root(), budget)
+        sample::generate_sample(self.graph_with_patterns().root(), budget)
+    }
+
+    /// Looking a schema up and reading typed values need no patterns, so parsing does not compile them.
+    fn graph_with_patterns(&self) -> &SubschemaGraph {
+        self.graph.patterns.compile();
+        &self.graph
     }
 
     fn validate_payload(
@@ -97,7 +108,6 @@ impl JsonDefinition {
         Err(InvalidPayload { path, reason })
     }
 
-    /// Unless the check is strict, a value also passes by the linear engine's reading of patterns. That is faster.
     fn validate_text(
         &self,
         batch: &mut BatchWorkBudget,
@@ -109,21 +119,13 @@ impl JsonDefinition {
             text.as_bytes(),
             WorkBudget::for_json(text).remaining_steps(),
         );
-        let mut check_with = |engine| {
-            let (mut work, options) = (
-                WorkBudget::with_steps(granted),
-                JsonValidationOptions { engine, ..options },
-            );
-            let checked =
-                JsonValidator::new(&mut work, options).validate(self.graph.root(), &value);
-            batch.spend(granted - work.remaining_steps());
-            checked
-        };
-        let tries_linear = self.graph.has_patterns && !options.checks_formats;
-        match tries_linear && check_with(PatternEngine::Linear).is_ok() {
-            true => Ok(()),
-            false => check_with(options.engine),
-        }
+        let (mut work, root) = (
+            WorkBudget::with_steps(granted),
+            self.graph_with_patterns().root(),
+        );
+        let checked = JsonValidator::new(&mut work, options).validate(root, &value);
+        batch.spend(granted - work.remaining_steps());
+        checked
     }
 }
 
@@ -135,20 +137,20 @@ impl SchemaDefinition for JsonDefinition {
                 "bytes with its references",
             ));
         }
-        let document = parse_document("", &source.text, strictness)?;
+        let (document, repetition) = parse_document("", &source.text, strictness)?;
         let mut references = Vec::new();
         for (name, text) in &source.references {
             let error_prefix = format!("in the reference {:?}: ", truncate_for_error(name));
             references.push((
                 name.as_str(),
-                parse_document(&error_prefix, text, ParseStrictness::Lenient)?,
+                parse_document(&error_prefix, text, ParseStrictness::Lenient)?.0,
             ));
         }
         let (graph, flaw) = compile::compile_subschema_graph(&document, &references, strictness)?;
         Ok(Self {
             document,
             graph,
-            warning: flaw,
+            flaws: repetition.into_iter().chain(flaw).collect(),
         })
     }
 
@@ -161,13 +163,16 @@ impl SchemaDefinition for JsonDefinition {
     }
 
     fn incompatibilities(&self, writer: &Self) -> Vec<SchemaIncompatibility> {
-        compatibility::find_incompatibilities(self.graph.root(), writer.graph.root())
+        compatibility::find_incompatibilities(
+            self.graph_with_patterns().root(),
+            writer.graph_with_patterns().root(),
+        )
     }
 
     fn resolved_text(&self, source: &SchemaSource) -> Option<String> {
         let mut texts = Vec::new();
         for (name, text) in &source.references {
-            let document = parse_document("", text, ParseStrictness::Lenient).ok()?;
+            let (document, _) = parse_document("", text, ParseStrictness::Lenient).ok()?;
             texts.push(format!("{name:?}:{}", text::comparable_text(&document)));
         }
         texts.sort_unstable();
@@ -178,12 +183,9 @@ impl SchemaDefinition for JsonDefinition {
         let formats = self.graph.uses_formats().then(|| {
             format!("`format` is checked only in topics with {STRICT_PAYLOAD_VALIDATION}=true")
         });
-        let all = [
-            self.graph.unchecked_rule_reason(),
-            self.warning.clone(),
-            formats,
-        ];
-        all.into_iter().flatten().collect()
+        let unchecked = self.graph_with_patterns().unchecked_rule_reason();
+        let all = unchecked.into_iter().chain(self.flaws.iter().cloned());
+        all.chain(formats).collect()
     }
 
     fn validate_in_batch(
@@ -194,27 +196,33 @@ impl SchemaDefinition for JsonDefinition {
         self.validate_payload(batch, payload, JsonValidationOptions::SPECIFIED)
     }
 
+    fn memory_bytes(&self) -> usize {
+        self.graph.patterns.compile();
+        size_of::<Self>() + self.heap_bytes()
+    }
+
     fn record_name(&self, _payload: &[u8]) -> Option<String> {
         Some(self.document.get("title")?.text().ok()?.to_owned())
     }
 }
 
-/// `error_prefix` begins the error's message.
+/// Also returns a warning if a name is given twice. `error_prefix` begins the error's message.
 fn parse_document(
     error_prefix: &str,
     text: &str,
     strictness: ParseStrictness,
-) -> Result<JsonNode, InvalidSchema> {
+) -> Result<(JsonNode, Option<String>), InvalidSchema> {
     if text.len() > SCHEMA_BYTES_MAX {
         return Err(InvalidSchema::TooLarge(SCHEMA_BYTES_MAX, "bytes"));
     }
-    let parse = match strictness {
-        ParseStrictness::Strict => JsonNode::parse,
-        ParseStrictness::Lenient => JsonNode::parse_leniently,
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let parsed = match strictness {
+        ParseStrictness::Strict => JsonNode::parse_schema(text),
+        ParseStrictness::Lenient => JsonNode::parse_leniently(text).map(|node| (node, None)),
     };
-    match parse(text.strip_prefix('\u{feff}').unwrap_or(text)) {
-        Ok(document @ (JsonNode::Object(_) | JsonNode::Bool(_))) => Ok(document),
-        Ok(other) => Err(InvalidSchema::Malformed(format!(
+    match parsed {
+        Ok(parsed @ (JsonNode::Object(_) | JsonNode::Bool(_), _)) => Ok(parsed),
+        Ok((other, _)) => Err(InvalidSchema::Malformed(format!(
             "{error_prefix}a JSON Schema is an object, true or false, not {other}"
         ))),
         Err(error) if error.is_fatal => Err(InvalidSchema::TooLarge(DEPTH_MAX, "nested levels")),

@@ -1,56 +1,51 @@
-//! The regular expressions of one JSON Schema. Each is compiled for two engines: `ecmascript` has the meaning that JSON
-//! Schema specifies, and `linear` is faster and never backtracks. Each stands in where the other cannot decide.
+//! The regular expressions of one JSON Schema. They are compiled when the schema first has to check something.
+//!
+//! Invariant: a pattern means what it means in ECMAScript, and has one matcher. That is an `automaton` if a small one
+//! has exactly this meaning, and else the backtracking engine of `ecmascript`.
 
+mod alphabet;
+mod automaton;
 mod ecmascript;
 mod example;
-mod linear;
 mod translation;
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Once, OnceLock};
 
+use self::automaton::{AutomatonCompiler, PatternAutomaton};
 use self::ecmascript::{COMPILED_BYTES_MAX, EcmascriptPattern};
-use self::linear::{LinearPattern, LinearPatternCompiler};
+use self::translation::translate_pattern;
 use crate::encode_error::{EncodeError, EncodeResult, WorkBudget, truncate_for_error};
+use crate::heap_size::{HeapSize, heap_size_of_fields};
 use crate::unusable_schema_error;
 
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// Compiles each pattern of a schema once.
-#[derive(Default)]
-pub struct PatternCompiler {
-    compiled: HashMap<String, Arc<CompiledPattern>>,
-    linear: LinearPatternCompiler,
-    ecmascript_bytes: usize,
+/// Has each pattern of a schema once.
+pub struct SchemaPatterns {
+    by_text: BTreeMap<String, Arc<SchemaPattern>>,
+    compilation: Once,
 }
 
 /// Shared by the rules that have the same text.
-pub struct CompiledPattern {
+pub struct SchemaPattern {
     pub text: String,
-    ecmascript: Option<EcmascriptPattern>,
-    linear: Option<LinearPattern>,
-    /// Why neither engine could compile it.
-    pub error: Option<String>,
+    /// `SchemaPatterns::compile` sets it.
+    matcher: OnceLock<PatternMatcher>,
 }
 
-/// The engine that decides if both can.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PatternEngine {
-    Ecmascript,
-    Linear,
-    /// A text on which they differ cannot be checked. A topic may use either engine.
-    Both,
+enum PatternMatcher {
+    Automaton(PatternAutomaton),
+    Backtracking(EcmascriptPattern),
+    /// Why the pattern cannot be compiled.
+    Unusable(String),
 }
 
-/// Whether the pattern has only what both engines read alike, so that the faster one is enough.
-fn is_engine_independent(text: &str) -> bool {
-    let is_plain = |next: char| next.is_ascii_alphanumeric() || "^$_-/: ,|()*+?[]{}".contains(next);
-    text.chars().all(is_plain)
-        && ![
-            "(?", "[]", "[^]", "[[", "[:", "--", "{,", "{ ", ", ", " }", " ,",
-        ]
-        .iter()
-        .any(|part| text.contains(part))
+/// Keeps the limits that the patterns of a schema have in sum.
+#[derive(Default)]
+struct PatternCompiler {
+    automata: AutomatonCompiler,
+    ecmascript_bytes: usize,
 }
 
 /// For the format `regex`. Its text comes from a record, so the work must follow its size.
@@ -59,138 +54,158 @@ pub fn is_valid_pattern(text: &str) -> bool {
     text.len() > TEXT_BYTES_MAX || EcmascriptPattern::compile(&without_classes).is_some()
 }
 
-impl CompiledPattern {
-    pub fn is_match(
-        &self,
-        text: &str,
-        preferred: PatternEngine,
-        budget: &mut WorkBudget,
-    ) -> EncodeResult<bool> {
-        if let Some(fault) = &self.error {
-            return Err(unusable_schema_error(fault).into());
+impl Default for SchemaPatterns {
+    fn default() -> Self {
+        Self {
+            by_text: BTreeMap::new(),
+            compilation: Once::new(),
         }
-        if preferred == PatternEngine::Both {
-            let is_match = self.is_match(text, PatternEngine::Ecmascript, budget)?;
-            let has_both = self.ecmascript.is_some() && self.linear.is_some();
-            if has_both && is_match != self.is_match(text, PatternEngine::Linear, budget)? {
-                let why = format!(
-                    "whether the pattern {:?} matches depends on the topic's strictness",
-                    truncate_for_error(&self.text)
-                );
-                return Err(unusable_schema_error(why).into());
+    }
+}
+
+impl SchemaPatterns {
+    pub fn get_or_add(&mut self, text: &str) -> Arc<SchemaPattern> {
+        let new = || {
+            Arc::new(SchemaPattern {
+                text: text.to_owned(),
+                matcher: OnceLock::new(),
+            })
+        };
+        self.by_text
+            .entry(text.to_owned())
+            .or_insert_with(new)
+            .clone()
+    }
+
+    /// Compiles all patterns, once. Their order is fixed, so the same ones exceed the limits on every gateway.
+    pub fn compile(&self) {
+        self.compilation.call_once(|| {
+            let mut compiler = PatternCompiler::default();
+            for (text, pattern) in &self.by_text {
+                pattern.matcher.get_or_init(|| compiler.compile(text));
             }
-            return Ok(is_match);
-        }
-        if let Some(pattern) = &self.ecmascript
-            && (preferred == PatternEngine::Ecmascript || self.linear.is_none())
-        {
-            // The other engine needs steps too if this one gives up.
-            let steps_max = budget.remaining_steps() / if self.linear.is_some() { 8 } else { 1 };
-            if let Some(is_match) = pattern.is_match(text, budget, steps_max) {
-                return Ok(is_match);
+        });
+    }
+}
+
+impl SchemaPattern {
+    pub fn is_match(&self, text: &str, budget: &mut WorkBudget) -> EncodeResult<bool> {
+        match self.matcher() {
+            PatternMatcher::Automaton(automaton) => automaton.is_match(text, budget),
+            PatternMatcher::Backtracking(pattern) => {
+                (pattern.is_match(text, budget)).ok_or_else(EncodeError::too_much_work)
             }
+            PatternMatcher::Unusable(why) => Err(unusable_schema_error(why).into()),
         }
-        let pattern = self.linear.as_ref();
-        let pattern = pattern.ok_or_else(EncodeError::too_much_work)?;
-        budget.spend(pattern.match_steps_max(text), 0)?;
-        Ok(pattern.is_match(text))
+    }
+
+    /// Why it cannot be compiled.
+    pub fn error(&self) -> Option<&String> {
+        match self.matcher() {
+            PatternMatcher::Unusable(why) => Some(why),
+            _ => None,
+        }
+    }
+
+    #[cfg(test)]
+    pub fn has_automaton(&self) -> bool {
+        matches!(self.matcher(), PatternMatcher::Automaton(_))
+    }
+
+    fn matcher(&self) -> &PatternMatcher {
+        (self.matcher.get()).expect("a schema compiles its patterns before it checks anything")
     }
 }
 
 impl PatternCompiler {
-    pub fn is_empty(&self) -> bool {
-        self.compiled.is_empty()
+    /// An automaton also reads common syntax of other languages, which ECMAScript refuses.
+    fn compile(&mut self, text: &str) -> PatternMatcher {
+        let matcher = if text.len() > TEXT_BYTES_MAX {
+            None
+        } else if translate_pattern(text).may_differ {
+            self.backtracking(text).or_else(|| self.automaton(text))
+        } else {
+            self.automaton(text).or_else(|| self.backtracking(text))
+        };
+        matcher.unwrap_or_else(|| {
+            let cause = if text.len() > TEXT_BYTES_MAX {
+                "is too long"
+            } else if self.ecmascript_bytes > COMPILED_BYTES_MAX {
+                "and the schema's others need too much memory"
+            } else {
+                "is not valid in ECMAScript, or is nested too deeply"
+            };
+            PatternMatcher::Unusable(format!(
+                "the pattern {:?} {cause}",
+                truncate_for_error(text)
+            ))
+        })
     }
 
-    pub fn get_or_compile(&mut self, text: &str) -> Arc<CompiledPattern> {
-        if let Some(pattern) = self.compiled.get(text) {
-            return pattern.clone();
-        }
-        let is_short = text.len() <= TEXT_BYTES_MAX;
-        let linear = is_short.then(|| self.linear.compile(text)).flatten();
-        let needs_ecmascript = is_short && !(linear.is_some() && is_engine_independent(text));
-        self.ecmascript_bytes +=
-            ecmascript::estimate_compiled_bytes(text) * usize::from(needs_ecmascript);
+    fn automaton(&mut self, text: &str) -> Option<PatternMatcher> {
+        self.automata.compile(text).map(PatternMatcher::Automaton)
+    }
+
+    fn backtracking(&mut self, text: &str) -> Option<PatternMatcher> {
+        self.ecmascript_bytes += ecmascript::estimate_compiled_bytes(text);
         let has_room = self.ecmascript_bytes <= COMPILED_BYTES_MAX;
-        let ecmascript = (needs_ecmascript && has_room)
-            .then(|| EcmascriptPattern::compile(text))
-            .flatten();
-        let cause = match (is_short, has_room) {
-            (false, _) => "is too long",
-            (true, false) => "and those before it need too much memory",
-            (true, true) => "is not valid in ECMAScript, or is nested too deeply",
+        let pattern = has_room.then(|| EcmascriptPattern::compile(text))??;
+        Some(PatternMatcher::Backtracking(pattern))
+    }
+}
+
+heap_size_of_fields!(SchemaPatterns { by_text; compilation });
+
+/// Only `SchemaPatterns` counts this, because the rules share its patterns.
+impl HeapSize for Arc<SchemaPattern> {
+    fn heap_bytes(&self) -> usize {
+        let matcher_bytes = match self.matcher.get() {
+            Some(PatternMatcher::Automaton(automaton)) => automaton.heap_bytes(),
+            Some(PatternMatcher::Backtracking(pattern)) => pattern.heap_bytes(),
+            Some(PatternMatcher::Unusable(why)) => why.heap_bytes(),
+            None => 0,
         };
-        let is_unusable = ecmascript.is_none() && linear.is_none();
-        let pattern = Arc::new(CompiledPattern {
-            text: text.to_owned(),
-            error: is_unusable
-                .then(|| format!("the pattern {:?} {cause}", truncate_for_error(text))),
-            ecmascript,
-            linear,
-        });
-        self.compiled.insert(text.to_owned(), pattern.clone());
-        pattern
+        size_of::<(SchemaPattern, [usize; 2])>() + self.text.heap_bytes() + matcher_bytes
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use chronik_fuzz::Random;
+
     use super::*;
 
-    fn is_match(pattern: &str, text: &str) -> Result<bool, String> {
-        let (pattern, mut budget) = (
-            PatternCompiler::default().get_or_compile(pattern),
-            WorkBudget::for_json(text),
-        );
-        let found = pattern.is_match(text, PatternEngine::Ecmascript, &mut budget);
-        found.map_err(|error| error.to_string())
-    }
+    /// The pieces of random patterns, with the syntax that the engines read differently.
+    const PIECES: &str = r"a b A 1 _ é 😀 . . ^ $ | * + ? {2} {1,2} { } [ [ [^ ] ] - - && ~ ( (?: ) ) \d \D \w \W \s \S
+        \b \B \a \- \. \< \r \v \x41 \u00e9 \p{L} \P{Lu} [a-é] [^é] [\s\d] ^(?!a) ^(?=.b)";
+    const CHARS: &str = "abA1_-.&~<{]é É\u{7}\u{8}\r\n\u{b}\u{85}\u{a0}\u{663}\u{2028}\u{feff}😀";
 
     #[test]
-    fn patterns_mean_what_they_mean_in_ecmascript() {
-        let name = "Zoë 2 ".repeat(42);
-        for (pattern, matching, other) in [
-            (r"^[\p{L}\p{N} ]{1,255}$", &*name, &*name.repeat(2)),
-            (r"^[a-z\s-_]+$", "a -_", "A"),
-            (r"^[\p{L}\s-_\#]{1,300}$", "é -_#", "p{L}"),
-            (r"^P(?!$)(\d+D)?(T(?=\d)\d+H)?$", "P1DT2H", "P1DT"),
-            (r"(?<!a)b", "cb", "ab"),
-            (r"^(?<x>.)\k<x>\1$", "aaa", "aab"),
-            (r"^.$", "😀", "\u{2028}"),
-            (r"^\s\cC$", "\u{feff}\u{3}", "\u{85}\u{3}"),
-            (r"^{.*}$", "{a}", "a"),
-            (r"^[\pL ]{1,255}$", "Zoë", "Z0"),
-            // Only the other engine knows this syntax.
-            (r"^[[:alpha:]]+$", "abc", "a]"),
-            (r"\Aa\z", "a", "Aaz"),
-            (r"(?i)^a$", "A", "b"),
-        ] {
-            let found = [matching, other].map(|text| is_match(pattern, text));
-            assert_eq!(found, [Ok(true), Ok(false)], "{pattern}");
+    fn an_automaton_means_what_its_pattern_means_in_ecmascript() {
+        let pieces = Vec::from_iter(PIECES.split_whitespace());
+        let (chars, mut compared_count) = (Vec::from_iter(CHARS.chars()), 0);
+        for seed in 0..2000 {
+            let mut random = Random(seed);
+            let text =
+                String::from_iter((0..=seed % 6).map(|_| pieces[random.index(pieces.len())]));
+            let (PatternMatcher::Automaton(automaton), Some(specified)) = (
+                PatternCompiler::default().compile(&text),
+                EcmascriptPattern::compile(&text),
+            ) else {
+                continue;
+            };
+            compared_count += 1;
+            for count in 0..60 {
+                let value =
+                    String::from_iter((0..count % 4).map(|_| chars[random.index(chars.len())]));
+                let mut budget = WorkBudget::for_json("");
+                assert_eq!(
+                    automaton.is_match(&value, &mut budget).ok(),
+                    specified.is_match(&value, &mut budget),
+                    "{text} on {value:?}"
+                );
+            }
         }
-    }
-
-    #[test]
-    fn endless_backtracking_gives_way_to_the_other_engine_or_fails() {
-        let text = "a".repeat(60) + "!";
-        assert_eq!(is_match("^(a+)+$", &text), Ok(false));
-        let error = is_match(r"^(a+)+\1$", &text).unwrap_err();
-        assert_eq!(error, "its schema asks for too much work");
-        assert_eq!(is_match(r"^(a+)\1$", "aa"), Ok(true));
-    }
-
-    #[test]
-    fn a_schema_may_have_hundreds_of_patterns_with_letters_but_not_any_number() {
-        let mut patterns = PatternCompiler::default();
-        let mut faults =
-            (1..2_000).map(|n| patterns.get_or_compile(&format!(r"^[\p{{L}} ]{{1,{n}}}$")));
-        let usable_count = faults.position(|pattern| pattern.error.is_some()).unwrap();
-        assert!(usable_count > 500, "{usable_count}");
-        assert!(
-            patterns
-                .get_or_compile(&("(".repeat(100) + &")".repeat(100)))
-                .error
-                .is_some()
-        );
+        assert!(compared_count > 500, "{compared_count}");
     }
 }

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use super::formats::StringFormat;
 use super::kinds::JsonKinds;
-use super::patterns::CompiledPattern;
+use super::patterns::{SchemaPattern, SchemaPatterns};
 use crate::decimal::BigDecimal;
+use crate::heap_size::{HeapSize, block_bytes, heap_size_of_fields};
 use crate::node::JsonNode;
 
 pub type SubschemaId = usize;
@@ -31,7 +32,7 @@ pub struct SubschemaGraph {
     pub resources: Vec<usize>,
     /// The resources in the order of their first subschemas. Unlike the above, these can be compared between graphs.
     pub resource_numbers: HashMap<usize, usize>,
-    pub has_patterns: bool,
+    pub patterns: SchemaPatterns,
 }
 
 /// A subschema in its graph.
@@ -50,7 +51,7 @@ pub enum JsonSchemaRule {
     /// The divisor, and its text.
     MultipleOf(BigDecimal, String),
     Size(SizeLimit),
-    Pattern(Arc<CompiledPattern>),
+    Pattern(Arc<SchemaPattern>),
     UniqueItems,
     /// The subschemas for the first items, and the one for the rest.
     Items(Vec<SubschemaId>, SubschemaId),
@@ -97,7 +98,7 @@ pub struct SizeLimit {
 #[derive(Default)]
 pub struct PropertyRules {
     pub named: BTreeMap<String, SubschemaId>,
-    pub patterns: Vec<(Arc<CompiledPattern>, SubschemaId)>,
+    pub patterns: Vec<(Arc<SchemaPattern>, SubschemaId)>,
     pub additional: SubschemaId,
 }
 
@@ -122,9 +123,9 @@ impl SubschemaGraph {
         let mut rules = used.iter().flat_map(|id| &self.subschemas[*id]);
         let fault = rules.find_map(|rule| match rule {
             JsonSchemaRule::Unchecked(rule) => Some(&rule.reason),
-            JsonSchemaRule::Pattern(pattern) => pattern.error.as_ref(),
+            JsonSchemaRule::Pattern(pattern) => pattern.error(),
             JsonSchemaRule::Properties(members) => {
-                members.patterns.iter().find_map(|one| one.0.error.as_ref())
+                members.patterns.iter().find_map(|one| one.0.error())
             }
             _ => None,
         });
@@ -302,5 +303,37 @@ impl fmt::Display for NumericBound {
 impl SizeLimit {
     pub fn allows(&self, count: usize) -> bool {
         count == self.limit || (count < self.limit) == self.is_upper
+    }
+}
+
+heap_size_of_fields!(SubschemaGraph { subschemas, formats, resources, resource_numbers, patterns; });
+
+/// The patterns belong to the graph.
+impl HeapSize for JsonSchemaRule {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Values(_, values) => values.heap_bytes(),
+            Self::Bound(bound) => bound.limit.heap_bytes() + bound.text.heap_bytes(),
+            Self::MultipleOf(divisor, text) => divisor.heap_bytes() + text.heap_bytes(),
+            Self::Items(ids, _) | Self::AllOf(ids) | Self::AnyOf(ids) | Self::OneOf(ids) => {
+                ids.heap_bytes()
+            }
+            Self::Required(names) => names.heap_bytes(),
+            Self::Properties(PropertyRules {
+                named, patterns, ..
+            }) => named.heap_bytes() + block_bytes::<[usize; 2]>(patterns.capacity()),
+            Self::Dependent(name, _) => name.heap_bytes(),
+            Self::Unchecked(rule) => rule.reason.heap_bytes() + rule.text.heap_bytes(),
+            Self::Type(_)
+            | Self::Size(_)
+            | Self::Pattern(_)
+            | Self::UniqueItems
+            | Self::Contains(..)
+            | Self::PropertyNames(_)
+            | Self::Not(_)
+            | Self::If(_)
+            | Self::Unevaluated(..)
+            | Self::DynamicRef(..) => 0,
+        }
     }
 }

@@ -6,7 +6,6 @@ mod scalars;
 use std::collections::BTreeSet;
 
 use super::kinds::JsonKinds;
-use super::patterns::PatternEngine;
 use super::rules::{ABSENT, JsonSchemaRule, Subschema, SubschemaId};
 use super::validate::{JsonValidationOptions, JsonValidator};
 use crate::node::JsonNode;
@@ -258,8 +257,7 @@ impl<'a> JsonSchemaSampler<'a> {
             let mut own = Vec::from_iter(members.named.get(&name).copied());
             for (pattern, id) in &members.patterns {
                 self.budget.spend(1)?;
-                let found =
-                    pattern.is_match(&name, PatternEngine::Ecmascript, &mut self.budget.work);
+                let found = pattern.is_match(&name, &mut self.budget.work);
                 own.extend(found.ok()?.then_some(*id));
             }
             subschemas.extend(own.is_empty().then_some(members.additional));

@@ -7,7 +7,6 @@ use std::fmt::Display;
 
 use super::formats::StringFormat;
 use super::kinds::JsonKinds;
-use super::patterns::{CompiledPattern, PatternEngine};
 use super::rules::{ABSENT, JsonSchemaRule, PropertyRules, SizeLimit, Subschema, SubschemaId};
 use super::text::{comparable_text, spend_on_text};
 use crate::decimal::BigDecimal;
@@ -22,7 +21,6 @@ const FORMAT_STEPS: usize = 16;
 /// How a value is checked.
 #[derive(Clone, Copy)]
 pub struct JsonValidationOptions {
-    pub engine: PatternEngine,
     pub checks_formats: bool,
     /// Otherwise errors name fields, and quote only the schema.
     pub quotes_values: bool,
@@ -48,7 +46,6 @@ struct SubschemaFrame {
 
 impl JsonValidationOptions {
     pub const SPECIFIED: JsonValidationOptions = JsonValidationOptions {
-        engine: PatternEngine::Ecmascript,
         checks_formats: false,
         quotes_values: false,
     };
@@ -70,13 +67,7 @@ impl<'a> JsonValidator<'a> {
         Self {
             depth: levels * SUBSCHEMAS_PER_LEVEL,
             dynamic_scope: None,
-            ..Self::new(
-                budget,
-                JsonValidationOptions {
-                    engine: PatternEngine::Both,
-                    ..JsonValidationOptions::SPECIFIED
-                },
-            )
+            ..Self::new(budget, JsonValidationOptions::SPECIFIED)
         }
     }
 
@@ -232,7 +223,7 @@ impl<'a> JsonValidator<'a> {
                 check_size_limit(count, text.chars().count())
             }
             (JsonSchemaRule::Pattern(pattern), JsonNode::String(text))
-                if !self.matches_pattern(pattern, text)? =>
+                if !pattern.is_match(text, self.budget)? =>
             {
                 Err(EncodeError::new(format!(
                     "it does not match the pattern {:?}",
@@ -485,7 +476,7 @@ impl<'a> JsonValidator<'a> {
             .spend_on_scan(name.len() * (1 + rule.patterns.len()))?;
         let mut rest = Some(&rule.additional).filter(|id| **id != ABSENT);
         for (pattern, id) in &rule.patterns {
-            if self.matches_pattern(pattern, name)? {
+            if pattern.is_match(name, self.budget)? {
                 rest = None;
                 self.check_child(subschema.subschema_by_id(*id), index, value)?;
             }
@@ -494,10 +485,6 @@ impl<'a> JsonValidator<'a> {
         id.map_or(Ok(()), |id| {
             self.check_child(subschema.subschema_by_id(*id), index, value)
         })
-    }
-
-    fn matches_pattern(&mut self, pattern: &CompiledPattern, text: &str) -> EncodeResult<bool> {
-        pattern.is_match(text, self.options.engine, self.budget)
     }
 
     fn ensure_or_mismatch(

@@ -17,6 +17,7 @@ use crate::definition::{
     BatchWorkBudget, InvalidPayload, InvalidSchema, ParseStrictness, SCHEMA_BYTES_MAX,
     SchemaDefinition, SchemaIncompatibility,
 };
+use crate::heap_size::{HeapSize as _, heap_size_of_fields};
 use crate::input::PayloadCursor;
 use crate::source::SchemaSource;
 
@@ -33,6 +34,8 @@ pub struct ProtobufDefinition {
     /// Why it does not compile as it is.
     warning: Option<String>,
 }
+
+heap_size_of_fields!(ProtobufDefinition { canonical_text, normalized_text, descriptor, layout, warning; });
 
 impl ProtobufDefinition {
     /// The `FileDescriptorProto` in base64, for `format=serialized`.
@@ -176,6 +179,10 @@ impl SchemaDefinition for ProtobufDefinition {
             Some(own + &texts.concat())
         };
         catch_parser_panic(resolve).flatten()
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.heap_bytes()
     }
 
     fn warnings(&self) -> Vec<String> {

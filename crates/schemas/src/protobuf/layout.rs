@@ -14,6 +14,7 @@ use super::field_names::declared_name;
 use super::files::is_built_in_file;
 use super::wire::GROUP_START;
 use super::wire_type;
+use crate::heap_size::{HeapSize, block_bytes, heap_size_of_fields};
 use crate::input::PayloadCursor;
 
 /// Messages refer to each other by their position in `messages`.
@@ -65,6 +66,21 @@ struct LayoutBuilder {
     found: Vec<MessageDescriptor>,
     positions: HashMap<String, usize>,
     closed_enums: HashMap<String, Arc<[i32]>>,
+}
+
+heap_size_of_fields!(ProtobufLayout { package, messages, top_level; });
+heap_size_of_fields!(MessageLayout {
+    name, fields, oneofs, extension_ranges, nested; is_imported, is_map_entry, is_built_in, required_count
+});
+heap_size_of_fields!(FieldLayout {
+    name, type_name, closed_values; number, label, kind, wire_type, message, oneof, required_index
+});
+
+/// Each field of an enum pays its part of the numbers.
+impl HeapSize for Arc<[i32]> {
+    fn heap_bytes(&self) -> usize {
+        (size_of::<[usize; 2]>() + block_bytes::<i32>(self.len())).div_ceil(Arc::strong_count(self))
+    }
 }
 
 impl ProtobufLayout {

@@ -7,6 +7,7 @@ mod definition;
 mod encode;
 mod field_names;
 mod files;
+mod heap_size;
 mod layout;
 mod limits;
 mod options;

@@ -4,12 +4,15 @@
 
 use crate::DecodeError::TooLarge;
 use crate::Result;
+use crate::heap_size::{HeapSize, heap_size_of_fields};
 
 /// A table's metadata takes three levels of JSON for each of these, and common parsers stop at 128.
 const DEPTH_MAX: usize = 24;
 /// A type is repeated wherever it is used, so a short schema can have any number of nodes.
 const NODES_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 255;
+/// What the step that reads a node takes at most in any format, without its texts.
+const STEP_BYTES: usize = 256;
 /// What 128 bits hold.
 pub const DECIMAL_DIGITS_MAX: u8 = 38;
 
@@ -78,6 +81,22 @@ pub struct ShapeField {
 #[derive(Default)]
 pub struct NodeIdAllocator {
     count: usize,
+    /// What the steps of the nodes have copied from the schema.
+    copied_bytes: usize,
+}
+
+heap_size_of_fields!(ValueShape { type_name, kind; id });
+heap_size_of_fields!(ShapeField { name, aliases, number, shape; });
+
+impl HeapSize for ShapeKind {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Null | Self::Scalar(_) => 0,
+            Self::Record(fields) | Self::Union(fields) => fields.heap_bytes(),
+            Self::List(item) => item.heap_bytes(),
+            Self::Map(key, value) => key.heap_bytes() + value.heap_bytes(),
+        }
+    }
 }
 
 impl ValueShape {
@@ -146,6 +165,15 @@ impl NodeIdAllocator {
 
     pub fn count(&self) -> usize {
         self.count
+    }
+
+    pub(crate) fn add_step_bytes(&mut self, bytes: usize) {
+        self.copied_bytes += bytes;
+    }
+
+    /// The memory of the steps that read the nodes.
+    pub(crate) fn step_bytes(&self) -> usize {
+        self.count * STEP_BYTES + self.copied_bytes
     }
 }
 

@@ -5,7 +5,7 @@ use super::{Incompatibilities, single_incompatibility, stricter_reader_incompati
 use crate::decimal::BigDecimal;
 use crate::encode_error::truncate_for_error;
 use crate::json_schema::kinds::JsonKinds;
-use crate::json_schema::patterns::CompiledPattern;
+use crate::json_schema::patterns::SchemaPattern;
 use crate::json_schema::rules::{JsonSchemaRule, NumericBound, SizeLimit};
 use crate::node::JsonNode;
 
@@ -55,7 +55,7 @@ pub fn compare_size_limit(case: &ValueCase, required: &SizeLimit) -> Incompatibi
 }
 
 /// For a pattern that the writer does not have.
-pub fn pattern_incompatibility(pattern: &CompiledPattern) -> Incompatibilities {
+pub fn pattern_incompatibility(pattern: &SchemaPattern) -> Incompatibilities {
     single_incompatibility(format!(
         "{{reader}} requires the pattern {:?}, but {{writer}} does not; patterns are compared as text, so remove it, \
          or allow both with `anyOf`",

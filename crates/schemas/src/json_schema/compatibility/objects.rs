@@ -11,7 +11,7 @@ use super::{
 };
 use crate::encode_error::{EncodeResult, truncate_for_error};
 use crate::json_schema::kinds::JsonKinds;
-use crate::json_schema::patterns::{CompiledPattern, PatternEngine};
+use crate::json_schema::patterns::SchemaPattern;
 use crate::json_schema::rules::{JsonSchemaRule, PropertyRules, Subschema};
 
 const NEWLY_REQUIRED: &str = "{reader} requires this property, but {writer} does not; take it out of `required`, \
@@ -210,7 +210,7 @@ impl JsonSchemaComparison {
         let mut ids = Vec::from_iter(members.named.get(name));
         let mut is_additional = ids.is_empty();
         for (pattern, id) in &members.patterns {
-            let is_match = (pattern.is_match(name, PatternEngine::Both, &mut self.budget)).ok();
+            let is_match = pattern.is_match(name, &mut self.budget).ok();
             ids.extend(is_match.unwrap_or(is_reader).then_some(id));
             is_additional &= !is_match.unwrap_or(!is_reader);
         }
@@ -228,7 +228,7 @@ impl JsonSchemaComparison {
         &mut self,
         own: &[(Subschema, &PropertyRules)],
         required: &PropertyRules,
-        pattern: Option<&CompiledPattern>,
+        pattern: Option<&SchemaPattern>,
         reader: Subschema,
     ) -> ComparisonResult {
         let mut problems = self.compare_nested(&[], reader, JsonKinds::ALL)?;
@@ -239,7 +239,7 @@ impl JsonSchemaComparison {
             self.budget
                 .spend(members.patterns.len() * (1 + required.patterns.len()), 0)?;
             let is_reader_pattern =
-                |own: &CompiledPattern| required.patterns.iter().any(|one| one.0.text == own.text);
+                |own: &SchemaPattern| required.patterns.iter().any(|one| one.0.text == own.text);
             let same = members
                 .patterns
                 .iter()

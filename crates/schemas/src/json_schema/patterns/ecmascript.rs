@@ -11,14 +11,15 @@ use rquickjs::function::{Constructor, This};
 use rquickjs::{Context, Ctx, Function, Object, Runtime};
 
 use crate::encode_error::WorkBudget;
+use crate::heap_size::heap_size_of_fields;
 
 /// For the compiled patterns and the running match of one thread.
 const MEMORY_BYTES_MAX: usize = 48 << 20;
 /// The same for the patterns alone, which is also the limit for those of one schema.
-pub const COMPILED_BYTES_MAX: usize = 16 << 20;
+pub const COMPILED_BYTES_MAX: usize = 4 << 20;
 /// What any pattern takes, and what a class such as `\p{L}` adds.
 const PATTERN_BYTES: usize = 1 << 10;
-const UNICODE_CLASS_BYTES: usize = 16 << 10;
+const UNICODE_CLASS_BYTES: usize = 8 << 10;
 /// The engine compiles by recursion.
 const NESTING_MAX: usize = 48;
 /// The engine asks whether to stop after this many jumps.
@@ -35,6 +36,8 @@ pub struct EcmascriptPattern {
     run_length: usize,
     has_back_reference: bool,
 }
+
+heap_size_of_fields!(EcmascriptPattern { source; flags, run_length, has_back_reference });
 
 struct RegExpEngine {
     /// Its global object has each compiled pattern under its flags and source.
@@ -62,8 +65,12 @@ impl EcmascriptPattern {
             return None;
         }
         let mut readings = vec![(text.to_owned(), "u"), (with_strict_escapes(text), "u")];
+        if let Some(rest) = text.strip_prefix("(?i)").or(text.strip_prefix("^(?i)")) {
+            let anchor = if text.starts_with('^') { "^" } else { "" };
+            readings.push((anchor.to_owned() + &with_strict_escapes(rest), "iu"));
+        }
         // Without the flag `u`, this syntax of other languages would be read as plain characters.
-        if ![r"\p", r"\P", r"\A", r"\z", r"\Z", ":]"]
+        if ![r"\p", r"\P", r"\A", r"\z", r"\Z", r"\x{", ":]"]
             .iter()
             .any(|foreign| text.contains(foreign))
         {
@@ -88,8 +95,8 @@ impl EcmascriptPattern {
         })
     }
 
-    /// `None` if the match takes more than `steps_max` or too much memory.
-    pub fn is_match(&self, text: &str, budget: &mut WorkBudget, steps_max: usize) -> Option<bool> {
+    /// `None` if the match takes more than the budget, or too much memory.
+    pub fn is_match(&self, text: &str, budget: &mut WorkBudget) -> Option<bool> {
         let run_length = match self.has_back_reference {
             true => self.run_length + text.len() / 8,
             false => self.run_length.min(text.len()),
@@ -97,7 +104,7 @@ impl EcmascriptPattern {
         let cost = |jumps: usize| jumps * (8 + run_length) / CHARS_PER_STEP;
         let first_steps = MATCH_STEPS + text.len() / 4 + cost(text.len().min(JUMPS_PER_POLL) / 8);
         // The first poll is free, because the engine also polls now and then for all earlier calls.
-        let paid_polls = steps_max.checked_sub(first_steps)? / cost(JUMPS_PER_POLL);
+        let paid_polls = budget.remaining_steps().checked_sub(first_steps)? / cost(JUMPS_PER_POLL);
         let mut unused_polls = paid_polls;
         let found = with_engine(|engine| {
             // One more poll is the one that stops the match.

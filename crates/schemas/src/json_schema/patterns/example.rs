@@ -1,13 +1,11 @@
 //! Derives a text from a pattern, for samples. Anchors are ignored, so the caller has to check the text.
 
-use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-use super::CompiledPattern;
+use super::SchemaPattern;
 use super::translation::translate_pattern;
 use crate::sample::SampleBudget;
 
-const NESTING_MAX: u32 = 48;
 /// Counts the memory that parsing takes beyond the pattern's size.
 const BYTES_PER_STEP: usize = 64;
 /// A class gives the first of these that it has, or else its own first character.
@@ -20,22 +18,23 @@ struct ExampleWriter<'a> {
     budget: &'a mut SampleBudget,
 }
 
-impl CompiledPattern {
+impl SchemaPattern {
     /// The shortest text along the first alternatives, with up to `extra_count` further repetitions.
     pub fn example_text(&self, extra_count: usize, budget: &mut SampleBudget) -> Option<String> {
         budget.spend(1 + self.text.len())?;
-        self.linear.as_ref()?;
+        self.error().is_none().then_some(())?;
         let translation = translate_pattern(&self.text);
-        // A pattern that is costly to parse must not use up the steps of the whole sample.
+        // A pattern that is costly to parse or to write must not use up the steps of the whole sample.
         let steps = translation.extra_bytes / BYTES_PER_STEP;
         (steps < budget.work.remaining_steps() / 2).then(|| budget.spend(steps))??;
-        let mut parser = ParserBuilder::new().nest_limit(NESTING_MAX).build();
+        let pattern = translation.parse()?;
+        (pattern.properties().minimum_len()? < budget.work.remaining_steps() / 4).then_some(())?;
         let mut writer = ExampleWriter {
             text: String::new(),
             extra_count,
             budget,
         };
-        writer.write(&parser.parse(&translation.text).ok()?)?;
+        writer.write(&pattern)?;
         Some(writer.text)
     }
 }

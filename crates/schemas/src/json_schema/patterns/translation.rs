@@ -1,36 +1,34 @@
-//! Translates a pattern from ECMAScript's dialect, which JSON Schema uses, to that of the `regex` crate, and estimates
-//! what it costs to compile and to match.
+//! Translates a pattern from ECMAScript's dialect, which JSON Schema uses, to that of the crate `regex-syntax`.
 //!
-//! Invariant: the translation has no capturing group, because a matcher's memory grows with groups times states.
+//! Invariant: if both dialects read a pattern, the translation has ECMAScript's meaning, unless it says that it may
+//! differ.
 
-/// What the `regex` crate holds for a class of Unicode, such as `\p{L}`, before its limit of size applies.
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::Hir;
+
+/// What the parser holds for a class of Unicode, such as `\p{L}`.
 const UNICODE_CLASS_BYTES: usize = 16 << 10;
 /// Ignoring case visits each character of a class. For a large one, that takes as long as compiling this much.
 const FOLDED_CLASS_BYTES: usize = 4 << 20;
+/// An automaton is compiled by recursion, with up to 13 KiB of the stack for a level. A group takes up to four.
+const NESTING_MAX: u32 = 48;
+/// The escaped letters that mean the same in both dialects, or that only other languages have.
+const PLAIN_ESCAPES: &str = "AbdDfnpPrsStuvwWxz";
 
 /// Made for one pattern.
 #[derive(Default)]
 pub struct TranslatedPattern {
-    pub text: String,
-    /// About how many positions of the pattern a matcher may have to follow at once.
-    pub width: usize,
-    /// The cost of compiling that the `regex` crate does not limit.
+    text: String,
+    /// The cost of parsing, beyond that of the text.
     pub extra_bytes: usize,
-    /// The width before each open group.
-    groups: Vec<usize>,
-    /// The width of what a quantifier would repeat.
-    last_width: usize,
-    /// Whether all so far can match only one part of a text, at its start.
-    is_fixed: bool,
+    /// It has syntax that ECMAScript may read in another way, such as `\a` or a single `]`.
+    pub may_differ: bool,
     ignores_case: bool,
+    dot_matches_all: bool,
 }
 
 pub fn translate_pattern(pattern: &str) -> TranslatedPattern {
-    let mut translation = TranslatedPattern {
-        is_fixed: pattern.starts_with('^'),
-        ..TranslatedPattern::default()
-    };
-    let mut rest = pattern;
+    let (mut translation, mut rest) = (TranslatedPattern::default(), pattern);
     while let Some((first, after)) = split_first_char(rest) {
         rest = translation.translate_element(first, after);
     }
@@ -38,48 +36,35 @@ pub fn translate_pattern(pattern: &str) -> TranslatedPattern {
 }
 
 impl TranslatedPattern {
+    pub fn parse(&self) -> Option<Hir> {
+        let mut parser = ParserBuilder::new().nest_limit(NESTING_MAX).build();
+        parser.parse(&self.text).ok()
+    }
+
     /// Like the methods below, it returns the text after what it has read.
-    fn translate_element<'a>(&mut self, first: char, mut rest: &'a str) -> &'a str {
+    fn translate_element<'a>(&mut self, first: char, rest: &'a str) -> &'a str {
+        if first == '{'
+            && let Some((counts, after)) = split_quantifier(rest)
+        {
+            self.text.extend(["{", counts, "}"]);
+            return after;
+        }
         match first {
             '(' => return self.open_group(rest),
-            ')' => {
-                self.last_width = self.width - self.groups.pop().unwrap_or(0);
-                self.text.push(first);
-                return rest;
+            '[' => return self.translate_class(rest),
+            '\\' => return self.translate_escape(rest),
+            '.' if !self.dot_matches_all => self.text.push_str(r"[^\n\r\u2028\u2029]"),
+            // ECMAScript allows these only in a pattern that reads a text as UTF-16.
+            '{' | '}' | ']' => {
+                self.may_differ = true;
+                self.text.extend(['\\', first]);
             }
-            '*' | '+' | '?' | '|' => {
-                self.is_fixed = false;
-                self.add_width(1);
-                self.text.push(first);
-                return rest;
-            }
-            '{' => match split_quantifier(rest) {
-                Some((counts, most, after)) => {
-                    if !std::mem::take(&mut self.is_fixed) {
-                        self.add_width(self.last_width.saturating_mul(most.saturating_sub(1)));
-                    }
-                    self.text.extend(["{", counts, "}"]);
-                    return after;
-                }
-                None => self.text.push_str(r"\{"),
-            },
-            '[' => rest = self.translate_class(rest),
-            '\\' => rest = self.translate_escape(rest),
             _ => self.text.push(first),
         }
-        self.last_width = 0;
-        self.add_width(1);
         rest
     }
 
-    fn add_width(&mut self, width: usize) {
-        self.width = self.width.saturating_add(width);
-        self.last_width = self.last_width.saturating_add(width);
-    }
-
     fn open_group<'a>(&mut self, rest: &'a str) -> &'a str {
-        self.groups.push(self.width);
-        self.last_width = 0;
         let Some(options) = rest.strip_prefix('?') else {
             self.text.push_str("(?:");
             return rest;
@@ -90,10 +75,12 @@ impl TranslatedPattern {
             self.text.push_str("(?:");
             return after;
         }
-        let mut flags = options
-            .chars()
-            .take_while(|flag| !matches!(flag, ':' | ')'));
-        self.ignores_case |= flags.any(|flag| flag == 'i');
+        let after =
+            options.trim_start_matches(|next: char| next.is_ascii_alphabetic() || next == '-');
+        let flags = &options[..options.len() - after.len()];
+        self.ignores_case |= flags.contains('i');
+        self.dot_matches_all |= flags.contains('s');
+        self.may_differ |= !flags.is_empty() && after.starts_with(':');
         self.text.push_str("(?");
         options
     }
@@ -109,6 +96,10 @@ impl TranslatedPattern {
         self.text.push('[');
         while let Some((next, after)) = split_first_char(rest) {
             rest = after;
+            self.may_differ |= matches!(
+                (next, rest.chars().next()),
+                ('\\', Some('b')) | ('-', Some('-'))
+            );
             match next {
                 '\\' => rest = self.translate_escape(rest),
                 '[' => match split_posix_name(rest) {
@@ -120,7 +111,9 @@ impl TranslatedPattern {
                 },
                 '&' | '~' => self.text.extend(['\\', next]),
                 // Otherwise it would begin a range that ends with the class's bracket.
-                '-' if rest.get(..2).and_then(ascii_class).is_some() => self.text.push_str(r"\-"),
+                '-' if rest.get(..2).and_then(ecmascript_class).is_some() => {
+                    self.text.push_str(r"\-")
+                }
                 '-' => {
                     let is_wide = |last: char| last == '\\' || !last.is_ascii();
                     if rest.starts_with(is_wide) {
@@ -143,6 +136,7 @@ impl TranslatedPattern {
             return rest;
         };
         let escape = format!("\\{letter}");
+        self.may_differ |= letter.is_ascii_alphanumeric() && !PLAIN_ESCAPES.contains(letter);
         match letter {
             'p' | 'P' => self.add_large_class(UNICODE_CLASS_BYTES),
             'S' => self.add_large_class(0),
@@ -151,7 +145,7 @@ impl TranslatedPattern {
         self.text.push_str(match letter {
             '<' | '>' => &escape[1..],
             'b' => r"(?-u:\b)",
-            _ => ascii_class(&escape).unwrap_or(&escape),
+            _ => ecmascript_class(&escape).unwrap_or(&escape),
         });
         if matches!(letter, 'p' | 'P' | 'u' | 'x')
             && rest.starts_with('{')
@@ -177,24 +171,24 @@ fn split_first_char(text: &str) -> Option<(char, &str)> {
     Some((chars.next()?, chars.as_str()))
 }
 
-/// In JSON Schema, `\d` and `\w` match only ASCII. In the `regex` crate, they match the digits and letters of Unicode.
-fn ascii_class(escape: &str) -> Option<&'static str> {
+/// In ECMAScript, `\d` and `\w` match only ASCII, and `\s` differs from Unicode's white space in two characters.
+fn ecmascript_class(escape: &str) -> Option<&'static str> {
     match escape {
         r"\d" => Some("[0-9]"),
         r"\D" => Some("[^0-9]"),
         r"\w" => Some("[0-9A-Za-z_]"),
         r"\W" => Some("[^0-9A-Za-z_]"),
+        r"\s" => Some(r"[\s\uFEFF--\x85]"),
+        r"\S" => Some(r"[^\s\uFEFF--\x85]"),
         _ => None,
     }
 }
 
-/// Splits a text that follows a `{` into the counts, the greater of them, and what follows the `}`.
-fn split_quantifier(text: &str) -> Option<(&str, usize, &str)> {
+/// Splits a text that follows a `{` into the counts, and what follows the `}`.
+fn split_quantifier(text: &str) -> Option<(&str, &str)> {
+    text.strip_prefix(|next: char| next.is_ascii_digit())?;
     let after = text.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
-    let counts = &text[..text.len() - after.len()];
-    let (least, most) = counts.split_once(',').unwrap_or((counts, ""));
-    let most = most.parse().unwrap_or(least.parse().ok()?);
-    Some((counts, most, after.strip_prefix('}')?))
+    Some((&text[..text.len() - after.len()], after.strip_prefix('}')?))
 }
 
 /// Splits a text that follows a `[` into a name such as `alpha`, and what follows its `:]`.

@@ -159,6 +159,7 @@ impl JsonPlanCompiler<'_> {
             };
             let (shape, step) = self.compile_value(subschemas, depth + 1)?;
             fields.push(ShapeField::new(name, std::iter::empty(), shape));
+            self.ids.add_step_bytes(name.len());
             steps.push(((*name).to_owned(), step));
         }
         self.enclosing.pop();

@@ -20,6 +20,7 @@ use self::scalar::ScalarEncoding;
 use super::files::{self, ProtobufCompileMode};
 use super::{DECIMAL, STRUCT_FILE, TIMESTAMP, WRAPPERS_FILE, field_names, wire};
 use crate::DecodeError::{Mismatch, TooLarge};
+use crate::heap_size::HeapSize as _;
 use crate::input::PayloadCursor;
 use crate::typed::{
     DECIMAL_DIGITS_MAX, NodeIdAllocator, ScalarType, ShapeField, ShapeKind, ShapeNodeId, ValueShape,
@@ -117,7 +118,12 @@ pub fn compile_read_plan(
         scales: HashMap::new(),
         defaults_size_bytes: 0,
     };
-    compiler.compile_message(&message, DECIMAL_SCALE, 0)
+    let plan = compiler.compile_message(&message, DECIMAL_SCALE, 0)?;
+    let symbol_bytes: usize = compiler.symbols.values().map(|all| all.heap_bytes()).sum();
+    compiler
+        .ids
+        .add_step_bytes(compiler.defaults_size_bytes + symbol_bytes);
+    Ok(plan)
 }
 
 impl ProtobufPlanCompiler<'_> {
