@@ -44,6 +44,11 @@ async function tabTo(text: RegExp) {
   assert.fail(`Tab does not reach ${text.source}`);
 }
 
+const isRefused = (name: string, right: string) =>
+  button(name)
+    .and(main.locator(`[disabled][title="Needs the ACL ${right}"]`))
+    .waitFor();
+
 async function become(name: string, role: string) {
   await rest("POST /v1/users", { body: { name, role, password } });
   await harness("spread");
@@ -78,15 +83,16 @@ await step("the keyboard is enough", async () => {
   await sees(/^\d{4}-/, focused);
 });
 
+const rule = {
+  principal: "User:billing",
+  host: "*",
+  permission: "ALLOW",
+  operation: "READ",
+  resource_type: "TOPIC",
+  pattern_type: "LITERAL",
+};
+
 await step("lists are paged by the server", async () => {
-  const rule = {
-    principal: "User:billing",
-    host: "*",
-    permission: "ALLOW",
-    operation: "READ",
-    resource_type: "TOPIC",
-    pattern_type: "LITERAL",
-  };
   const names = ["orders", ...Array.from({ length: 52 }, (_, at) => `t${at + 10}`)];
   await rest("POST /v1/acls", { body: { acls: names.map((resource_name) => ({ ...rule, resource_name })) } });
   await visit("acls");
@@ -199,9 +205,17 @@ await step("roles open pages, and only ACLs open records", async () => {
   await become("billing", "none");
   await follow("orders");
   await row("typed").waitFor();
-  await button("Produce").click();
-  await button("Produce", dialog).click();
-  await sees("billing", dialog.getByRole("alert"));
+  await isRefused("Produce", "WRITE on the topic orders");
+  await isRefused("Delete records", "DELETE on the topic orders");
+  await visit("topics/t10");
+  await seesSoon("This topic does not exist.");
+  await visit("schemas");
+  await isRefused("Set global level", "ALTER_CONFIGS on the topic _schemas");
+  await rest("POST /v1/acls", { body: { acls: [{ ...rule, resource_name: "parcels" }] } });
+  await harness("spread");
+  await visit("schemas/:.eu:parcels-value");
+  await isRefused("Delete subject", "DELETE on the topic parcels");
+  await isRefused("New version", "WRITE on the topic parcels");
 });
 
 await step("a deleted user is logged out", async () => {

@@ -64,7 +64,7 @@ export async function step(name: string, body: () => Promise<void>) {
 }
 
 /** Has the harness do something to the cluster, and waits for it. */
-export async function harness(order: "spread" | `${"kill" | "start" | "restore"} ${string}` | "finish") {
+export async function harness(order: "spread" | `${"kill" | "start" | "restore" | "source"} ${string}` | "finish") {
   if (order === "finish") await browser.close();
   console.log(order);
   if (order === "finish") process.exit(0);

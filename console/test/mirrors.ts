@@ -8,6 +8,7 @@ import {
   gatewayUrl,
   harness,
   logIn,
+  main,
   page,
   produce,
   row,
@@ -19,6 +20,8 @@ import {
   tile,
   visit,
 } from "./browser";
+
+const heading = main.locator(".heading");
 
 await step("check a source, and create a mirror", async () => {
   await page.goto(gatewayUrl);
@@ -35,6 +38,30 @@ await step("check a source, and create a mirror", async () => {
   await submit("Create");
   await follow("orders");
   await seesSoon(/^3$/, row("orders").locator('[data-title="End offset"]'));
+});
+
+await step("the mirror's page has its numbers and its settings", async () => {
+  await follow("Settings");
+  await sees(process.env.CHRONIK_TEST_SOURCE ?? "", tile("Source"));
+  await seesSoon(/^\d{4}-/, tile("Last sync"));
+  await seesSoon(/^0$/, tile("Lag"));
+  await sees(/^2$/, tile("Topics"));
+  await seesSoon("active", heading.locator(".good"));
+});
+
+await step("nothing is green while the source is down", async () => {
+  await harness("source down");
+  await visit("mirrors/east?tab=partitions");
+  await seesSoon("copying", row("orders").locator(".warn"));
+  await sees(/\w/, row("orders").locator("[data-title=Reason]"));
+  await seesSoon("active", heading.locator(".warn"));
+});
+
+await step("the copy goes on when the source is back", async () => {
+  await harness("source up");
+  await seesSoon(/^5$/, row("orders").locator('[data-title="End offset"]'));
+  await seesSoon("copying", row("orders").locator(".good"));
+  await seesSoon("active", heading.locator(".good"));
 });
 
 await step("limit its rate", async () => {

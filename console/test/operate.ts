@@ -26,6 +26,7 @@ import {
 } from "./browser";
 import { guideStep } from "./guide";
 import { queueSteps } from "./queues";
+import { deletedTopicStep, lagSteps, outageSteps } from "./status";
 
 const menu = page.locator("aside");
 const consume = () =>
@@ -135,7 +136,9 @@ await step("move a partition, and look at the tier", async () => {
   await sees("uploading", row("orders"));
 });
 
-await step("watch a broker die and return", async () => {
+await lagSteps();
+
+await step("watch a broker die", async () => {
   await follow("Brokers", menu);
   await sees("Up", row("Broker 3"));
   await harness("kill broker-3");
@@ -144,6 +147,12 @@ await step("watch a broker die and return", async () => {
   await follow("Overview", menu);
   await sees("2 of 3", tile("Brokers up"));
   await seesSoon("brokers-down");
+});
+
+await outageSteps();
+
+await step("watch the broker return", async () => {
+  await visit("");
   await harness("start broker-3");
   await seesSoon("The cluster is healthy.");
   await sees("3 of 3", tile("Brokers up"));
@@ -154,6 +163,8 @@ await step("watch a broker die and return", async () => {
   await sees("Yes, if no other broker stops", dialog);
   await button("Close", dialog).click();
 });
+
+await deletedTopicStep();
 
 await step("delete a topic only by its name", async () => {
   await visit("topics/moving?tab=configs");

@@ -119,6 +119,28 @@ export async function topicSteps() {
     await sees('"name": "Parcel"', main.locator("pre"));
   });
 
+  await step("Enter in the palette waits for the matches", async () => {
+    const gate = new EventEmitter();
+    const released = once(gate, "open");
+    await page.route("**/v1/stats/topics?*", (route) => released.then(() => route.continue()).catch(() => false));
+    await page.keyboard.press("Control+k");
+    await page.keyboard.type("order\n");
+    await sees("Searching…", dialog);
+    gate.emit("open");
+    await sees(/^orders$/, main.locator("h1"));
+    await page.unrouteAll();
+  });
+
+  await step("Escape keeps a typed schema", async () => {
+    await visit("schemas");
+    await button("Register schema").click();
+    await fill({ Schema: '"string"' });
+    for (let presses = 0; presses < 3; presses++) await page.keyboard.press("Escape");
+    await sees("Escape keeps what you have typed.", dialog);
+    assert.ok(await field("Schema").isVisible());
+    assert.equal(await field("Schema").inputValue(), '"string"');
+  });
+
   await step("Connect has the registry's URL", async () => {
     await visit("");
     await button("Connect").click();

@@ -20,7 +20,19 @@ pub fn node(script: &str) -> Command {
 }
 
 /// Runs `console/test/NAME.ts`, and carries out the orders that it prints.
-pub fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
+pub fn run_steps(name: &str, command: Command, cluster: &mut Cluster) {
+    run_steps_with(name, command, cluster, |order| {
+        panic!("unknown order: {order:?}")
+    });
+}
+
+/// Like `run_steps`. `carry_out` gets the words of the orders that are not for this cluster.
+pub fn run_steps_with(
+    name: &str,
+    mut command: Command,
+    cluster: &mut Cluster,
+    mut carry_out: impl FnMut(&[&str]),
+) {
     let controller = format!("https://{}", cluster.rest_addresses()[0]);
     command
         .args([name, &cluster.console_url(), &controller])
@@ -35,7 +47,7 @@ pub fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
             ["restore", backup] => cluster.restore_controller(&cluster.data_dir().join(backup)),
             ["spread"] => cluster.wait_until_spread(),
             ["finish"] => break,
-            _ => panic!("unknown order: {order}"),
+            ref other => carry_out(other),
         }
         browser.write_input("done\n");
     }

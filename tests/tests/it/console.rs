@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::console::{node, run_steps};
+use chronik_tests::console::{node, run_steps, run_steps_with};
 use chronik_tests::ports::Ports;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::wait_for;
@@ -57,14 +57,21 @@ fn roles_keyboard_schemas_themes_and_narrow_screens_work() {
 fn a_mirror_is_created_switched_and_deleted() {
     let mut command = node("test/run.js");
     let mut cluster = Cluster::start_with("console-mirrors", Options::secure());
-    let source = cluster.start_another("console-source", Options::smallest());
+    let mut source = cluster.start_another("console-source", Options::smallest());
     for topic in ["orders", "prices"] {
         source.rest().create_topic(topic, 1, 1, json!({}));
     }
     source.wait_until_spread();
     numbered::write(&source, "orders", 0, 3);
     command.env("CHRONIK_TEST_SOURCE", source.bootstrap());
-    run_steps("mirrors", command, &mut cluster);
+    run_steps_with("mirrors", command, &mut cluster, |order| match order {
+        ["source", "down"] => source.kill_9("gateway-1"),
+        ["source", "up"] => {
+            source.start_service("gateway-1");
+            numbered::write(&source, "orders", 3, 2);
+        }
+        _ => panic!("unknown order: {order:?}"),
+    });
 }
 
 #[test]
