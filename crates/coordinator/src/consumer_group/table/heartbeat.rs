@@ -382,6 +382,18 @@ impl GroupTable {
         member_ids: &[String],
     ) -> Result<(), GroupError> {
         let view = self.view.load_full();
+        let group = self.assigned_group(id, kind)?;
+        if kind == GroupKind::Consumer
+            && !member_ids.is_empty()
+            && member_ids.len() == group.members.len()
+        {
+            // The offsets of the empty group expire from this time on. It lies one interval back, so that it does not
+            // delay the assignment of the next member.
+            let interval_ms = i64::from(self.timing(id, kind).assignment_interval_ms);
+            let used_ms = group.assignment_ms.max(step.now.wall_ms - interval_ms);
+            let used = GroupChange::AssignmentEpoch(Some((group.assignment_epoch, used_ms)));
+            self.write_changes(step, id, kind, &[used])?;
+        }
         for member_id in member_ids {
             self.write_changes(step, id, kind, &member_tombstones(member_id))?;
         }

@@ -105,7 +105,10 @@ impl GroupTable {
                 CoordinatedGroup::Assigned(group) => {
                     let expiry = OffsetExpiry {
                         subscribed: group.subscriptions.resolve_topic_names(&view),
-                        ..OffsetExpiry::default()
+                        unused_since_ms: match group.members.is_empty() {
+                            true => group.assignment_ms,
+                            false => 0,
+                        },
                     };
                     (Some(expiry), group.members.is_empty())
                 }

@@ -198,6 +198,24 @@ fn offsets_of_subscribed_topics_stay_and_an_empty_group_expires() {
 }
 
 #[test]
+fn an_old_offset_expires_only_once_the_group_has_been_empty_for_the_retention() {
+    let mut c = Coordinator::with(|config| {
+        config.offsets_retention_seconds = 10;
+        config.offsets_retention_check_interval_ms = 1_000;
+    });
+    c.check(joins("a"), "2: t0 t1 t2 t3");
+    c.commit(&member("a", 2), "t0").unwrap();
+    c.wait(Duration::from_secs(11));
+    c.check(beat("a", -1), "-1");
+    c.wait(Duration::from_secs(4));
+    c.fail_over();
+    c.wait(Duration::from_secs(4));
+    assert_eq!(c.offset_count(), 1);
+    c.wait(Duration::from_secs(3));
+    assert_eq!(c.state(), "none");
+}
+
+#[test]
 fn bad_requests_name_their_fault() {
     let mut c = Coordinator::with(|config| config.members_max = 1);
     let invalid = GroupError::InvalidRequest;
