@@ -21,7 +21,11 @@ pub fn run(args: Args, console: ConsoleAssets) -> ExitCode {
         Err(exit_code) => return exit_code,
     };
     match task {
-        Some(OfflineTask::Restore { from, .. }) => return run_task(restore(&config, &from)),
+        Some(OfflineTask::Restore {
+            from,
+            revive_rights,
+            ..
+        }) => return run_task(restore(&config, &from, revive_rights)),
         Some(OfflineTask::Backup { .. }) => return run_task(back_up(&config)),
         None => {}
     }
@@ -50,8 +54,8 @@ fn run_task(task: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     }
 }
 
-async fn restore(config: &Config, from: &Path) -> anyhow::Result<()> {
-    let restored = backup::restore(config, from).await?;
+async fn restore(config: &Config, from: &Path, revives_rights: bool) -> anyhow::Result<()> {
+    let restored = backup::restore(config, from, revives_rights).await?;
     let text = format!(
         "controller {} has cluster {} at revision {} in {}: {} topics, from backup {}.\n\
          Restore the other controllers from the same file, then start all of them.\n",

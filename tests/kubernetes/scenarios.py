@@ -199,7 +199,8 @@ def restore() -> None:
     release.kubectl("delete", "service/chronik-rest", "statefulset/chronik-controller", "--cascade=foreground")
     for number in [1, 2, 3]:
         release.replace_volume("controller", number)
-    release.helm("upgrade", "chronik", CHART, "--reuse-values", "--set", "controller.restore=true", "--no-hooks")
+    values = "controller.restore=true,controller.reviveRights=true"
+    release.helm("upgrade", "chronik", CHART, "--reuse-values", "--set", values, "--no-hooks")
     for number in [1, 2, 3]:
         pod, running = f"chronik-controller-{number}", "{.status.initContainerStatuses[*].state.running.startedAt}"
         wait_until(f"{pod} waits for the backup", partial(release.kubectl, "get", "pod", pod, f"-o=jsonpath={running}"))

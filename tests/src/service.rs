@@ -43,7 +43,7 @@ pub fn check_ready(http: &Rest) -> Result<(), String> {
 /// Makes the data folder of a controller from a backup.
 pub fn restore_controller(binary: &Path, config: &Path, backup: &Path) -> Finished {
     let mut command = Command::new(binary);
-    command.args(["controller", "restore", "--from"]);
+    command.args(["controller", "restore", "--revive-rights", "--from"]);
     command.arg(backup).arg("--config").arg(config);
     run(&mut command, "", RESTORE_DEADLINE)
 }

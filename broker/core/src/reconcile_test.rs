@@ -383,6 +383,7 @@ fn a_forgotten_replica_is_deleted_after_a_decision_about_its_topic_and_a_later_m
         first_voter: replica(1, 20),
         leader_epoch: LeaderEpoch(1000),
         end_offset: None,
+        rewinds_groups: false,
     };
     assert_eq!(deleted(Some(110), Some(135), Some(forgotten)), []);
 }
@@ -404,6 +405,7 @@ fn other_logs_are_untouched_until_a_recovery_has_a_leader() {
         first_voter: replica(2, 9),
         leader_epoch: LeaderEpoch(1000),
         end_offset: None,
+        rewinds_groups: false,
     };
     for group in groups(&[7, 8]) {
         image.set_fact(recovery.to_fact(group));

@@ -113,10 +113,12 @@ pub struct RestoreSummary {
     pub warnings: Vec<String>,
 }
 
-/// Makes the data folder of a controller from a backup, or from the database of a stopped controller.
+/// Makes the data folder of a controller from a backup, or from the database of a stopped controller. A backup with
+/// users or ACLs needs `revives_rights`, because nothing can tell which of them were revoked since.
 pub fn restore<'a>(
     config: &'a Config,
     from: &'a Path,
+    revives_rights: bool,
 ) -> BoxFuture<'a, anyhow::Result<RestoreSummary>> {
     Box::pin(async move {
         let folder = &config.data_dir;
@@ -130,7 +132,7 @@ pub fn restore<'a>(
                 folder.display()
             );
         }
-        let result = restore_into_data_dir(config, from).await;
+        let result = restore_into_data_dir(config, from, revives_rights).await;
         result.map_err(|error| match remove_unfinished_restore(folder) {
             Ok(()) => error,
             // The files are the copy of the backup and the unfinished database.
@@ -139,7 +141,11 @@ pub fn restore<'a>(
     })
 }
 
-async fn restore_into_data_dir(config: &Config, from: &Path) -> anyhow::Result<RestoreSummary> {
+async fn restore_into_data_dir(
+    config: &Config,
+    from: &Path,
+    revives_rights: bool,
+) -> anyhow::Result<RestoreSummary> {
     let folder = &config.data_dir;
     let copy = folder.join(COPY_NAME);
     copy_owner_only(from, &copy).with_context(|| format!("cannot copy {}", from.display()))?;
@@ -153,6 +159,9 @@ async fn restore_into_data_dir(config: &Config, from: &Path) -> anyhow::Result<R
     let state = MetadataState::try_from(dump.clone())
         .with_context(|| format!("{} cannot be restored", from.display()))?;
     let revived = restored_rights_warning(&state.image.resource_configs);
+    if let Some(revived) = revived.as_ref().filter(|_| !revives_rights) {
+        bail!("nothing was restored without --revive-rights, because afterwards {revived}");
+    }
     let restored = RestoreSummary {
         cluster_id: dump.cluster_id.clone(),
         backup_id: label.backup_id,

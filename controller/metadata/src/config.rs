@@ -190,6 +190,13 @@ impl Config {
         }
     }
 
+    /// Whether this controller would found a cluster on an empty disk without asking any other.
+    pub fn founds_alone(&self) -> bool {
+        let own = self.own_address().rpc_address;
+        self.founder_ids() == BTreeSet::from([self.controller_id])
+            && self.discovery.iter().all(|address| *address == own)
+    }
+
     pub fn leader_wait_timeout(&self) -> Duration {
         Duration::from_millis(self.leader_wait_ms)
     }
@@ -269,6 +276,10 @@ pub enum OfflineTask {
         /// The backup file, - for standard input, or `controller.db` in the data folder of a stopped controller.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
+        /// Accept that passwords, roles and ACLs that were revoked after the backup are valid again. A backup that has
+        /// any is refused without this flag.
+        #[arg(long)]
+        revive_rights: bool,
     },
     /// Write a backup from this controller's data folder to standard output, when the others are lost.
     ///

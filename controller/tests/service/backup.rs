@@ -67,7 +67,7 @@ pub async fn restore_at(
     index: usize,
     from: &Path,
 ) -> Result<RestoreSummary, String> {
-    let restored = within("a restore", restore(&group.config(index), from)).await;
+    let restored = within("a restore", restore(&group.config(index), from, true)).await;
     restored.map_err(|error| format!("{error:#}"))
 }
 

@@ -43,7 +43,7 @@ async fn controllers_from_before_a_restore_stay_apart() {
         controllers: group.addresses[..1].to_vec(),
         ..group.config(0)
     };
-    restore(&alone, &backup).await.unwrap();
+    restore(&alone, &backup, false).await.unwrap();
     group.restart_with(0, alone).await;
     group.leader().await;
     FakeBroker::register(&group, 0, 1).await;
@@ -295,7 +295,7 @@ async fn controllers_with_discovery_are_restored_although_their_ids_have_a_gap()
             rest_advertised: Some(group.addresses[index].rest_address.clone()),
             ..group.config(index)
         };
-        restore(&config, &backup).await.unwrap();
+        restore(&config, &backup, false).await.unwrap();
         group.restart_with(index, config).await;
     }
     let image = group.controller(group.leader().await).image();

@@ -104,6 +104,13 @@ async fn one_controller_becomes_three_five_three_and_five() {
     assert!(try_remove(&group, 0, 0).await.contains("the only voter"));
     let first = group.allocate_producer_ids(0, 1).await;
 
+    // With an empty disk, it would not look for the others.
+    let body = json!({"rpc_address": "c.test:1", "rest_address": "c.test:2"}).to_string();
+    let (_, refusal) = send(&group, 0, Method::PUT, "/v1/controllers/2", &body).await;
+    assert!(refusal.to_string().contains("second cluster"), "{refusal}");
+    group.stop(0).await;
+    group.restart_with(0, discovering(&group, 0, 1, 1)).await;
+
     // One is added before it runs. The others run first, and being found gives them no vote.
     add(&group, 0, 1).await;
     for index in 1..5 {

@@ -32,6 +32,7 @@ fn records(random: &mut Random) -> Vec<u8> {
         commit_timestamp_ms: random.number(),
         expire_timestamp_ms: None,
         topic_id: Uuid::from_u128(random.below(2).into()),
+        recovery_epoch: (random.below(2) == 0).then_some(3),
     };
     let member = |number: u64| GroupMemberValue {
         member_id: number.to_string(),

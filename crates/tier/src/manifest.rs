@@ -59,6 +59,9 @@ pub struct PartitionManifest {
     /// How often a cluster has taken the partition over. It is counted only for the schema registry's topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub take_over_count: Option<u32>,
+    /// How far the leader's log was compacted when this backup replaced the last one. It is recorded from level 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compacted_end_offset: Option<i64>,
 }
 
 /// A cluster that writes to the bucket.
@@ -238,9 +241,13 @@ impl BucketSegment {
 
 impl LevelGated for PartitionManifest {
     fn needed_level(&self) -> ClusterLevel {
+        let own = match self.compacted_end_offset {
+            Some(_) => ClusterLevel::V0_6,
+            None => ClusterLevel::FLOOR,
+        };
         self.pages_and_segments()
             .map(LevelGated::needed_level)
-            .fold(ClusterLevel::FLOOR, Ord::max)
+            .fold(own, Ord::max)
     }
 }
 

@@ -126,6 +126,11 @@ impl PartitionWriter {
         self.manifest.is_compacted = is_compacted;
     }
 
+    /// Stored with the next write.
+    pub fn set_compacted_end_offset(&mut self, offset: Option<i64>) {
+        self.manifest.compacted_end_offset = offset;
+    }
+
     /// Adds what the last `upload` has finished.
     pub async fn commit_segment(&mut self, segment: BucketSegment) -> Result<()> {
         self.stage_segment(segment).await?;

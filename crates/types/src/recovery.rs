@@ -28,6 +28,9 @@ pub struct RecordedRecovery {
     pub leader_epoch: LeaderEpoch,
     /// The offsets from this one on are used again. It is `None` if the recovery was made below level 4.
     pub end_offset: Option<i64>,
+    /// Groups that had read beyond `end_offset` continue there. Below level 6, coordinators did not record which of
+    /// their offsets are from after the recovery.
+    pub rewinds_groups: bool,
 }
 
 /// Where the records of a recovered partition come from.

@@ -36,6 +36,7 @@ const RESTORING_OFFSETS: &str = "restoring-offsets";
 const TOPIC: &str = "topic";
 const RECOVERY: &str = "recovery";
 const RECOVERY_END: &str = "recovery-end";
+const RECOVERY_REWINDS_GROUPS: &str = "recovery-rewinds-groups";
 const FOLDER_PREFIX: &str = "folder/";
 const TOPIC_CONFIG_PREFIX: &str = "config.";
 
@@ -289,6 +290,9 @@ fn encode_replica_history(history: &ReplicaHistory) -> ConfigValues {
         configs.insert(RECOVERY.to_owned(), value);
         let end = recovery.end_offset;
         configs.extend(end.map(|end| (RECOVERY_END.to_owned(), end.to_string())));
+        if recovery.rewinds_groups {
+            configs.insert(RECOVERY_REWINDS_GROUPS.to_owned(), true.to_string());
+        }
     }
     for ((broker_id, folder), incarnation) in &history.former_folders {
         let key = format!("{FOLDER_PREFIX}{broker_id}/{folder}");
@@ -397,6 +401,7 @@ fn parse_recovery(configs: &ConfigValues) -> Option<RecordedRecovery> {
         },
         leader_epoch: LeaderEpoch(parse(words.next()?)?),
         end_offset: configs.get(RECOVERY_END).and_then(|end| parse(end)),
+        rewinds_groups: configs.contains_key(RECOVERY_REWINDS_GROUPS),
     })
 }
 

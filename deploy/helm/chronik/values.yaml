@@ -78,6 +78,8 @@ controller:
   replicas: 3
   # Only during a restore (docs/kubernetes.md): each pod waits for a backup before it starts.
   restore: false
+  # Restore a backup with users or ACLs, also those that were revoked after it.
+  reviveRights: false
   config: {}
   resources:
     requests: { cpu: 300m, memory: 512Mi }

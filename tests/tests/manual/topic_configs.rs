@@ -18,7 +18,7 @@ Start [a local cluster](local-cluster.md). Create a topic with two configs, and 
 
 ```sh
 chronik topic create readings --config retention.ms=1d --config retention.bytes=10GB
-chronik topic alter-config readings --set min.insync.replicas=2 --delete retention.ms
+chronik topic alter-config readings --set min.insync.replicas=2 --delete retention.ms --yes
 ```
 
 The description shows the configs that the topic sets itself:

@@ -9,8 +9,8 @@ use chronik_tier::manifest::PartitionManifest;
 
 /// Pages below this size stand for many small objects, which make a restore slow.
 const SMALL_PAGE_BYTES: u64 = 256 << 20;
-/// A backup keeps what compaction has removed for at most this many intervals of the cleaning, and one more. By default
-/// that is less than 30 days.
+/// A backup keeps what `was_compacted_since` does not notice, such as expired tombstones, for at most this many
+/// intervals of the cleaning, and one more. By default that is less than 30 days.
 const BACKUP_AGE_MAX_CLEANINGS: u64 = 28;
 
 /// What a backup is compared with: the leader's log.
@@ -59,8 +59,14 @@ pub fn may_hold_compacted_values(manifest: &PartitionManifest, log: &[SegmentSum
     manifest.size_bytes() > counted.map(|one| one.size_bytes).sum()
 }
 
-/// Whether the values that compaction has removed must leave the bucket now, however few they are. A topic that sets
-/// `max.compaction.lag.ms` has a deadline for them. `age_ms` is that of the backup's oldest object, if it is known.
+/// Whether compaction has gone through new records since the backup was made, and so may have removed their keys' older
+/// values. Such a compaction reads the whole log, so the uploads that follow it cost no more than it did.
+pub fn was_compacted_since(manifest: &PartitionManifest, compacted_end: Option<i64>) -> bool {
+    compacted_end.is_some_and(|end| end > manifest.compacted_end_offset.unwrap_or(0))
+}
+
+/// Whether the backup is replaced now although compaction has gone through no new records. A topic that sets
+/// `max.compaction.lag.ms` has a deadline. `age_ms` is that of the backup's oldest object, if it is known.
 pub fn must_purge_compacted_values(
     max_compaction_lag_ms: i64,
     age_ms: Option<i64>,
@@ -158,7 +164,28 @@ mod tests {
     }
 
     #[test]
-    fn a_few_removed_values_cost_one_upload_in_four_weeks_unless_the_topic_has_a_deadline() {
+    fn each_compaction_of_new_records_costs_one_upload() {
+        for (recorded, compacted_end, expected) in [
+            (None, Some(0), false),
+            (None, Some(100), true),
+            (Some(100), Some(100), false),
+            (Some(100), Some(200), true),
+            // A new leader has compacted less.
+            (Some(100), Some(50), false),
+            // Before the upgrade is finalized, each cleaning would upload it again.
+            (None, None, false),
+        ] {
+            let manifest = PartitionManifest {
+                compacted_end_offset: recorded,
+                ..PartitionManifest::default()
+            };
+            let is_due = was_compacted_since(&manifest, compacted_end);
+            assert_eq!(is_due, expected, "{recorded:?} {compacted_end:?}");
+        }
+    }
+
+    #[test]
+    fn other_differences_cost_one_upload_in_four_weeks_unless_the_topic_has_a_deadline() {
         const DAY: i64 = 24 * 60 * 60 * 1_000;
         let uploads_in_a_year = |max_compaction_lag_ms| {
             let mut uploaded_on = 0;

@@ -23,6 +23,7 @@ use chronik_tier::manifest::{OwnerCluster, PartitionManifest};
 use chronik_tier::writer::PartitionWriter;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::BrokerId;
 use chronik_types::incarnation::have_same_lock;
 use chronik_types::leadership::PartitionLeadership;
@@ -320,6 +321,9 @@ impl TierPass {
             }
         }
         writer.set_compacted(desired.is_backup);
+        // Read before the upload, so that a compaction beside it causes another replacement.
+        let compacted_end = self.recordable_compacted_end(tier);
+        writer.set_compacted_end_offset(compacted_end.filter(|_| desired.is_backup));
         writer
             .begin_replacing_all(replica.log_start_offset().0)
             .await?;
@@ -336,6 +340,12 @@ impl TierPass {
         tier.metrics.replaced_backups.inc();
         writer.delete_unreferenced(i64::MAX).await?;
         Ok(state)
+    }
+
+    /// How far the log is compacted, if the cluster's level lets a manifest record that.
+    fn recordable_compacted_end(&self, tier: &TierWorker) -> Option<i64> {
+        (tier.bucket.cluster_level() >= ClusterLevel::V0_6)
+            .then(|| self.replica.log().compacted_end().0)
     }
 
     async fn is_backup_replacement_due(
@@ -358,6 +368,9 @@ impl TierPass {
             || !backup::may_hold_compacted_values(manifest, &log.segments())
         {
             return Ok(false);
+        }
+        if backup::was_compacted_since(manifest, self.recordable_compacted_end(tier)) {
+            return Ok(true);
         }
         let uploaded_ms = match writer.first_upload_ms().await {
             // The replacement mends a lost page.

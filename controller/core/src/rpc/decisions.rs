@@ -62,6 +62,14 @@ impl DecisionsRpc {
                 return Ok(Some(blockers.join("; ")));
             }
         }
+        if matches!(decision, OperatorDecision::AddController(_)) && self.0.config().founds_alone()
+        {
+            return Ok(Some(format!(
+                "controller {} would found a second cluster if it lost its disk, because its settings name no other \
+                 controller: restart it with a `discovery` that also finds the new ones",
+                self.0.config().controller_id
+            )));
+        }
         if changes_members {
             _membership = self.0.node().membership_lock().lock().await;
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::{ChangedItem, ClusterFact};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::{RecordedRecovery, RecoverySource, ReplicaHistory};
@@ -202,6 +203,7 @@ fn recover_partitions(
             first_voter: next.replicas[0],
             leader_epoch: plan.leader_epoch,
             end_offset: plan.end_offset,
+            rewinds_groups: image.level() >= ClusterLevel::V0_6,
         };
         change.facts.push(recovery.to_fact(group));
         change

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use axum::http::Method;
+use chronik_controller_core::backup::restore;
 use chronik_tier::layout::BACKUPS_PREFIX;
 use chronik_tier::manifest::decode;
 use chronik_types::record_batch::crc32c;
@@ -99,12 +100,15 @@ async fn the_bucket_gets_and_gives_no_credential_and_no_role() {
 }
 
 #[tokio::test]
-async fn a_restore_of_the_controllers_warns_of_revived_rights() {
+async fn a_restore_of_the_controllers_revives_rights_only_on_request() {
     let mut group = start(1, |_| {}).await;
     grant(&group).await;
     let backup = back_up(&group, 0, "a.backup").await;
     group.kill(0).await;
     group.lose_disk(0);
+    let refusal = restore(&group.config(0), &backup, false).await.unwrap_err();
+    assert!(refusal.to_string().contains("--revive-rights"), "{refusal}");
+    // This needs the folder to be empty still.
     let warning = restore_at(&group, 0, &backup)
         .await
         .unwrap()

@@ -14,6 +14,7 @@ mod cluster_view;
 pub(crate) mod consumer_protocol;
 mod offsets;
 pub(crate) mod records;
+mod recovery;
 
 pub mod assigned;
 pub mod classic;

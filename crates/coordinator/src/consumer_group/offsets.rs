@@ -272,6 +272,7 @@ mod tests {
             commit_timestamp_ms,
             expire_timestamp_ms: None,
             topic_id: Uuid::nil(),
+            recovery_epoch: None,
         }
     }
 

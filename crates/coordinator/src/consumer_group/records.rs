@@ -14,8 +14,11 @@ use uuid::Uuid;
 use crate::runtime::batch::{CoordinatorRecord, UnreadableRecord, parse_versioned};
 use crate::runtime::fields::{
     for_each_tag, get_bytes, get_i16, get_i32, get_i64, get_string, get_versioned_length,
-    get_versioned_string, put_compact_string, put_length, put_nullable_string, put_string,
+    get_versioned_string, put_compact_string, put_length, put_nullable_string, put_string, put_tag,
 };
+
+/// Chronik's own tagged field of a committed offset, far above Kafka's: the recovery epoch, and the expiry time or -1.
+const RECOVERY_TAG: u64 = 10_000;
 
 /// What a record describes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +49,8 @@ pub struct OffsetCommitValue {
     pub expire_timestamp_ms: Option<i64>,
     /// Nil if the client committed by topic name.
     pub topic_id: Uuid,
+    /// The leader epoch of the partition's last recovery before the commit, if that recovery rewinds groups.
+    pub recovery_epoch: Option<i32>,
 }
 
 /// A member as stored in the group's record.
@@ -114,33 +119,37 @@ impl GroupRecordKey {
 
 impl OffsetCommitValue {
     /// Chooses the version as Kafka does: 1 with an expiry time of its own, 4 with a topic id, otherwise 3.
+    /// A recovery epoch needs the tagged fields of version 4.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + self.metadata.len());
         match self.expire_timestamp_ms {
-            Some(expire_timestamp_ms) => {
+            Some(expire_timestamp_ms) if self.recovery_epoch.is_none() => {
                 out.put_i16(1);
                 out.put_i64(self.offset);
                 put_string(&mut out, &self.metadata);
                 out.put_i64(self.commit_timestamp_ms);
                 out.put_i64(expire_timestamp_ms);
             }
-            None if self.topic_id.is_nil() => {
+            None if self.topic_id.is_nil() && self.recovery_epoch.is_none() => {
                 out.put_i16(3);
                 out.put_i64(self.offset);
                 out.put_i32(self.leader_epoch);
                 put_string(&mut out, &self.metadata);
                 out.put_i64(self.commit_timestamp_ms);
             }
-            None => {
+            expire_timestamp_ms => {
                 out.put_i16(4);
                 out.put_i64(self.offset);
                 out.put_i32(self.leader_epoch);
                 put_compact_string(&mut out, &self.metadata);
                 out.put_i64(self.commit_timestamp_ms);
-                out.put_u8(1); // tagged fields
-                out.put_u8(0); // tag of the topic id
-                out.put_u8(16);
-                out.extend_from_slice(self.topic_id.as_bytes());
+                out.put_u8(1 + u8::from(self.recovery_epoch.is_some())); // tagged fields
+                put_tag(&mut out, 0, self.topic_id.as_bytes());
+                if let Some(epoch) = self.recovery_epoch {
+                    let mut field = Vec::from(epoch.to_be_bytes());
+                    field.put_i64(expire_timestamp_ms.unwrap_or(-1));
+                    put_tag(&mut out, RECOVERY_TAG, &field);
+                }
             }
         }
         out.freeze()
@@ -152,12 +161,15 @@ impl OffsetCommitValue {
             let leader_epoch = if version >= 3 { get_i32(bytes)? } else { -1 };
             let metadata = get_versioned_string(bytes, version >= 4)??;
             let commit_timestamp_ms = get_i64(bytes)?;
-            let expire = if version == 1 { get_i64(bytes)? } else { -1 };
-            let mut topic_id = Uuid::nil();
+            let mut expire = if version == 1 { get_i64(bytes)? } else { -1 };
+            let (mut topic_id, mut recovery_epoch) = (Uuid::nil(), None);
             if version >= 4 {
-                for_each_tag(bytes, |tag, value| {
+                for_each_tag(bytes, |tag, mut value| {
                     if let (0, Ok(id)) = (tag, Uuid::from_slice(value)) {
                         topic_id = id;
+                    } else if tag == RECOVERY_TAG {
+                        recovery_epoch = get_i32(&mut value);
+                        expire = get_i64(&mut value).unwrap_or(-1);
                     }
                 })?;
             }
@@ -168,6 +180,7 @@ impl OffsetCommitValue {
                 commit_timestamp_ms,
                 expire_timestamp_ms: (expire >= 0).then_some(expire),
                 topic_id,
+                recovery_epoch,
             })
         })
     }

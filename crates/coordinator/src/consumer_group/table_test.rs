@@ -5,6 +5,7 @@ mod acl_test;
 mod consumer_test;
 mod conversion_test;
 mod random_test;
+mod recovery_test;
 mod removal_test;
 mod share_test;
 mod simulation_test;

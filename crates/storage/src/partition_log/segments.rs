@@ -54,6 +54,11 @@ impl PartitionLog {
         summaries
     }
 
+    /// The offset below which compaction may have removed records.
+    pub fn compacted_end(&self) -> Offset {
+        self.log.lock().compacted_end()
+    }
+
     /// Like `segments`, without those that end at or below `offset`.
     pub fn segments_above(&self, offset: Offset) -> Vec<SegmentSummary> {
         self.log.lock().summaries_above(offset).collect()

@@ -175,10 +175,9 @@ impl BucketBackend for S3Backend {
                 .set_ssekms_key_id(self.config.kms_key_id.clone())
                 .body(bytes.into());
             let response = request.customize().disable_payload_signing().send().await;
-            Ok(response
-                .map_err(|error| to_upload_error(&key, &error, checksum))?
-                .e_tag
-                .unwrap_or_default())
+            let response = response.map_err(|error| to_upload_error(&key, &error, checksum))?;
+            require_no_expiration(response.expiration())?;
+            Ok(response.e_tag.unwrap_or_default())
         })
     }
 
@@ -370,9 +369,8 @@ impl BucketBackend for S3Backend {
                 .multipart_upload(parts)
                 .send()
                 .await;
-            response
-                .map(drop)
-                .map_err(|error| to_tier_error(&upload.key, &error))
+            let response = response.map_err(|error| to_tier_error(&upload.key, &error))?;
+            require_no_expiration(response.expiration())
         })
     }
 
@@ -421,6 +419,17 @@ impl BucketBackend for S3Backend {
                 .filter(|(upload, _)| upload.key.starts_with(&prefix))
                 .collect())
         })
+    }
+}
+
+/// The response to a write names the lifecycle rule that will delete the object. Such an object is no copy that a disk
+/// could give its records up for. This needs no right to read the rules, and also finds one that is added later.
+fn require_no_expiration(expiration: Option<&str>) -> Result<(), TierError> {
+    match expiration {
+        Some(rule) if !rule.is_empty() => Err(TierError::Unfit(
+            "deletes objects by a lifecycle rule: remove that rule",
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -25,7 +25,8 @@ spec:
   initContainers:
     - name: restore
       {{- include "chronik.containerBasics" $ | nindent 6 }}
-      args: [controller, restore, --config, /etc/chronik/config/chronik.toml, --from, "-"]
+      args: [controller, restore, --config, /etc/chronik/config/chronik.toml, --from, "-"
+        {{- if $own.reviveRights }}, --revive-rights{{ end }}]
       stdin: true
       stdinOnce: true
       resources: {{ toJson $own.resources }}

@@ -32,10 +32,24 @@ fn the_tier_works_with_odd_servers_and_slow_links() {
     write(&tiered.cluster, TOPIC, 0, 300);
     tiered.wait_for_failure(TOPIC, "refuses If-Match with an object's own ETag");
     assert_eq!(tiered.segments(TOPIC).len(), 0);
+    a_rule_that_expires_objects_stops_uploads(&tiered);
     uploads_pass_a_strict_server(&tiered);
     slow_downloads_are_not_repeated(&tiered);
     closed_connections_are_retried(&tiered);
     tiered.stop();
+}
+
+fn a_rule_that_expires_objects_stops_uploads(tiered: &TieredCluster) {
+    tiered.relay.set(|request| {
+        let mut response = request.forward();
+        if let Some(end) = response.iter().position(|byte| *byte == b'\n') {
+            let header = b"x-amz-expiration: expiry-date=\"Fri, 01 Jan 2100 00:00:00 GMT\", rule-id=\"old\"\r\n";
+            response.splice(end + 1..end + 1, header.iter().copied());
+        }
+        response
+    });
+    tiered.wait_for_failure(TOPIC, "deletes objects by a lifecycle rule");
+    assert_eq!(tiered.segments(TOPIC).len(), 0);
 }
 
 /// It refuses quoted ETags like Ceph, a second write to a key within a second like R2, and other regions.

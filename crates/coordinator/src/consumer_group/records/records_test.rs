@@ -27,6 +27,7 @@ fn offset_value() -> impl Strategy<Value = OffsetCommitValue> {
                     } else {
                         Uuid::from_u128(id)
                     },
+                    recovery_epoch: (id % 5 == 0).then_some(leader_epoch),
                 }
             },
         )
@@ -98,6 +99,7 @@ fn offset_records_have_kafkas_bytes() {
         commit_timestamp_ms: 9,
         expire_timestamp_ms: None,
         topic_id: Uuid::nil(),
+        recovery_epoch: None,
     };
     let v3 = [
         0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 2, 0, 1, b'm', 0, 0, 0, 0, 0, 0, 0, 9,

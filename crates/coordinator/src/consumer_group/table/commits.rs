@@ -12,6 +12,7 @@ use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::{AssignedGroup, GroupKind};
 use crate::consumer_group::offsets::GroupOffsetStore;
 use crate::consumer_group::records::{OffsetCommitValue, offset_record};
+use crate::consumer_group::recovery::{RecoveryPoint, current_offset};
 use crate::runtime::batch::CoordinatorRecord;
 use crate::runtime::fields::STRING_MAX_BYTES;
 use crate::runtime::{ClockReading, CoordinatorDecision, CoordinatorStep};
@@ -168,12 +169,14 @@ impl GroupTable {
     ) -> (Vec<CoordinatorRecord>, GroupItemResults) {
         let metadata_max_bytes = self.config.offset_metadata_max_bytes.min(STRING_MAX_BYTES);
         let mut records = Vec::with_capacity(offsets.len());
+        let view = self.view.load();
         let write = |commit: OffsetCommit| {
             if commit.metadata.len() > metadata_max_bytes
                 || commit.topic.len() > TOPIC_NAME_MAX_BYTES
             {
                 return Err(GroupError::MetadataTooLarge);
             }
+            let recovery = RecoveryPoint::find_by_name(&view, &commit.topic, commit.partition);
             let value = OffsetCommitValue {
                 offset: commit.offset,
                 leader_epoch: commit.leader_epoch,
@@ -181,6 +184,7 @@ impl GroupTable {
                 commit_timestamp_ms: now.wall_ms,
                 expire_timestamp_ms: retention_ms.map(|ms| now.wall_ms.saturating_add(ms)),
                 topic_id: commit.topic_id,
+                recovery_epoch: recovery.map(|point| point.leader_epoch),
             };
             records.push(offset_record(
                 id,
@@ -218,7 +222,7 @@ impl GroupTable {
             value: offsets
                 .get(topic, partition)
                 .filter(|value| !view.has_topic_id_mismatch(topic, value.topic_id))
-                .cloned(),
+                .map(|value| current_offset(&view, topic, partition, value)),
             is_unstable: offsets.has_pending_offset(topic, partition),
         };
         Ok(match topics {

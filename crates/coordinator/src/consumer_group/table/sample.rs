@@ -12,6 +12,7 @@ use crate::consumer_group::assigned::{AssignedGroup, GroupKind};
 use crate::consumer_group::cluster_view::GroupClusterView;
 use crate::consumer_group::consumer_protocol::{CONSUMER_PROTOCOL_TYPE, ConsumerAssignment};
 use crate::consumer_group::offsets::GroupOffsetStore;
+use crate::consumer_group::recovery::{RecoveryPoint, current_share_state};
 
 impl GroupTable {
     pub fn sample(&self) -> Vec<v1::SampledGroup> {
@@ -121,7 +122,10 @@ fn committed_positions(
         }
         let (topic, value) = (last.1?, &committed.value);
         let is_of_topic = value.topic_id.is_nil() || value.topic_id == topic.0;
-        (is_of_topic && value.offset >= 0).then_some((topic, partition, value.offset))
+        let offset = RecoveryPoint::find(view, topic, partition)
+            .and_then(|point| point.rewound_offset(value))
+            .unwrap_or(value.offset);
+        (is_of_topic && offset >= 0).then_some((topic, partition, offset))
     }))
 }
 
@@ -132,7 +136,7 @@ fn share_positions_for_lag(
     positions_by_topic(
         super::shares::states_with_added_partitions(group, view).filter_map(
             |((topic, partition), state)| {
-                let progress = state.progress.as_ref()?;
+                let progress = current_share_state(view, (topic, partition), state).progress?;
                 let finished = progress.ranges.iter().filter(|range| range.is_finished);
                 let position = finished
                     .map(|range| range.offset_count)

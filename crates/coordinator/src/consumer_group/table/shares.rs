@@ -16,6 +16,7 @@ use crate::consumer_group::assigned::member::TopicIdAndPartition;
 use crate::consumer_group::assigned::records::GroupChange;
 use crate::consumer_group::assigned::{AssignedGroup, GroupKind};
 use crate::consumer_group::cluster_view::GroupClusterView;
+use crate::consumer_group::recovery::{RecoveryPoint, current_share_state};
 use crate::runtime::CoordinatorStep;
 use crate::runtime::fields::STRING_MAX_BYTES;
 
@@ -40,11 +41,12 @@ impl GroupTable {
         partition: TopicIdAndPartition,
         (owner, leader_epoch): (u64, i32),
     ) -> Result<v1::ShareProgress, GroupError> {
-        let state = self.share_state(id, partition)?;
+        let stored = self.share_state(id, partition)?;
+        let state = current_share_state(&self.view.load(), partition, stored);
         if leader_epoch < state.leader_epoch {
             return Err(GroupError::FencedShareState);
         }
-        let progress = state.progress.clone();
+        let progress = state.progress;
         // The owner repeats a request that got no response. A late copy must not reset its sequence.
         if state.owner != owner {
             let state = v1::ShareState {
@@ -100,12 +102,14 @@ impl GroupTable {
         check_record_count(id, offsets.len())?;
         self.ensure_assigned_group(step, id, KIND)?;
         let group = self.require_empty_share_group(id)?;
+        let view = self.view.load_full();
         let restarted = offsets.iter().map(|(partition, start_offset)| {
+            let last_owner = group.share_states.get(partition);
+            // These offsets are newer than the partition's last recovery, so that must not rewind them.
+            let after_recovery = RecoveryPoint::find(&view, partition.0, partition.1)
+                .map_or(0, |point| point.leader_epoch.saturating_add(1));
             let state = v1::ShareState {
-                leader_epoch: group
-                    .share_states
-                    .get(partition)
-                    .map_or(0, |state| state.leader_epoch),
+                leader_epoch: after_recovery.max(last_owner.map_or(0, |state| state.leader_epoch)),
                 progress: Some(v1::ShareProgress {
                     start_offset: Some(*start_offset).filter(|offset| *offset >= 0),
                     ranges: Vec::new(),
@@ -155,7 +159,7 @@ impl GroupTable {
         let view = self.view.load();
         let states = |group| {
             states_with_added_partitions(group, &view)
-                .map(|(key, state)| (key, state.clone()))
+                .map(|(key, state)| (key, current_share_state(&view, key, state)))
                 .collect()
         };
         self.assigned_group(id, KIND)
