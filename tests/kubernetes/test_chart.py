@@ -143,7 +143,7 @@ class Chart(unittest.TestCase):
         self.assertIn("StatefulSet/chronik-broker", render(yaml.safe_load(PREVIOUS_VALUES.read_text())))
         reused = self.with_previous_values()
         for values in [{}, EVERYTHING | with_iceberg()]:
-            self.assertEqual(list(render(values, chart=reused)), list(render(values)))
+            self.assertEqual(list(render(values, chart=reused, upgrade=True)), list(render(values, upgrade=True)))
 
     def test_reused_values_from_before_the_previous_release_are_refused_with_advice(self) -> None:
         reused, older = self.with_previous_values(), yaml.safe_load(PREVIOUS_VALUES.read_text())
@@ -319,7 +319,7 @@ class Chart(unittest.TestCase):
         objects = DEFAULT
         with cluster_with({}) as cluster:
             by_helm = render({}, cluster=cluster)
-            forced = render({"scaling": {"argoCd": True}}, cluster=cluster)
+        forced = render({"scaling": {"argoCd": True}}, upgrade=True)
         hooked = [by_helm, render({}, upgrade=True), render({"scaling": {"argoCd": False}})]
         for name, wave in {"Job/chronik-scale-prepare": "-1", "Job/chronik-scale-finish": "1"}.items():
             expected = {"sync-wave": wave, "sync-options": "Force=true,Replace=true"}

@@ -12,7 +12,7 @@
 {{- if ne $role "broker" }}
 {{- /* The user's hosts add to those of the role's Service, which the hooks need. */}}
 {{- $service := eq $role "controller" | ternary "rest" $role }}
-{{- $security := get $all "security" | default dict }}
+{{- $security := get $all "security" | default dict | deepCopy }}
 {{- $hosts := include "chronik.serviceHosts" (list $ $service) | fromJsonArray }}
 {{- $hosts = concat $hosts (get $security "rest-hosts" | default list) }}
 {{- $_ := set $all "security" (set $security "rest-hosts" $hosts) }}
