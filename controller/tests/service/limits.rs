@@ -42,7 +42,7 @@ async fn oversized_rest_requests_get_short_errors() {
         (
             json!({"configs": {&long: "1"}}),
             400,
-            "unknown topic config",
+            "Unknown topic config name: ",
         ),
         (
             json!({"configs": {&long: 1}}),

@@ -197,7 +197,7 @@ pub enum InvalidBrokerConfig {
     Misnamed { name: String, meant: &'static str },
     #[error("'{name}' has no default for all topics: set it for each topic")]
     OnlyForTopics { name: String },
-    #[error("invalid value '{value}' for '{name}': expected {expected}")]
+    #[error("Invalid value {value} for configuration {name}: expected {expected}")]
     InvalidValue {
         name: String,
         value: String,

@@ -124,7 +124,8 @@ pub const GROUP_CONFIGS: &[GroupConfigKey] = keys! {
         "Least time between two computations of a share group's assignment";
     "share.assignor.offload.enable", "true", GroupConfigKind::Boolean, OFFLOAD_DOC, KafkaInternal;
     SHARE_AUTO_OFFSET_RESET, "latest", GroupConfigKind::OffsetReset,
-        "Where a share group begins to read a partition: latest, earliest, or by_duration:PnDTnHnMnS";
+        "Where a share group begins to read a partition: latest, earliest, or by_duration:PnDTnHnMnS. If it is not \
+         set, earliest applies to a topic whose retention.hold.groups names the group";
     SHARE_DELIVERY_COUNT_LIMIT, "5", GroupConfigKind::Number(2..=10, DELIVERY_COUNT_LIMITS),
         "A record is given up after so many deliveries";
     SHARE_DELIVERY_DELAY_MS, "0", ANY_NUMBER, "A share group gets a record only once it is this old", Chronik;
@@ -156,7 +157,7 @@ pub const GROUP_CONFIGS: &[GroupConfigKey] = keys! {
 /// Why a group config was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidGroupConfig {
-    #[error("unknown group config '{name}'")]
+    #[error("Unknown group config name: {name}")]
     UnknownKey { name: String },
     #[error("{name} must be a number from {min} to {max}")]
     OutOfRange {

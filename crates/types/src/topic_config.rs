@@ -133,12 +133,18 @@ const NAMES_MAX: usize = 16;
 /// Longest value of any config, as in Apache Kafka.
 pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
+/// Whether the topic's retention hold names this group.
+pub fn is_held_for_group(configs: &BTreeMap<String, String>, group: &str) -> bool {
+    crate::resource_configs::split_list(effective_value(configs, RETENTION_HOLD_GROUPS))
+        .contains(&group)
+}
+
 /// Why a config was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicConfig {
-    #[error("unknown topic config '{0}'")]
+    #[error("Unknown topic config name: {0}")]
     UnknownKey(String),
-    #[error("invalid value '{value}' for '{name}': expected {expected}")]
+    #[error("Invalid value {value} for configuration {name}: expected {expected}")]
     InvalidValue {
         name: &'static str,
         value: String,

@@ -19,8 +19,9 @@ use chronik_coordinator::consumer_group::config::ShareDeliveryRules;
 use chronik_proto::v1;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::group_config::OffsetReset;
+use chronik_types::group_config::{OffsetReset, SHARE_AUTO_OFFSET_RESET};
 use chronik_types::id::RaftGroupId;
+use chronik_types::topic_config::is_held_for_group;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::Notify;
@@ -274,6 +275,7 @@ impl SharePartitionRegistry {
             .ok_or(ShareError::UnknownPartition)?;
         let rules = self.delivery_rules(&key.group);
         let timestamp = match rules.offset_reset {
+            _ if self.starts_at_held_records(key) => EARLIEST,
             OffsetReset::Latest => LATEST,
             OffsetReset::Earliest => EARLIEST,
             OffsetReset::ByDuration(age) => {
@@ -286,6 +288,16 @@ impl SharePartitionRegistry {
         let end = find(LATEST).await?;
         let found = find(timestamp).await?.or(end);
         Ok(found.ok_or(ShareError::NotLeader)?.offset.0)
+    }
+
+    /// A start at the end would release all that retention has held for the group, so the group has to ask for it.
+    fn starts_at_held_records(&self, key: &SharePartitionKey) -> bool {
+        let image = self.image.load();
+        let topic = image.topic(key.topic_id);
+        topic.is_some_and(|topic| is_held_for_group(&topic.configs, &key.group))
+            && !self.earlier.with_group_configs(&image, &key.group, |own| {
+                own.contains_key(SHARE_AUTO_OFFSET_RESET)
+            })
     }
 
     fn close_if_unused(&self, key: &SharePartitionKey, partition: &Arc<SharePartition>) -> bool {

@@ -3,6 +3,8 @@
 //! Invariant: the offsets in a response take at most `RESPONSE_SIZE_MAX`, however often a request repeats partitions or
 //! groups. The group that exceeds it and all later ones get INVALID_REQUEST.
 
+mod held;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_proto::v1;
@@ -202,10 +204,15 @@ async fn fetch_from_coordinator(
         },
         Err(code) => return failed_group(query.topics, code),
     };
-    let topics = match &query.topics {
+    let mut topics = match &query.topics {
         Some(topics) => select_requested_offsets(topics, offsets, named),
         None => all_visible_offsets(context, snapshot, offsets),
     };
+    let services = &context.services;
+    if let Err(code) = held::fill_in_log_starts(services, snapshot, &query.group, &mut topics).await
+    {
+        return failed_group(query.topics, code);
+    }
     *remaining_bytes = remaining_bytes.saturating_sub(estimate_response_bytes(&topics));
     if *remaining_bytes == 0 {
         return failed_group(query.topics, ErrorCode::InvalidRequest);

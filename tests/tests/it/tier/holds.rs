@@ -36,9 +36,9 @@ fn wait_for_health(tiered: &TieredCluster, is_healthy: bool, parts: &[&str]) {
     });
 }
 
-/// Reads `count` records as a member of `billing`, and commits them.
+/// Reads `count` records as a member of `billing`, and commits them. Without the hold, it would start at the end.
 fn consume(tools: &KafkaTools, topic: &str, count: u64) {
-    let line = format!("--topic {topic} --group billing --from-beginning --max-messages {count}");
+    let line = format!("--topic {topic} --group billing --max-messages {count}");
     let printed = tools.ok(CONSOLE_CONSUMER, &words(&line));
     assert_eq!(printed.lines().count() as u64, count);
 }
@@ -94,9 +94,7 @@ fn retention_waits_for_groups_up_to_the_limit() {
     let lost = r#"consumer_group="billing" first_offset=1001 last_offset=1999"#;
     assert_eq!(logs.matches(lost).count(), 2, "{lost}");
 
-    // A share group counts too, and the slowest group decides.
-    let from_start = "group alter-config g --set share.auto.offset.reset=earliest";
-    tiered.operator().chronik(from_start);
+    // A share group counts too, and the slowest group decides. It starts with the held records, and not at the end.
     let both = "--set retention.hold.groups=billing,g --delete retention.hold.bytes --yes";
     tiered.alter("jobs", both);
     consume(&tools, "jobs", 2_000);
