@@ -67,6 +67,8 @@ pub enum ErrorCode {
     KafkaStorageError = 56,
     LogDirNotFound = 57,
     SaslAuthenticationFailed = 58,
+    DelegationTokenAuthDisabled = 61,
+    DelegationTokenRequestNotAllowed = 64,
     NonEmptyGroup = 68,
     GroupIdNotFound = 69,
     FetchSessionIdNotFound = 70,
@@ -118,6 +120,25 @@ impl ErrorCode {
 
     pub fn is_error(self) -> bool {
         self != ErrorCode::None
+    }
+
+    /// Puts Kafka's standard message before our own, for the codes to which Kafka adds no text of its own. Clients
+    /// show the standard message only if a response has none, and applications look for it.
+    pub(crate) fn with_standard_words(self, explanation: &str) -> StrBytes {
+        let words = match self {
+            Self::UnknownTopicOrPartition => "This server does not host this topic-partition.",
+            Self::UnknownTopicId => "This server does not host this topic ID.",
+            Self::MessageTooLarge => {
+                "The request included a message larger than the max message size the server will accept."
+            }
+            Self::NotEnoughReplicas => {
+                "Messages are rejected since there are fewer in-sync replicas than required."
+            }
+            Self::TopicDeletionDisabled => "Topic deletion is disabled.",
+            Self::ThrottlingQuotaExceeded => "The throttling quota has been exceeded.",
+            _ => return explanation.into(),
+        };
+        format!("{words} ({explanation})").into()
     }
 
     /// Kafka's message for a missing right. `None` for other codes.

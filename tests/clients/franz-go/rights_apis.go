@@ -280,6 +280,7 @@ func (s *stage) clusterRequests() []guarded {
 // freeRequests need no rights.
 func (s *stage) freeRequests() []guarded {
 	loggedIn := []*kerr.Error{kerr.IllegalSaslState}
+	noTokens := []*kerr.Error{kerr.DelegationTokenAuthDisabled}
 	return []guarded{
 		{key: kmsg.ApiVersions, name: "versions", harmless: []*kerr.Error{kerr.UnsupportedVersion},
 			fields: just(with{"ClientSoftwareName": "tests", "ClientSoftwareVersion": "1"})},
@@ -292,5 +293,9 @@ func (s *stage) freeRequests() []guarded {
 		{key: kmsg.SASLHandshake, name: "logged in", harmless: loggedIn,
 			fields: just(with{"Mechanism": "SCRAM-SHA-256"})},
 		{key: kmsg.SASLAuthenticate, name: "logged in", harmless: loggedIn},
+		{key: kmsg.CreateDelegationToken, name: "switched off", harmless: noTokens},
+		{key: kmsg.RenewDelegationToken, name: "switched off", harmless: noTokens},
+		{key: kmsg.ExpireDelegationToken, name: "switched off", harmless: noTokens},
+		{key: kmsg.DescribeDelegationToken, name: "switched off", harmless: noTokens},
 	}
 }

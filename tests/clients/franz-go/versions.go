@@ -71,6 +71,7 @@ var scenarios = []scenario{
 	{"one quota", (*session).quotaLife, apis{kmsg.AlterClientQuotas}},
 	{"no metrics", (*session).pushMetrics, apis{kmsg.GetTelemetrySubscriptions, kmsg.PushTelemetry}},
 	{"no SASL", (*session).sasl, apis{kmsg.SASLHandshake, kmsg.SASLAuthenticate}},
+	{"no tokens", (*session).delegationTokens, tokenAPIs},
 	{"no users", (*session).users, apis{kmsg.DescribeUserSCRAMCredentials}},
 	{"one user", (*session).userLife, apis{kmsg.AlterUserSCRAMCredentials}},
 	{"consumer", (*session).consumerLife, apis{kmsg.ConsumerGroupHeartbeat, kmsg.ConsumerGroupDescribe}},

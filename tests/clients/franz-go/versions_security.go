@@ -1,13 +1,27 @@
 // The scenarios of `versions` about security, in a cluster without SASL and ACLs.
 package main
 
-import "github.com/twmb/franz-go/pkg/kmsg"
+import (
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
 
 const (
 	illegalSASLState int16 = 34
 	securityDisabled int16 = 54
 	resourceNotFound int16 = 91
 )
+
+var tokenAPIs = apis{kmsg.CreateDelegationToken, kmsg.RenewDelegationToken, kmsg.ExpireDelegationToken,
+	kmsg.DescribeDelegationToken}
+
+// delegationTokens expects the error that Kafka gives a client that has not logged in.
+func (s *session) delegationTokens(version int16) {
+	for _, key := range tokenAPIs {
+		refused := ask[kmsg.Response](s, key.Request(), version)
+		expect(s, refused, "error code", firstOf[int16](refused, "ErrorCode"), kerr.DelegationTokenRequestNotAllowed.Code)
+	}
+}
 
 func (s *session) sasl(version int16) {
 	handshake := kmsg.NewPtrSASLHandshakeRequest()

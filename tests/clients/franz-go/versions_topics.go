@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 const (
@@ -36,6 +37,8 @@ func (s *session) apiVersions(version int16) {
 	response := ask[*kmsg.ApiVersionsResponse](s, request, version)
 	expect(s, response, "error code", response.ErrorCode, 0)
 	expect(s, response, "number of APIs", len(response.ApiKeys), len(s.advertised))
+	// Monitors such as kminion show this guess. An exact version needs the APIs between Kafka's own brokers as well.
+	expect(s, response, "franz-go's guess", kversion.FromApiVersionsResponse(response).VersionGuess(), "at least v3.9")
 	for _, api := range response.ApiKeys {
 		what := "range of " + kmsg.NameForKey(api.ApiKey)
 		expect(s, response, what, versionRange{api.MinVersion, api.MaxVersion}, s.advertised[api.ApiKey])

@@ -10,6 +10,7 @@ use chronik_types::group_config::{self, GroupConfigRanges};
 use chronik_types::resource_configs::ResourceKind;
 use chronik_types::{broker_config, client_metrics, topic_config};
 
+use super::dead_letter_rights::authorize_group_changes;
 use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC, authorize_config_resource};
 use super::topic_results::{
     AdminOutcome, admin_outcome, call_error_outcome, duplicate_outcome, outcomes_by_name,
@@ -45,11 +46,11 @@ pub struct ConfigAlteration {
 /// As in Apache Kafka, a resource that is named more than once is refused each time.
 pub async fn alter_resources(
     context: &RequestContext,
-    needs: [RequiredRight; 3],
+    [of_topic, of_group, of_cluster, write_topic]: [RequiredRight; 4],
     resources: Vec<ResourceAlteration>,
     validate_only: bool,
 ) -> Vec<(ConfigResourceKey, AdminOutcome)> {
-    let services = &context.services;
+    let (services, needs) = (&context.services, [of_topic, of_group, of_cluster]);
     let mut topics = Vec::new();
     let mut counts: HashMap<ConfigResourceKey, usize> = HashMap::new();
     for resource in &resources {
@@ -62,7 +63,13 @@ pub async fn alter_resources(
         // This comes before the changes are validated, so that a denied client learns nothing from the validation.
         let allowed = authorize_config_resource(context, needs, *resource_type, name);
         let allowed = allowed.map_err(|code| (code, code.denial_message()));
-        let requested = allowed.and_then(|()| validate_changes(resource));
+        let requested = allowed.and_then(|()| {
+            let requested = validate_changes(resource)?;
+            if let ResourceChanges::NonTopic(ResourceKind::Group, changes) = &requested {
+                authorize_group_changes(context, [write_topic, of_cluster], name, changes)?;
+            }
+            Ok(requested)
+        });
         let is_sent = matches!(
             requested,
             Ok(ResourceChanges::Topic(_) | ResourceChanges::NonTopic(..))
@@ -292,7 +299,7 @@ fn to_config_change(config: &ConfigAlteration) -> Result<v1::ConfigChange, Admin
         None if operation == Operation::Delete => String::new(),
         None => {
             return Err(invalid_request(format!(
-                "config {} has no value",
+                "Null value not supported for : {}",
                 &*config.name
             )));
         }

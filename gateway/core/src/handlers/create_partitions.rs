@@ -133,6 +133,6 @@ fn topic_result(name: StrBytes, (code, message): AdminOutcome) -> CreatePartitio
     message!(CreatePartitionsTopicResult {
         name: name,
         error_code: code.code(),
-        error_message: message,
+        error_message: message.map(|own| code.with_standard_words(&own)),
     })
 }

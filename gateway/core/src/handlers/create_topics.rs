@@ -130,7 +130,10 @@ fn to_new_topic(
     let mut configs = HashMap::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
-            let why = format!("config {} has no value", &*config.name);
+            let why = format!(
+                "Null value not supported for topic configs: {}",
+                &*config.name
+            );
             return Err((ErrorCode::InvalidConfig, Some(truncate_message(&why))));
         };
         configs.insert(config.name.to_string(), value.to_string());

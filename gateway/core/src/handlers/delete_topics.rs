@@ -214,7 +214,7 @@ fn topic_result(
         name: name,
         topic_id: m::wire_uuid(id.unwrap_or_default()),
         error_code: code.code(),
-        error_message: message,
+        error_message: message.map(|own| code.with_standard_words(&own)),
     })
 }
 

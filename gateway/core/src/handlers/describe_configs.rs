@@ -216,10 +216,19 @@ impl DescribeOptions {
 }
 
 fn describe_topic_by_name(snapshot: &CachedMetadata, name: &str) -> DescribedConfigsResult {
-    topic_name::check(name).map_err(|why| (ErrorCode::InvalidTopic, why.to_string()))?;
+    topic_name::check(name).map_err(|why| {
+        (
+            ErrorCode::InvalidTopic,
+            format!("Topic name is invalid: {why}"),
+        )
+    })?;
     let topic = snapshot.image.topic_by_name(name).ok_or_else(|| {
-        let why = "this topic does not exist".to_owned();
-        (ErrorCode::UnknownTopicOrPartition, why)
+        let code = ErrorCode::UnknownTopicOrPartition;
+        (
+            code,
+            code.with_standard_words("this topic does not exist")
+                .to_string(),
+        )
     })?;
     Ok(describe_topic_configs(&snapshot.image, topic))
 }

@@ -105,7 +105,10 @@ fn unknown_group(group_id: StrBytes, version: i16) -> DescribedGroup {
     });
     if version >= UNKNOWN_IS_ERROR_FROM {
         group.error_code = ErrorCode::GroupIdNotFound.code();
-        group.error_message = Some(truncate_message(&format!("group {} not found", &*group_id)));
+        group.error_message = Some(truncate_message(&format!(
+            "Group {} not found.",
+            &*group_id
+        )));
     }
     group.group_id = group_id;
     group

@@ -2,7 +2,7 @@
 
 use super::config_changes::{ConfigAlteration, ResourceAlteration, alter_resources};
 use crate::authorization::needs::incremental_alter_configs::{
-    ALTER_CONFIGS_CLUSTER, ALTER_CONFIGS_GROUP, ALTER_CONFIGS_TOPIC,
+    ALTER_CONFIGS_CLUSTER, ALTER_CONFIGS_GROUP, ALTER_CONFIGS_TOPIC, WRITE_TOPIC,
 };
 use crate::protocol::messages as m;
 use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
@@ -28,6 +28,7 @@ pub async fn handle(
         ALTER_CONFIGS_TOPIC,
         ALTER_CONFIGS_GROUP,
         ALTER_CONFIGS_CLUSTER,
+        WRITE_TOPIC,
     ];
     let outcomes =
         alter_resources(&context, needs, resources.collect(), request.validate_only).await;

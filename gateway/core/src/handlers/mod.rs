@@ -9,6 +9,8 @@ mod assigned_groups;
 mod client_labels;
 mod config_changes;
 pub mod coordinator;
+mod dead_letter_rights;
+mod delegation_tokens;
 mod resolve;
 mod security_changes;
 mod share_exchange;
@@ -79,3 +81,8 @@ pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
 pub mod write_txn_markers;
+
+pub use delegation_tokens::{
+    create_delegation_token, describe_delegation_token, expire_delegation_token,
+    renew_delegation_token,
+};

@@ -40,7 +40,9 @@ macro_rules! kafka_apis {
             OffsetCommit (8, 2..=10, flexible 8) offset_commit []
                 {READ_GROUP(group_id); READ_TOPIC} "";
             OffsetFetch (9, 1..=10, flexible 6) offset_fetch []
-                {; DESCRIBE_GROUP, DESCRIBE_TOPIC} "";
+                {; DESCRIBE_GROUP, DESCRIBE_TOPIC}
+                "A group without an offset gets the log start if the topic's \
+                [retention waits for it](how-it-works.md#retention-that-waits-for-groups).";
             FindCoordinator (10, 0..=6, flexible 3) find_coordinator []
                 {; DESCRIBE_GROUP "for groups", DESCRIBE_TRANSACTIONAL_ID "for transactions",
                 CLUSTER_ACTION "for share partitions"}
@@ -101,7 +103,8 @@ macro_rules! kafka_apis {
                 "Brokers show only the configs that have a meaning here.";
             AlterConfigs (33, 0..=2, flexible 2) alter_configs []
                 {; ALTER_CONFIGS_TOPIC "for topics", ALTER_CONFIGS_GROUP "for groups",
-                ALTER_CONFIGS_CLUSTER "for brokers and client metrics"}
+                ALTER_CONFIGS_CLUSTER "for brokers, client metrics and copies in dead letters",
+                WRITE_TOPIC "for a dead-letter topic"}
                 "Like IncrementalAlterConfigs.";
             AlterReplicaLogDirs (34, 1..=2, flexible 2) alter_replica_log_dirs []
                 {ALTER_CLUSTER}
@@ -113,6 +116,15 @@ macro_rules! kafka_apis {
                 "The connections of a deleted user end. A bad OAUTHBEARER token fails at once, with its cause.";
             CreatePartitions (37, 0..=3, flexible 2) create_partitions []
                 {; ALTER_TOPIC} "";
+            CreateDelegationToken (38, 1..=3, flexible 2) create_delegation_token [CreateDelegationTokenResponse] {}
+                "Always refused, as by an Apache Kafka that has delegation tokens switched off.";
+            RenewDelegationToken (39, 1..=2, flexible 2) renew_delegation_token [RenewDelegationTokenResponse] {}
+                "Like CreateDelegationToken.";
+            ExpireDelegationToken (40, 1..=2, flexible 2) expire_delegation_token [ExpireDelegationTokenResponse] {}
+                "Like CreateDelegationToken.";
+            DescribeDelegationToken (41, 1..=3, flexible 2) describe_delegation_token
+                [DescribeDelegationTokenResponse] {}
+                "Like CreateDelegationToken.";
             DeleteGroups (42, 0..=3, flexible 2) delete_groups []
                 {; DELETE_GROUP} "";
             ElectLeaders (43, 0..=2, flexible 2) elect_leaders [ElectLeadersResponse since 1]
@@ -120,7 +132,8 @@ macro_rules! kafka_apis {
                 "Preferred leaders only. Unclean elections are refused: without a majority there is no leader.";
             IncrementalAlterConfigs (44, 0..=1, flexible 1) incremental_alter_configs []
                 {; ALTER_CONFIGS_TOPIC "for topics", ALTER_CONFIGS_GROUP "for groups",
-                ALTER_CONFIGS_CLUSTER "for brokers and client metrics"}
+                ALTER_CONFIGS_CLUSTER "for brokers, client metrics and copies in dead letters",
+                WRITE_TOPIC "for a dead-letter topic"}
                 "Of the broker configs, the defaults of topic configs and \
                 [a few others](topic-configs.md#of-brokers-only) can be changed, such as throttles and limits \
                 on connections.";

@@ -67,6 +67,10 @@ error_codes! {
     DescribeLogDirsResponse: error_code, results.error_code;
     SaslAuthenticateResponse: error_code;
     CreatePartitionsResponse: results.error_code;
+    CreateDelegationTokenResponse: error_code;
+    RenewDelegationTokenResponse: error_code;
+    ExpireDelegationTokenResponse: error_code;
+    DescribeDelegationTokenResponse: error_code;
     DeleteGroupsResponse: results.error_code;
     ElectLeadersResponse: error_code, replica_election_results.partition_result.error_code;
     IncrementalAlterConfigsResponse: responses.error_code;

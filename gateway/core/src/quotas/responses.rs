@@ -37,4 +37,6 @@ with_throttle_time! {
     OffsetCommitResponse OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse PushTelemetryResponse
     ShareAcknowledgeResponse ShareFetchResponse ShareGroupDescribeResponse ShareGroupHeartbeatResponse
     SyncGroupResponse TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse
+    CreateDelegationTokenResponse DescribeDelegationTokenResponse ExpireDelegationTokenResponse
+    RenewDelegationTokenResponse
 }

@@ -29,7 +29,7 @@ fn denials(response: &str) -> Vec<i16> {
 }
 
 #[test]
-fn only_logins_versions_and_telemetry_need_no_right() {
+fn only_logins_versions_telemetry_and_refused_apis_need_no_right() {
     use Api::*;
     let open = Api::ALL
         .iter()
@@ -41,6 +41,10 @@ fn only_logins_versions_and_telemetry_need_no_right() {
             SaslHandshake,
             ApiVersions,
             SaslAuthenticate,
+            CreateDelegationToken,
+            RenewDelegationToken,
+            ExpireDelegationToken,
+            DescribeDelegationToken,
             GetTelemetrySubscriptions,
             PushTelemetry
         ]

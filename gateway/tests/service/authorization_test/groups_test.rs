@@ -64,3 +64,66 @@ async fn lists_leave_out_what_may_not_be_described() {
         rights.extend([(DESCRIBE_CLUSTER, CLUSTER), (DESCRIBE_TOPIC, "t")]);
     }
 }
+
+#[tokio::test]
+async fn dead_letters_need_the_right_to_write_their_topic_and_copies_that_of_the_cluster() {
+    use chronik_types::group_config::{DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC};
+    use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
+
+    let cluster = Cluster::enforcing().await;
+    let mut client = cluster.client(0).await;
+    let mut denial_of = async |name: &str, value: &str| {
+        let mut request = k::IncrementalAlterConfigsRequest::default();
+        request.validate_only = true;
+        let resource = add(&mut request.resources);
+        (resource.resource_type, resource.resource_name) = (32, "g".into());
+        let config = add(&mut resource.configs);
+        (config.name, config.value) = (name.into(), Some(value.into()));
+        let code = client.call(&request, 1).await.responses[0].error_code;
+        [TOPIC_DENIED, CLUSTER_DENIED]
+            .contains(&code)
+            .then_some(code)
+    };
+    let own = [(ALTER_CONFIGS_GROUP, "g"), (WRITE_TOPIC, "dlq.own")];
+    cluster.allow(&own).await;
+    assert_eq!(
+        denial_of(DEAD_LETTER_TOPIC, " dlq.other").await,
+        Some(TOPIC_DENIED)
+    );
+    assert_eq!(
+        denial_of(DEAD_LETTER_COPY_RECORD, "TRUE").await,
+        Some(CLUSTER_DENIED)
+    );
+    assert!(cluster.take_reached().is_empty());
+    assert_eq!(denial_of(DEAD_LETTER_TOPIC, "dlq.own").await, None);
+
+    // Copies that an administrator has switched on can stay or end, but cannot be redirected.
+    let configs = [
+        (DEAD_LETTER_TOPIC, "dlq.other"),
+        (DEAD_LETTER_COPY_RECORD, "true"),
+    ];
+    cluster.controller.change_image(|image| {
+        image.resource_configs.set(ResourceEntry {
+            kind: ResourceKind::Group,
+            name: "g".to_owned(),
+            configs: configs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+        });
+    });
+    until("the gateway gets the configs", async || {
+        denial_of(DEAD_LETTER_TOPIC, "dlq.other").await.is_none()
+    })
+    .await;
+    assert_eq!(
+        denial_of(DEAD_LETTER_TOPIC, "dlq.own").await,
+        Some(CLUSTER_DENIED)
+    );
+    assert_eq!(denial_of(DEAD_LETTER_TOPIC, "").await, None);
+    assert_eq!(denial_of(DEAD_LETTER_COPY_RECORD, "false").await, None);
+
+    cluster
+        .allow(&[own[0], (ALTER_CONFIGS_CLUSTER, CLUSTER)])
+        .await;
+    assert_eq!(denial_of(DEAD_LETTER_COPY_RECORD, "true").await, None);
+}
