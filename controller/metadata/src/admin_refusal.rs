@@ -21,18 +21,25 @@ impl AdminRefusal {
             message: truncate_middle(&message.into(), limits::MESSAGE_BYTES_MAX),
         }
     }
-}
 
-impl From<TopicRefusal> for AdminRefusal {
-    fn from(refusal: TopicRefusal) -> Self {
+    /// The refusals that applications often meet have Kafka's words, because applications look for them.
+    pub fn for_topic(topic: &str, refusal: TopicRefusal) -> Self {
         use v1::AdminError as E;
         match refusal {
-            TopicRefusal::NameExists => Self::new(E::TopicAlreadyExists, "the topic exists"),
+            TopicRefusal::NameExists => Self::new(
+                E::TopicAlreadyExists,
+                format!("Topic '{topic}' already exists."),
+            ),
             TopicRefusal::NameCollides(other) => Self::new(
                 E::InvalidTopicName,
-                format!("the name collides with topic '{other}': '.' and '_' count as equal"),
+                format!(
+                    "Topic '{topic}' collides with existing topic: {other} ('.' and '_' count as equal)"
+                ),
             ),
-            TopicRefusal::Unknown => Self::new(E::UnknownTopic, "there is no such topic"),
+            TopicRefusal::Unknown => Self::new(
+                E::UnknownTopic,
+                format!("The topic '{topic}' does not exist."),
+            ),
             TopicRefusal::UnknownBroker(broker_id) => Self::new(
                 E::InvalidReplicaAssignment,
                 format!("broker {broker_id} is not registered"),

@@ -172,13 +172,15 @@ pub struct InvalidRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecordReason {
     /// Compaction keeps the last record of each key, so a record without a key is invalid.
-    #[error("records of a compacted topic need a key")]
+    #[error("Compacted topic cannot accept message without key")]
     MissingKey,
     #[error(
         "it has {size_bytes} bytes after decompression, and max.decompressed.message.bytes is {max_bytes}"
     )]
     TooLarge { size_bytes: u64, max_bytes: u64 },
-    #[error("timestamp {timestamp} is not between {earliest} and {latest}")]
+    #[error(
+        "Timestamp {timestamp} of message is out of range: it must be between {earliest} and {latest}"
+    )]
     Timestamp {
         timestamp: i64,
         earliest: i64,

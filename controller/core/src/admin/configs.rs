@@ -105,7 +105,9 @@ async fn alter_one_topic(
             });
             match propose_topic_command(controller, command).await?.pop() {
                 Some(Err(TopicRefusal::Changed)) => continue,
-                Some(Err(refusal)) => return Ok(Err(refusal.into())),
+                Some(Err(refusal)) => {
+                    return Ok(Err(AdminRefusal::for_topic(&topic.name, refusal)));
+                }
                 Some(Ok(_)) => {}
                 None => {
                     return Err(error::unexpected_outcome("SetTopicConfigs"));

@@ -179,9 +179,9 @@ async fn propose_plans<Plan: Clone>(
         .filter_map(|outcome| outcome.as_ref().ok().copied())
         .collect();
     let planned = results.iter_mut().filter(|(_, result)| result.is_ok());
-    for ((_, result), outcome) in planned.zip(outcomes) {
+    for ((name, result), outcome) in planned.zip(outcomes) {
         if let Err(refusal) = outcome {
-            *result = Err(refusal.into());
+            *result = Err(AdminRefusal::for_topic(name, refusal));
         }
     }
     Ok(accepted)
@@ -304,9 +304,13 @@ impl<'a> TopicPlanner<'a> {
     }
 
     pub fn plan_topic(&mut self, topic: &v1::NewTopic) -> Result<TopicPlan, AdminRefusal> {
-        topic_name::check(&topic.name)
-            .map_err(|why| AdminRefusal::new(E::InvalidTopicName, why.to_string()))?;
-        self.names.check_available(self.image, &topic.name)?;
+        topic_name::check(&topic.name).map_err(|why| {
+            AdminRefusal::new(E::InvalidTopicName, format!("Topic name is invalid: {why}"))
+        })?;
+        let refuse = |refusal| AdminRefusal::for_topic(&topic.name, refusal);
+        self.names
+            .check_available(self.image, &topic.name)
+            .map_err(refuse)?;
         let invalid =
             |error: InvalidTopicConfig| AdminRefusal::new(E::InvalidConfig, error.to_string());
         let mut configs: BTreeMap<String, String> = BTreeMap::new();
@@ -320,7 +324,7 @@ impl<'a> TopicPlanner<'a> {
             .map_err(invalid)?;
         super::tier_configs::check_configs(self.config, &topic.name, &BTreeMap::new(), &configs)?;
         if topic.name == TRANSACTION_STATE && !self.image.supports_transactions() {
-            return Err(TopicRefusal::BrokersWithoutTransactions.into());
+            return Err(refuse(TopicRefusal::BrokersWithoutTransactions));
         }
         super::internal_topics::prepare_new_topic(&topic.name, &mut configs)?;
         let assignments = if topic.assignments.is_empty() {
@@ -355,10 +359,14 @@ impl<'a> TopicPlanner<'a> {
         let present_count = present.partitions.len();
         let total = usize::try_from(topic.total_count).unwrap_or(0);
         if total <= present_count {
-            return Err(AdminRefusal::new(
-                E::InvalidPartitions,
-                format!("the topic already has {present_count} partitions"),
-            ));
+            let why = match total == present_count {
+                true => format!("Topic already has {present_count} partition(s)."),
+                false => format!(
+                    "The topic {} currently has {present_count} partition(s); {} would not be an increase.",
+                    topic.name, topic.total_count
+                ),
+            };
+            return Err(AdminRefusal::new(E::InvalidPartitions, why));
         }
         let added = total - present_count;
         self.charge_partition_budget(added)?;
@@ -407,7 +415,7 @@ impl<'a> TopicPlanner<'a> {
             _ => {
                 return Err(AdminRefusal::new(
                     E::InvalidReplicationFactor,
-                    "the replication factor must be 1 or more, or -1 for the default",
+                    "Replication factor must be larger than 0, or -1 to use the default value.",
                 ));
             }
         };
@@ -415,7 +423,7 @@ impl<'a> TopicPlanner<'a> {
             .ok()
             .filter(|count| *count > 0)
             .ok_or_else(|| {
-                let message = "the number of partitions must be 1 or more, or -1 for the default";
+                let message = "Number of partitions was set to an invalid non-positive value. Use -1 for the default.";
                 AdminRefusal::new(E::InvalidPartitions, message)
             })?;
         self.charge_partition_budget(partition_count)?;
@@ -435,7 +443,11 @@ impl<'a> TopicPlanner<'a> {
             &LeaderRacks::for_topic(self.image, configs),
             rand::random_range(0..1024),
         )
-        .map_err(|error| AdminRefusal::new(E::InvalidReplicationFactor, error.to_string()))
+        .map_err(|error| {
+            let why =
+                format!("Unable to replicate the partition {replication_factor} time(s): {error}");
+            AdminRefusal::new(E::InvalidReplicationFactor, why)
+        })
     }
 
     fn charge_partition_budget(&mut self, partition_count: usize) -> Result<(), AdminRefusal> {

@@ -102,7 +102,8 @@ pub fn prepare_new_topic(name: &str, configs: &mut ConfigValues) -> Result<(), A
     };
     if name != internal {
         // The internal topic could not be created any more.
-        return Err(TopicRefusal::NameCollides(internal.to_owned()).into());
+        let collision = TopicRefusal::NameCollides(internal.to_owned());
+        return Err(AdminRefusal::for_topic(name, collision));
     }
     configs
         .entry(config::CLEANUP_POLICY.to_owned())

@@ -78,9 +78,9 @@ pub async fn delete_topics(
         };
         let outcomes = propose_topic_command(controller, command).await?;
         let proposed = results.iter_mut().filter(|(_, _, result)| result.is_ok());
-        for ((_, _, result), outcome) in proposed.zip(outcomes) {
+        for ((name, _, result), outcome) in proposed.zip(outcomes) {
             if let Err(refusal) = outcome {
-                *result = Err(refusal.into());
+                *result = Err(AdminRefusal::for_topic(name, refusal));
             }
         }
     }
@@ -122,7 +122,10 @@ fn find_topic<'a>(
     image: &'a ClusterImage,
     requested: &v1::TopicRef,
 ) -> Result<&'a Topic, AdminRefusal> {
-    let unknown = || AdminRefusal::from(TopicRefusal::Unknown);
+    let unknown = || match requested.name.as_str() {
+        "" => AdminRefusal::new(v1::AdminError::UnknownTopic, "no topic has this id"),
+        name => AdminRefusal::for_topic(name, TopicRefusal::Unknown),
+    };
     let topic = if requested.topic_id.is_empty() {
         image.topic_by_name(&requested.name)
     } else {
