@@ -53,7 +53,7 @@ export async function lagSteps() {
       [0, 0, 0, 0, 0, 1].map((partition) => ({ partition, value: "paid" })),
     );
     await commit("late", TIERED, [1, 0]);
-    const body = { partitions: [{ partition: 0, offset: 4 }] };
+    const body = { partitions: [{ partition: 0, before_offset: 4 }] };
     await rest("POST /v1/topics/{name}/records/delete", { path: { name: TIERED }, body });
     await visit("groups");
     await seesSoon(/^3 skipped\s+2$/, cell("late", "Lag"));

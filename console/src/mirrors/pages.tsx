@@ -11,6 +11,10 @@ import { type Column, Filters, LongTable, PagedTable, TextFilter, usePages } fro
 import { CreateMirror, EditMirror, SwitchMirror } from "./dialogs";
 import { Findings, Partitions, seconds, stateOf } from "./parts";
 
+/** While a leader does not respond, 0 is not known to be true. */
+const lostOffsets = ({ lost_offsets, unknown_count }: Api["MirrorProgress"]) =>
+  count(unknown_count > 0 && lost_offsets === 0 ? null : lost_offsets);
+
 const PROGRESS: Column<Api["Mirror"] | Api["MirrorTopic"]>[] = [
   { title: "State", cell: stateOf },
   { title: "Partitions", style: "number", cell: ({ progress }) => count(progress.partition_count) },
@@ -25,7 +29,7 @@ const PROGRESS: Column<Api["Mirror"] | Api["MirrorTopic"]>[] = [
     title: "Lost offsets",
     style: "number",
     hint: "Deleted at the source before they were copied",
-    cell: ({ progress }) => count(progress.lost_offsets),
+    cell: ({ progress }) => lostOffsets(progress),
   },
 ];
 
@@ -149,7 +153,7 @@ export function Mirror({ id }: { id: string }) {
                 Partitions: count(mirror.progress.partition_count),
                 Lag: count(mirror.progress.lag_offsets),
                 Behind: seconds(mirror.progress.lag_seconds),
-                "Lost offsets": count(mirror.progress.lost_offsets),
+                "Lost offsets": lostOffsets(mirror.progress),
                 "Rate limit": mirror.bytes_per_second ? byteRate(mirror.bytes_per_second) : "None",
               }}
             />
