@@ -2,7 +2,8 @@
 
 import { useState } from "preact/hooks";
 import { type Api, call, messageOf } from "../api/client";
-import { parseIds, parseInteger, plural } from "../format";
+import { parseByteRate } from "../config-values";
+import { parseIds, plural } from "../format";
 import { link } from "../router";
 import { Opens } from "../ui/dialog";
 import { Check, Field, FormDialog, type IfEdited, usePreview, type Values } from "../ui/form";
@@ -137,7 +138,7 @@ export function Limits({ settings }: { settings: Api["ClusterSettings"] }) {
   const action = async (_: Values, ifEdited: IfEdited) => {
     const body = {
       reassignment_parallel_max: ifEdited("parallel", Number),
-      reassignment_bytes_per_second: ifEdited("rate", (text) => parseInteger(text || "0")),
+      reassignment_bytes_per_second: ifEdited("rate", (text) => parseByteRate(text || "0")),
       leader_balance_enable: ifEdited("balance", Boolean),
     };
     await call("PATCH /v1/cluster/settings", { body });

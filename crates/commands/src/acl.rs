@@ -138,7 +138,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
         }
         AclCommand::Add { rules, access } => {
             let client = rest_client(&access)?;
-            let response = send_acl_changes(&client, ACLS, &rules)
+            let response = send_acl_changes(&client, ACLS, rules.acls().map_err(UsageError)?)
                 .await
                 .context("cannot add the ACLs")?;
             warn_unless_enforced(&client).await;
@@ -150,9 +150,13 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             consent,
         } => {
             consent.require_confirmation("Remove these ACLs?")?;
-            let response = send_acl_changes(&rest_client(&access)?, "/v1/acls/delete", &rules)
-                .await
-                .context("cannot remove the ACLs")?;
+            let response = send_acl_changes(
+                &rest_client(&access)?,
+                "/v1/acls/delete",
+                rules.acls_to_remove().map_err(UsageError)?,
+            )
+            .await
+            .context("cannot remove the ACLs")?;
             ensure!(
                 !response.acls.is_empty(),
                 "there is no such ACL; `chronik acl list` shows what exists"
@@ -208,10 +212,10 @@ pub(crate) async fn warn_unless_enforced(client: &RestClient) {
 async fn send_acl_changes(
     client: &RestClient,
     path: &str,
-    rules: &AclRuleFlags,
+    acls: Vec<Acl>,
 ) -> anyhow::Result<RestResponse<Acls>> {
     let changes = AclChanges {
-        acls: rules.acls().map_err(UsageError)?,
+        acls,
         validate_only: false,
     };
     Ok(client.send(Method::POST, path, &changes).await?)
@@ -223,8 +227,13 @@ fn render_list(all: &Acls) -> String {
         columns.extend_from_slice(MIRROR_COLUMNS);
     }
     let unmatched = all.acls.iter().filter_map(|acl| acl.unmatched.as_deref());
-    output::warn(BTreeSet::from_iter(unmatched));
-    render_table(&columns, &all.acls)
+    render_table(&columns, &all.acls) + &render_unmatched(unmatched)
+}
+
+/// The warnings below a list of ACLs or quotas.
+pub(crate) fn render_unmatched<'a>(reasons: impl Iterator<Item = &'a str>) -> String {
+    let lines = reasons.map(|why| ["warning: ", &output::escaped(why), "\n"].concat());
+    BTreeSet::from_iter(lines).into_iter().collect()
 }
 
 fn render_change(verb: &str, changed: &Acls) -> String {

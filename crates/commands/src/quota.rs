@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 
 use crate::access::AccessFlags;
+use crate::acl::render_unmatched;
 use crate::confirm::ConfirmFlag;
 use crate::paths::QUOTAS;
 use crate::request::{get_and_print, print_response, rest_client};
@@ -113,8 +114,8 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
     let (access, response) = match command {
         QuotaCommand::List { reading } => {
             return get_and_print(&reading, QUOTAS, |all: &Quotas| {
-                crate::output::warn(all.quotas.iter().filter_map(|one| one.unmatched.as_deref()));
-                render_table(COLUMNS, &all.quotas)
+                let unmatched = all.quotas.iter().filter_map(|one| one.unmatched.as_deref());
+                render_table(COLUMNS, &all.quotas) + &render_unmatched(unmatched)
             })
             .await;
         }

@@ -73,6 +73,19 @@ impl AclRuleFlags {
         Ok(acls)
     }
 
+    /// A name with a colon stays as it is, because Kafka's tools can store principals of any type. The route removes
+    /// the ACL both for that principal and for the user of that name.
+    pub(crate) fn acls_to_remove(&self) -> Result<Vec<Acl>, String> {
+        let mut acls = self.acls()?;
+        for acl in &mut acls {
+            let mut given = self.principals.iter().filter(|text| text.contains(':'));
+            if let Some(text) = given.find(|text| with_principal_type(text) == acl.principal) {
+                acl.principal.clone_from(text);
+            }
+        }
+        Ok(acls)
+    }
+
     fn resources(&self) -> impl Iterator<Item = (ResourceType, &str)> {
         let lists = [
             (ResourceType::Topic, &self.topics),

@@ -15,7 +15,7 @@ use super::compatibility;
 use super::configs::DesiredConfigs;
 use super::defaults::ApprovedLosses;
 use super::location::TomlLocation;
-use crate::rest::{RestClient, has_status, to_json};
+use crate::rest::{RestClient, RestError, has_status, to_json};
 use crate::schema::client::RegistryRestClient;
 use crate::signals::InterruptHandler;
 use crate::{output, progress};
@@ -171,7 +171,7 @@ pub async fn validate_rules<T: DeserializeOwned>(
     method: Method,
     path: &str,
     body: &impl Serialize,
-) -> anyhow::Result<Option<T>> {
+) -> Result<Option<T>, RestError> {
     let checked = rest.send::<T>(method, path, body).await;
     if has_status(&checked, StatusCode::UNPROCESSABLE_ENTITY) {
         return Ok(None);

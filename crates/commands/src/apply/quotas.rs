@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, anyhow, ensure};
 use chronik_rest_types::{AlteredQuota, Quota, QuotaChange, Quotas};
 use chronik_security::quota::QuotaKey;
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -14,7 +14,7 @@ use super::location::TomlLocation;
 use super::plan::{ApplyPlan, ApplyStep, validate_rules};
 use crate::paths::QUOTAS;
 use crate::quota::{DEFAULT_NAME, parse_value};
-use crate::rest::{RestClient, to_json};
+use crate::rest::{RestClient, has_status, to_json};
 use crate::table::cell;
 
 #[derive(Serialize, Deserialize)]
@@ -75,12 +75,16 @@ pub async fn plan(
                 |(key, value): (&String, &Option<f64>)| quota.values.get(key) == value.as_ref();
             quota.entity == change.entity && change.values.iter().all(has)
         };
-        // An entry whose values are in force needs no right to change quotas.
+        // An entry that changes nothing needs no right to change quotas.
         if !listed.quotas.iter().any(is_current) {
             change.validate_only = true;
             let checked =
                 validate_rules::<AlteredQuota>(rest, Method::PATCH, QUOTAS, &change).await;
             change.validate_only = false;
+            let is_stored = listed.quotas.iter().any(|one| one.entity == change.entity);
+            if entry.delete && !is_stored && has_status(&checked, StatusCode::FORBIDDEN) {
+                continue;
+            }
             if let Some(checked) = location.annotate_error(checked)? {
                 change.entity = checked.quota.entity;
             }

@@ -189,13 +189,12 @@ fn the_lag_counts_what_a_new_worker_would_get(
 fn configure_the_group(cluster: &Cluster, admin: &Operator) {
     let line = "group alter-config g --set share.auto.offset.reset=earliest";
     let with_blank = json!({"create": "share", "to": "earliest", "topics": [{"topic": "jobs"}]});
-    let path = "/v1/groups/g%20/reset";
+    let route = "POST /v1/groups/g%20/reset";
     wait_for("the refusal", DEADLINE, || {
         let response = cluster
             .rest()
-            .ask(reqwest::Method::POST, path, Some(&with_blank));
-        let status = response.map(|response| response.status);
-        holds(status == Some(400), format!("{status:?}"))
+            .exchange(route, &[], Some(with_blank.clone()));
+        holds(response.status == 400, response.status)
     });
     admin.chronik(&format!(
         "{line} --set errors.deadletterqueue.topic.name=dlq.jobs"
