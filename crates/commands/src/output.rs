@@ -5,8 +5,12 @@
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use std::os::unix::fs::FileTypeExt as _;
+use std::time::Duration;
 
 use anyhow::Context as _;
+
+/// No system call waits until a pipe is empty.
+const PIPE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Writes a result to standard output.
 pub fn print(text: &str) -> anyhow::Result<()> {
@@ -19,6 +23,41 @@ pub fn write_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
     let outcome = out.write_all(bytes).and_then(|()| out.flush());
     let is_open = outcome.is_ok() && !chronik_os::is_output_closed();
     ignore_broken_pipe(outcome).map(|()| is_open)
+}
+
+/// Like `write_chunk`, but returns true only once the reader of a pipe has taken all of it.
+///
+/// A program such as `head` reads more than it uses. So the last byte is held back until the rest is read: only a reader
+/// that has come back for more can take it.
+pub(crate) fn deliver_chunk(bytes: &[u8]) -> anyhow::Result<bool> {
+    if bytes.is_empty() || !is_stdout_piped() {
+        return write_chunk(bytes);
+    }
+    let (most, last) = bytes.split_at(bytes.len() - 1);
+    for part in [most, last] {
+        let mut out = std::io::stdout().lock();
+        let outcome = out.write_all(part).and_then(|()| out.flush());
+        let is_written = outcome.is_ok();
+        ignore_broken_pipe(outcome)?;
+        if !is_written || !wait_until_pipe_is_read()? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns false if the reader has ended before that.
+fn wait_until_pipe_is_read() -> anyhow::Result<bool> {
+    loop {
+        // This comes first, because a reader may take the rest and end between the two calls.
+        let is_closed = chronik_os::is_output_closed();
+        let unread = chronik_os::unread_output_bytes()
+            .context("cannot see how far standard output is read")?;
+        if unread == 0 || is_closed {
+            return Ok(unread == 0);
+        }
+        std::thread::sleep(PIPE_POLL_INTERVAL);
+    }
 }
 
 pub(crate) fn is_stdout_piped() -> bool {

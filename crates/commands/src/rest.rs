@@ -244,6 +244,27 @@ impl RestClient {
         )
     }
 
+    /// Like `send`, for a change with a result for each of its parts. If one fails, the error still has the results.
+    pub async fn post_for_results<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<RestResponse<T>, RestError> {
+        let body = to_json(body);
+        let (base, response) = self
+            .send_with_failover(Method::POST, path, Some(&body))
+            .await?;
+        let status = response.status();
+        let bytes = response.bytes().await;
+        let bytes = bytes.map_err(|error| outcome_unknown(&base, &error))?;
+        if let Ok(document) = serde_json::from_slice(&bytes)
+            && let Ok(results) = RestResponse::from_document(document)
+        {
+            return Ok(results);
+        }
+        RestResponse::from_document(parse_response(&base, path, status, &bytes)?)
+    }
+
     /// Requests a file. Returns the response before its body is read.
     pub async fn download(&self, path: &str) -> Result<Response, RestError> {
         let (_, response) = self.send_with_failover(Method::GET, path, None).await?;

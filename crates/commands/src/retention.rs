@@ -9,9 +9,8 @@ use chronik_types::resource_configs::split_list;
 use chronik_types::topic_config::tier::SAME_AS_RETENTION;
 use chronik_types::topic_config::{
     CLEANUP_POLICY, DELETE_RETENTION_MS, LOCAL_RETENTION_BYTES, LOCAL_RETENTION_MS,
-    MESSAGE_TIMESTAMP_TYPE, MIN_COMPACTION_LAG_MS, REMOTE_LOG_DELETE_ON_DISABLE,
-    REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_HOLD_BYTES, RETENTION_HOLD_GROUPS,
-    RETENTION_MS,
+    MIN_COMPACTION_LAG_MS, REMOTE_LOG_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
+    RETENTION_HOLD_BYTES, RETENTION_HOLD_GROUPS, RETENTION_MS,
 };
 
 use crate::paths::topic_path;
@@ -109,14 +108,6 @@ impl EffectiveTopicConfigs {
         configs
             .map(|config| (config.name.clone(), config.value.clone()))
             .collect()
-    }
-
-    /// The age in milliseconds at which a record's own timestamp lets retention delete it.
-    pub fn age_max_ms(&self) -> Option<u64> {
-        let deletes = self.value(CLEANUP_POLICY)?.contains("delete");
-        let keeps_timestamps = self.value(MESSAGE_TIMESTAMP_TYPE) != Some("LogAppendTime");
-        let age_ms = self.value(RETENTION_MS)?.parse().ok();
-        age_ms.filter(|_| deletes && keeps_timestamps)
     }
 
     /// The changes that can delete records, such as "retention.ms from 7 days to 30 ms".
@@ -435,12 +426,6 @@ mod tests {
             let has = [LOCAL_RETENTION_MS, named].map(|part| found.contains(part));
             assert_eq!(has, [is_named; 2], "{found}");
         }
-    }
-
-    #[test]
-    fn only_the_policy_delete_limits_the_age() {
-        let ages = ["compact,delete", "compact"].map(|policy| week(policy).age_max_ms());
-        assert_eq!(ages, [Some(604_800_000), None]);
     }
 
     #[test]

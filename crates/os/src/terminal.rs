@@ -37,6 +37,14 @@ impl Drop for SingleKeys {
     }
 }
 
+/// The bytes that are in the pipe of standard output, and that its reader has not taken.
+pub fn unread_output_bytes() -> std::io::Result<u64> {
+    // For the writing end of a pipe, Linux reports them through the first call, and macOS through the second.
+    let queued = rustix::io::ioctl_fionread(stdout())?;
+    let size = rustix::fs::fstat(stdout())?.st_size;
+    Ok(queued.max(size.unsigned_abs()))
+}
+
 /// Whether standard output has lost its reader. Unlike a write, this works without anything to print.
 pub fn is_output_closed() -> bool {
     let out = stdout();

@@ -9,7 +9,7 @@ use chronik_rest_types::{
     DeadLetterQuery, NewResend, ResentLetters, ResentTopic, SkippedLetter, WaitingLetters,
 };
 use clap::Args;
-use reqwest::{Method, StatusCode};
+use reqwest::StatusCode;
 use serde::Serialize;
 
 use crate::access::{AccessFlags, OutputFormat};
@@ -36,6 +36,9 @@ pub struct ResendArgs {
     /// Show what would be sent, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Pass over the letters that cannot be sent, also for later runs. Without this, such a letter stops the command.
+    #[arg(long)]
+    skip_unsendable: bool,
     #[command(flatten)]
     consent: ConfirmFlag,
     #[command(flatten)]
@@ -84,9 +87,15 @@ impl ResendArgs {
                 ..plan
             });
         }
-        if !self.consent.yes {
+        let is_blocked = plan.skipped_count > 0 && !self.skip_unsendable;
+        if !self.consent.yes || is_blocked {
             plan.render().lines().for_each(output::note);
         }
+        let letters = count_with_noun(plan.skipped_count, "letter");
+        ensure!(
+            !is_blocked,
+            "nothing was sent, because {letters} cannot be; fix the cause, or skip for good with --skip-unsendable"
+        );
         if !plan.topics.is_empty() {
             let topics = Vec::from_iter(plan.topics.iter().map(|one| cell(&one.topic)));
             output::note(&format!(
@@ -96,15 +105,19 @@ impl ResendArgs {
         }
         let records = count_with_noun(plan.sent_count(), "record");
         self.consent
-            .require_confirmation(&format!("Send {records} back?"))?;
+            .require_confirmation(&match (plan.sent_count(), plan.skipped_count) {
+                (_, 0) => format!("Send {records} back?"),
+                (0, _) => format!("Skip {letters} for good?"),
+                _ => format!("Send {records} back, and skip {letters} for good?"),
+            })?;
         let (sent, outcome) = self
             .resend_all_ranges(&client, &path, &waiting, false)
             .await;
         self.print(&sent)?;
         outcome?;
         ensure!(
-            sent.skipped_count == 0,
-            "later runs pass over the {} that could not be sent",
+            sent.skipped_count <= plan.skipped_count,
+            "skipped {}, more than planned; later runs pass over them",
             count_with_noun(sent.skipped_count, "letter")
         );
         Ok(())
@@ -138,11 +151,19 @@ impl ResendArgs {
                     start_offset: range.start_offset,
                     end_offset: range.end_offset,
                     dry_run,
+                    skip_unsendable: self.skip_unsendable && !dry_run,
                 };
                 while request.start_offset < request.end_offset {
                     let mut step = self.resend_batch(client, path, &request).await?;
                     request.start_offset = step.next_offset;
                     let error = step.error.take();
+                    if step.resumed {
+                        let note = format!(
+                            "another run has already dealt with letters of partition {}",
+                            range.partition
+                        );
+                        spinner.suspend(|| output::note(&note));
+                    }
                     summary.add(step);
                     if let Some(error) = error {
                         bail!("{}; another run may send those a second time", cell(&error));
@@ -165,7 +186,7 @@ impl ResendArgs {
     ) -> Result<ResentLetters, RestError> {
         let deadline = Instant::now() + Duration::from_millis(self.access.timeout_ms);
         loop {
-            match client.send(Method::POST, path, request).await {
+            match client.post_for_results(path, request).await {
                 Err(RestError::Refused {
                     status: StatusCode::TOO_MANY_REQUESTS,
                     ..
@@ -213,7 +234,7 @@ impl ResendSummary {
         const TOPICS: &[Column<ResentTopic>] = &[
             ("TOPIC", |row| cell(&row.topic)),
             ("ORIGINALS", |row| cell(&row.original_count)),
-            ("COPIES WITHOUT HEADERS", |row| cell(&row.copy_count)),
+            ("COPIES", |row| cell(&row.copy_count)),
         ];
         const SKIPPED: &[Column<SkippedLetter>] = &[
             ("PARTITION", |row| cell(&row.partition)),

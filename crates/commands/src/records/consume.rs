@@ -1,7 +1,7 @@
 //! `chronik topic consume`: reads, searches and follows a topic. It joins no group, but can use a group's offsets.
 //!
 //! Invariants: exit code 0 means that no offset was skipped, and standard error names all else that was left out. A
-//! group's offsets are committed only after their records are printed.
+//! group's offsets are committed only after their records are printed, and read from the pipe if there is one.
 
 use chronik_rest_types::{RecordFormat, RecordSearch, SearchStart};
 use clap::{ArgGroup, Args, value_parser};
@@ -59,7 +59,7 @@ pub struct ConsumeArgs {
         allow_negative_numbers = true
     )]
     offset: Option<i64>,
-    /// At this time: 2026-01-31T12:00:00Z, Unix time, or an age such as 15m.
+    /// Only records of this time or later: 2026-01-31T12:00:00Z, Unix time, or an age such as 15m.
     #[arg(long, group = "start", help_heading = "Start", value_name = "TIME")]
     #[arg(value_parser = units::parse_time, allow_hyphen_values = true)]
     since: Option<i64>,
@@ -84,7 +84,8 @@ pub struct ConsumeArgs {
     #[arg(long, help_heading = "End", value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
     #[arg(conflicts_with_all = ["follow", "new", "until"])]
     end_offset: Option<i64>,
-    /// Before each partition's first record of this time or later. Written like --since.
+    /// Only records before this time, which is written like --since. With --group, each partition ends at its first
+    /// record of this time or later.
     #[arg(long, help_heading = "End", value_name = "TIME", conflicts_with_all = ["follow", "new"])]
     #[arg(value_parser = units::parse_time, allow_hyphen_values = true)]
     until: Option<i64>,
@@ -128,6 +129,7 @@ impl ConsumeArgs {
         let client = gateway_client(&self.access).await?;
         let mut search = RecordSearcher::new(&client, &topic, self.search_request(), &self.access);
         let mut printer = RecordPrinter::new(self.format(), &self.name);
+        printer.waits_for_reader = self.group.is_some();
         let mut left = self.count.unwrap_or(u64::MAX);
         let mut continues = true;
         if let Some(count) = self.last {

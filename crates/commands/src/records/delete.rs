@@ -1,6 +1,7 @@
 //! `chronik topic delete-records`: deletes the oldest records of a topic.
 //!
-//! Invariant: it deletes exactly the offsets that it has shown, however many records are written meanwhile.
+//! Invariant: it deletes exactly the offsets that it has shown, however many records are written meanwhile, and none of a
+//! later topic with the same name.
 
 use anyhow::ensure;
 use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, RecordDeletion};
@@ -59,6 +60,7 @@ impl DeleteRecordsArgs {
         let mut request = RecordDeletion {
             partitions: cuts.collect(),
             validate_only: true,
+            topic_id: None,
         };
         let plan = client
             .send::<DeletedRecords>(Method::POST, &path, &request)
@@ -82,12 +84,13 @@ impl DeleteRecordsArgs {
             cell(&self.name)
         ))?;
         request.validate_only = false;
+        request.topic_id.clone_from(&plan.topic_id);
         request.partitions = Vec::from_iter(plan.partitions.iter().map(|range| PartitionCut {
             partition: Some(range.partition),
             before_offset: range.start_offset,
         }));
         let response = client
-            .send::<DeletedRecords>(Method::POST, &path, &request)
+            .post_for_results::<DeletedRecords>(&path, &request)
             .await?;
         print_response(&self.access, &response, |deleted| {
             format!(

@@ -180,12 +180,12 @@ impl RecordInputParser {
     }
 }
 
-/// The fields for text and for base64. The gateway applies a format only to text.
+/// The fields for text and for base64. The gateway applies a format only to text. The format `text` keeps any bytes.
 pub fn encode_for_format(
     format: Option<RecordFormat>,
     bytes: &[u8],
 ) -> anyhow::Result<(Option<String>, Option<String>)> {
-    if format.is_none() {
+    if format.is_none_or(|format| format == RecordFormat::Text) {
         return Ok(text_or_base64(bytes));
     }
     let text = str::from_utf8(bytes).context("a format needs text, but this is not UTF-8")?;

@@ -10,13 +10,11 @@ pub mod produce;
 pub mod schemas;
 pub mod tail;
 
-mod expired;
 mod input;
 mod json_line;
 mod printer;
 mod search;
 mod template;
-mod tombstone;
 mod topic_schema;
 
 use std::time::Duration;

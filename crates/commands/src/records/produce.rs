@@ -10,22 +10,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use chronik_rest_types::{
     ExtensibleEnum, NEW_RECORDS_BYTES_MAX, NewHeader, NewRecord, NewRecords, ProduceOutcome,
-    ProducedRecord, ProducedRecords, RecordFormat, SchemaChoice, SchemaPart,
+    ProducedRecord, ProducedRecords, RecordFormat, RecordPosition, SchemaChoice, SchemaPart,
 };
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use indicatif::ProgressBar;
-use reqwest::{Method, StatusCode};
+use reqwest::StatusCode;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::expired::ExpiredRecordWarner;
 use super::input::{
     InputBatch, InputFormat, NumberedRecord, RecordInputParser, SecondsTimestampCounter,
     encode_for_format,
 };
-use super::topic_schema::{self, UnusedSchema};
-use super::{RETRY_DELAY, gateway_client, parse_header, parse_record_format, schemas, tombstone};
+use super::{
+    RETRY_DELAY, gateway_client, parse_header, parse_record_format, schemas, topic_schema,
+};
 use crate::access::{AccessFlags, OutputFormat};
 use crate::confirm::ConfirmFlag;
 use crate::output::{self, count_with_noun};
@@ -40,6 +40,18 @@ use crate::{progress, text_file, units};
 const VALUE_BYTES_MAX: usize = NEW_RECORDS_BYTES_MAX / 4 * 3;
 /// The longest that a gateway waits for acknowledgements.
 const TIMEOUT_MAX_MS: u64 = 60_000;
+/// The gateway's advice names the fields of its request. These are the flags for them.
+const FLAGS_OF_FIELDS: [(&str, &str); 6] = [
+    (
+        "leave the timestamp out, or set allow_expired",
+        "or give --now or --allow-expired",
+    ),
+    ("give the tombstone's partition", "give its --partition"),
+    ("set skip_key_search", "--skip-key-search"),
+    ("timeout_ms", "--timeout-ms"),
+    ("set key_format", "set --key-format"),
+    ("set value_format", "set --value-format"),
+];
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("one").conflicts_with_all(["file", "input", "key_separator", "repartition"]))]
@@ -73,6 +85,12 @@ pub struct ProduceArgs {
     /// Ignore the timestamps of JSON lines, so that retention counts from now.
     #[arg(long, conflicts_with = "time")]
     now: bool,
+    /// Also write records that are older than the topic's retention, which can delete them at once.
+    #[arg(long, conflicts_with = "now")]
+    allow_expired: bool,
+    /// Send tombstones where Java's client would, and do not search the topic for their keys. Implied by --repartition.
+    #[arg(long)]
+    skip_key_search: bool,
     /// How the record batches are compressed.
     #[arg(long, value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
     compression: Option<String>,
@@ -87,8 +105,8 @@ pub struct ProduceArgs {
     /// With all bytes of this file as its value, or - for standard input.
     #[arg(long, group = "one", help_heading = "One record", value_name = "FILE")]
     value_file: Option<PathBuf>,
-    /// With a null value, which deletes its key from a compacted topic. Without --partition, the topic is searched for
-    /// up to 5 s, and each partition that has the key gets a tombstone.
+    /// With a null value, which deletes its key from a compacted topic. Without --partition, each partition that
+    /// has the key gets a tombstone.
     #[arg(long, group = "one", help_heading = "One record", requires = "key")]
     tombstone: bool,
     /// Write nothing, but print a sample value for the topic's schema. --sample=key prints a key.
@@ -109,7 +127,7 @@ struct EncodingFlags {
     #[arg(long, value_name = "FORMAT", value_parser = parse_record_format, help_heading = "Formats")]
     key_format: Option<RecordFormat>,
     /// The same for values, and the subject NAME-value. If such a subject exists and no format is given, the command
-    /// asks on a terminal, and warns elsewhere.
+    /// asks on a terminal, and refuses records without a schema id elsewhere.
     #[arg(long, value_name = "FORMAT", value_parser = parse_record_format, help_heading = "Formats")]
     value_format: Option<RecordFormat>,
     /// Encode keys with the registry's schema that has this id.
@@ -162,9 +180,6 @@ struct RecordWriter<'a> {
     lists_records: bool,
     written_count: usize,
     seconds_timestamps: SecondsTimestampCounter,
-    expired: ExpiredRecordWarner,
-    /// Each gets one warning, before the first record that lacks it.
-    unused_schemas: Vec<UnusedSchema>,
 }
 
 impl ProduceArgs {
@@ -182,7 +197,7 @@ impl ProduceArgs {
         let is_binary = file_value
             .as_ref()
             .is_some_and(|bytes| bytes.first() == Some(&0) || str::from_utf8(bytes).is_err());
-        let unused_schemas = self.prompt_for_schemas(&client, &topic, is_binary).await?;
+        self.prompt_for_schemas(&client, &topic, is_binary).await?;
         (parser.key_format, parser.value_format) = (
             self.formats.effective_key_format(),
             self.formats.effective_value_format(),
@@ -197,8 +212,6 @@ impl ProduceArgs {
             lists_records: is_one || is_typed || self.access.output == OutputFormat::Json,
             written_count: 0,
             seconds_timestamps: SecondsTimestampCounter::default(),
-            expired: ExpiredRecordWarner::default(),
-            unused_schemas,
         };
         if is_one {
             let mut record = parser.template;
@@ -234,11 +247,10 @@ impl ProduceArgs {
         };
         let outcome = writer.write_all(batches, &bar).await;
         drop(bar);
-        // The warnings also come after a failure, because the records before it were written.
+        // The warning also comes after a failure, because the records before it were written.
         if let Some(warning) = writer.seconds_timestamps.warning() {
             output::note(&warning);
         }
-        writer.expired.warn_of_total();
         outcome?;
         if !writer.lists_records {
             output::print_line(&format!(
@@ -249,13 +261,13 @@ impl ProduceArgs {
         Ok(())
     }
 
-    /// Asks about each schema that no flag has decided on. Returns those about which it could not ask.
+    /// Asks about each schema that no flag has decided on, if a person is there to answer.
     async fn prompt_for_schemas(
         &mut self,
         client: &RestClient,
         topic: &str,
         is_value_binary: bool,
-    ) -> anyhow::Result<Vec<UnusedSchema>> {
+    ) -> anyhow::Result<()> {
         let is_import = self.input == InputFormat::Json;
         let has_keys = is_import || self.key.is_some() || self.key_separator.is_some();
         let mut parts = Vec::new();
@@ -268,30 +280,34 @@ impl ProduceArgs {
         );
         let consent = ConfirmFlag { yes: false };
         // An import and a binary value keep their bytes.
-        let may_ask = consent.will_prompt() && !is_import && !is_value_binary;
-        let unused = match topic_schema::fetch_latest_schemas(client, topic, &parts).await {
-            Ok(unused) if may_ask => unused,
-            Ok(unused) => return Ok(unused),
-            Err(cause) => {
-                output::warn([format!(
-                    "records are written as they are, because the topic's schemas cannot be looked up: {cause}"
-                )]);
-                if may_ask {
-                    consent.require_confirmation("Write plain text?")?;
+        if !consent.will_prompt() || is_import || is_value_binary {
+            return Ok(());
+        }
+        let mut chosen = Vec::new();
+        match topic_schema::fetch_latest_schemas(client, topic, &parts).await {
+            Ok(unused) => {
+                for schema in unused {
+                    let format = if schema.ask_whether_to_use()? {
+                        RecordFormat::Registry
+                    } else {
+                        RecordFormat::Text
+                    };
+                    chosen.push((schema.part, format));
                 }
-                Vec::new()
             }
-        };
-        for schema in unused {
-            let format = schema
-                .ask_whether_to_use()?
-                .then_some(RecordFormat::Registry);
-            match schema.part {
-                SchemaPart::Key => self.formats.key_format = format,
-                SchemaPart::Value => self.formats.value_format = format,
+            Err(cause) => {
+                output::warn([format!("the topic's schemas cannot be looked up: {cause}")]);
+                consent.require_confirmation("Write plain text?")?;
+                chosen.extend(parts.into_iter().map(|part| (part, RecordFormat::Text)));
             }
         }
-        Ok(Vec::new())
+        for (part, format) in chosen {
+            match part {
+                SchemaPart::Key => self.formats.key_format = Some(format),
+                SchemaPart::Value => self.formats.value_format = Some(format),
+            }
+        }
+        Ok(())
     }
 
     fn input_parser(&self) -> Result<RecordInputParser, UsageError> {
@@ -350,39 +366,10 @@ fn read_value(path: &Path) -> anyhow::Result<Vec<u8>> {
 
 impl RecordWriter<'_> {
     async fn write_one(&mut self, record: NewRecord) -> anyhow::Result<()> {
-        let (flags, mut records, mut warning) = (self.flags, vec![(1, record.clone())], None);
-        self.expired
-            .count_and_warn(&self.client, &flags.name, &records)
-            .await;
-        if flags.tombstone && record.partition.is_none() {
-            let (topic, key) = (topic_path(&flags.name)?, record.key.clone());
-            let targets = tombstone::find_targets(
-                &self.client,
-                &topic,
-                key,
-                flags.formats.effective_key_format(),
-                &flags.access,
-            )
-            .await;
-            let copy = |partition| {
-                (
-                    1,
-                    NewRecord {
-                        partition,
-                        ..record.clone()
-                    },
-                )
-            };
-            records = targets.partitions.into_iter().map(copy).collect();
-            warning = targets.warning;
+        match self.send(vec![(1, record)], &mut Vec::new()).await? {
+            Some((_, error)) => Err(error),
+            None => Ok(()),
         }
-        if let Some((_, error)) = self.send(records, &mut Vec::new()).await? {
-            return Err(error);
-        }
-        if let Some(warning) = warning {
-            output::note(&warning);
-        }
-        Ok(())
     }
 
     async fn write_all(
@@ -402,9 +389,6 @@ impl RecordWriter<'_> {
             if self.flags.input == InputFormat::Json {
                 self.seconds_timestamps.add(&batch.records);
             }
-            self.expired
-                .count_and_warn(&self.client, &self.flags.name, &batch.records)
-                .await;
             let finished = signals
                 .run_to_completion(self.write_splitting_refused(batch.records))
                 .await;
@@ -483,14 +467,6 @@ impl RecordWriter<'_> {
         records: Vec<NumberedRecord>,
         written: &mut Vec<u64>,
     ) -> anyhow::Result<Option<(Vec<NumberedRecord>, anyhow::Error)>> {
-        let is_lacking = |schema: &mut UnusedSchema| {
-            records
-                .iter()
-                .any(|one| schema.is_omitted_by_record(&one.1))
-        };
-        for schema in self.unused_schemas.extract_if(.., is_lacking) {
-            schema.warn();
-        }
         let unknown = |count| {
             format!(
                 "up to {} may have been written without an acknowledgement",
@@ -504,10 +480,11 @@ impl RecordWriter<'_> {
                     status,
                     StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE
                 );
+                let error = with_flag_names(&error);
                 ensure!(is_about_records, error);
-                return Ok(Some((records, error.into())));
+                return Ok(Some((records, error)));
             }
-            Err(error @ RestError::NotProcessed { .. }) => bail!(error),
+            Err(error @ RestError::NotProcessed { .. }) => return Err(with_flag_names(&error)),
             Err(error) => return Err(error).context(unknown(records.len())),
         };
         ensure!(
@@ -522,6 +499,11 @@ impl RecordWriter<'_> {
                 ExtensibleEnum::Known(ProduceOutcome::Written) => {
                     self.written_count += 1;
                     written.push(record.0);
+                    if result.key_not_found && self.flags.tombstone {
+                        output::note(
+                            "the tombstone deletes nothing: no value has a key with the same bytes",
+                        );
+                    }
                     listed.extend(
                         self.lists_records
                             .then(|| self.render_receipt(record.0, &result)),
@@ -548,7 +530,14 @@ impl RecordWriter<'_> {
         &self,
         records: &[NumberedRecord],
     ) -> Result<Vec<ProducedRecord>, RestError> {
+        // A gateway of the previous release refuses a field that it does not know.
+        let has_tombstones = records
+            .iter()
+            .any(|(_, record)| record.value.is_none() && record.value_base64.is_none());
         let body = NewRecords {
+            allow_expired: self.flags.allow_expired,
+            skip_key_search: has_tombstones
+                && (self.flags.skip_key_search || self.flags.repartition),
             records: records.iter().map(|(_, record)| record.clone()).collect(),
             compression: self.flags.compression.clone(),
             timeout_ms: Some(self.flags.access.timeout_ms.min(TIMEOUT_MAX_MS) as u32),
@@ -561,7 +550,7 @@ impl RecordWriter<'_> {
         loop {
             match self
                 .client
-                .send::<ProducedRecords>(Method::POST, &self.path, &body)
+                .post_for_results::<ProducedRecords>(&self.path, &body)
                 .await
             {
                 Err(RestError::Refused {
@@ -582,17 +571,27 @@ impl RecordWriter<'_> {
     }
 
     fn render_receipt(&self, line: u64, result: &ProducedRecord) -> String {
-        let ProducedRecord {
-            partition, offset, ..
-        } = result;
-        match self.flags.access.output {
+        let render = |partition: i32, offset: Option<i64>| match self.flags.access.output {
             OutputFormat::Json => format!(
                 "{}\n",
                 json!({"line": line, "partition": partition, "offset": offset})
             ),
             OutputFormat::Table => {
-                format!("wrote offset {} of partition {partition}\n", cell(offset))
+                format!("wrote offset {} of partition {partition}\n", cell(&offset))
             }
+        };
+        let mut text = render(result.partition, result.offset);
+        for RecordPosition { partition, offset } in &result.also_written {
+            text += &render(*partition, Some(*offset));
         }
+        text
     }
+}
+
+fn with_flag_names(error: &RestError) -> anyhow::Error {
+    let mut text = error.to_string();
+    for (field, flag) in FLAGS_OF_FIELDS {
+        text = text.replace(field, flag);
+    }
+    anyhow!(text)
 }

@@ -1,13 +1,12 @@
 //! What `chronik topic produce` does about a topic's schemas if no flag names a format.
 //!
-//! Invariant: only a reply typed on the terminal changes the bytes that are written. A script gets a warning.
+//! Invariant: only a reply typed on the terminal changes the bytes that are written. The gateway decides on all else.
 
 use std::io::{BufRead as _, Read as _, Write as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use chronik_rest_types::{NewRecord, SchemaPart, SubjectSchema, TopicSchemas};
+use chronik_rest_types::{SchemaPart, SubjectSchema, TopicSchemas};
 use reqwest::StatusCode;
 
 use crate::output;
@@ -59,22 +58,6 @@ pub async fn fetch_latest_schemas(
 }
 
 impl UnusedSchema {
-    /// Whether the record has this part, and names no schema for it. An export's records name theirs.
-    pub fn is_omitted_by_record(&self, record: &NewRecord) -> bool {
-        let (text, base64) = match self.part {
-            SchemaPart::Key => (&record.key, &record.key_base64),
-            SchemaPart::Value => (&record.value, &record.value_base64),
-        };
-        let first_byte = match (text, base64) {
-            (Some(text), _) => text.bytes().next(),
-            (_, Some(base64)) => (base64.get(..4))
-                .and_then(|head| BASE64_STANDARD.decode(head).ok()?.first().copied()),
-            (None, None) => return false,
-        };
-        let header = format!("__{}_schema_id", self.part.name());
-        first_byte != Some(0) && !record.headers.iter().any(|one| one.name == header)
-    }
-
     /// Whether the person at the terminal wants the schema.
     pub fn ask_whether_to_use(&self) -> anyhow::Result<bool> {
         let (part, schema) = (self.part.name(), self.description());
@@ -93,14 +76,6 @@ impl UnusedSchema {
                 bail!("nothing was written; give --{part}-format registry or --{part}-format text")
             }
         }
-    }
-
-    pub fn warn(&self) {
-        let (part, schema) = (self.part.name(), self.description());
-        output::warn([format!(
-            "the topic's {part}s have {schema}, but these are written without it, so its consumers may fail; give \
-             --{part}-format registry to encode JSON, or --{part}-format text if you mean plain text"
-        )]);
     }
 
     fn description(&self) -> String {
