@@ -1,6 +1,7 @@
 // Sends the dead letters of one share group, or of all, back to their topics.
 //
-// Invariant: only the letters of the preview are sent, even if more were written since.
+// Invariant: only the letters of the preview are sent, even if more were written since. A letter is skipped only if
+// the button has said that letters are.
 
 import { useState } from "preact/hooks";
 import { type Api, call, messageOf } from "../api/client";
@@ -19,12 +20,14 @@ interface Summary {
   sentCount: number;
   skipped: Api["SkippedLetter"][];
   skippedCount: number;
+  /** Whether another request had already dealt with some of the letters. */
+  isResumed: boolean;
 }
 
 const TOPICS: Column<{ topic: string; originals: number; copies: number }>[] = [
   { title: "Topic", style: "name", cell: (one) => one.topic },
   { title: "Originals", style: "number", cell: (one) => count(one.originals) },
-  { title: "Copies without headers", style: "number", cell: (one) => count(one.copies) },
+  { title: "Copies", style: "number", cell: (one) => count(one.copies) },
 ];
 const SKIPPED: Column<Api["SkippedLetter"]>[] = [
   { title: "Partition", cell: (one) => one.partition },
@@ -40,28 +43,50 @@ function add(sum: Summary, step: Api["ResentLetters"]) {
     sum.topics.set(topic, own);
     sum.sentCount += Number(original_count) + Number(copy_count);
   }
+  sum.isResumed ||= Boolean(step.resumed);
   sum.skippedCount += step.skipped.length;
   sum.skipped.push(...step.skipped.slice(0, SKIPPED_SHOWN_MAX - sum.skipped.length));
 }
 
-async function pass(name: string, group: string | undefined, waiting: Api["WaitingLetters"], dry_run: boolean) {
-  const sum: Summary = { topics: new Map(), sentCount: 0, skipped: [], skippedCount: 0 };
+/** Without a plan, this makes one. */
+async function pass(name: string, group: string | undefined, waiting: Api["WaitingLetters"], plan?: Summary) {
+  const sum: Summary = { topics: new Map(), sentCount: 0, skipped: [], skippedCount: 0, isResumed: false };
+  const dry_run = !plan;
+  const skip_unsendable = plan?.skippedCount ? true : undefined;
   const own = dialog.value;
   try {
     for (const range of waiting.ranges) {
-      const body = { ...range, group, topic_id: waiting.topic_id, dry_run };
+      const body = { ...range, group, topic_id: waiting.topic_id, dry_run, skip_unsendable };
       // A preview ends with its dialog.
       while (body.start_offset < body.end_offset && !(dry_run && dialog.value !== own)) {
         const step = await call("POST /v1/topics/{name}/records/dead-letters", { path: { name }, body });
         add(sum, step);
-        if (step.error) throw new Error(`${step.error}; another attempt may send those a second time`);
         body.start_offset = step.next_offset;
       }
     }
   } catch (error) {
-    throw dry_run ? error : new Error(`Stopped after ${plural(sum.sentCount, "record")}: ${messageOf(error)}`);
+    if (dry_run || sum.sentCount === 0) throw error;
+    throw new Error(`Stopped after at least ${plural(sum.sentCount, "record")}: ${messageOf(error)}`, { cause: error });
   }
   return sum;
+}
+
+function labelOf({ sentCount, skippedCount }: Summary): string {
+  if (skippedCount === 0) return "Send back";
+  return sentCount
+    ? `Send ${count(sentCount)} back and skip ${count(skippedCount)}`
+    : `Skip ${plural(skippedCount, "letter")}`;
+}
+
+function resultOf(plan: Summary, { sentCount, skippedCount, isResumed }: Summary): string {
+  const earlier = isResumed ? plan.sentCount + plan.skippedCount - sentCount - skippedCount : 0;
+  const sentences = [
+    sentCount > 0 && `Sent ${plural(sentCount, "record")} back.`,
+    skippedCount > 0 && `Skipped ${plural(skippedCount, "letter")}.`,
+    earlier > 0 &&
+      `An earlier attempt had already ${plan.skippedCount ? "sent or skipped" : "sent"} ${plural(earlier, "letter")}.`,
+  ];
+  return sentences.filter(Boolean).join(" ") || "The letters are no longer in the topic.";
 }
 
 export function Resend({ topic, group }: { topic: string; group?: string }) {
@@ -72,20 +97,19 @@ export function Resend({ topic, group }: { topic: string; group?: string }) {
     if (!isReady) {
       const input = { path: { name: topic }, query: { group } };
       const waiting = await call("GET /v1/topics/{name}/records/dead-letters", input);
-      setState({ waiting, sum: await pass(topic, group, waiting, true) });
+      setState({ waiting, sum: await pass(topic, group, waiting) });
       return null;
     }
-    const sent = await pass(topic, group, waiting, false);
-    const done = `Sent ${plural(sent.sentCount, "record")} back`;
-    if (sent.skippedCount === 0) return `${done}.`;
+    const sent = await pass(topic, group, waiting, sum);
+    if (sent.skippedCount <= sum.skippedCount) return resultOf(sum, sent);
     setState({ sum: sent });
-    throw new Error(`${done}, and skipped ${plural(sent.skippedCount, "letter")}.`);
+    throw new Error(`${resultOf(sum, sent)} That is more than the preview showed.`);
   };
   return (
     <FormDialog
       title="Send dead letters back"
       shape="wide"
-      submit={isReady ? "Send back" : "Preview"}
+      submit={isReady ? labelOf(sum) : "Preview"}
       danger={isReady}
       action={action}
     >
@@ -100,7 +124,8 @@ export function Resend({ topic, group }: { topic: string; group?: string }) {
           {!isReady && "There is nothing to send."}
           {sum.sentCount > 0 &&
             `Every group that reads ${[...sum.topics.keys()].join(" or ")} gets these records again. `}
-          {sum.skippedCount > 0 && `This skips ${plural(sum.skippedCount, "letter")}, also for later attempts.`}
+          {sum.skippedCount > 0 &&
+            `This skips ${plural(sum.skippedCount, "letter")} for good. To avoid that, cancel and fix the cause first.`}
         </Notice>
       )}
     </FormDialog>

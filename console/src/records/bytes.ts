@@ -1,6 +1,7 @@
 // The bytes of keys, values and headers as text, hex and base64.
 
 import { type Api, messageOf } from "../api/client";
+import { indent } from "../api/json";
 import { visible } from "../format";
 
 type Part = Api["RecordBytes"];
@@ -9,6 +10,8 @@ type Part = Api["RecordBytes"];
 export interface Draft {
   format: string;
   text: string;
+  /** In a copy that is edited as JSON: the schema of the original, and its bytes. */
+  original?: { schemaId: number; base64: string };
 }
 
 /** Formats that the gateway reads and writes, besides text, JSON, hex and base64. */
@@ -55,12 +58,24 @@ export function hexDump(bytes: Uint8Array): string {
   return lines.join("\n");
 }
 
+/** Undefined unless the gateway would encode the JSON as the original was: after its id, and as the first message. */
+function decodedDraftOf(part: Part): Draft | undefined {
+  const { schema, base64 } = part;
+  if (!schema?.json || schema.truncated || !base64) return undefined;
+  const head = bytesOf({ ...part, base64: base64.slice(0, 8) });
+  const hasId = head.length >= 5 && head[0] === 0 && new DataView(head.buffer).getUint32(1) === schema.id;
+  const text = (indent(schema.json) ?? []).map((token) => token.text).join("");
+  const isEditable = text !== "" && !text.includes("\r") && visible(text) === text;
+  if (!hasId || !isEditable || (schema.format === "protobuf" && head[5] !== 0)) return undefined;
+  return { format: "registry", text, original: { schemaId: schema.id, base64 } };
+}
+
 /** A text field would change carriage returns and obey bidi controls, so such text is edited as hex. */
 export function draftOf(part?: Part | null): Draft {
   if (!part) return { format: "null", text: "" };
   if (part.text != null && !part.text.includes("\r") && visible(part.text) === part.text)
     return { format: "text", text: part.text };
-  return { format: "hex", text: hex(bytesOf(part)) };
+  return decodedDraftOf(part) ?? { format: "hex", text: hex(bytesOf(part)) };
 }
 
 /** Returns neither field for null. JSON is checked, and sent as it was typed. */

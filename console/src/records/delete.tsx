@@ -1,6 +1,6 @@
 // Deletes the oldest records of a topic.
 //
-// Invariant: only the offsets of the preview are deleted, even if the topic has grown since.
+// Invariant: only the offsets of the preview are deleted, even if the topic has grown or was created again since.
 
 import { type Api, call } from "../api/client";
 import { count, exact, parseIds, parseInteger, plural } from "../format";
@@ -31,20 +31,16 @@ function cutsOf(values: Values): Api["PartitionCut"][] {
 }
 
 export function DeleteRecords({ topic, onDeleted }: { topic: string; onDeleted: () => void }) {
-  const { preview, load, onInput } = usePreview<Api["DeletedRange"][]>();
-  const doomed = preview?.filter((range) => sizeOf(range) > 0) ?? [];
+  const { preview, load, onInput } = usePreview<Api["DeletedRecords"]>();
+  const doomed = preview?.partitions.filter((range) => sizeOf(range) > 0) ?? [];
   const isReady = doomed.length > 0;
-  const send = async (body: Api["RecordDeletion"]) => {
-    const { partitions } = await call("POST /v1/topics/{name}/records/delete", { path: { name: topic }, body });
-    const failures = partitions.flatMap(({ partition, error }) => (error ? `Partition ${partition}: ${error}` : []));
-    if (failures.length === 0) return partitions;
-    const outcome = body.validate_only ? "" : "Records may have been deleted. It is safe to repeat this. ";
-    throw new Error(outcome + failures.slice(0, 5).join("; "));
-  };
+  const send = (body: Api["RecordDeletion"]) =>
+    call("POST /v1/topics/{name}/records/delete", { path: { name: topic }, body });
   const action = async (values: Values) => {
     if (!isReady) return load(send({ partitions: cutsOf(values), validate_only: true }));
     const partitions = doomed.map(({ partition, start_offset }) => ({ partition, before_offset: start_offset }));
-    return `Deleted ${totalOf(await send({ partitions }).finally(onDeleted))} of ${topic}.`;
+    const deleted = await send({ partitions, topic_id: preview?.topic_id }).finally(onDeleted);
+    return `Deleted ${totalOf(deleted.partitions)} of ${topic}.`;
   };
   return (
     <FormDialog
@@ -61,7 +57,7 @@ export function DeleteRecords({ topic, onDeleted }: { topic: string; onDeleted: 
       </Row>
       {preview && (
         <>
-          <LongTable columns={PREVIEW} rows={preview} />
+          <LongTable columns={PREVIEW} rows={preview.partitions} />
           <Notice tone={isReady ? "warn" : "plain"}>
             {isReady ? `This deletes ${totalOf(doomed)} for good.` : "There is nothing to delete."}
           </Notice>

@@ -1,15 +1,27 @@
-// Saves records as the lines that `chronik topic produce --input json` reads.
+// Saves all matches of a search as the lines that `chronik topic produce --input json` reads.
 //
-// Invariant: the file has whole records, and those of a partition in their order, or there is no file.
+// Invariants: the file has whole records, and those of a partition in their order, or there is no file. The script holds
+// only one step's records, and hands their lines to the browser.
 
-import type { Api } from "../api/client";
+import { type Api, ApiError } from "../api/client";
 import { indent, stringify } from "../api/json";
-import { plural } from "../format";
-import { save } from "./bytes";
-import type { Progress } from "./search";
-import { whole } from "./whole";
+import { bytes, plural } from "../format";
+import { isWhole } from "./bytes";
+import type { Step } from "./search";
 
-const BYTES_MAX = 256 << 20;
+/** A browser may keep the whole file in memory until it is saved. */
+const BYTES_MAX = 1 << 30;
+const STEP_RECORDS = 10_000;
+const FAILURES_MAX = 10;
+const COMMAND = "use chronik topic consume --output json";
+
+export interface ExportTotals {
+  count: number;
+  /** Offsets behind open transactions. */
+  waiting: number;
+  undecoded: number;
+  hasProblems: boolean;
+}
 
 type Found = Api["FoundRecord"];
 
@@ -35,22 +47,61 @@ function lineOf({ partition, offset, timestamp_ms, key, value, headers }: Found)
 }
 
 /** Says what the file has, and what it lacks. */
-export function summaryOf({ records, hasMore, dropped, problems, openTransactions, undecoded }: Progress): string {
-  const waiting = openTransactions.reduce((sum, open) => sum + Number(open.waiting_offsets), 0);
+export function summaryOf({ count, waiting, undecoded, hasProblems }: ExportTotals): string {
   const lacks = [
-    (hasMore || dropped) && "records that are not listed",
     waiting > 0 && `${plural(waiting, "offset")} behind open transactions`,
     undecoded > 0 && `${plural(undecoded, "record")} that could not be decoded`,
-    problems.length > 0 && "what could not be read",
+    hasProblems && "what could not be read",
   ].filter(Boolean);
-  return `Exported ${plural(records.length, "record")}.${lacks.length ? ` Left out: ${lacks.join(", ")}.` : ""}`;
+  return `Exported ${plural(count, "record")}.${lacks.length ? ` Left out: ${lacks.join(", ")}.` : ""}`;
 }
 
-export async function exportRecords(topic: string, records: Found[]) {
-  let text = "";
-  for (const record of records.toSorted((a, b) => a.partition - b.partition || (a.offset < b.offset ? -1 : 1))) {
-    text += lineOf(await whole(topic, record));
-    if (text.length > BYTES_MAX) throw new Error("too large for a browser; use chronik topic consume --output json");
+/** The next step that gets anywhere. */
+async function nextStep(request: Api["RecordSearch"], step: Step, signal: AbortSignal, pauseMs: number) {
+  for (let failures = 1; ; failures++) {
+    try {
+      const found = await step(request, signal);
+      const blocker = found.problems.find((problem) => problem.retried);
+      if (!blocker || found.cursor !== request.cursor) return found;
+      throw new ApiError(`Partition ${blocker.partition}: ${blocker.detail}`, 503);
+    } catch (error) {
+      signal.throwIfAborted();
+      const isQuota = error instanceof ApiError && error.status === 429;
+      if (!isQuota && (failures >= FAILURES_MAX || !(error instanceof ApiError && error.isTemporary))) throw error;
+    }
+    await new Promise((done) => setTimeout(done, pauseMs));
   }
-  save(`${topic}.jsonl`, text);
+}
+
+/** Runs the search again, forwards and to its end. */
+export async function exportMatches(
+  search: Api["RecordSearch"],
+  step: Step,
+  {
+    signal,
+    onProgress,
+    pauseMs = 1000,
+  }: { signal: AbortSignal; onProgress: (count: number) => void; pauseMs?: number },
+): Promise<{ file: Blob; totals: ExportTotals }> {
+  const from = search.from === "newest" ? "oldest" : search.from;
+  const request: Api["RecordSearch"] = { ...search, from, limit: STEP_RECORDS, whole: true, unmerged: true };
+  const totals: ExportTotals = { count: 0, waiting: 0, undecoded: 0, hasProblems: false };
+  const parts: Blob[] = [];
+  for (let [sizeBytes, isDone] = [0, false]; !isDone;) {
+    const found = await nextStep(request, step, signal, pauseMs);
+    const cut = found.records.find((record) => !isWhole(record));
+    if (cut) throw new Error(`offset ${cut.offset} of partition ${cut.partition} cannot be read whole`);
+    const part = new Blob(found.records.map(lineOf));
+    sizeBytes += part.size;
+    if (sizeBytes > BYTES_MAX) throw new Error(`the matches have more than ${bytes(BYTES_MAX)}; ${COMMAND}`);
+    parts.push(part);
+    totals.count += found.records.length;
+    for (const open of found.open_transactions ?? []) totals.waiting += Number(open.waiting_offsets);
+    totals.undecoded += Number(found.undecoded_records ?? 0);
+    totals.hasProblems ||= found.problems.some((problem) => !problem.retried);
+    onProgress(totals.count);
+    request.cursor = found.cursor;
+    isDone = found.done;
+  }
+  return { file: new Blob(parts), totals };
 }

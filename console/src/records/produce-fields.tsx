@@ -93,7 +93,9 @@ interface PartProps {
   chosen: Set<PartName>;
 }
 
-function SchemaFields({ label, name, schema, isPinned, onSample }: PartProps & { onSample: (values: Values) => void }) {
+function SchemaFields(props: PartProps & { onSample: (values: Values) => void }) {
+  const { label, name, initial, schema, isPinned, onSample } = props;
+  const pinnedId = initial?.original?.schemaId ?? (isPinned ? schema?.id : undefined);
   return (
     <Row>
       <Field
@@ -102,7 +104,7 @@ function SchemaFields({ label, name, schema, isPinned, onSample }: PartProps & {
         type="number"
         min={0}
         placeholder="The topic's latest"
-        defaultValue={isPinned ? schema?.id.toString() : undefined}
+        defaultValue={pinnedId?.toString()}
       />
       {schema?.messages.length !== 0 && (
         <Field

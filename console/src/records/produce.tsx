@@ -1,4 +1,4 @@
-// Writes one record: a new one, which the gateway may encode, or a copy with the same bytes.
+// Writes one record: a new one, which the gateway may encode, or a copy, whose unchanged parts keep their bytes.
 //
 // Invariant: a topic that has a schema gets plain text only if the user has chosen that format, or has confirmed it.
 
@@ -7,7 +7,7 @@ import { type Api, ApiError, call, messageOf } from "../api/client";
 import { usePoll } from "../api/poll";
 import { exact } from "../format";
 import { Field, FormDialog, optionalNumber, Row, type Values } from "../ui/form";
-import { draftOf, encode, encodingOf } from "./bytes";
+import { type Draft, draftOf, encode, encodingOf } from "./bytes";
 import { BLANK, choiceOf, describe, HeaderValue, PartFields, type PartName, type Subject } from "./produce-fields";
 
 /** A change of these can lead to another partition. */
@@ -49,9 +49,11 @@ async function riskOf(
   }
 }
 
-function encodingsOf(values: Values): Omit<Api["NewRecords"], "records"> {
-  // An empty key is no key, and needs no schema.
-  const format = (name: string) => (name === "key" && !values(name) ? undefined : encodingOf(values(`${name}-format`)));
+/** The dialog has asked about plain text by now, so it always names a format. */
+function encodingsOf(values: Values, record: Api["NewRecord"]): Omit<Api["NewRecords"], "records"> {
+  // A part that is null or given as bytes needs no schema.
+  const format = (name: PartName) =>
+    (record[name] == null ? undefined : encodingOf(values(`${name}-format`))) ?? "text";
   const schema = (name: PartName) => (format(name) === "registry" ? choiceOf(values, name) : undefined);
   return {
     key_format: format("key"),
@@ -63,28 +65,54 @@ function encodingsOf(values: Values): Omit<Api["NewRecords"], "records"> {
 
 async function write(values: Values, record: Api["NewRecord"]): Promise<string> {
   const name = values("topic").trim();
-  const body = { records: [record], ...encodingsOf(values), timeout_ms: 30_000 };
+  const body = { records: [record], ...encodingsOf(values, record), timeout_ms: 30_000 };
   const [result] = (await call("POST /v1/topics/{name}/records", { path: { name }, body })).results;
-  if (result?.outcome === "written") return `Written to ${name}-${result.partition} at offset ${exact(result.offset)}.`;
-  const outcome =
-    result?.outcome === "refused" ? "Not written" : "It may have been written, so check before you send it again";
-  throw new Error(`${outcome}: ${result?.error ?? "no result"}`);
+  if (result?.outcome !== "written") throw new Error(`It is not confirmed: ${result?.error ?? "no result"}`);
+  const places = [result, ...(result.also_written ?? [])].map(
+    ({ partition, offset }) => `${name}-${partition} at offset ${exact(offset)}`,
+  );
+  const miss = result.key_not_found ? " It deletes nothing: no value has a key with the same bytes." : "";
+  return `Written to ${places.join(" and ")}.${miss}`;
 }
 
-function recordOf(values: Values, headerIds: number[], keepsEmptyKey: boolean): Api["NewRecord"] {
-  const read = (label: string, name: string) => encode(label, { format: values(`${name}-format`), text: values(name) });
-  const [key, value] = [read("The key", "key"), read("The value", "value")];
-  const headers = headerIds.map((id) => {
-    const { text, base64 } = read("A header's value", `header-${id}`);
-    return { name: values(`name-${id}`), value: text, value_base64: base64 };
+interface HeaderRow {
+  id: number;
+  name: string;
+  draft: Draft;
+}
+
+/** A copy keeps a header without a name. A row that was added and left empty is no header. */
+function headersOf(values: Values, rows: HeaderRow[]): Api["NewHeader"][] {
+  return rows.flatMap(({ id, draft }) => {
+    const [name, typed] = [values(`name-${id}`), values(`header-${id}`)];
+    if (!name && draft === BLANK) {
+      if (typed) throw new Error("A header has a value, but no name.");
+      return [];
+    }
+    const { text, base64 } = encode("A header's value", { format: values(`header-${id}-format`), text: typed });
+    return { name, value: text, value_base64: base64 };
   });
+}
+
+function partOf(values: Values, name: PartName, original?: Api["FoundRecord"]): { text?: string; base64?: string } {
+  const draft = { format: values(`${name}-format`), text: values(name) };
+  const initial = original && draftOf(original[name]);
+  const { id, message } = choiceOf(values, name);
+  const isSame = initial?.format === draft.format && initial.text === draft.text && !message;
+  // Encoding the same JSON again can give other bytes, and a key would then be another key.
+  if (isSame && initial.original && initial.original.schemaId === id) return { base64: initial.original.base64 };
+  return encode(`The ${name}`, draft);
+}
+
+function recordOf(values: Values, headers: HeaderRow[], original?: Api["FoundRecord"]): Api["NewRecord"] {
+  const [key, value] = [partOf(values, "key", original), partOf(values, "value", original)];
   return {
     partition: optionalNumber(values("partition")),
-    key: keepsEmptyKey ? key.text : key.text || undefined,
+    key: original?.key?.size_bytes === 0 ? key.text : key.text || undefined,
     key_base64: key.base64,
     value: value.text,
     value_base64: value.base64,
-    headers,
+    headers: headersOf(values, headers),
   };
 }
 
@@ -119,7 +147,7 @@ export function Produce(props: ProduceProps) {
   const [risk, setRisk] = useState<string>();
   // A schema that arrives late changes the format.
   useEffect(() => setRisk(undefined), [schemas?.key?.id, schemas?.value?.id]);
-  const [headers, setHeaders] = useState(
+  const [headers, setHeaders] = useState<HeaderRow[]>(
     original?.headers.map(({ name, value }, id) => ({ id, name, draft: draftOf(value) })) ?? [],
   );
   const addHeader = () => setHeaders([...headers, { id: (headers.at(-1)?.id ?? 0) + 1, name: "", draft: BLANK }]);
@@ -129,8 +157,7 @@ export function Produce(props: ProduceProps) {
     partition.onInput(event);
   };
   const action = async (values: Values) => {
-    const headerIds = headers.map(({ id }) => id);
-    const record = recordOf(values, headerIds, original?.key?.size_bytes === 0);
+    const record = recordOf(values, headers, original);
     const found = risk ? undefined : await riskOf(values, record, chosen, props);
     setRisk(found);
     if (found) return null;

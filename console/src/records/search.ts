@@ -30,7 +30,7 @@ export interface Progress {
   error?: string;
 }
 
-type Step = (request: Api["RecordSearch"], signal: AbortSignal) => Promise<Api["FoundRecords"]>;
+export type Step = (request: Api["RecordSearch"], signal: AbortSignal) => Promise<Api["FoundRecords"]>;
 
 const START: Progress = {
   records: [],
