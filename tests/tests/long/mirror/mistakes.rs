@@ -51,7 +51,7 @@ fn wrong_commands_change_nothing() {
         ("mirror delete standby --yes", "promote"),
         ("mirror alter standby", "required"),
         (
-            "topic alter-config orders --set cleanup.policy=compact",
+            "topic alter-config orders --set cleanup.policy=compact --yes",
             "mirror",
         ),
         ("topic add-partitions orders --total 2", "mirror"),
