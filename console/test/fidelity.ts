@@ -26,6 +26,7 @@ import {
   seesSoon,
   step,
   submit,
+  tile,
   visit,
 } from "./browser";
 
@@ -160,6 +161,10 @@ await step("configs and settings are exact", async () => {
   await button("Limits").click();
   await submit("Save", { "Bytes per second into one broker": "9007199254740993" });
   assert.equal((await rest("GET /v1/cluster/settings", {})).reassignment_bytes_per_second, 2n ** 53n + 1n);
+  await seesSoon("8 PiB/s", tile("Into one broker"));
+  await button("Limits").click();
+  await submit("Save", { "Bytes per second into one broker": "10MB" });
+  assert.equal((await rest("GET /v1/cluster/settings", {})).reassignment_bytes_per_second, 10_000_000);
 });
 
 await step("the balancer is configured, and names of racks stay text", async () => {
