@@ -52,6 +52,21 @@ tests:
               runbook: docs/runbooks.md#chronikgroupstalled
       - { alertname: ChronikGroupStalled, eval_time: 31m }
 
+  # Retention deletes as fast as producers write, so the lag stays the same.
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_group_lag_offsets{group="billing", topic="orders"}', values: 500x40 }
+      - { series: 'chronik_group_skipped_offsets{group="billing", topic="orders"}', values: 0+10x40 }
+      - { series: 'chronik_group_consumed_offsets_total{group="billing", topic="orders"}', values: 0x40 }
+    alert_rule_test:
+      - alertname: ChronikGroupStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, group: billing, topic: orders }
+            exp_annotations:
+              summary: "The group billing has stopped reading orders."
+              runbook: docs/runbooks.md#chronikgroupstalled
+
   - interval: 1m
     input_series:
       - { series: 'chronik_group_lag_offsets{group="billing", topic="orders"}', values: 9000+100x39 9000-100x19 }

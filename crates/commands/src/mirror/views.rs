@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_rest_types::{
-    Mirror, MirrorCheck, MirrorFinding, MirrorPartition, MirrorSwitch, MirrorTopic, Mirrors,
+    Mirror, MirrorCheck, MirrorFinding, MirrorPartition, MirrorProgress, MirrorSwitch, MirrorTopic,
+    Mirrors,
 };
 
 use crate::output::count_with_noun;
@@ -80,7 +81,7 @@ pub fn render_mirror(mirror: &Mirror) -> String {
         ("partitions", partitions),
         ("lag in offsets", cell(&progress.lag_offsets)),
         ("behind", seconds_cell(progress.lag_seconds)),
-        ("lost offsets", cell(&progress.lost_offsets)),
+        ("lost offsets", lost_cell(progress)),
         ("last sync", cell(&mirror.synced_ms.map(format_time))),
     ];
     render_labelled(20, &lines) + &render_findings(&mirror.findings)
@@ -101,7 +102,7 @@ pub fn render_topics(topics: &[MirrorTopic]) -> String {
         ("FAILED", |row| cell(&row.progress.failed_count)),
         ("LAG", |row| cell(&row.progress.lag_offsets)),
         ("BEHIND", |row| seconds_cell(row.progress.lag_seconds)),
-        ("LOST", |row| cell(&row.progress.lost_offsets)),
+        ("LOST", |row| lost_cell(&row.progress)),
     ];
     render_table(columns, topics) + &render_failure_reasons(topics)
 }
@@ -211,6 +212,12 @@ fn render_paragraph(label: &str, message: &str, subjects: &[String], count: usiz
         0 => format!("{head}  {names}\n"),
         more => format!("{head}  {names} and {more} more\n"),
     }
+}
+
+/// While a leader does not respond, 0 is not known to be true.
+fn lost_cell(progress: &MirrorProgress) -> String {
+    let is_known = progress.unknown_count == 0 || progress.lost_offsets > 0;
+    cell(&is_known.then_some(progress.lost_offsets))
 }
 
 fn seconds_cell(value: Option<f64>) -> String {

@@ -18,11 +18,16 @@ groups:
           summary: "{{ $labels.instance }} refuses connections: there are too many."
           runbook: docs/runbooks.md#chronikconnectionsrefused
 
-      # The lag must grow: a transaction's final marker leaves a lag that never ends.
+      # The lag must grow: a transaction's final marker leaves a lag that never ends. Once retention overtakes the
+      # group, the skipped offsets grow instead.
       - alert: ChronikGroupStalled
         expr: |
-          max by (cluster, group, topic) (chronik_group_lag_offsets)
-            > max by (cluster, group, topic) (chronik_group_lag_offsets offset 15m)
+          (
+            max by (cluster, group, topic) (chronik_group_lag_offsets)
+              > max by (cluster, group, topic) (chronik_group_lag_offsets offset 15m)
+            or max by (cluster, group, topic) (chronik_group_skipped_offsets)
+              > max by (cluster, group, topic) (chronik_group_skipped_offsets offset 15m)
+          )
           and sum by (cluster, group, topic) (rate(chronik_group_consumed_offsets_total[15m])) == 0
         for: 5m
         labels: { severity: warning }
