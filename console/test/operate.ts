@@ -15,6 +15,7 @@ import {
   logIn,
   main,
   page,
+  rest,
   row,
   sees,
   seesSoon,
@@ -25,6 +26,7 @@ import {
   visit,
 } from "./browser";
 import { guideStep } from "./guide";
+import { previewSteps } from "./previews";
 import { queueSteps } from "./queues";
 import { deletedTopicStep, lagSteps, outageSteps } from "./status";
 
@@ -96,6 +98,13 @@ await step("reset a group", async () => {
   await fill({ "Move to": "offset", Offset: "97" });
   await send("Preview");
   await sees("97", row("orders", dialog));
+  // The group moves after the preview, so its effect would be another one.
+  const group = { path: { group_id: "billing" } };
+  await rest("POST /v1/groups/{group_id}/reset", { ...group, body: { to_offset: 50 } });
+  await send("Reset");
+  await sees("has changed since the preview", dialog.getByRole("alert"));
+  await send("Preview");
+  await sees("skips 47", row("orders", dialog));
   await submit("Reset");
   await sees(/^3$/, tile("Lag"));
   await seesSoon("Lag 3", main.locator("figure:has(canvas)"));
@@ -176,6 +185,7 @@ await step("delete a topic only by its name", async () => {
   await sees("1 topic");
 });
 
+await previewSteps();
 await queueSteps();
 await guideStep();
 

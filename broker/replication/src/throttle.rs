@@ -32,7 +32,7 @@ struct ImageRates {
     view: watch::Receiver<ClusterView>,
     /// The name under which this broker's configs are stored.
     broker: String,
-    config: &'static str,
+    config: Option<&'static str>,
 }
 
 impl ImageRates {
@@ -40,7 +40,9 @@ impl ImageRates {
         let view = self.view.borrow();
         let of_cluster = view.image.settings.reassignment_bytes_per_second;
         let configs = &view.image.resource_configs;
-        let of_broker = configs.broker_byte_rate_limit(&self.broker, self.config);
+        let of_broker = self
+            .config
+            .and_then(|config| configs.broker_byte_rate_limit(&self.broker, config));
         let rates = [of_cluster.and_then(NonZeroU64::new), of_broker];
         rates.into_iter().flatten().min()
     }
@@ -71,10 +73,19 @@ impl ReplicationThrottle {
             in_image: Some(ImageRates {
                 view,
                 broker: broker_id.0.to_string(),
-                config,
+                config: Some(config),
             }),
             ..ReplicationThrottle::with_own_rate(bytes_per_second)
         }
+    }
+
+    /// Ignores the broker config, which Kafka's tool sets for a move, and which is easily forgotten afterwards.
+    #[must_use]
+    pub fn without_broker_config(mut self) -> Self {
+        if let Some(rates) = &mut self.in_image {
+            rates.config = None;
+        }
+        self
     }
 
     /// A throttle that ignores the rates in the image.
@@ -222,6 +233,10 @@ mod tests {
             let throttle =
                 ReplicationThrottle::new(None, receiver.clone(), BrokerId(broker), config);
             assert_eq!(throttle.rate(), NonZeroU64::new(rate), "{broker} {config}");
+            assert_eq!(
+                throttle.without_broker_config().rate(),
+                NonZeroU64::new(5_000)
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 import { type Api, byId, call } from "../api/client";
 import { usePoll } from "../api/poll";
 import { has } from "../api/session";
-import { count, exact, visible } from "../format";
+import { count, exact, plural, visible } from "../format";
 import { link, useParams } from "../router";
 import { Charts } from "../ui/chart";
 import { Opens } from "../ui/dialog";

@@ -15,6 +15,7 @@ mod large;
 mod limits;
 mod members;
 mod metrics;
+mod previews;
 mod races;
 mod reach;
 mod rest;

@@ -48,7 +48,7 @@ pub async fn call(router: &Router, method: Method, uri: &str, body: &str) -> (St
 }
 
 /// The status and the last part of the problem's type, such as "404 unknown-topic".
-async fn refusal(router: &Router, method: Method, uri: &str, body: &str) -> String {
+pub async fn refusal(router: &Router, method: Method, uri: &str, body: &str) -> String {
     let (status, problem) = call(router, method, uri, body).await;
     let (_, kind) = problem["type"].as_str().unwrap().rsplit_once('/').unwrap();
     format!("{} {kind}", status.as_u16())

@@ -212,6 +212,10 @@ fn resets_equal_those_of_kafka(cluster: &Cluster, operator: &Operator, tools: &K
     assert_eq!(kafka("--all-topics --to-current"), "work,0,7\nwork,1,18\n");
     operator.chronik("group delete-offsets old --topic work:1 --yes");
     assert_eq!(progress(operator, "old"), json!([[7, 10, 3]]));
+    operator.assert_fails(
+        "group reset old --all-topics --to-offset 9 --execute",
+        "work   1          -    9",
+    );
 }
 
 fn consumer_group(cluster: &Cluster, operator: &Operator) {

@@ -170,7 +170,7 @@ fn an_operator_moves_drains_and_balances_by_the_command_line() {
     let assignments: Vec<[i64; 3]> = vec![[1, 2, 3]; 8];
     let body = json!({"name": "uneven", "assignments": assignments, "timeout_ms": 60_000});
     rest.create_topic_in_the_end(&body, DEADLINE);
-    let planned = operator.chronik("cluster rebalance --dry-run");
+    let planned = operator.chronik("cluster rebalance --include-excluded --dry-run");
     let moves = planned["moves"].as_array().map_or(0, Vec::len);
     assert!(moves >= 5 && planned["executed"] == false, "{planned}");
     let on_4 = || -> Result<usize, String> {
@@ -181,7 +181,7 @@ fn an_operator_moves_drains_and_balances_by_the_command_line() {
             .count())
     };
     assert_eq!(on_4(), Ok(0), "a dry run moved replicas");
-    let done = operator.chronik("cluster rebalance --execute");
+    let done = operator.chronik("cluster rebalance --include-excluded --execute");
     assert_eq!(done["executed"], true, "{done}");
     wait_for("broker 4 to have its share", DEADLINE, || {
         let left = operator.chronik("partition reassignments");
@@ -191,7 +191,7 @@ fn an_operator_moves_drains_and_balances_by_the_command_line() {
             format!("{left:?}, {:?}", on_4()),
         )
     });
-    let again = operator.chronik("cluster rebalance --dry-run");
+    let again = operator.chronik("cluster rebalance --include-excluded --dry-run");
     assert_eq!(again["moves"], json!([]), "{again}");
     rest.wait_until_healthy("placed", DEADLINE);
     assert_eq!(read(&cluster, "placed"), (0..RECORDS).collect::<Vec<_>>());

@@ -18,7 +18,7 @@ use super::plan::{ApplyPlan, ApplyStep, TargetCluster};
 use crate::doctor::BROKERS_FOR_REPLICAS;
 use crate::output::count_with_noun;
 use crate::paths::{topic_path, with_topic_id};
-use crate::rest::{RestClient, has_status, path_segment};
+use crate::rest::{RestClient, has_status};
 use crate::retention::{EffectiveTopicConfigs, config_can_delete_records};
 
 /// What the steps of all topics are planned on.

@@ -7,7 +7,9 @@ mod reset;
 mod views;
 
 use anyhow::Context as _;
-use chronik_rest_types::{DeletedOffsets, GroupDetails, OffsetDeletion, TopicSelection};
+use chronik_rest_types::{
+    DeletedOffsets, GroupDeletionQuery, GroupDetails, OffsetDeletion, TopicSelection,
+};
 use clap::Subcommand;
 use reqwest::Method;
 use serde::de::IgnoredAny;
@@ -127,10 +129,7 @@ async fn delete(access: &AccessFlags, group: &str, consent: ConfirmFlag) -> anyh
             count_with_noun(count, "offset")
         ))?;
         let offset_count = Some(count);
-        path = crate::rest::with_query(
-            &path,
-            &chronik_rest_types::GroupDeletionQuery { offset_count },
-        );
+        path = with_query(&path, &GroupDeletionQuery { offset_count });
     }
     let response = client
         .send_without_body::<IgnoredAny>(Method::DELETE, &path)

@@ -172,7 +172,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         None,
         ConfigKind::Replicas,
         "",
-        "No effect: a broker's throttled rates apply to all of its replicas",
+        "No effect: a broker's throttled rates apply to all of its new replicas",
     ),
     ignored_key(
         "index.interval.bytes",
@@ -197,7 +197,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         None,
         ConfigKind::Replicas,
         "",
-        "No effect: a broker's throttled rates apply to all of its replicas",
+        "No effect: a broker's throttled rates apply to all of its new replicas",
     ),
     supported_key(
         LOCAL_RETENTION_BYTES,

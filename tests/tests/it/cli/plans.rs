@@ -78,7 +78,7 @@ fn a_plan_is_saved_checked_carried_out_and_undone() {
 
     text(
         &operator,
-        &format!("cluster rebalance --dry-run --save-plan {even}"),
+        &format!("cluster rebalance --include-excluded --dry-run --save-plan {even}"),
     );
     assert!(
         text(

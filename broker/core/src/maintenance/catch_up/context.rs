@@ -29,7 +29,7 @@ pub struct CatchUpContext {
     pub connector: Arc<dyn SegmentsConnector>,
     /// Counts all bytes, and holds back those of moves.
     pub move_throttle: ReplicationThrottle,
-    /// Has the same rate, and holds back all other bytes, which thus never wait behind those of moves.
+    /// Holds back all other bytes, which thus never wait behind those of moves. Kafka's throttle does not apply to it.
     pub urgent_throttle: ReplicationThrottle,
     /// Writes and verifies received data.
     pub background: ThreadPool,

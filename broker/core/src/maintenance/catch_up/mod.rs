@@ -113,7 +113,7 @@ async fn catch_up_until_stopped(options: CatchUpOptions) {
         storage,
         replicas,
         move_throttle: throttle(),
-        urgent_throttle: throttle(),
+        urgent_throttle: throttle().without_broker_config(),
         view,
         connector,
         background,
