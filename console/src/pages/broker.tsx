@@ -35,7 +35,19 @@ function StartDrain({ path }: Props) {
 function DrainProgress({ path }: Props) {
   const drain = usePoll("GET /v1/brokers/{broker_id}/drain", { path }, 2000).data;
   if (!drain) return null;
-  if (drain.done) return <Notice tone="good">The drain is done.</Notice>;
+  if (drain.done)
+    return (
+      <Notice tone="good">
+        {drain.drain === "replicas" ? (
+          <>
+            The drain is done. To remove the broker, stop it and run{" "}
+            <code>chronik broker unregister {path.broker_id}</code>.
+          </>
+        ) : (
+          `The broker leads no partition, and keeps its ${plural(drain.replica_count, "replica")}. End the drain after the maintenance.`
+        )}
+      </Notice>
+    );
   return (
     <Notice tone="warn">
       The broker still leads {plural(drain.leader_count, "partition")}, with{" "}
@@ -122,7 +134,11 @@ export function Broker({ id }: { id: string }) {
           </Opens>
         )}
         {polled.data && (
-          <Opens label="Drain" needs="operate">
+          <Opens
+            label="Drain"
+            needs="operate"
+            refusal={polled.data.drain === "replicas" ? "A drain of all replicas is in force" : undefined}
+          >
             <StartDrain path={path} />
           </Opens>
         )}

@@ -125,17 +125,17 @@ function followerLag({ replicas }: Api["PartitionOffsets"]) {
   return count(lags.reduce((most, lag) => (most == null || lag == null ? null : lag > most ? lag : most), 0));
 }
 
-export function TopicPartitions({ name }: { name: string }) {
+export function TopicPartitions({ name, topicId }: { name: string; topicId?: string }) {
   const pages = usePages();
   const polled = usePoll("GET /v1/topics/{name}/offsets", { path: { name }, query: pages.query });
-  const buttons = ({ partition, replicas }: Api["PartitionOffsets"]) => (
+  const buttons = ({ partition, replicas, target }: Api["PartitionOffsets"]) => (
     <>
       <Opens label="Replicas">
         <Dialog title={`Replicas of ${name}-${partition}`} shape="wide">
           <Table columns={REPLICAS} rows={replicas} />
         </Dialog>
       </Opens>
-      <MoveButton topic={name} partition={partition} replicas={idsOf(replicas)} />
+      <MoveButton topic={name} topic_id={topicId} partition={partition} replicas={idsOf(replicas)} target={target} />
     </>
   );
   const columns: Column<Api["PartitionOffsets"]>[] = [

@@ -19,16 +19,17 @@ import { RetentionHold } from "./retention-hold";
 import { isInternal, MissingTopic } from "./topic-names";
 import { retentionOf, sizeOf, topicBadges } from "./topics";
 
-function Actions({ topic: { name, partition_count } }: { topic: Api["TopicStats"] }) {
+function Actions({ topic: { name, topic_id, partition_count } }: { topic: Api["TopicStats"] }) {
   const grow = async (values: Values) => {
     await call("POST /v1/topics/{name}/partitions", {
       path: { name },
+      query: { topic_id },
       body: { total_count: Number(values("total")), timeout_ms: 30_000 },
     });
     return `${name} has ${values("total")} partitions.`;
   };
   const remove = async () => {
-    await call("DELETE /v1/topics/{name}", { path: { name } });
+    await call("DELETE /v1/topics/{name}", { path: { name }, query: { topic_id } });
     location.hash = link(["topics"]);
   };
   return (
@@ -99,7 +100,7 @@ export function Topic({ id }: { id: string }) {
       <Tabs
         views={{
           Records: <Records topic={id} stats={topic} />,
-          Partitions: <TopicPartitions name={id} />,
+          Partitions: <TopicPartitions name={id} topicId={topic?.topic_id} />,
           Groups: <GroupList topic={id} />,
           ...(!(topic && isInternal(topic)) && { Schemas: <Schemas topic={id} /> }),
           Configs: <Configs name={id} />,

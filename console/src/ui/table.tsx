@@ -134,11 +134,13 @@ export function PagedTable<T, A extends { next_page_token?: string | null; total
   const { of, rows, pages, ...table } = props;
   const { tokens, go } = pages;
   const token = of.data?.next_page_token;
+  // A list can shrink while a later page is open, and the earlier ones may still have rows.
+  const empty = tokens.length > 0 ? "This page has become empty. See the previous ones." : table.empty;
   // A second click before the response has come must not count as another page.
   const next = token ? () => go([...new Set([...tokens, token])]) : undefined;
   return (
     <>
-      <Loaded of={of}>{(response) => <Table {...table} rows={rows(response)} />}</Loaded>
+      <Loaded of={of}>{(response) => <Table {...table} empty={empty} rows={rows(response)} />}</Loaded>
       <Pager page={tokens.length} total={of.data?.total_count} back={() => go(tokens.slice(0, -1))} next={next} />
     </>
   );
