@@ -41,13 +41,6 @@ macro_rules! owns_no_memory {
 }
 owns_no_memory!(u8, u32, i32, usize, char, Range<u32>);
 
-/// What is borrowed belongs to something else.
-impl<T> HeapSize for &'static T {
-    fn heap_bytes(&self) -> usize {
-        0
-    }
-}
-
 impl HeapSize for String {
     fn heap_bytes(&self) -> usize {
         block_bytes::<u8>(self.capacity())

@@ -18,6 +18,11 @@ impl ClusterImage {
         range_containing(&self.facts.deleted_groups, group.0).is_some()
     }
 
+    /// Whether an earlier `_schemas` may have given out ids. Below level 6, any deleted topic counts.
+    pub fn may_have_deleted_schemas_topic(&self) -> bool {
+        (self.facts.deleted_schemas_topic).unwrap_or(!self.facts.deleted_groups.is_empty())
+    }
+
     /// The changes that record the deletion of these groups.
     pub fn raft_group_deletion_facts(
         &self,

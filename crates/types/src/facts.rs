@@ -47,6 +47,8 @@ pub struct ClusterFacts {
     pub deleted_topics: Map<TopicId, String>,
     /// The start and the exclusive end of each range of deleted Raft groups.
     pub deleted_groups: Map<u64, u64>,
+    /// Whether a deleted topic may have been `_schemas`. `None` until the first deletion at level 6.
+    pub deleted_schemas_topic: Option<bool>,
     /// No history in this map is empty.
     pub partitions: Map<RaftGroupId, ReplicaHistory>,
     /// The partitions of `__consumer_offsets` whose groups wait for their offsets from the bucket, each with the
@@ -75,6 +77,7 @@ pub enum ClusterFact {
     ChangedAt(ChangedItem, Option<u64>),
     DeletedTopic(TopicId, Option<String>),
     DeletedGroups(u64, Option<u64>),
+    DeletedSchemasTopic(bool),
     Partition(RaftGroupId, ReplicaHistory),
     RestoringOffsets(PartitionIndex, Option<u64>),
     Mirror(String, Option<Arc<MirrorDefinition>>),
@@ -141,6 +144,7 @@ impl ClusterFacts {
             ClusterFact::DeletedGroups(start, end) => {
                 set_or_remove(&mut self.deleted_groups, start, end)
             }
+            ClusterFact::DeletedSchemasTopic(value) => self.deleted_schemas_topic = Some(value),
             ClusterFact::Partition(group, history) => {
                 let history = (history != ReplicaHistory::default()).then_some(history);
                 set_or_remove(&mut self.partitions, group, history);
@@ -180,6 +184,7 @@ impl ClusterFacts {
             changed_at,
             deleted_topics,
             deleted_groups,
+            deleted_schemas_topic,
             partitions,
             restoring_offsets,
             mirrors,
@@ -222,6 +227,7 @@ impl ClusterFacts {
             cloned_entries(deleted_groups)
                 .map(|(start, end)| ClusterFact::DeletedGroups(start, Some(end))),
         );
+        all.extend(deleted_schemas_topic.map(ClusterFact::DeletedSchemasTopic));
         all.extend(
             cloned_entries(partitions)
                 .map(|(group, history)| ClusterFact::Partition(group, history)),

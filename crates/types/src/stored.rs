@@ -24,6 +24,7 @@ const SECURITY_REVISION: &str = "security-revision";
 const CHANGED_CONTROLLERS: &str = "changed-controllers";
 const BALANCER: &str = "balancer";
 const PAUSE: &str = "deletions-paused";
+const DELETED_SCHEMAS_TOPIC: &str = "deleted-schemas-topic";
 const LEADERSHIP: &str = "leadership";
 const IP: &str = "ip";
 const EXCLUDED: &str = "balancer-excludes";
@@ -195,6 +196,9 @@ impl ClusterFact {
                 format!("{start:020}"),
                 single_value_configs(*end),
             ),
+            Self::DeletedSchemasTopic(value) => {
+                cluster(DELETED_SCHEMAS_TOPIC, single_value_configs(Some(value)))
+            }
             Self::Partition(group, history) => (
                 Kind::Partition,
                 group.to_string(),
@@ -244,6 +248,7 @@ impl LevelGated for ResourceEntry {
     fn needed_level(&self) -> ClusterLevel {
         use ResourceKind::*;
         match self.kind {
+            Cluster if self.name == DELETED_SCHEMAS_TOPIC => ClusterLevel::V0_6,
             ClientMetrics | Group | DeletedTopic | Broker | Cluster | DeletedGroups | Partition
             | Role | Credentials | Acl | Quota | Mirror | MirrorTopic | GroupRole | Logouts => {
                 ClusterLevel::FLOOR
@@ -348,6 +353,7 @@ fn parse_cluster_fact(name: &str, configs: &ConfigValues) -> Option<ClusterFact>
             ClusterFact::BalancerMode(find_by_name(BalancerMode::ALL, BalancerMode::name, stored)?)
         }
         PAUSE => ClusterFact::DeletionsPausedAt(parse_single_value(configs)),
+        DELETED_SCHEMAS_TOPIC => ClusterFact::DeletedSchemasTopic(parse_single_value(configs)?),
         IP => {
             let member = match about.split_once(' ')? {
                 ("broker", id) => MemberId::Broker(BrokerId(parse(id)?)),

@@ -49,6 +49,7 @@ fn stored() -> Vec<ResourceEntry> {
         cluster("changed/voters/4", "15"),
         cluster("decided-group/a/b", "12"),
         cluster("decided/ID", "11"),
+        cluster("deleted-schemas-topic", "false"),
         cluster("deletions-paused", "9"),
         cluster("founding", "ID"),
         cluster("ip/broker 1", "192.0.2.1"),

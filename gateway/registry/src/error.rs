@@ -1,4 +1,6 @@
 //! Why the registry refuses a request, with the codes of Confluent's API.
+//!
+//! Applications look for Confluent's words in the common refusals, so those begin with them.
 
 use chronik_schemas::{InvalidSchema, SchemaRef};
 
@@ -26,34 +28,35 @@ pub enum RegistryError {
     #[error("a quota is used up; try again in {0} ms")]
     OverQuota(i32),
 
-    #[error("the subject '{0}' was not found")]
+    #[error("Subject '{0}' not found.")]
     NoSubject(String),
-    #[error("version {1} of the subject '{0}' was not found")]
+    #[error("Version {1} not found. The subject '{0}' has no such version.")]
     NoVersion(String, u32),
-    #[error("the schema {0} was not found")]
+    #[error("Schema {0} not found")]
     NoSchema(SchemaRef),
-    #[error("the schema was not found in the subject '{0}'")]
+    #[error("Schema not found in the subject '{0}'")]
     NotInSubject(String),
-    #[error("the subject '{0}' is soft-deleted already; set permanent=true to delete it for good")]
+    #[error("Subject '{0}' was soft deleted. Set permanent=true to delete it for good.")]
     SubjectSoftDeleted(String),
-    #[error("the subject '{0}' must be soft-deleted before it is deleted permanently")]
+    #[error("Subject '{0}' was not deleted first before being permanently deleted")]
     SubjectNotSoftDeleted(String),
     #[error(
-        "version {1} of the subject '{0}' is soft-deleted already; set permanent=true to delete it for good"
+        "Subject '{0}' Version {1} was soft deleted. Set permanent=true to delete it for good."
     )]
     VersionSoftDeleted(String, u32),
-    #[error(
-        "version {1} of the subject '{0}' must be soft-deleted before it is deleted permanently"
-    )]
+    #[error("Subject '{0}' Version {1} was not deleted first before being permanently deleted")]
     VersionNotSoftDeleted(String, u32),
-    #[error("the subject '{0}' has no compatibility level of its own")]
+    #[error("Subject '{0}' does not have subject-level compatibility configured")]
     NoConfig(String),
-    #[error("the subject '{0}' has no mode of its own")]
+    #[error("Subject '{0}' does not have subject-level mode configured")]
     NoMode(String),
 
-    #[error("the schema is incompatible with the subject '{0}': {reasons}", reasons = .1.join("; "))]
+    #[error(
+        "Schema being registered is incompatible with an earlier schema for subject \"{0}\", details: {reasons}",
+        reasons = .1.join("; ")
+    )]
     Incompatible(String, Vec<String>),
-    #[error("the schema is invalid: {0}")]
+    #[error("Invalid schema: {0}")]
     InvalidSchema(String),
     #[error("a version is a number from 1 to 2147483647, or 'latest'")]
     InvalidVersion,
@@ -66,7 +69,8 @@ pub enum RegistryError {
     #[error("{0}")]
     NotPermitted(String),
     #[error(
-        "version {version} of the subject '{subject}' is referenced by the schema with the id {id}"
+        "One or more references exist to the schema: the id {id} refers to version {version} of the subject \
+         '{subject}'"
     )]
     Referenced {
         subject: String,

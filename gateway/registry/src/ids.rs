@@ -69,8 +69,7 @@ pub fn may_have_lost_ids(image: &ClusterImage) -> bool {
         let mut groups = topic.partitions.iter().map(|one| one.raft_group_id);
         groups.any(|group| image.last_recovery(group).is_some())
     };
-    // A deleted topic may have been an earlier `_schemas`.
-    !image.facts.deleted_groups.is_empty()
+    image.may_have_deleted_schemas_topic()
         || image.last_restore_revision() > 0
         || image.mirror_topics().next().is_some()
         || image.topic_by_name(SCHEMAS_TOPIC).is_some_and(is_recovered)

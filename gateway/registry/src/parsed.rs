@@ -65,6 +65,10 @@ impl ParsedSchema {
         each!(self, definition => definition.resolved_text(&source))
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        each!(self, definition => definition.memory_bytes())
+    }
+
     pub fn warnings(&self) -> Vec<String> {
         each!(self, definition => definition.warnings())
     }

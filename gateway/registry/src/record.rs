@@ -55,7 +55,7 @@ pub enum RegistryRecord {
 pub enum UnusableRecord {
     #[error("it is not in the registry's format: {0}")]
     Malformed(#[from] serde_json::Error),
-    #[error("its key lacks a valid subject or version, or its value a valid id")]
+    #[error("its key lacks a valid subject or version, or its value a valid id or a schema")]
     Incomplete,
     #[error("its type {0:?} is unknown")]
     UnknownType(String),
@@ -178,7 +178,9 @@ impl RegistryRecord {
             RegistryRecordKey::Schema(subject, version) => {
                 let stored: SchemaFields = parse_json_value(value)?;
                 let id = stored.id.and_then(|id| u32::try_from(id).ok());
-                let id = id.ok_or(UnusableRecord::Incomplete)?;
+                let id = id
+                    .filter(|_| stored.has_text())
+                    .ok_or(UnusableRecord::Incomplete)?;
                 Self::Schema {
                     version,
                     is_deleted: stored.deleted == Some(true),

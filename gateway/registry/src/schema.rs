@@ -64,7 +64,7 @@ pub struct SchemaFields {
     references: Option<Vec<SchemaReference>>,
     metadata: Option<Box<RawValue>>,
     rule_set: Option<Box<RawValue>>,
-    schema: String,
+    schema: Option<String>,
 }
 
 /// An id with its context. Only an import gives one number to schemas of several contexts.
@@ -157,6 +157,10 @@ impl SchemaFields {
         }
     }
 
+    pub fn has_text(&self) -> bool {
+        self.schema.is_some()
+    }
+
     pub fn guid(&self) -> Option<Uuid> {
         self.guid.as_ref()?.parse().ok()
     }
@@ -170,7 +174,7 @@ impl SchemaFields {
             references: self.references.unwrap_or_default(),
             metadata: extra(self.metadata)?,
             rule_set: extra(self.rule_set)?,
-            text: self.schema,
+            text: self.schema.unwrap_or_default(),
         })
     }
 }

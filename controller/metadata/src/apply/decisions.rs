@@ -12,6 +12,7 @@ use chronik_types::facts::{ChangedItem, ClusterFact};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::{RecordedRecovery, RecoverySource, ReplicaHistory};
 use chronik_types::resource_configs::{ResourceEntry, ResourceKind};
+use chronik_types::topic_config::SCHEMAS_TOPIC;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::brokers::next_partition_epoch;
@@ -82,6 +83,13 @@ pub fn record_deletions(image: &ClusterImage, change: &mut ImageChange) {
         .removed_topics
         .iter()
         .filter_map(|id| image.topic(*id));
+    if image.level() >= ClusterLevel::V0_6 {
+        let is_deleted = image.may_have_deleted_schemas_topic()
+            || topics.clone().any(|topic| &*topic.name == SCHEMAS_TOPIC);
+        change
+            .facts
+            .push(ClusterFact::DeletedSchemasTopic(is_deleted));
+    }
     let groups = topics
         .flat_map(|topic| &topic.partitions)
         .map(|partition| partition.raft_group_id);

@@ -308,6 +308,12 @@ impl SizeLimit {
 
 heap_size_of_fields!(SubschemaGraph { subschemas, formats, resources, resource_numbers, patterns; });
 
+impl HeapSize for &'static StringFormat {
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+}
+
 /// The patterns belong to the graph.
 impl HeapSize for JsonSchemaRule {
     fn heap_bytes(&self) -> usize {

@@ -1,5 +1,6 @@
 //! Registers a schema as a subject's next version, or imports it with its id.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use chronik_schemas::{InvalidSchema, ParseStrictness, SCHEMA_BYTES_MAX};
@@ -29,6 +30,10 @@ pub struct SchemaRegistration {
     pub subject: Arc<str>,
     pub content: SchemaContent,
     pub normalize: bool,
+    /// The request has no text, and so means that of the subject's latest version.
+    pub inherits_text: bool,
+    /// The subject's compatibility level does not apply.
+    pub is_unchecked: bool,
     /// Only in an import.
     pub id: Option<u32>,
     pub guid: Option<Uuid>,
@@ -51,6 +56,29 @@ pub struct CompatibilityReport {
 }
 
 impl SchemaRegistration {
+    /// Fills in the schema that the request leaves out. All other methods need this first, on the same state.
+    pub fn with_inherited_text(&self, state: &RegistryState) -> Result<Cow<'_, Self>> {
+        if !self.inherits_text {
+            return Ok(Cow::Borrowed(self));
+        }
+        let Some(latest) = state
+            .versions(&self.subject, DeletedFilter::Hidden)
+            .next_back()
+        else {
+            return Err(RegistryError::InvalidSchema(format!(
+                "the request has no field 'schema', and the subject '{}' has no version to take it from",
+                self.subject
+            )));
+        };
+        let (mut whole, inherited) = (self.clone(), &latest.schema.content);
+        whole.content.schema_type = inherited.schema_type;
+        whole.content.text.clone_from(&inherited.text);
+        if whole.content.references.is_empty() {
+            whole.content.references.clone_from(&inherited.references);
+        }
+        Ok(Cow::Owned(whole))
+    }
+
     pub fn plan_change(
         &self,
         context: &ChangeContext<'_>,
@@ -74,7 +102,7 @@ impl SchemaRegistration {
         }
         let CompatibilityReport { reasons, warnings } =
             self.check_compatibility(state, &candidate, None)?;
-        if !reasons.is_empty() {
+        if !reasons.is_empty() && !self.is_unchecked {
             return Err(RegistryError::Incompatible(subject.to_string(), reasons));
         }
         let version = next_version(state, subject)?;

@@ -97,6 +97,7 @@ pub async fn list_referrers(call: RegistryRequest) -> Result<Response> {
 pub async fn look_up_schema(call: RegistryRequest) -> Result<Response> {
     let request = authorize_registration(&call, DESCRIBE_TOPIC).await?;
     call.query_latest_state(move |call, state| {
+        let request = request.with_inherited_text(state)?;
         let found = request.find_matching_version(state, call.deleted_filter())?;
         Ok(json_response(&version_json(call, state, &found)))
     })
@@ -109,10 +110,20 @@ pub async fn register_schema(call: RegistryRequest) -> Result<Response> {
     if request.id.is_some() {
         call.authorize(CONFIGURE_TOPIC, None)?;
     }
+    // Skipping the check is as much as setting the subject's level.
+    let is_unchecked = request.is_unchecked;
+    if is_unchecked {
+        call.authorize(CONFIGURE_TOPIC, Some(&request.subject))?;
+    }
+    // The response shows the inherited text.
+    if request.inherits_text {
+        call.authorize(DESCRIBE_TOPIC, Some(&request.subject))?;
+    }
     // Each serializer registers its schema when it starts, which must work while the topic has no leader.
     let repeated = request.clone();
     let known = call.query_latest_state(move |call, state| {
-        let found = repeated.find_registered(state);
+        let repeated = repeated.with_inherited_text(state).ok();
+        let found = repeated.and_then(|repeated| repeated.find_registered(state));
         Ok(found.map(|found| version_json(call, state, &found)))
     });
     if let Some(known) = known.await? {
@@ -120,6 +131,7 @@ pub async fn register_schema(call: RegistryRequest) -> Result<Response> {
     }
     let caller = call.clone();
     let changed = call.apply_change(move |context| {
+        let request = request.with_inherited_text(context.state)?;
         let RegistryChange { records, result } = request.plan_change(context)?;
         let RegistrationResult { version, warnings } = result;
         let mut result = version_json(&caller, context.state, &version);
@@ -129,7 +141,11 @@ pub async fn register_schema(call: RegistryRequest) -> Result<Response> {
         Ok(RegistryChange { records, result })
     });
     let registered = changed.await?;
-    call.set_audit_details(&json!({"id": registered["id"], "version": registered["version"]}));
+    let mut details = json!({"id": registered["id"], "version": registered["version"]});
+    if is_unchecked {
+        details["unchecked"] = true.into();
+    }
+    call.set_audit_details(&details);
     Ok(json_response(&registered))
 }
 
@@ -142,6 +158,7 @@ pub async fn check_compatibility(call: RegistryRequest) -> Result<Response> {
     // A check against an old state could let a change through that a registration then refuses.
     let view = call.store().linearizable_snapshot().await?.into();
     call.query_view(view, move |call, state| {
+        let request = request.with_inherited_text(state)?;
         let only = match requested {
             // Build tools check a subject's first schema against `latest`.
             Some(VersionSelector::Latest) => state
@@ -245,12 +262,22 @@ fn parse_registration(call: &RegistryRequest, subject: Arc<str>) -> Result<Schem
     fields.check_size()?;
     // Clients send 0 or -1 for a number that they leave to the registry.
     let positive = |number: Option<i32>| u32::try_from(number?).ok().filter(|number| *number > 0);
-    Ok(SchemaRegistration {
+    let request = SchemaRegistration {
         normalize: call.has_flag("normalize"),
+        inherits_text: !fields.has_text(),
+        is_unchecked: call.has_flag("unchecked"),
         id: positive(fields.id),
         guid: fields.guid(),
         version: positive(fields.version),
         content: fields.into_content(&subject).map_err(malformed)?,
         subject,
-    })
+    };
+    // A misspelled field must not pass for a request that changes nothing.
+    let content = &request.content;
+    let adds_nothing =
+        content.metadata.is_none() && content.rule_set.is_none() && content.references.is_empty();
+    if request.inherits_text && adds_nothing {
+        return Err(malformed(serde::de::Error::missing_field("schema")));
+    }
+    Ok(request)
 }

@@ -1,6 +1,7 @@
 //! The parsed schemas with which payloads are checked.
 //!
-//! Invariant: the size is bounded, and nothing expires, because an id with its GUID never changes its meaning.
+//! Invariant: an entry is charged the memory that it holds. Nothing expires, because an id with its GUID never changes
+//! its meaning.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -14,13 +15,14 @@ use crate::parsed::ParsedSchema;
 use crate::schema::{ContextSchemaId, StoredSchema};
 use crate::state::RegistryState;
 
-/// Counts the texts of schemas with their references. Parsed, they take several times as much.
-const BYTES_MAX: usize = 4 << 20;
-/// What an entry counts at least.
-const ENTRY_MIN_BYTES: usize = 2048;
+/// What an entry takes beside its schema.
+const ENTRY_BYTES: usize = 512;
 
-#[derive(Default)]
-pub struct ParsedSchemaCache(Mutex<ParsedSchemaEntries>);
+pub struct ParsedSchemaCache {
+    entries: Mutex<ParsedSchemaEntries>,
+    /// A schema that is larger than this is kept alone.
+    size_max_bytes: usize,
+}
 
 #[derive(Default)]
 struct ParsedSchemaEntries {
@@ -31,6 +33,13 @@ struct ParsedSchemaEntries {
 }
 
 impl ParsedSchemaCache {
+    pub fn new(size_max_bytes: usize) -> Self {
+        Self {
+            entries: Mutex::default(),
+            size_max_bytes,
+        }
+    }
+
     /// It may parse the schema, so it must not run on a shard.
     pub fn get_or_parse(
         &self,
@@ -38,19 +47,19 @@ impl ParsedSchemaCache {
         schema: &StoredSchema,
     ) -> Result<Arc<ParsedSchema>> {
         let key = (schema.key(), schema.guid);
-        if let Some(parsed) = self.0.lock().parsed.get(&key) {
+        if let Some(parsed) = self.entries.lock().parsed.get(&key) {
             return Ok(parsed.clone());
         }
-        let size_bytes = state.source_with_references(&schema.content)?.size_bytes();
         let parsed = Arc::new(ParsedSchema::new(
             state,
             &schema.content,
             ParseStrictness::Lenient,
         )?);
-        let (mut entries, size_bytes) = (self.0.lock(), size_bytes.max(ENTRY_MIN_BYTES));
+        let size_bytes = ENTRY_BYTES + parsed.memory_bytes();
+        let mut entries = self.entries.lock();
         if entries.parsed.insert(key.clone(), parsed.clone()).is_none() {
             entries.size_bytes += size_bytes;
-            while entries.size_bytes > BYTES_MAX
+            while entries.size_bytes > self.size_max_bytes
                 && let Some((oldest, its_bytes)) = entries.order.pop_front()
             {
                 entries.parsed.remove(&oldest);

@@ -26,6 +26,8 @@ use records::{BatchSchemaCheck, BatchSchemaCheckResult};
 const INLINE_BYTES_MAX: usize = 2 << 20;
 /// Each may hold a decompressed batch and its window, which together take this share of the memory budget at most.
 const BUDGET_PARTS: usize = 8;
+/// The share of the parsed schemas.
+const CACHE_BUDGET_PARTS: usize = 8;
 
 pub struct SchemaValidator {
     store: Arc<RegistryStore>,
@@ -49,11 +51,14 @@ impl SchemaValidator {
     pub fn new(store: Arc<RegistryStore>) -> Self {
         let usual = DecompressionLimit::USUAL;
         let thread_bytes = usual.records_bytes as usize + usual.memory_bytes();
-        let affordable = store.gateway.memory_budget().share_bytes(BUDGET_PARTS) / thread_bytes;
+        let budget = store.gateway.memory_budget();
+        let affordable = budget.share_bytes(BUDGET_PARTS) / thread_bytes;
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
             store,
-            definitions: Arc::default(),
+            definitions: Arc::new(ParsedSchemaCache::new(
+                budget.share_bytes(CACHE_BUDGET_PARTS),
+            )),
             threads: BlockingThreadLimit::new(affordable.clamp(1, cores)),
             large_batch_thread: BlockingThreadLimit::new(1),
         }

@@ -1,10 +1,14 @@
 //! Folders that are exchanged and return, recorded deletions, and recoveries.
 
+use chronik_controller_fixtures::topic_mut;
+use chronik_types::cluster_image::ImageChange;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::recovery::RecoverySource;
+use chronik_types::topic_config::SCHEMAS_TOPIC;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::*;
+use crate::apply::decisions::record_deletions;
 use crate::command::decision::{OperatorDecision, PartitionRecovery};
 use crate::command::{PartitionAtEpoch, TopicPlan};
 
@@ -68,6 +72,38 @@ fn a_folder_whose_replacement_is_complete_returns_as_a_new_replica() {
     delete(&mut state);
     assert!(state.image.is_raft_group_deleted(RaftGroupId(1)));
     assert!(state.image.facts.partitions.is_empty());
+}
+
+#[test]
+fn a_deletion_counts_as_that_of_the_schemas_topic_only_if_it_may_be_one() {
+    for (level, name, expected) in [
+        (ClusterLevel::V0_6, "orders", false),
+        (ClusterLevel::V0_6, SCHEMAS_TOPIC, true),
+        (ClusterLevel::FLOOR, "orders", true),
+    ] {
+        let mut state = five_brokers();
+        let mut delete_as = |name: &str, level| {
+            decide(&mut state, OperatorDecision::RaiseLevel(level));
+            let mut image = state.image.clone();
+            topic_mut(&mut image).name = name.into();
+            let mut change = ImageChange {
+                removed_topics: vec![topic_id(1)],
+                ..ImageChange::default()
+            };
+            record_deletions(&image, &mut change);
+            change
+                .facts
+                .into_iter()
+                .for_each(|fact| state.image.set_fact(fact));
+            state.image.may_have_deleted_schemas_topic()
+        };
+        assert_eq!(delete_as(name, level), expected, "{name} at {level}");
+        assert_eq!(
+            delete_as("later", ClusterLevel::V0_6),
+            expected,
+            "{name} at {level}"
+        );
+    }
 }
 
 #[test]
