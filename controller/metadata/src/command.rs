@@ -104,6 +104,8 @@ pub enum Command {
         decision: OperatorDecision,
     },
     ChangeMirror(MirrorCommand),
+    /// Adds an event to a topic's history. The brokers have deleted the records by then.
+    ReportRecordDeletion(DeletedRecordCounts),
     /// Stores users, ACLs and quotas if `security_revision` is still `based_on`.
     ChangeSecurity {
         based_on: u64,
@@ -272,6 +274,15 @@ pub struct WantedLeader {
     pub leader: Option<BrokerId>,
 }
 
+/// What one request has deleted from a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DeletedRecordCounts {
+    pub topic_id: TopicId,
+    pub partition_count: u32,
+    pub offset_count: u64,
+}
+
 /// Result of applying a command. Not replicated: only the proposer needs it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandOutcome {
@@ -289,6 +300,8 @@ pub enum CommandOutcome {
     /// The first id of the block.
     ProducerIds(i64),
     ProducerIdsExhausted,
+    /// The image stays the same, but gets a new revision for the event.
+    RecordDeletionReported(DeletedRecordCounts),
     Reported(Vec<ReportOutcome>),
     /// The broker epoch is not the current one, or the broker is fenced.
     Fenced,

@@ -175,16 +175,26 @@ async fn delete_ranges(admitted: &AdmittedRequest, ranges: &mut [DeletedRange]) 
     let mut responses = gateway
         .delete_records(&requests, COMMIT_WAIT.as_millis() as u32)
         .await;
+    let mut report = v1::ReportRecordDeletionRequest {
+        topic_id: chronik_proto::uuid_bytes(admitted.topic.topic_id.0),
+        partition_count: 0,
+        offset_count: 0,
+    };
     for (raft_group_id, range) in sent {
         match responses.remove(&raft_group_id) {
             Some(Ok(result)) if result.error == 0 => {
                 range.start_offset = result.log_start_offset;
                 let count = (range.start_offset - range.old_start_offset).max(0);
                 metrics.deleted_offsets.inc_by(count as u64);
+                report.partition_count += 1;
+                report.offset_count += count as u64;
             }
             Some(Ok(result)) => range.error = Some(result.error_message),
             Some(Err(error)) => range.error = Some(error.to_string()),
             None => range.error = Some("it has no leader".to_owned()),
         }
+    }
+    if report.offset_count > 0 {
+        gateway.report_record_deletion(report).await;
     }
 }

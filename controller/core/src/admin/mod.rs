@@ -11,6 +11,7 @@ mod leaders;
 mod producer_ids;
 pub mod quorum;
 mod reassignments;
+mod record_deletions;
 mod registry_configs;
 mod resource_configs;
 pub mod service;
@@ -38,6 +39,7 @@ pub use leaders::elect_leaders;
 pub use producer_ids::allocate_producer_ids;
 pub use quorum::describe_quorum;
 pub use reassignments::{alter_reassignments, list_reassignments};
+pub use record_deletions::report_record_deletion;
 pub use resource_configs::alter_resource_configs;
 
 use crate::controller::ControllerHandle;

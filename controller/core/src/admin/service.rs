@@ -130,6 +130,12 @@ impl Admin for AdminRpc {
         |_| 0
     );
     decided_by_leader!(
+        report_record_deletion,
+        v1::ReportRecordDeletionRequest,
+        v1::ReportRecordDeletionResponse,
+        |_| 0
+    );
+    decided_by_leader!(
         alter_reassignments,
         v1::AlterReassignmentsRequest,
         v1::PartitionResults,

@@ -60,6 +60,7 @@ fn is_refusal(outcome: &CommandOutcome) -> bool {
         | CommandOutcome::BrokerRegistered(_)
         | CommandOutcome::BrokerChangedFolder(_)
         | CommandOutcome::ProducerIds(_)
+        | CommandOutcome::RecordDeletionReported(_)
         | CommandOutcome::Reported(_) => false,
         CommandOutcome::BrokerIdInUse
         | CommandOutcome::BrokerWithoutTransactions

@@ -56,7 +56,7 @@ pub(crate) fn apply_with_observer(
     mirrors::remove_records_of_deleted_topics(&state.image, &mut change);
     since_restore::remove_records_of_deleted_topics(&state.image, &mut change);
     decisions::record_deletions(&state.image, &mut change);
-    if is_change_empty(&change) {
+    if is_change_empty(&change) && !matches!(outcome, CommandOutcome::RecordDeletionReported(_)) {
         return (outcome, None);
     }
     observe(state, &change, &outcome);
@@ -92,6 +92,10 @@ fn run_command(
         }
         Command::SetTopicConfigs(command) => topics::set_configs(state, command, change),
         Command::AllocateProducerIds { count } => allocate_producer_ids(state, count),
+        Command::ReportRecordDeletion(counts) => match state.image.topic(counts.topic_id) {
+            Some(_) => CommandOutcome::RecordDeletionReported(counts),
+            None => CommandOutcome::Outdated,
+        },
         Command::RaiseProducerIds { floor } => {
             state.next_producer_id = state.next_producer_id.max(floor);
             CommandOutcome::Done

@@ -36,6 +36,7 @@ impl LevelGated for Command {
             Self::SetResourceConfigs(resource) => resource.needed_level(),
             Self::ChangeSecurity { resources, .. } => resources.needed_level(),
             Self::Decide { decision } => decision.needed_level(),
+            Self::ReportRecordDeletion(_) => ClusterLevel::V0_6,
             Self::ChangeMirror(command) => command.action.needed_level(),
         }
     }

@@ -33,6 +33,17 @@ pub fn add_topic_events(
         let message = format!("topic '{}' was deleted", topic.name);
         drafts.push(EventSubject::new(TOPIC, &topic.name).info("topic-deleted", message));
     }
+    if let CommandOutcome::RecordDeletionReported(counts) = outcome
+        && let Some(topic) = image.topic(counts.topic_id)
+    {
+        let message = format!(
+            "the records at {} of topic '{}' were deleted, in {}",
+            count_with_noun(counts.offset_count as usize, "offset"),
+            topic.name,
+            count_with_noun(counts.partition_count as usize, "partition")
+        );
+        drafts.push(EventSubject::new(TOPIC, &topic.name).info("records-deleted", message));
+    }
     let mut steps = BTreeMap::<_, (&Topic, Vec<&Partition>)>::new();
     for (topic_id, new) in &change.partitions {
         if let Some(topic) = image.topic(*topic_id)

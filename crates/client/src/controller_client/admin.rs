@@ -63,5 +63,6 @@ changes! {
     elect_leaders: ElectLeadersRequest -> PartitionResults, within |r| timeout_with_margin(r.timeout_ms);
     unregister_broker: UnregisterBrokerRequest -> BrokerResult, within |_| CHANGE_WAIT;
     describe_quorum: DescribeQuorumRequest -> DescribeQuorumResponse, within |_| CHANGE_WAIT;
+    report_record_deletion: ReportRecordDeletionRequest -> ReportRecordDeletionResponse, within |_| CHANGE_WAIT;
     allocate_producer_ids: AllocateProducerIdsRequest -> AllocateProducerIdsResponse, within |_| PRODUCER_IDS_WAIT;
 }

@@ -44,6 +44,7 @@ pub(super) const RIGHTS: &[(&str, &[&str], &[ServiceRole])] = &[
     ("Admin", &["DeleteTopics", "CreatePartitions", "AllocateProducerIds"], &[Gateway, Controller]),
     ("Admin", &["AlterTopicConfigs", "AlterResourceConfigs", "DescribeQuorum"], &[Gateway, Controller]),
     ("Admin", &["AlterReassignments", "ListReassignments", "ElectLeaders", "UnregisterBroker"], &[Gateway, Controller]),
+    ("Admin", &["ReportRecordDeletion"], &[Gateway, Controller]),
     ("Admin", &["SetBrokerDrain", "AlterClusterSettings"], &[Controller]),
     ("Decisions", &["Decide", "DescribeLevels"], &[Controller]),
     ("TierAdmin", &["MountTopic", "RestoreCluster", "TryMount", "TryRestore"], &[Controller]),

@@ -1,4 +1,4 @@
-//! The requests with which a feature manages a topic of its own.
+//! The requests with which a feature manages a topic of its own, or adds to a topic's history.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::GatewayHandle;
 
 const CREATION_WAIT: Duration = Duration::from_secs(5);
+const REPORT_WAIT: Duration = Duration::from_secs(3);
 
 /// Why a topic was not created, or may not have been.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +23,22 @@ pub enum TopicCreationError {
 }
 
 impl GatewayHandle {
+    /// Records can be deleted without controllers, so a report that fails is dropped. The audit log has the request.
+    pub fn report_record_deletion(
+        &self,
+        request: v1::ReportRecordDeletionRequest,
+    ) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let services = &self.services;
+            let call = services.controllers.report_record_deletion(request);
+            let _ = timeout(
+                REPORT_WAIT,
+                services.controller_availability.run_while_available(call),
+            )
+            .await;
+        })
+    }
+
     /// With `validate_only`, it shows whether the topic exists, which the gateway's image may not show yet.
     pub fn create_topic(
         &self,

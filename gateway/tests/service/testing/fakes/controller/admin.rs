@@ -195,6 +195,13 @@ impl v1::admin_server::Admin for ControllerService {
         Ok(Response::new(v1::AlterResourceConfigsResponse::default()))
     }
 
+    async fn report_record_deletion(
+        &self,
+        _: Request<v1::ReportRecordDeletionRequest>,
+    ) -> RpcResult<v1::ReportRecordDeletionResponse> {
+        Ok(Response::new(v1::ReportRecordDeletionResponse {}))
+    }
+
     async fn allocate_producer_ids(
         &self,
         request: Request<v1::AllocateProducerIdsRequest>,
