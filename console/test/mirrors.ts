@@ -1,5 +1,6 @@
 // A mirror from its creation to its deletion. The harness has started its source, which has three records in `orders`.
 
+import assert from "node:assert/strict";
 import {
   button,
   dialog,
@@ -11,6 +12,7 @@ import {
   main,
   page,
   produce,
+  rest,
   row,
   sees,
   seesSoon,
@@ -21,6 +23,7 @@ import {
   visit,
 } from "./browser";
 
+const path = { name: "east" };
 const heading = main.locator(".heading");
 
 await step("check a source, and create a mirror", async () => {
@@ -66,8 +69,16 @@ await step("the copy goes on when the source is back", async () => {
 
 await step("limit its rate", async () => {
   await button("Edit").click();
+  await rest("PATCH /v1/mirrors/{name}", { path, body: { exclude_topics: ["scratch"] } });
   await submit("Save", { "Bytes per second": "1048576" });
+  assert.deepEqual((await rest("GET /v1/mirrors/{name}", { path })).exclude_topics, ["scratch"]);
   await seesSoon("1 MiB/s", tile("Rate limit"));
+});
+
+await step("a switch is refused for other topics than those of its preview", async () => {
+  const route = "POST /v1/mirrors/{name}/failover";
+  const { plan_id } = await rest(route, { path, body: { topics: ["orders"], dry_run: true } });
+  await assert.rejects(rest(route, { path, body: { plan_id } }), /changed since the preview/);
 });
 
 await step("promote one topic, after a preview of just that one", async () => {

@@ -106,6 +106,7 @@ await step("reset a group", async () => {
   await send("Preview");
   await sees("skips 47", row("orders", dialog));
   await submit("Reset");
+  await assert.rejects(rest("DELETE /v1/groups/{group_id}", { ...group, query: { offset_count: 2 } }), /from 2 to 1/);
   await sees(/^3$/, tile("Lag"));
   await seesSoon("Lag 3", main.locator("figure:has(canvas)"));
   assert.equal(await consume(), "97\n98\n99\n");

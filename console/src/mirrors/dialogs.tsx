@@ -94,12 +94,14 @@ export function CreateMirror() {
 }
 
 export function EditMirror({ mirror }: { mirror: Api["Mirror"] }) {
-  const action = async (values: Values) => {
+  const action = async (values: Values, ifEdited: IfEdited) => {
     const body = {
-      ...sourceOf(values),
-      credentials: values("credentials").trim(),
-      bytes_per_second: parseByteRate(values("rate") || "0"),
-      acls: Boolean(values("acls")),
+      source: ifEdited("source", entries),
+      topics: ifEdited("topics", entries),
+      exclude_topics: ifEdited("exclude", entries),
+      credentials: ifEdited("credentials", (text) => text.trim()),
+      bytes_per_second: ifEdited("rate", (text) => parseByteRate(text || "0")),
+      acls: ifEdited("acls", Boolean),
       retry: Boolean(values("retry")),
     };
     await call("PATCH /v1/mirrors/{name}", { path: { name: mirror.name }, body });
