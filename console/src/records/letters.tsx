@@ -18,8 +18,6 @@ const POLL_MS = 30_000;
 const headerOf = ({ headers }: Found, name: string) =>
   headers.find((header) => header.name === `__dlq.errors.${name}`)?.value?.text ?? undefined;
 
-export const isLetter = (record: Found) => headerOf(record, "group") !== undefined;
-
 async function loadProgress(name: string, groups: string[], signal: AbortSignal): Promise<ResendProgress> {
   const known: ResendProgress = new Map();
   for (const group of groups) {

@@ -1,6 +1,6 @@
 // The records of a topic. Only a gateway serves them, so a controller's console links to one.
 
-import { useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type Api, call, messageOf } from "../api/client";
 import { usePoll } from "../api/poll";
 import { type AclRefusal, useAclRefusal } from "../api/rights";
@@ -13,14 +13,15 @@ import { useStore } from "../store";
 import { dialog, Opens, toast } from "../ui/dialog";
 import { Badge, Bar, Empty, Loaded, Notice } from "../ui/parts";
 import { type Column, Table } from "../ui/table";
+import { save } from "./bytes";
 import { fieldColumns } from "./columns";
 import { DeleteRecords } from "./delete";
 import { RecordDetails } from "./details";
-import { exportRecords, summaryOf } from "./export";
+import { exportMatches, summaryOf } from "./export";
 import { LeftOut } from "./left-out";
-import { isLetter, LETTER_COLUMNS } from "./letters";
+import { useLetterColumns } from "./letters";
 import { Produce } from "./produce";
-import { type Progress, RECORDS_MAX, Search } from "./search";
+import { type Progress, RECORDS_MAX, Search, type Step } from "./search";
 import { requestOf, SearchForm } from "./search-form";
 import { preview } from "./viewer";
 
@@ -64,25 +65,40 @@ function Status({ activity, records, dropped, scannedRecords, scannedBytes, rema
   );
 }
 
-function ExportButton({ topic, progress }: { topic: string; progress: Progress }) {
-  const { records } = progress;
-  const [busy, setBusy] = useState(false);
-  const start = () => {
-    if (busy) return;
-    setBusy(true);
-    exportRecords(topic, records)
-      .then(() => toast.set(summaryOf(progress)))
-      .catch((error: unknown) => toast.set(`Not exported: ${messageOf(error)}`))
-      .finally(() => setBusy(false));
+const stepOf =
+  (name: string): Step =>
+  (body, signal) =>
+    call("POST /v1/topics/{name}/records/search", { path: { name }, body }, signal);
+
+/** It exports all matches of the search, also those that are not listed. */
+function ExportButton({ topic, disabled }: { topic: string; disabled: boolean }) {
+  const params = useParams();
+  const [exported, setExported] = useState<number>();
+  const running = useRef<AbortController>(undefined);
+  useLayoutEffect(() => () => running.current?.abort(), []);
+  const run = async (signal: AbortSignal) => {
+    const { file, totals } = await exportMatches(requestOf(params), stepOf(topic), { signal, onProgress: setExported });
+    save(`${topic}.jsonl`, file);
+    return summaryOf(totals);
   };
-  return (
-    <button disabled={records.length === 0} aria-busy={busy} onClick={start}>
+  const start = () => {
+    const { signal } = (running.current = new AbortController());
+    setExported(0);
+    run(signal)
+      .then((summary) => toast.set(summary))
+      .catch((error: unknown) => toast.set(`Not exported: ${signal.aborted ? "it was stopped." : messageOf(error)}`))
+      .finally(() => setExported(undefined));
+  };
+  return exported === undefined ? (
+    <button disabled={disabled} onClick={start}>
       Export
     </button>
+  ) : (
+    <button onClick={() => running.current?.abort()}>Stop the export ({plural(exported, "record")})</button>
   );
 }
 
-function columnsOf(open: (record: Found) => void, hasLetters: boolean, fields?: string): Column<Found>[] {
+function columnsOf(open: (record: Found) => void, letterColumns: Column<Found>[], fields?: string): Column<Found>[] {
   return [
     {
       title: "Time",
@@ -94,7 +110,7 @@ function columnsOf(open: (record: Found) => void, hasLetters: boolean, fields?: 
     },
     { title: "Partition", style: "number", cell: (record) => record.partition },
     { title: "Offset", style: "number", cell: (record) => exact(record.offset) },
-    ...(hasLetters ? LETTER_COLUMNS : []),
+    ...letterColumns,
     { title: "Key", cell: (record) => <div class="key">{preview(record.key)}</div> },
     ...fieldColumns(fields),
     { title: "Value", style: "preview", cell: (record) => preview(record.value) },
@@ -132,14 +148,7 @@ function DeleteButton({ topic, stats, aclRefusal }: RecordsProps & { aclRefusal:
 
 function Results({ topic, stats, isWritable }: RecordsProps & { isWritable: boolean }) {
   const params = useParams();
-  const search = useMemo(
-    () =>
-      new Search(
-        () => requestOf(params),
-        (body, signal) => call("POST /v1/topics/{name}/records/search", { path: { name: topic }, body }, signal),
-      ),
-    [params],
-  );
+  const search = useMemo(() => new Search(() => requestOf(params), stepOf(topic)), [params]);
   const progress = useStore(search);
   const aclRefusal = useAclRefusal({ topic });
   useLayoutEffect(() => {
@@ -148,7 +157,7 @@ function Results({ topic, stats, isWritable }: RecordsProps & { isWritable: bool
   }, [search]);
   const { activity, records, hasMore, error } = progress;
   const follows = activity === "following";
-  const hasLetters = records.some(isLetter);
+  const letterColumns = useLetterColumns(topic, records);
   const onProduced = () => {
     if (search.value.activity !== "following") setParams({});
   };
@@ -168,8 +177,8 @@ function Results({ topic, stats, isWritable }: RecordsProps & { isWritable: bool
             {follows ? "Pause" : "Follow"}
           </button>
           {params.columns && <button onClick={() => setParams({ columns: "" })}>Remove columns</button>}
-          <ExportButton topic={topic} progress={progress} />
-          {(hasLetters || stats?.takes_dead_letters) && (
+          <ExportButton topic={topic} disabled={records.length === 0 && !hasMore} />
+          {(letterColumns.length > 0 || stats?.takes_dead_letters) && (
             <Opens label="Send dead letters back">
               <Resend topic={topic} />
             </Opens>
@@ -186,7 +195,7 @@ function Results({ topic, stats, isWritable }: RecordsProps & { isWritable: bool
       <LeftOut {...progress} />
       {(!error || records.length > 0) && (
         <Table
-          columns={columnsOf(open, hasLetters, params.columns)}
+          columns={columnsOf(open, letterColumns, params.columns)}
           rows={records}
           rowKey={(record) => `${record.partition}/${record.offset}`}
           onOpen={open}

@@ -1,11 +1,12 @@
 // The small pieces that pages are made of.
 
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import type { Int } from "../api/json";
 import type { Polled } from "../api/poll";
 import { count, type Maybe, UNKNOWN, visible } from "../format";
 import { link, currentPage } from "../router";
+import { useStore } from "../store";
 
 export interface Parent {
   children?: ComponentChildren;
@@ -108,14 +109,19 @@ export function Bar(props: Parent & { label: string; value: Int; max: Int; tone?
 
 /** Shows the view that the parameter `tab` names, or the first one. */
 export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
-  const { path, params } = currentPage.value;
+  const { path, params } = useStore(currentPage);
   const names = Object.keys(views);
   const current = names.find((name) => name.toLowerCase() === params.tab) ?? names[0];
+  // The link to a tab leads back to its last search, filters and sorting.
+  const visited = useRef(new Map<string, typeof params>()).current;
+  visited.set(JSON.stringify([path, current]), params);
+  const linkTo = (name: string) =>
+    link(path, { ...visited.get(JSON.stringify([path, name])), tab: name.toLowerCase() });
   return (
     <>
       <nav class="tabs" aria-label="Views">
         {names.map((name) => (
-          <a key={name} href={link(path, { tab: name.toLowerCase() })} aria-current={name === current && "page"}>
+          <a key={name} href={linkTo(name)} aria-current={name === current && "page"}>
             {name}
           </a>
         ))}
