@@ -44,7 +44,8 @@ fn a_rule_that_expires_objects_stops_uploads(tiered: &TieredCluster) {
         let mut response = request.forward();
         if let Some(end) = response.iter().position(|byte| *byte == b'\n') {
             let header = b"x-amz-expiration: expiry-date=\"Fri, 01 Jan 2100 00:00:00 GMT\", rule-id=\"old\"\r\n";
-            response.splice(end + 1..end + 1, header.iter().copied());
+            let second_line = end + 1;
+            response.splice(second_line..second_line, header.iter().copied());
         }
         response
     });
