@@ -67,7 +67,7 @@ pub const WITH_EFFECT: &[ConfigKey] = &[
     },
     rate_key(
         FOLLOWER_THROTTLED_RATE,
-        "Bytes per second that a broker receives in copies of segment files",
+        "Bytes per second that a broker receives in copies of segment files for moves",
     ),
     rate_key(
         LEADER_THROTTLED_RATE,
